@@ -18,15 +18,16 @@ type outcome struct {
 
 // applier carries one call of Apply.
 type applier struct {
-	state *state
-	b     *batch
-	at    position
-	head  entryHead
-	pos   objectID // of the statement at hand
-	me    version  // its stamp and origin
-	ids   []byte   // record of the ids of the entry at hand
-	last  StatementID
-	dir   directory // memory
+	state  *state
+	b      *batch
+	at     position
+	head   entryHead
+	pos    objectID // of the statement at hand
+	me     version  // its stamp and origin
+	ids    []byte   // record of the ids of the entry at hand
+	last   StatementID
+	dir    directory    // memory
+	purged []*tombstone // by the barrier at hand
 }
 
 // Apply implements consensus.StateMachine. The result of an entry is a
@@ -37,10 +38,7 @@ func (v *Vnode) Apply(entries []consensus.Entry) ([]any, error) {
 	defer func() { a.b.discard() }()
 	results := make([]any, len(entries))
 	for i, e := range entries {
-		if err := a.makeRoom(len(e.Data)); err != nil {
-			return nil, err
-		}
-		outcomes, err := a.entry(e)
+		outcomes, err := a.next(e)
 		if err != nil {
 			return nil, fmt.Errorf("apply entry %d of group %d: %w", e.Index, s.cfg.Group, err)
 		}
@@ -58,6 +56,20 @@ func (v *Vnode) Apply(entries []consensus.Entry) ([]any, error) {
 	}
 	s.compactor.due.Ring()
 	return results, nil
+}
+
+// next applies an entry, unless the store is known to hold all of it.
+func (a *applier) next(e consensus.Entry) ([]outcome, error) {
+	switch {
+	case e.Index <= a.state.barrier: // a replay: nobody waits for outcomes
+		return nil, nil
+	case holdsBarrier(e):
+		return a.barrier(e)
+	}
+	if err := a.makeRoom(len(e.Data)); err != nil {
+		return nil, err
+	}
+	return a.entry(e)
 }
 
 const (
@@ -80,6 +92,11 @@ func (a *applier) makeRoom(entryBytes int) error {
 	if a.b.records == 0 || a.b.bytes+2*entryBytes <= transactionBytes && a.b.records+entryBytes/leastRecordBytes <= most {
 		return nil
 	}
+	return a.nextBatch()
+}
+
+// nextBatch commits the batch and begins another.
+func (a *applier) nextBatch() error {
 	if err := a.commit(); err != nil {
 		return err
 	}
@@ -192,6 +209,9 @@ func (a *applier) statement(kind opKind, body []byte) (outcome, error) {
 	if kind == opInsert {
 		return a.insert(&d)
 	}
+	if kind.barrier() && a.head.count > 1 {
+		return outcome{}, corruptf("statement of kind %d is not alone in its entry", kind)
+	}
 	op := d.op(kind)
 	if err := d.end(); err != nil {
 		return outcome{}, err
@@ -216,6 +236,12 @@ func (a *applier) statement(kind opKind, body []byte) (outcome, error) {
 		return a.dropTable(op)
 	case DropStable:
 		return a.once(op.Numbered, func() (outcome, error) { return a.dropStable(op) })
+	case Trash:
+		return a.once(op.Numbered, func() (outcome, error) { return a.trash(op) })
+	case Undrop:
+		return a.once(op.Numbered, func() (outcome, error) { return a.undrop(op) })
+	case Purge:
+		return a.once(op.Numbered, func() (outcome, error) { return a.purge(op) })
 	case AddColumn:
 		return a.addColumn(op)
 	case DropColumn:

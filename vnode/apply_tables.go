@@ -163,10 +163,16 @@ func (a *applier) dropStable(op DropStable) (outcome, error) {
 	return outcome{}, a.markDropped(stone)
 }
 
-// markDropped replaces an object's record by its tombstone.
+// markDropped ends an object, and has its rows removed.
 func (a *applier) markDropped(stone *tombstone) error {
-	a.state.catalog.addTombstone(stone)
+	err := a.putTombstone(stone)
 	a.state.compactor.drop(stone)
+	return err
+}
+
+// putTombstone replaces an object's record by its tombstone.
+func (a *applier) putTombstone(stone *tombstone) error {
+	a.state.catalog.addTombstone(stone)
 	if err := a.b.delete(appendObjectKey(a.b.key(), keyObject, stone.id)); err != nil {
 		return err
 	}

@@ -161,6 +161,9 @@ func (b *batcher) nextEntry() []*waiter {
 		if len(entry) > 0 && size+len(w.statement) > maxEntryBytes || len(entry) == maxEntryStatements {
 			break
 		}
+		if len(entry) > 0 && (isBarrier(w.statement) || isBarrier(entry[0].statement)) {
+			break
+		}
 		n++
 		b.mu.bytes -= len(w.statement)
 		size += len(w.statement)

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/dgraph-io/badger/v4"
 
@@ -22,6 +23,8 @@ type catalog struct {
 	byID     map[objectID]*Table
 	stables  map[string]*Stable
 	children map[objectID]map[objectID]*Table // by super table
+	trash    map[objectID]*Trashed
+	hidden   map[objectID]*Table // in the trash, or children of a super table there
 	// What was dropped is known for as long as a replay may start before it
 	// was: see tombstone.
 	tombstones map[string][]*tombstone
@@ -34,6 +37,8 @@ func newCatalog() *catalog {
 		byID:       make(map[objectID]*Table),
 		stables:    make(map[string]*Stable),
 		children:   make(map[objectID]map[objectID]*Table),
+		trash:      make(map[objectID]*Trashed),
+		hidden:     make(map[objectID]*Table),
 		tombstones: make(map[string][]*tombstone),
 		dropped:    make(map[objectID]*tombstone),
 	}
@@ -67,6 +72,10 @@ func (c *catalog) addStable(s *Stable) {
 func (c *catalog) addTable(t *Table) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.addTableLocked(t)
+}
+
+func (c *catalog) addTableLocked(t *Table) {
 	c.tables[t.Name], c.byID[t.id] = t, t
 	if t.Stable != nil {
 		c.children[t.Stable.id][t.id] = t
@@ -102,6 +111,7 @@ func (c *catalog) dropStable(s *Stable, stone *tombstone) (children []*tombstone
 		c.addTombstoneLocked(child)
 		children = append(children, child)
 	}
+	children = append(children, c.purgeChildrenLocked(s, stone.dropped)...)
 	delete(c.children, s.id)
 	delete(c.stables, s.Name)
 	c.addTombstoneLocked(stone)
@@ -168,7 +178,8 @@ func (v *Vnode) Counts() (tables, stables int) {
 
 // An object's record in the store: docs/format/vnode.md.
 const (
-	objectVersion = 1
+	objectVersion  = 1
+	trashedVersion = 2 // of one in the trash
 
 	objectStable = 1
 	objectPlain  = 2
@@ -234,12 +245,15 @@ type object struct {
 	tags    []sql.Column // stable
 	stable  objectID     // child
 	values  tagValues    // child
+	trashed objectID     // the place of its drop, if it is in the trash
+	grace   Grace
 }
 
 func parseObject(src []byte) (object, error) {
 	d := decoder{src: src}
-	if v := d.byte(); d.err == nil {
-		d.stop(checkVersion("table record", v, objectVersion))
+	v := d.byte()
+	if d.err == nil && v != objectVersion {
+		d.stop(checkVersion("table record", v, trashedVersion))
 	}
 	o := object{kind: d.byte(), created: hlc.Stamp(d.uint64()), name: d.name()}
 	switch o.kind {
@@ -254,6 +268,11 @@ func parseObject(src []byte) (object, error) {
 	default:
 		d.fail("bad kind of table")
 	}
+	if v == trashedVersion {
+		if o.trashed, o.grace = objectID(d.uvarint()), d.grace(); o.trashed == 0 {
+			d.fail("dropped at no place")
+		}
+	}
 	return o, d.end()
 }
 
@@ -265,7 +284,7 @@ func newStable(of objectID, o *object) *Stable {
 }
 
 func newTable(of objectID, o *object, stable *Stable) *Table {
-	t := &Table{Name: o.name, Stable: stable, Created: createdAt(o.created), id: of}
+	t := &Table{Name: o.name, Stable: stable, Created: createdAt(o.created), id: of, span: new(atomic.Uint32)}
 	if stable == nil {
 		t.schema.Store(o.schema)
 	} else {
@@ -296,11 +315,15 @@ func loadCatalog(txn *badger.Txn) (c *catalog, rest []objectID, err error) {
 			tables = append(tables, &loadedTable{of, o})
 			return nil
 		}
+		stables[of] = newStable(of, &o)
+		if o.trashed != 0 {
+			c.addTrashed(&Trashed{Name: o.name, Stable: stables[of], Grace: o.grace, place: o.trashed})
+			return nil
+		}
 		if old := c.stables[o.name]; old != nil {
 			delete(stables, old.id)
 			c.dropStable(old, &tombstone{id: old.id, name: old.Name, stable: true, dropped: of})
 		}
-		stables[of] = newStable(of, &o)
 		c.addStable(stables[of])
 		return nil
 	})
@@ -311,18 +334,30 @@ func loadCatalog(txn *badger.Txn) (c *catalog, rest []objectID, err error) {
 		stable := stables[t.stable]
 		if t.kind == objectChild && stable == nil {
 			if stone := c.dropped[t.stable]; stone != nil {
-				c.addTombstoneLocked(&tombstone{id: t.id, name: t.name, under: stone.id, dropped: stone.dropped})
+				c.addTombstoneLocked(&tombstone{id: t.id, name: t.name, under: stone.id, dropped: cmp.Or(t.trashed, stone.dropped)})
 			} else {
 				rest = append(rest, t.id)
 			}
 			continue
 		}
-		if old := c.tables[t.name]; old != nil {
-			c.dropTable(old, &tombstone{id: old.id, name: old.Name, under: old.under(), dropped: t.id})
-		}
-		c.addTable(newTable(t.id, &t.object, stable))
+		c.loadTable(newTable(t.id, &t.object, stable), &t.object)
 	}
 	return c, rest, loadSpans(txn, c)
+}
+
+// loadTable adds a table to a catalog that nobody else sees yet.
+func (c *catalog) loadTable(t *Table, record *object) {
+	switch old := c.tables[t.Name]; {
+	case record.trashed != 0:
+		c.addTrashed(&Trashed{Name: t.Name, Table: t, Grace: record.grace, place: record.trashed})
+	case c.trash[t.under()] != nil:
+		c.hideLocked(t)
+	case old != nil:
+		c.dropTable(old, &tombstone{id: old.id, name: old.Name, under: old.under(), dropped: t.id})
+		fallthrough
+	default:
+		c.addTable(t)
+	}
 }
 
 // loadedTable is the record of a table that holds rows.
@@ -336,7 +371,7 @@ func loadSpans(txn *badger.Txn, c *catalog) error {
 		if len(key) != tableKeyBytes+1 {
 			return corruptf("key %x", key)
 		}
-		if t := c.byID[objectID(binary.BigEndian.Uint64(key[1:]))]; t != nil {
+		if t := c.stored(objectID(binary.BigEndian.Uint64(key[1:]))); t != nil {
 			t.widen(uint32(key[tableKeyBytes]))
 		}
 		return nil

@@ -245,7 +245,7 @@ func (c *compactor) survey(ctx context.Context) error {
 
 // removeDropped removes what is left of a dropped object but its tombstone.
 func (c *compactor) removeDropped(ctx context.Context, stone *tombstone) error {
-	if c.state.catalog.tableOf(stone.id) != nil {
+	if c.state.catalog.stored(stone.id) != nil {
 		return nil // its super table was missing; the replay has made it again
 	}
 	// A child of a dropped super table still has its record. It gives way to

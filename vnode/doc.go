@@ -22,7 +22,7 @@
 //   - Apply may meet the effects of later entries (after a power cut the log is
 //     replayed over them). What an entry creates is named by its place in the
 //     log, so it is known at once whether something is older or newer than the
-//     entry at hand.
+//     entry at hand. Statements about the trash are the exception: see barrier.go.
 //   - There is always one whole state that the log's checkpoint belongs to: a copy
 //     from another replica grows beside it, and takes its place at once.
 //   - Only the compactor removes blocks, and only in the transaction that puts
@@ -40,6 +40,7 @@
 //
 //	putRows               apply_rows.go: an insert stores a block
 //	compactor.drop        apply_tables.go: the rows of a dropped table may go
+//	copyBlocks            apply_trash.go: an undropped table gets the rows of its namesake
 //	compactor.obsolete    state.go: a checkpoint forgets tables of which nothing is left
 //	syncStore             state.go: a checkpoint makes everything last
 //	newScan, newReader    digest.go, export.go: the rows of one moment, in order

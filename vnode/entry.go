@@ -184,6 +184,13 @@ func appendOp(dst []byte, op Op) []byte {
 		return appendBool(appendBytes(dst, op.Name), op.IfExists)
 	case DropStable:
 		return appendNumbered(appendBool(appendBytes(dst, op.Name), op.IfExists), op.Numbered)
+	case Trash:
+		dst = appendBool(appendBool(appendBytes(dst, op.Name), op.Stable), op.IfExists)
+		return appendNumbered(appendGrace(dst, op.Grace), op.Numbered)
+	case Undrop:
+		return appendNumbered(binary.AppendVarint(appendBytes(dst, op.Name), op.Dropped), op.Numbered)
+	case Purge:
+		return appendOp(dst, Undrop(op))
 	case AddColumn:
 		return appendColumn(appendBytes(dst, op.Name), op.Column)
 	case DropColumn:
@@ -217,6 +224,12 @@ func (d *decoder) op(kind opKind) Op {
 		return DropTable{Name: d.name(), IfExists: d.byte() != 0}
 	case opDropStable:
 		return DropStable{Name: d.name(), IfExists: d.byte() != 0, Numbered: d.numbered()}
+	case opTrash:
+		return Trash{Name: d.name(), Stable: d.byte() != 0, IfExists: d.byte() != 0, Grace: d.grace(), Numbered: d.numbered()}
+	case opUndrop:
+		return Undrop{Name: d.name(), Dropped: d.varint(), Numbered: d.numbered()}
+	case opPurge:
+		return Purge{Name: d.name(), Dropped: d.varint(), Numbered: d.numbered()}
 	case opAddColumn:
 		return AddColumn{Name: d.name(), Column: d.column()}
 	case opDropColumn:

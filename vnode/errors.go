@@ -15,6 +15,10 @@ var (
 	ErrNoColumn     = errors.New("column does not exist")
 	ErrColumnExists = errors.New("column already exists")
 	ErrNoTag        = errors.New("tag does not exist")
+	// The refusals of Undrop and Purge.
+	ErrNotInTrash    = errors.New("no such dropped table is kept: see SHOW DROPPED TABLES")
+	ErrStableInTrash = errors.New("its super table is dropped, too: UNDROP that first")
+	ErrNameTaken     = errors.New("another table has that name now, with other columns or of another super table")
 	// ErrSchemaChanged means that the table's columns were altered while the
 	// statement was on its way. It is safe to repeat it.
 	ErrSchemaChanged = errors.New("table was altered meanwhile")
@@ -57,6 +61,9 @@ const (
 	faultNoTag
 	faultSchemaChanged
 	faultBadStatement
+	faultNotInTrash
+	faultStableInTrash
+	faultNameTaken
 )
 
 var faultErrors = [...]error{
@@ -70,6 +77,9 @@ var faultErrors = [...]error{
 	faultNoTag:         ErrNoTag,
 	faultSchemaChanged: ErrSchemaChanged,
 	faultBadStatement:  ErrBadStatement,
+	faultNotInTrash:    ErrNotInTrash,
+	faultStableInTrash: ErrStableInTrash,
+	faultNameTaken:     ErrNameTaken,
 }
 
 // err is the error that a caller sees, nil for faultNone.

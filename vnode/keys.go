@@ -15,6 +15,7 @@ import (
 const (
 	keyValues     = 'B' // place, then as keyBlock: values of a block (see apart.go)
 	keyApplied    = 'a' // how far the log is applied
+	keyBarrier    = 'b' // up to where no entry is applied again (see barrier.go)
 	keyObject     = 'c' // id: a table or super table
 	keyExecuted   = 'e' // number: a numbered statement that was carried out
 	keyBlock      = 'd' // table, first timestamp, version: a block

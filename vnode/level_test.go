@@ -10,6 +10,9 @@ import (
 // not know gets a level (internal/level), and is written once mnode.View.Level has it.
 func TestWhatLevelZeroReads(t *testing.T) {
 	for kind := opNote + 1; kind < hasID; kind++ {
+		if kind == opTrash || kind == opUndrop || kind == opPurge {
+			continue // level.Trash
+		}
 		if d := (decoder{}); d.op(kind) != nil || !errors.Is(d.err, ErrNewer) {
 			t.Errorf("programs of level 0 stop at a statement of kind %d", kind)
 		}

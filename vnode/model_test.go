@@ -23,7 +23,7 @@ import (
 // More seeds: go test ./vnode -run TestModel -first 100 -seeds 50.
 var (
 	firstSeed = flag.Uint64("first", 0, "first seed of TestModel")
-	seeds     = flag.Uint64("seeds", 8, "how many seeds TestModel runs")
+	seeds     = flag.Uint64("seeds", 12, "how many seeds TestModel runs")
 )
 
 // model is what a shard should hold, kept as simply as can be.
@@ -31,6 +31,7 @@ type model struct {
 	tables  map[string]map[int64]modelRow
 	stables map[string][]string
 	columns map[string][]sql.Column // of tables and super tables
+	trash   []*modelTrashed
 }
 
 type modelRow struct {
@@ -78,14 +79,18 @@ func (g *generator) step() {
 	case n < 10:
 		g.createChild()
 	case n < 12:
-		name := []string{"plain0", "plain1", "child1", "st1"}[g.rng.IntN(4)]
-		if _, err := g.v.Write(g.t.Context(), Statement{Op: CreateTable{Name: name, Columns: tableColumns(modelColumns...)}}); err == nil {
-			g.tables[name], g.columns[name] = map[int64]modelRow{}, modelColumns
-		} else if !errors.Is(err, ErrTableExists) && !errors.Is(err, ErrStableExists) {
-			g.t.Fatal(err)
-		}
+		g.createTable()
 	default:
 		g.insert()
+	}
+}
+
+func (g *generator) createTable() {
+	name := []string{"plain0", "plain1", "child1", "st1"}[g.rng.IntN(4)]
+	if _, err := g.v.Write(g.t.Context(), Statement{Op: CreateTable{Name: name, Columns: tableColumns(modelColumns...)}}); err == nil {
+		g.tables[name], g.columns[name] = map[int64]modelRow{}, modelColumns
+	} else if !errors.Is(err, ErrTableExists) && !errors.Is(err, ErrStableExists) {
+		g.t.Fatal(err)
 	}
 }
 
@@ -267,6 +272,7 @@ func (m *model) lines(table string, span Range, descending bool) []string {
 func (g *generator) check(v *Vnode) {
 	g.t.Helper()
 	checkApart(g.t, v)
+	g.checkTrash(v)
 	g.checkExport(v)
 	for _, name := range slices.Sorted(maps.Keys(g.tables)) {
 		from := testNow.UnixMilli() + g.rng.Int64N(30_000)
@@ -422,8 +428,12 @@ func TestModel(t *testing.T) {
 			t.Parallel()
 			v, l := leader(t, testConfig(t.TempDir()))
 			g := newGenerator(t, seed, v)
+			step := g.step
+			if seed%3 == 2 { // not all: barriers leave little room for holes
+				step = g.stepTrash
+			}
 			for range 300 {
-				g.step()
+				step()
 				if g.rng.IntN(40) == 0 {
 					mergeAll(t, v)
 				}
@@ -480,6 +490,9 @@ func testHole(t *testing.T, g *generator, entries []consensus.Entry, want Digest
 	v := openTest(t, cfg, nil)
 	splits := []int{g.rng.IntN(len(entries)), g.rng.IntN(len(entries)), g.rng.IntN(len(entries)), g.rng.IntN(len(entries))}
 	slices.Sort(splits)
+	if end := beforeBarrier(entries, splits[1]); end < splits[3] { // its sync closes every hole
+		splits[2], splits[3] = (splits[1]+end)/2, end
+	}
 	feed(t, g.rng, v, entries[:splits[0]])
 	for range 2 { // so that a replay can't start earlier
 		if _, err := v.Checkpoint(t.Context()); err != nil {

@@ -99,6 +99,9 @@ func (s *Schema) complete() *Schema {
 	return s
 }
 
+// equal reports whether blocks of every version mean the same by both schemas.
+func (s *Schema) equal(o *Schema) bool { return s.Time == o.Time && slices.Equal(s.Columns, o.Columns) }
+
 // liveColumns is Live with what the columns are called inside.
 func (s *Schema) liveColumns() []Column { return slices.Collect(s.of(s.Version)) }
 
@@ -169,8 +172,15 @@ type Table struct {
 	schema atomic.Pointer[Schema]    // plain tables only; written by Apply only
 	tags   atomic.Pointer[tagValues] // child tables only; written by Apply only
 	// span is the class of the longest block: no row lies 2^span or more behind
-	// the first of its block. It only grows.
-	span atomic.Uint32
+	// the first of its block. It only grows. It belongs to the id: see movedTo.
+	span *atomic.Uint32
+}
+
+// movedTo is the same child under another super table. A merge may still use t.
+func (t *Table) movedTo(s *Stable) *Table {
+	moved := &Table{Name: t.Name, Stable: s, Created: t.Created, id: t.id, span: t.span}
+	moved.tags.Store(t.tags.Load())
+	return moved
 }
 
 // under is the id of the table's super table, zero if it has none.

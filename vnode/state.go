@@ -25,12 +25,14 @@ type state struct {
 	dir   string
 	start id.Index // of a copy: everything up to here was in it; zero for a state that began empty
 	db    *badger.DB
-	floor id.Index // applied when the store was opened
-	whole bool     // the store was closed well, or is a copy: nothing below floor is missing
+	sync  func() error // makes all that db has committed durable
+	floor id.Index     // applied when the store was opened
+	whole bool         // the store was closed well, or is a copy: nothing below floor is missing
 
 	catalog   *catalog     // written by Apply
 	dedup     *dedupWindow // written by Apply
 	executed  []executed   // owned by Apply
+	barrier   id.Index     // owned by Apply: see barrier.go
 	compactor *compactor
 
 	// applied is written by Apply, and read by everybody.
@@ -77,6 +79,7 @@ func newState(cfg Config, db *badger.DB, dir string, start id.Index, log *slog.L
 	s := &state{cfg: cfg, log: log, dir: dir, start: start, db: db, dedup: newDedupWindow(), idle: make(chan struct{})}
 	s.life, s.finish = context.WithCancelCause(context.Background())
 	s.use.snapshots = make(map[*snapshot]struct{})
+	s.sync = func() error { return syncStore(dir) }
 	s.compactor = newCompactor(s)
 	return s
 }
@@ -94,11 +97,14 @@ func (s *state) load() error {
 	s.setPosition(p)
 	s.floor = p.index
 	s.checkpointed.Store(&position{})
-	checkpointed, err := readCheckpoint(txn)
+	checkpointed, err := readIndex(txn, keyCheckpoint)
 	if err != nil {
 		return err
 	}
 	s.whole = max(checkpointed, s.start) == p.index
+	if s.barrier, err = readIndex(txn, keyBarrier); err != nil {
+		return err
+	}
 	var rest []objectID
 	if s.catalog, rest, err = loadCatalog(txn); err != nil {
 		return err
@@ -121,21 +127,22 @@ func (s *state) load() error {
 	return nil
 }
 
-func readCheckpoint(txn *badger.Txn) (id.Index, error) {
-	item, err := txn.Get([]byte{keyCheckpoint})
+// readIndex reads a record that is one index; zero if there is none.
+func readIndex(txn *badger.Txn, key byte) (id.Index, error) {
+	item, err := txn.Get([]byte{key})
 	if errors.Is(err, badger.ErrKeyNotFound) {
 		return 0, nil
 	}
 	if err != nil {
-		return 0, fmt.Errorf("read checkpoint: %w", err)
+		return 0, fmt.Errorf("read record %c: %w", key, err)
 	}
-	var checkpointed id.Index
+	var index id.Index
 	err = item.Value(func(value []byte) error {
 		d := decoder{src: value}
-		checkpointed = id.Index(d.uint64())
+		index = id.Index(d.uint64())
 		return d.end()
 	})
-	return checkpointed, err
+	return index, err
 }
 
 // enter uses the current state, until leave.
@@ -232,7 +239,7 @@ func (s *state) checkpoint(ctx context.Context, announce func(id.Index) error) (
 		at = position{index: id.Index(s.replayed.Load())}
 	}
 	gone := s.compactor.obsolete(before.index)
-	if err := syncStore(s.dir); err != nil {
+	if err := s.sync(); err != nil {
 		return 0, fmt.Errorf("checkpoint of group %d: %w", s.cfg.Group, err)
 	}
 	b := newBatch(s.db)
@@ -250,7 +257,7 @@ func (s *state) checkpoint(ctx context.Context, announce func(id.Index) error) (
 	}
 	// The record must last before the log knows of the checkpoint: a log with
 	// nothing to replay could not tell this replica that nothing is missing.
-	if err := syncStore(s.dir); err != nil {
+	if err := s.sync(); err != nil {
 		return 0, fmt.Errorf("note checkpoint of group %d: %w", s.cfg.Group, err)
 	}
 	if err := announce(at.index); err != nil {

@@ -83,6 +83,27 @@ type (
 		Numbered
 	}
 
+	// Trash drops a table, or a super table with its children, so that Undrop can bring
+	// it back. It needs level.Trash, and costs every replica some syncs of its store.
+	Trash struct {
+		Name     string
+		Stable   bool
+		IfExists bool
+		Grace
+		Numbered
+	}
+
+	// Undrop brings back from the trash what was dropped under a name at a time. If the name
+	// has gone to a table of the same columns, the two become one with the rows of both.
+	Undrop struct {
+		Name    string
+		Dropped int64 // as in Grace
+		Numbered
+	}
+
+	// Purge removes it from the trash for good.
+	Purge Undrop
+
 	// AddColumn adds a column to a super table or a plain table; rows written
 	// before have NULL in it.
 	AddColumn struct {
@@ -159,6 +180,9 @@ const (
 	opDropColumn   opKind = 8
 	opSetTags      opKind = 9
 	opNote         opKind = 10
+	opTrash        opKind = 11
+	opUndrop       opKind = 12
+	opPurge        opKind = 13
 )
 
 func (CreateStable) kind() opKind { return opCreateStable }
@@ -171,3 +195,6 @@ func (DropColumn) kind() opKind   { return opDropColumn }
 func (SetTags) kind() opKind      { return opSetTags }
 func (Insert) kind() opKind       { return opInsert }
 func (Note) kind() opKind         { return opNote }
+func (Trash) kind() opKind        { return opTrash }
+func (Undrop) kind() opKind       { return opUndrop }
+func (Purge) kind() opKind        { return opPurge }

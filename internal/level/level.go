@@ -21,10 +21,11 @@ const (
 	Recorded Level = 1 // the metadata hold the cluster's level: command SetLevel, View.Level, the file host of version 2
 	Placed   Level = 2 // commands name the hosts of vgroups
 	Restored Level = 3 // blocks that brought their version have their place in the log in their key
+	Trash    Level = 4 // dropped databases and tables are kept for a while
 )
 
 // Newest is what this program has.
-const Newest = Restored
+const Newest = Trash
 
 // Most is the highest level that fits into a hello of the wire format.
 const Most Level = 127
