@@ -103,7 +103,7 @@ func (c DropDnode) apply(v *View, _ time.Time) Result {
 
 // dispensable reports why the groups of the cluster could not do without a
 // dnode: not only its own, those of others that leave need a place, too.
-func (v *View) dispensable(d Dnode) error {
+func (v *View) dispensable(d Dnode) (kept error) {
 	all := v.holders()
 	others := slices.DeleteFunc(slices.Clone(all), func(n id.Host) bool { return n == d.ID })
 	for _, g := range v.Groups {
@@ -114,6 +114,8 @@ func (v *View) dispensable(d Dnode) error {
 		switch {
 		case g.ID == id.Mnode && len(others) == 0:
 			return fail(CodeMnodeMaster, "Cannot drop mnode which is leader: dnode %d is the only one", d.ID)
+		case len(others) < v.wanted(g) && v.InTrash(g.ID):
+			kept = v.trashedWith(g.ID).needs(d.ID)
 		case len(others) < v.wanted(g) && here:
 			return fail(CodeOutOfDnodes, "more dnodes are needed: a replica of vgroup %d on dnode %d has no place to go; if its directory is lost for good, keep the dnode and type RESTORE DNODE %d",
 				g.ID, d.ID, d.ID)
@@ -121,7 +123,7 @@ func (v *View) dispensable(d Dnode) error {
 			return fail(CodeOutOfDnodes, "more dnodes are needed: %d for vgroup %d, which is to leave another dnode that is being dropped", v.wanted(g), g.ID)
 		}
 	}
-	return nil
+	return kept // last: nobody is to purge in vain
 }
 
 func (c RemoveDnode) apply(v *View, _ time.Time) Result {
@@ -175,18 +177,23 @@ func (c MarkOffline) apply(v *View, _ time.Time) Result {
 	return Result{Number: uint64(c.Dnode)}
 }
 
-// onlyOn names a database of which the directory of a dnode has a part that nobody else
-// has; empty: there is none, or it is being dropped.
-func (v *View) onlyOn(n id.Host) string {
+// restorable reports why the directory of a dnode can't be given up: it has a part of a
+// database that nobody else has.
+func (v *View) restorable(n id.Host) (kept *Error) {
 	d, _ := v.Dnode(n)
 	for _, g := range v.Groups {
 		here := slices.ContainsFunc(g.Data(), func(m Member) bool { return m.UUID == d.UUID && !m.Joining })
 		elsewhere := slices.ContainsFunc(g.Data(), func(m Member) bool { return m.UUID != d.UUID && !m.Joining && !v.gone(m) })
-		if g.ID != id.Mnode && g.State == Formed && here && !elsewhere {
-			return g.Database
+		switch {
+		case g.ID == id.Mnode || g.State != Formed || !here || elsewhere:
+		case v.InTrash(g.ID):
+			kept = v.trashedWith(g.ID).needs(n)
+		default:
+			return fail(CodeConflict, "dnode %d has the only copy of a part of database %s: find its directory and start it there. If that is lost for good, copy what database %s still has elsewhere, type DROP DATABASE %s, and then this again",
+				n, g.Database, g.Database, g.Database)
 		}
 	}
-	return ""
+	return kept
 }
 
 // groupOn names a group that has any membership on a dnode.

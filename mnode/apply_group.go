@@ -49,12 +49,16 @@ func (c CreateDatabase) apply(v *View, now time.Time) Result {
 		db.Groups = append(db.Groups, g.ID)
 		v.Groups = append(v.Groups, g)
 	}
-	at, _ := slices.BinarySearchFunc(v.Databases, c.Name, func(d Database, n string) int { return cmp.Compare(d.Name, n) })
-	v.Databases = slices.Insert(v.Databases, at, db)
+	v.addDatabase(db)
 	if c.Owner != "" {
 		GrantRights{User: c.Owner, Grant: Grant{Database: c.Name, Read: true, Write: true}}.apply(v, now)
 	}
 	return Result{Number: uint64(db.Groups[0])}
+}
+
+func (v *View) addDatabase(db Database) {
+	at, _ := slices.BinarySearchFunc(v.Databases, db.Name, func(d Database, n string) int { return cmp.Compare(d.Name, n) })
+	v.Databases = slices.Insert(v.Databases, at, db)
 }
 
 func (c PlaceGroup) apply(v *View, now time.Time) Result {
@@ -120,14 +124,23 @@ func (c DropDatabase) apply(v *View, _ time.Time) Result {
 	if i < 0 {
 		return refuse(CodeNoDatabase, "Database not exist: %s", c.Name)
 	}
-	for _, n := range v.Databases[i].Groups {
-		g := v.group(n)
-		g.State, g.Doomed = Dropping, uint64(v.Index)
+	if db := v.Databases[i]; db.Ready && c.Grace != (Grace{}) {
+		v.trash(db, c.Grace)
+	} else {
+		v.dropGroups(db)
 	}
 	v.Databases = slices.Delete(v.Databases, i, i+1)
 	v.forgetGrants(func(g Grant) bool { return g.Database == c.Name })
 	v.Definitions = slices.DeleteFunc(v.Definitions, func(d Definition) bool { return d.Database == c.Name })
 	return Result{}
+}
+
+// dropGroups has the hosts remove the replicas of a database.
+func (v *View) dropGroups(db Database) {
+	for _, n := range db.Groups {
+		g := v.group(n)
+		g.State, g.Doomed = Dropping, uint64(v.Index)
+	}
 }
 
 func (c FormGroup) apply(v *View, _ time.Time) Result {

@@ -141,6 +141,8 @@ type (
 		Lenient  bool `json:",omitempty"`
 		Text     string
 		First    int
+		Grace    Grace `json:",omitzero" level:"4"`
+		InTrash  bool  `json:",omitempty" level:"4"`
 	}
 
 	// EndDefinition says that every vgroup has, or that the first has refused.
@@ -149,8 +151,11 @@ type (
 		Refusal *Error `json:",omitempty"`
 	}
 
-	// DropDatabase frees the name and dooms the vgroups.
-	DropDatabase struct{ Name string }
+	// DropDatabase frees the name. The vgroups are removed, or with a Grace kept in the trash.
+	DropDatabase struct {
+		Name  string
+		Grace Grace `json:",omitzero" level:"4"`
+	}
 
 	// FormGroup says that every member has confirmed its replica (R40).
 	FormGroup struct {

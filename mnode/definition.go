@@ -33,6 +33,8 @@ type Definition struct {
 	Text     string
 	First    int // the place of the first vgroup among those of the database
 	Created  time.Time
+	Grace    Grace `json:",omitzero" level:"4"`  // of a drop
+	InTrash  bool  `json:",omitempty" level:"4"` // it undrops or purges
 }
 
 // RefusedDefinition is why a definition has ended without effect: who waits for it
@@ -59,6 +61,7 @@ type Order struct {
 	// vgroup may refuse.
 	Lenient bool
 	Text    string
+	Grace   Grace `json:",omitzero"`
 }
 
 func (c Define) apply(v *View, now time.Time) Result {
@@ -75,7 +78,7 @@ func (c Define) apply(v *View, now time.Time) Result {
 		if size += len(d.Text); d.Database != c.Database || d.Table != c.Table {
 			continue
 		}
-		if d.Drop == c.Drop && (c.Lenient || d.Text == c.Text) {
+		if d.Drop == c.Drop && d.InTrash == c.InTrash && (c.Lenient || d.Text == c.Text) {
 			return Result{Number: d.Number} // said again while it is under way: wait for that
 		}
 		break
@@ -86,6 +89,7 @@ func (c Define) apply(v *View, now time.Time) Result {
 	v.LastDefinition++
 	v.Definitions = append(v.Definitions, Definition{
 		Number: v.LastDefinition, Database: c.Database, Table: c.Table, Drop: c.Drop, Lenient: c.Lenient, Text: c.Text, First: c.First, Created: now,
+		Grace: c.Grace, InTrash: c.InTrash,
 	})
 	return Result{Number: v.LastDefinition}
 }
@@ -170,13 +174,15 @@ func (p *planner) order(d Definition, n id.Group, first bool) {
 		return
 	}
 	p.defining(d, n, "")
-	p.do(Spread{Group: n, Order: Order{Number: d.Number, Floor: p.v.Definitions[0].Number, Lenient: d.Lenient || !first, Text: d.Text}})
+	p.do(Spread{Group: n, Order: Order{Number: d.Number, Floor: p.v.Definitions[0].Number, Lenient: d.Lenient || !first, Text: d.Text, Grace: d.Grace}})
 }
 
 func (p *planner) defining(d Definition, g id.Group, waiting string, args ...any) {
 	what := "create super table"
 	if d.Drop {
 		what = "drop super table"
+	} else if d.InTrash {
+		what = "undrop or purge"
 	}
 	p.task(Group{ID: g}, what, waiting, args...)
 	t := &p.tasks[len(p.tasks)-1]

@@ -63,6 +63,8 @@ const (
 	kindDefine           kind = 41
 	kindEndDefinition    kind = 42
 	kindSetLevel         kind = 43 // level.Recorded
+	kindUndropDatabase   kind = 44 // level.Trash
+	kindPurgeDatabase    kind = 45 // level.Trash
 )
 
 // kinds makes an empty command of each kind.
@@ -99,6 +101,8 @@ var kinds = map[kind]func() Command{
 	kindDefine:           func() Command { return new(Define) },
 	kindEndDefinition:    func() Command { return new(EndDefinition) },
 	kindSetLevel:         func() Command { return new(SetLevel) },
+	kindUndropDatabase:   func() Command { return new(UndropDatabase) },
+	kindPurgeDatabase:    func() Command { return new(PurgeDatabase) },
 }
 
 const (

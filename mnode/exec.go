@@ -48,9 +48,8 @@ func (s *Master) Exec(ctx context.Context, request Request, c Command) (Result, 
 		if d, there := s.stillThere(x.Dnode); there {
 			return refuse(CodeConflict, "dnode %d runs at %s and has its directory: there is nothing to restore. If another machine asked for this, its fqdn is wrong; for a new disk stop tnode first, and type this again", d.ID, d.EndPoint), nil
 		}
-		if only := s.mnode.View().onlyOn(x.Dnode); only != "" {
-			return refuse(CodeConflict, "dnode %d has the only copy of a part of database %s: find its directory and start it there. If that is lost for good, copy what database %s still has elsewhere, type DROP DATABASE %s, and then this again",
-				x.Dnode, only, only, only), nil
+		if err := s.mnode.View().restorable(x.Dnode); err != nil {
+			return Result{Err: err}, nil
 		}
 	case SetArbitrator:
 		return s.setArbitrator(ctx, request, x.EndPoint)

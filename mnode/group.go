@@ -104,6 +104,6 @@ func (v *View) departs(m Member) bool {
 // wanted is how many data replicas a group should have; zero for the mnode's
 // own, which has as many as there is room for.
 func (v *View) wanted(g Group) int {
-	db, _ := v.Database(g.Database)
+	db, _ := v.DatabaseOf(g)
 	return db.Options.Replica
 }

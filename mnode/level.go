@@ -40,7 +40,9 @@ func sets(c Command) level.Level {
 // since holds the commands that older programs can't read. A field that they can't read
 // says so itself, with a tag.
 var since = map[kind]level.Level{
-	kindSetLevel: level.Recorded,
+	kindSetLevel:       level.Recorded,
+	kindUndropDatabase: level.Trash,
+	kindPurgeDatabase:  level.Trash,
 }
 
 // needs is the level that a cluster must have before a command is written.

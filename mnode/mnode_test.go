@@ -75,6 +75,9 @@ func everyCommand() []Command {
 		SetLevel{Level: 1},
 		CreateDatabase{Name: "placed", Options: DefaultOptions(), Hosts: [][]id.Host{{1}, {2}}},
 		PlaceGroup{Group: 2, Epoch: 10, Hosts: []id.Host{1}},
+		DropDatabase{Name: "placed", Grace: Grace{Dropped: 5, Until: 6}},
+		UndropDatabase{Name: "placed", Dropped: 5, As: "back"},
+		PurgeDatabase{Name: "placed", Dropped: 5},
 	}
 }
 

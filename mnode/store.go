@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
+	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 	"github.com/tarbitrator/tarbitrator/internal/level"
@@ -77,7 +78,14 @@ func (v *View) check() error {
 			return fmt.Errorf("definition %d of %s.%s fits no database, the last is %d", d.Number, d.Database, d.Table, v.LastDefinition)
 		}
 	}
-	for _, db := range v.Databases {
+	databases := slices.Clone(v.Databases)
+	for _, t := range v.Trash {
+		if slices.ContainsFunc(t.Definitions, func(d Definition) bool { return d.First < 0 || d.First >= len(t.Groups) }) {
+			return fmt.Errorf("a definition does not fit the dropped database %s", t.Name)
+		}
+		databases = append(databases, t.Database)
+	}
+	for _, db := range databases {
 		if len(db.Groups) == 0 {
 			return fmt.Errorf("database %s has no vgroup", db.Name)
 		}

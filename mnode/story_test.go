@@ -59,6 +59,8 @@ func (w *testCluster) run(d *datadriven.TestData) string {
 		return outcome1(w.commit(ChangeSecret{Secret: peer.Secret{hexByte(name())}}))
 	case "create-database", "drop-database", "alter-database":
 		return w.database(d, name())
+	case "trash-database", "undrop-database", "purge-database": // <name> id=N [as=<name>]
+		return w.trash(d, name())
 	case "create-stable", "drop-stable": // <database>.<table> [first=N]
 		return w.define(d, name())
 	case "create-table": // <database>.<table> group=N: a plain one

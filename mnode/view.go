@@ -39,6 +39,8 @@ type View struct {
 	Failovers []Failover `json:",omitempty"`
 	// Level is what all members can read. Whoever writes what older programs can't asks it.
 	Level level.Level `json:",omitzero" level:"1"`
+	// Trash holds the dropped databases that are kept, in the order of their drops.
+	Trash []Trashed `json:",omitempty" level:"4"`
 }
 
 // Cluster is what its hosts have in common.
@@ -172,11 +174,11 @@ func (v *View) Group(g id.Group) (Group, bool) {
 }
 
 // Vgroups returns the vgroups of one database, or of all with an empty name,
-// ordered by group; those that are being dropped are left out.
+// ordered by group; those of dropped databases are left out.
 func (v *View) Vgroups(database string) []Group {
 	var out []Group
 	for _, g := range v.Groups {
-		if g.Database != "" && g.State != Dropping && (database == "" || g.Database == database) {
+		if g.Database != "" && g.State != Dropping && !v.InTrash(g.ID) && (database == "" || g.Database == database) {
 			out = append(out, g)
 		}
 	}
@@ -205,6 +207,7 @@ func (v *View) clone() *View {
 	c.Users = slices.Clone(v.Users)
 	c.Databases = slices.Clone(v.Databases)
 	c.Groups = slices.Clone(v.Groups)
+	c.Trash = slices.Clone(v.Trash)
 	c.Recent = slices.Clone(v.Recent)
 	for i := range c.Users {
 		c.Users[i].Grants = slices.Clone(c.Users[i].Grants)

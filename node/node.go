@@ -237,6 +237,7 @@ func (n *Node) start() {
 	n.parts.start("host", n.host.Run)
 	n.parts.start("last holder", n.last.run)
 	n.parts.start("scrub", n.scrubber.run)
+	n.parts.start("purger", (&purger{trash: n.trash, tight: n.space.tight, purge: n.engine.Purge, log: n.log}).run)
 	n.parts.start("give way", n.giveWay)
 	n.parts.start("gossip", n.runGossip)
 	n.parts.start("alarms", n.alarms.run)
@@ -281,9 +282,10 @@ func (n *Node) newHTTP() error {
 	}
 	memory := statementMemory(c.StatementMemory)
 	n.engine = query.New(query.Config{
-		Memory:  memory,
-		Pace:    n.groups.Pace,
-		MaxWait: c.MaxRetryWaitTime, Zone: zone, Boot: n.host.Boot(),
+		Memory:    memory,
+		DropGrace: c.DropGrace,
+		Pace:      n.groups.Pace,
+		MaxWait:   c.MaxRetryWaitTime, Zone: zone, Boot: n.host.Boot(),
 		Variables: c.Variables(), Shared: c.Shared(),
 	}, cluster{n.host, n.alarms}, n.log)
 	for method, h := range n.engine.Handlers() {

@@ -44,10 +44,11 @@ type cluster struct {
 	*alarms
 }
 
-// Vnode is this host's replica of a group, if it has one.
+// Vnode is this host's replica of a group, if it has one that serves clients. A host that
+// has not heard of a DROP DATABASE must not write into the trash.
 func (c cluster) Vnode(g id.Group) (*vnode.Vnode, bool) {
 	s, ok := c.Shard(g)
-	if !ok {
+	if !ok || c.View().InTrash(g) {
 		return nil, false
 	}
 	return s.(*vnode.Vnode), true // openShard makes no other kind

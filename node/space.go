@@ -110,6 +110,15 @@ func nearlyLow(free, size uint64, replicas int, was bool) bool {
 	return free < least
 }
 
+// tight reports whether dropped data has to go now: with less room a copy is refused, and
+// with half of it rows are.
+func (s *space) tight() bool {
+	want := wanted(s.replicas()) * 2
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.mu.size > 0 && s.mu.free < want
+}
+
 // findings is what is wrong with the disk of a host of this name.
 func (s *space) findings(host string) []alarm.Finding {
 	s.mu.Lock()

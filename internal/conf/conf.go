@@ -44,6 +44,7 @@ type Config struct {
 	WaitReplicaTimeout time.Duration // silence of a replica until the arbitrator is fed; default 250 ms, or half of ElectionTimeout
 	ElectionTimeout    time.Duration // silence of a leader until an election; default 500 ms
 	WALKeepForReplica  uint64        // bytes of a group's log kept for a replica that is away; default 1 GiB
+	DropGrace          time.Duration // for which what is dropped can be undropped; default 1 day
 	ScrubInterval      time.Duration // from one check of everything stored to the next, zero for none; default 1 day
 	MaxRetryWaitTime   time.Duration // how long a statement waits for a master; default 20 s
 

@@ -153,6 +153,8 @@ const (
 	ShowCreateDatabase
 	ShowCreateTable
 	ShowCreateStable
+	ShowDroppedDatabases
+	ShowDroppedTables
 )
 
 // Show is SHOW, of any kind.

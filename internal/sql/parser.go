@@ -170,6 +170,10 @@ func (p *parser) statement() Statement {
 		return p.create()
 	case p.accept("drop"):
 		return p.drop()
+	case p.accept("undrop"):
+		return p.undrop()
+	case p.accept("purge"):
+		return &Purge{p.dropped()}
 	case p.accept("alter"):
 		return p.alter()
 	case p.accept("grant"):

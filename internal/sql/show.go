@@ -11,6 +11,8 @@ var shows = []struct {
 	{[]string{"databases"}, ShowDatabases, RightNone},
 	{[]string{"tables"}, ShowTables, RightSee},
 	{[]string{"stables"}, ShowStables, RightSee},
+	{[]string{"dropped", "databases"}, ShowDroppedDatabases, RightSuper},
+	{[]string{"dropped", "tables"}, ShowDroppedTables, RightWrite},
 	{[]string{"dnodes"}, ShowDnodes, RightSysinfo},
 	{[]string{"mnodes"}, ShowMnodes, RightSysinfo},
 	{[]string{"vgroups"}, ShowVgroups, RightSysinfo},
@@ -35,7 +37,9 @@ var shows = []struct {
 
 // inDatabase reports whether k lists what is in one database, so that SHOW
 // db.TABLES may say which.
-func (k ShowKind) inDatabase() bool { return k == ShowTables || k == ShowStables || k == ShowVgroups }
+func (k ShowKind) inDatabase() bool {
+	return k == ShowTables || k == ShowStables || k == ShowVgroups || k == ShowDroppedTables
+}
 
 // show reads what follows SHOW.
 func (p *parser) show() Statement {

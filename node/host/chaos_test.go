@@ -122,7 +122,7 @@ func (c *chaos) statements(seed uint64, stop <-chan struct{}) {
 		}
 		if c.alive[name] && rng.IntN(2) == 0 {
 			delete(c.alive, name)
-			if err := h.DropDatabase(ctx, name); err == nil {
+			if err := h.Exec(ctx, mnode.DropDatabase{Name: name}); err == nil {
 				c.gone[name] = true
 			}
 		}

@@ -224,11 +224,11 @@ func (s *leaderSearch) members() []id.UUID {
 }
 
 // dropped reports whether the group was dropped, as far as this host knows: nobody will
-// lead it again.
+// answer for it.
 func (s *leaderSearch) dropped() bool {
 	v := s.h.View()
 	g, known := v.Group(s.group)
-	return s.group != id.Mnode && (known && g.State == mnode.Dropping || !known && s.group < v.NextGroup)
+	return s.group != id.Mnode && (known && g.State == mnode.Dropping || v.InTrash(s.group) || !known && s.group < v.NextGroup)
 }
 
 // droppedError says what is known of a request to a group that is gone.

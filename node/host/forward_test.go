@@ -5,6 +5,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 )
 
@@ -36,7 +37,7 @@ func TestRepeatedStatementIsDoneOnce(t *testing.T) {
 		asked.mu.Lock()
 		asked.unheard = callPrefix + methodExec
 		asked.mu.Unlock()
-		if err := asked.DropDatabase(t.Context(), "demo"); err != nil {
+		if err := asked.Exec(t.Context(), mnode.DropDatabase{Name: "demo"}); err != nil {
 			t.Errorf("got %v, want that the database is dropped", err)
 		}
 		if asked.mu.Lock(); asked.unheard != "" {

@@ -77,7 +77,7 @@ func TestDatabaseLivesAndDies(t *testing.T) {
 		tc.until("both have it", func() bool {
 			return strings.Join(rows(a, db.Groups[0]), " ") == "one two" && strings.Join(rows(b, db.Groups[0]), " ") == "one two"
 		})
-		if err := b.DropDatabase(t.Context(), "demo"); err != nil {
+		if err := b.Exec(t.Context(), mnode.DropDatabase{Name: "demo"}); err != nil {
 			t.Fatal(err)
 		}
 		tc.until("nothing is left", func() bool {
@@ -166,7 +166,7 @@ func TestForwardToADroppedGroup(t *testing.T) {
 		_, a, b := pair(t)
 		db := createDemo(t, a, 1)
 		write(t, b, db.Groups[0], "one")
-		if err := a.DropDatabase(t.Context(), "demo"); err != nil {
+		if err := a.Exec(t.Context(), mnode.DropDatabase{Name: "demo"}); err != nil {
 			t.Fatal(err)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)

@@ -229,9 +229,10 @@ func (h *Host) AlterDatabase(context.Context, string, int64) error {
 	return &mnode.Error{Code: mnode.CodeOptions, Text: "Invalid database options: ALTER DATABASE is not supported in this version"}
 }
 
-// DropDatabase frees the name; the shards are removed in the background.
-func (h *Host) DropDatabase(ctx context.Context, name string) error {
-	_, err := h.exec(ctx, mnode.DropDatabase{Name: name})
+// Exec runs a command that needs nothing of this host but the way to the mnode master.
+// It returns once this host's View holds the change.
+func (h *Host) Exec(ctx context.Context, c mnode.Command) error {
+	_, err := h.exec(ctx, c)
 	return err
 }
 

@@ -117,7 +117,7 @@ func (h *Host) Overview() Overview {
 	for _, g := range v.Groups {
 		row := h.groupRow(g, hosts)
 		if g.ID != id.Mnode {
-			if g.State != mnode.Dropping {
+			if g.State != mnode.Dropping && !v.InTrash(g.ID) {
 				o.Groups = append(o.Groups, row)
 			}
 			continue

@@ -92,7 +92,7 @@ func TestRestoreOfTheOnlyCopy(t *testing.T) {
 		if err := a.RestoreDnode(t.Context(), 2, ""); err == nil || !strings.Contains(err.Error(), "only copy of a part of database single") {
 			t.Errorf("got %v, want a word on what would be lost", err)
 		}
-		if err := a.DropDatabase(t.Context(), "single"); err != nil {
+		if err := a.Exec(t.Context(), mnode.DropDatabase{Name: "single"}); err != nil {
 			t.Fatal(err)
 		}
 		if err := a.RestoreDnode(t.Context(), 2, ""); err != nil {

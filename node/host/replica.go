@@ -76,7 +76,7 @@ func found(x replicaRecord, inLog bool) replica {
 func (r replica) as(v *mnode.View, self id.UUID) replica {
 	g, _ := v.Group(r.Group)
 	m, _ := g.On(self)
-	db, _ := v.Database(g.Database)
+	db, _ := v.DatabaseOf(g)
 	r.Replica, r.Epoch, r.Database, r.Options = m.Replica, g.Epoch, g.Database, db.Options
 	return r
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"strconv"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -32,7 +33,7 @@ func (e *Engine) administer(ctx context.Context, s Session, parsed sql.Statement
 	case *sql.CreateDatabase:
 		err = e.createDatabase(ctx, s, q)
 	case *sql.DropDatabase:
-		err = e.cluster.DropDatabase(ctx, q.Name)
+		err = e.cluster.Exec(ctx, mnode.DropDatabase{Name: q.Name, Grace: e.grace(time.Now())})
 		if q.IfExists && errors.Is(err, &mnode.Error{Code: mnode.CodeNoDatabase}) {
 			err = nil
 		}

@@ -34,6 +34,15 @@ func audited(q sql.Statement) bool {
 	return true
 }
 
+// drops reports whether a statement takes data away or brings it back: the log has each one.
+func drops(q sql.Statement) bool {
+	switch q.(type) {
+	case *sql.DropDatabase, *sql.DropTable, *sql.Undrop, *sql.Purge:
+		return true
+	}
+	return false
+}
+
 // audit logs who has changed the cluster, or wanted to without the right to.
 func (e *Engine) audit(s Session, q sql.Statement, err error) {
 	if !audited(q) {
@@ -49,14 +58,14 @@ func (e *Engine) audit(s Session, q sql.Statement, err error) {
 	if denied {
 		what = "" // whoever tries may try a thousand things a second
 	}
-	if !e.changes.first(s.User + "\x00" + s.Address + "\x00" + what) {
+	if (denied || !drops(q)) && !e.changes.first(s.User+"\x00"+s.Address+"\x00"+what) {
 		return
 	}
 	if denied {
 		e.log.Warn("statement refused for want of a right", "user", s.User, "from", s.Address, "statement", statement)
 		return
 	}
-	e.log.Info("changed by a client", "user", s.User, "from", s.Address, "statement", statement)
+	e.log.Info("changed by a client", "user", s.User, "from", s.Address, "statement", statement, "in_database", s.Database)
 }
 
 // first reports whether this was not said within the last minute.

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -43,7 +44,7 @@ func (e *Engine) dropStables(ctx context.Context, s Session, q *sql.DropTable) e
 
 func (e *Engine) dropStable(ctx context.Context, db mnode.Database, name string, ifExists bool) error {
 	drop := sql.DropTable{Stable: true, Tables: []sql.DroppedTable{{Table: sql.TableName{Name: name}}}}
-	return e.define(ctx, db, mnode.Define{Table: name, Drop: true, Lenient: ifExists, Text: drop.String()})
+	return e.define(ctx, db, mnode.Define{Table: name, Drop: true, Lenient: ifExists, Text: drop.String(), Grace: e.grace(time.Now())})
 }
 
 func (e *Engine) define(ctx context.Context, db mnode.Database, d mnode.Define) error {
@@ -87,7 +88,14 @@ func decodeOrder(body []byte) (vnode.Op, error) {
 		if !q.Stable || len(q.Tables) != 1 {
 			break
 		}
+		if o.Grace != (mnode.Grace{}) {
+			return vnode.Trash{Name: q.Tables[0].Table.Name, Stable: true, IfExists: o.Lenient, Grace: vnode.Grace(o.Grace), Numbered: n}, nil
+		}
 		return vnode.DropStable{Name: q.Tables[0].Table.Name, IfExists: o.Lenient, Numbered: n}, nil
+	case *sql.Undrop, *sql.Purge:
+		if u := untrashOf(q); u.Of.Name != "" {
+			return u.op(n), nil
+		}
 	}
 	return nil, unsupported("order " + o.Text)
 }

@@ -46,6 +46,7 @@ type Cluster interface {
 
 	// What changes the metadata. Each waits until this host's own View holds
 	// the change.
+	Exec(ctx context.Context, c mnode.Command) error
 	CreateDnode(ctx context.Context, endPoint, proof string) (id.Host, error)
 	DropDnode(ctx context.Context, n id.Host) error
 	RestoreDnode(ctx context.Context, n id.Host, proof string) error
@@ -54,7 +55,6 @@ type Cluster interface {
 	CreateDatabase(ctx context.Context, name string, o mnode.Options, owner string) error
 	AlterDatabase(ctx context.Context, name string, keepMinutes int64) error
 	AlterReplica(ctx context.Context, name string, replica int) error
-	DropDatabase(ctx context.Context, name string) error
 	Define(ctx context.Context, d mnode.Define) error
 	CreateUser(ctx context.Context, name, password string, a mnode.Account) error
 	AlterUser(ctx context.Context, name, password string, a mnode.Account) error // without a password: it stays
@@ -70,6 +70,8 @@ type Config struct {
 	Zone    *time.Location // of time literals without one (timezone); default the system's
 	Boot    uint64         // of this process: with a count it names a statement (R46)
 	Memory  int64          // bytes that all statements may take together (statementMemory); default 1 GiB
+	// DropGrace is how long what is dropped can be undropped. Default: not at all.
+	DropGrace time.Duration
 	// Pace waits until so many bytes of a backup may be read. Default: at once.
 	Pace func(ctx context.Context, bytes int) error
 	// Variables are the configuration of this host, Shared those that must be
@@ -118,7 +120,7 @@ func (e *Engine) Run(ctx context.Context, s Session, statement []byte) (*Result,
 	}
 	most := e.config.MaxWait
 	switch parsed.(type) {
-	case *sql.CreateDatabase, *sql.CreateTable, *sql.DropTable:
+	case *sql.CreateDatabase, *sql.CreateTable, *sql.DropTable, *sql.Undrop, *sql.Purge:
 		most += createGrace
 	}
 	waiting, cancel := context.WithTimeoutCause(ctx, most, outcome.ErrWaited)
@@ -173,6 +175,8 @@ func (e *Engine) run(ctx context.Context, s Session, parsed sql.Statement, text 
 		return e.describe(ctx, s, q)
 	case *sql.CreateTable, *sql.CreateChildTables, *sql.DropTable:
 		return e.tables(ctx, s, parsed, moment, text)
+	case *sql.Undrop, *sql.Purge:
+		return &Result{}, e.untrash(ctx, s, untrashOf(q))
 	}
 	return e.administer(ctx, s, parsed)
 }

@@ -243,6 +243,8 @@ func (e *Engine) runPart(ctx context.Context, r *request) (*part, error) {
 		return e.showPart(ctx, v, q)
 	case *sql.CreateTable, *sql.CreateChildTables, *sql.DropTable:
 		return e.tablesPart(ctx, v, r)
+	case *sql.Undrop, *sql.Purge:
+		return untrashPart(ctx, v, r.id, untrashOf(q))
 	}
 	return nil, unsupported("forwarding of " + r.text)
 }

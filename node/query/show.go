@@ -24,6 +24,10 @@ func (e *Engine) show(ctx context.Context, s Session, q *sql.Show, text string) 
 		return e.showClusterDatabases(s), nil
 	case sql.ShowTables, sql.ShowStables:
 		return e.showTables(ctx, s, q, text)
+	case sql.ShowDroppedDatabases:
+		return e.showDroppedDatabases(), nil
+	case sql.ShowDroppedTables:
+		return e.showDroppedTables(ctx, s, q)
 	case sql.ShowDnodes:
 		return e.showDnodes(), nil
 	case sql.ShowMnodes:
@@ -192,6 +196,9 @@ func (e *Engine) showTables(ctx context.Context, s Session, q *sql.Show, stateme
 func (e *Engine) showPart(ctx context.Context, v *vnode.Vnode, q *sql.Show) (*part, error) {
 	if err := v.Read(ctx); err != nil {
 		return nil, err
+	}
+	if q.Kind == sql.ShowDroppedTables {
+		return droppedPart(v), nil
 	}
 	title := "table_name"
 	if q.Kind == sql.ShowStables {

@@ -135,6 +135,7 @@ func (e *Engine) tablesPart(ctx context.Context, v *vnode.Vnode, r *request) (*p
 			}
 		}
 	case *sql.DropTable:
+		d.grace = e.grace(r.moment.Now)
 		return d.drop(ctx, q)
 	}
 	return &part{}, err
@@ -142,9 +143,10 @@ func (e *Engine) tablesPart(ctx context.Context, v *vnode.Vnode, r *request) (*p
 
 // ddl is one statement about tables at one group.
 type ddl struct {
-	v  *vnode.Vnode
-	db mnode.Database
-	r  *request
+	v     *vnode.Vnode
+	db    mnode.Database
+	r     *request
+	grace mnode.Grace // of what it drops
 
 	done bool // some of it
 }
@@ -208,7 +210,11 @@ func (d *ddl) drop(ctx context.Context, q *sql.DropTable) (*part, error) {
 		case d.v.Stable(name) != nil:
 			add(name, 1)
 		case d.v.Table(name) != nil:
-			if err := d.write(ctx, vnode.DropTable{Name: name, IfExists: true}, i); err != nil {
+			var op vnode.Op = vnode.DropTable{Name: name, IfExists: true}
+			if d.grace != (mnode.Grace{}) {
+				op = vnode.Trash{Name: name, IfExists: true, Grace: vnode.Grace(d.grace)}
+			}
+			if err := d.write(ctx, op, i); err != nil {
 				return nil, err
 			}
 			add(name, 0)

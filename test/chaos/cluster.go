@@ -45,7 +45,7 @@ func run(ctx context.Context) (err error) {
 		}()
 	}
 	fmt.Printf("seed %d, logs in %s\n", *seed, home)
-	r, err := rig.New(home, rig.Options{Bin: *bin, Disks: true, Config: []string{shortLog}})
+	r, err := rig.New(home, rig.Options{Bin: *bin, Disks: true, Config: []string{shortLog, "dropGrace 1s"}})
 	if err != nil {
 		return err
 	}

@@ -47,6 +47,7 @@ func TestSecretOfIdleArbitrator(t *testing.T) {
 	query(t, cl.c, "CREATE DATABASE d REPLICA 2")
 	await(t, "the arbitrator votes", asked)
 	query(t, cl.c, "DROP DATABASE d")
+	query(t, cl.c, "PURGE DATABASE d")
 	quiet(t, cl.c)
 	query(t, cl.c, "ALTER CLUSTER SECRET")
 	for _, h := range cl.hosts {

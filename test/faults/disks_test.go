@@ -227,3 +227,18 @@ func (cl *cluster) writeUntilRefused(name string, why ...string) {
 		}
 	}
 }
+
+// TestTrashMakesRoom: a dropped database goes before its time, and before rows are refused.
+func TestTrashMakesRoom(t *testing.T) {
+	cl := newCluster(t, rig.Options{Disks: true})
+	cl.write(rig.A)
+	master, other := cl.roles()
+	cl.must(cl.SQL(t.Context(), master, "CREATE DATABASE old REPLICA 2 VGROUPS 1"), cl.SQL(t.Context(), master, "DROP DATABASE old"))
+	cl.says(master, "SHOW DROPPED DATABASES", `"old"`)
+	cl.must(cl.FillDisk(other, 300<<20))
+	cl.says(master, "SHOW DROPPED DATABASES", `"rows":0`)
+	cl.await("the log says why", func() bool { return cl.Logged(other, "the disk needs the room") })
+	cl.write(master, other)
+	cl.must(cl.EmptyDisk(other))
+	cl.intact()
+}

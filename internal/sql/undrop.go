@@ -1,0 +1,73 @@
+package sql
+
+import (
+	"fmt"
+	"math"
+)
+
+// Dropped names a database or table that was dropped and is still kept.
+type Dropped struct {
+	Of TableName // without a name: the database
+	ID int64     // as SHOW DROPPED lists it; zero: only one has that name
+}
+
+// Undrop is UNDROP DATABASE d [ID n] [AS name] or UNDROP TABLE t [ID n].
+type Undrop struct {
+	Dropped
+	As string // of a database; empty: the name that it had
+}
+
+// Purge is PURGE DATABASE d [ID n] or PURGE TABLE t [ID n].
+type Purge struct{ Dropped }
+
+// undrop reads what follows UNDROP.
+func (p *parser) undrop() Statement {
+	s := &Undrop{Dropped: p.dropped()}
+	if s.Of.Name == "" && p.accept("as") {
+		s.As = p.ident(MaxDatabaseName)
+	}
+	return s
+}
+
+func (p *parser) dropped() (d Dropped) {
+	switch {
+	case p.accept("database"):
+		d.Of.Database = p.ident(MaxDatabaseName)
+	case p.accept("table"), p.accept("stable"):
+		d.Of = p.tableName()
+	default:
+		p.unexpected()
+	}
+	if p.accept("id") {
+		d.ID = int64(p.uint(math.MaxInt64))
+	}
+	return d
+}
+
+func (d Dropped) String() string {
+	id := when(d.ID != 0, fmt.Sprintf(" ID %d", d.ID))
+	if d.Of.Name == "" {
+		return "DATABASE " + quoteName(d.Of.Database) + id
+	}
+	return "TABLE " + d.Of.String() + id
+}
+
+func (s *Undrop) String() string {
+	if s.As != "" {
+		return "UNDROP " + s.Dropped.String() + " AS " + quoteName(s.As)
+	}
+	return "UNDROP " + s.Dropped.String()
+}
+
+func (s *Purge) String() string { return "PURGE " + s.Dropped.String() }
+
+// Needs implements Statement: an account may bring back what it may drop.
+func (s *Undrop) Needs() []Need {
+	if s.Of.Name == "" {
+		return super
+	}
+	return []Need{s.Of.whole(RightWrite)}
+}
+
+// Needs implements Statement: only a super user makes a drop final.
+func (*Purge) Needs() []Need { return super }

@@ -1,0 +1,146 @@
+package mnode
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+)
+
+// A database in the trash has given up its name and its grants. Its vgroups serve no client,
+// and are looked after as all others: they follow a host that is replaced.
+//
+//	     DropDatabase with a Grace           PurgeDatabase
+//	live ─────────────────────────▶ trash ─────────────────▶ vgroups dropping
+//	  ▲                               │
+//	  └─────── UndropDatabase ────────┘
+
+// Grace says when something was dropped and until when it is kept, in milliseconds since
+// 1970. Dropped tells namesakes in the trash apart. Zero: it is not kept.
+type Grace struct{ Dropped, Until int64 }
+
+// Trashed is a database in the trash.
+type Trashed struct {
+	Database
+	Grace
+	Definitions []Definition `json:",omitempty"` // that were unfinished: they go on if it comes back
+}
+
+// maxTrashed bounds the databases in the trash, as each costs its hosts memory and files.
+// When full, the one goes that lived shortest: scratch databases push out no real one.
+const maxTrashed = 16
+
+type (
+	// UndropDatabase brings back what was dropped under a name at a time, under the name As.
+	UndropDatabase struct {
+		Name    string
+		Dropped int64
+		As      string
+	}
+
+	// PurgeDatabase removes it for good.
+	PurgeDatabase struct {
+		Name    string
+		Dropped int64
+	}
+)
+
+func (UndropDatabase) kind() kind { return kindUndropDatabase }
+func (PurgeDatabase) kind() kind  { return kindPurgeDatabase }
+
+// trash keeps a database that is being dropped.
+func (v *View) trash(db Database, g Grace) {
+	if len(v.Trash) >= maxTrashed {
+		lived := func(t Trashed) int64 { return t.Dropped - t.Created.UnixMilli() }
+		t := slices.MinFunc(v.Trash, func(a, b Trashed) int { return cmp.Compare(lived(a), lived(b)) })
+		v.purge(v.trashed(t.Name, t.Dropped))
+	}
+	for v.trashed(db.Name, g.Dropped) >= 0 { // the clocks of hosts differ
+		g.Dropped++
+	}
+	t := Trashed{Database: db, Grace: g}
+	for _, d := range v.Definitions {
+		if d.Database == db.Name {
+			t.Definitions = append(t.Definitions, d)
+		}
+	}
+	v.Trash = append(v.Trash, t)
+}
+
+// trashed is the place of a database in the trash, or -1.
+func (v *View) trashed(name string, dropped int64) int {
+	return slices.IndexFunc(v.Trash, func(t Trashed) bool { return t.Name == name && t.Dropped == dropped })
+}
+
+// NotInTrash is the refusal to undrop or purge a database that is not kept.
+func NotInTrash(name string) *Error {
+	return fail(CodeNoDatabase, "Database not exist: no such dropped database %s is kept: see SHOW DROPPED DATABASES", name)
+}
+
+func (c UndropDatabase) apply(v *View, _ time.Time) Result {
+	i := v.trashed(c.Name, c.Dropped)
+	if i < 0 {
+		return Result{Err: NotInTrash(c.Name)}
+	}
+	if err := checkDatabaseName(c.As); err != nil {
+		return refuseWith(err)
+	}
+	if _, taken := v.Database(c.As); taken {
+		return refuse(CodeDatabaseExists, "Database already exists: %s; put the dropped one beside it: UNDROP DATABASE %s AS %s_old", c.As, c.Name, c.As)
+	}
+	t := v.Trash[i]
+	v.Trash = slices.Delete(v.Trash, i, i+1)
+	t.Name = c.As
+	v.addDatabase(t.Database)
+	for _, n := range t.Groups {
+		v.group(n).Database = c.As
+	}
+	for _, d := range t.Definitions {
+		d.Database = c.As
+		v.Definitions = append(v.Definitions, d)
+	}
+	slices.SortFunc(v.Definitions, func(a, b Definition) int { return cmp.Compare(a.Number, b.Number) })
+	return Result{}
+}
+
+func (c PurgeDatabase) apply(v *View, _ time.Time) Result {
+	i := v.trashed(c.Name, c.Dropped)
+	if i < 0 {
+		return Result{Err: NotInTrash(c.Name)}
+	}
+	v.purge(i)
+	return Result{}
+}
+
+func (v *View) purge(i int) {
+	v.dropGroups(v.Trash[i].Database)
+	v.Trash = slices.Delete(v.Trash, i, i+1)
+}
+
+// InTrash reports whether a group belongs to a database in the trash.
+func (v *View) InTrash(g id.Group) bool { return v.trashedWith(g) != nil }
+
+func (v *View) trashedWith(g id.Group) *Trashed {
+	for i := range v.Trash {
+		if slices.Contains(v.Trash[i].Groups, g) {
+			return &v.Trash[i]
+		}
+	}
+	return nil
+}
+
+// DatabaseOf returns the database of a vgroup, also from the trash.
+func (v *View) DatabaseOf(g Group) (Database, bool) {
+	if t := v.trashedWith(g.ID); t != nil {
+		return t.Database, true
+	}
+	return v.Database(g.Database)
+}
+
+// needs is the refusal to give up a dnode without which t can't be kept. It names the id:
+// a live database may have the same name.
+func (t *Trashed) needs(n id.Host) *Error {
+	return fail(CodeConflict, "dnode %d is needed for the dropped database %s, which is kept until %s: wait, or if nobody will want it back type PURGE DATABASE %s ID %d",
+		n, t.Name, time.UnixMilli(t.Until).UTC().Format(time.RFC3339), t.Name, t.Dropped)
+}

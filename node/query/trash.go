@@ -1,0 +1,213 @@
+package query
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/vnode"
+)
+
+// UNDROP, PURGE and SHOW DROPPED. The mnode keeps dropped databases, and each vgroup its
+// dropped tables. A super table leaves the trash as it came there: in all vgroups or in none.
+
+// grace is that of a drop at now; zero if nothing is to be kept, or an older host could not.
+func (e *Engine) grace(now time.Time) mnode.Grace {
+	if e.config.DropGrace == 0 || !e.cluster.View().Level.Has(level.Trash) {
+		return mnode.Grace{}
+	}
+	return mnode.Grace{Dropped: now.UnixMilli(), Until: now.Add(e.config.DropGrace).UnixMilli()}
+}
+
+// untrash is a statement that takes something out of the trash: UNDROP or PURGE.
+type untrash struct {
+	sql.Undrop
+	purge bool
+}
+
+func untrashOf(q sql.Statement) untrash {
+	if p, ok := q.(*sql.Purge); ok {
+		return untrash{Undrop: sql.Undrop{Dropped: p.Dropped}, purge: true}
+	}
+	return untrash{Undrop: *q.(*sql.Undrop)}
+}
+
+func (u untrash) statement() sql.Statement {
+	if u.purge {
+		return &sql.Purge{Dropped: u.Dropped}
+	}
+	return &u.Undrop
+}
+
+func (u untrash) op(n vnode.Numbered) vnode.Op {
+	op := vnode.Undrop{Name: u.Of.Name, Dropped: u.ID, Numbered: n}
+	if u.purge {
+		return vnode.Purge(op)
+	}
+	return op
+}
+
+// means reports whether the statement may be about what was dropped under a name at a time.
+func (u untrash) means(name string, dropped int64) bool {
+	return name == cmp.Or(u.Of.Name, u.Of.Database) && (u.ID == 0 || u.ID == dropped)
+}
+
+// ambiguous refuses to guess: an id names the one that is meant.
+func (u untrash) ambiguous(list string, n int, last int64) error {
+	u.ID = last
+	return &sql.Error{Code: sql.CodeInvalid, Text: fmt.Sprintf(
+		"Invalid parameters: %d of that name were dropped; SHOW DROPPED %s lists their ids. For the last one: %s", n, list, u.statement())}
+}
+
+func (e *Engine) untrash(ctx context.Context, s Session, u untrash) error {
+	if u.Of.Name == "" {
+		return e.untrashDatabase(ctx, u)
+	}
+	db, err := e.database(ctx, inDatabase(s, u.Of))
+	if err != nil {
+		return err
+	}
+	if !e.cluster.View().Level.Has(level.Trash) {
+		return vnode.ErrNotInTrash
+	}
+	q := u.statement()
+	p, err := e.part(ctx, &request{
+		group: shardOf(u.Of.Name, db.Groups), id: e.next(1), database: db.Name, moment: sql.Moment{Zone: e.config.Zone}, text: q.String(), parsed: q,
+	})
+	if err != nil || p.rows == 0 {
+		return err
+	}
+	if len(p.columns) != 1 {
+		return errPart
+	}
+	u.ID = p.columns[0].Value(0).Int
+	return e.define(ctx, db, mnode.Define{Table: u.Of.Name, InTrash: true, Text: u.statement().String()})
+}
+
+func (e *Engine) untrashDatabase(ctx context.Context, u untrash) error {
+	v, err := e.cluster.Refresh(ctx)
+	if err != nil {
+		return err
+	}
+	var found []int64
+	for _, t := range v.Trash {
+		if u.means(t.Name, t.Dropped) {
+			found = append(found, t.Dropped)
+		}
+	}
+	switch name := u.Of.Database; {
+	case len(found) == 0:
+		return mnode.NotInTrash(name)
+	case len(found) > 1:
+		return u.ambiguous("DATABASES", len(found), found[len(found)-1])
+	case u.purge:
+		return e.cluster.Exec(ctx, mnode.PurgeDatabase{Name: name, Dropped: found[0]})
+	default:
+		return e.cluster.Exec(ctx, mnode.UndropDatabase{Name: name, Dropped: found[0], As: cmp.Or(u.As, name)})
+	}
+}
+
+// untrashPart runs the statement in the group that the name hashes to. A super table stays
+// as it is: the answer is a row with its id.
+func untrashPart(ctx context.Context, v *vnode.Vnode, who vnode.StatementID, u untrash) (*part, error) {
+	if err := v.Read(ctx); err != nil {
+		return nil, err
+	}
+	if _, repeated := v.Outcome(who); repeated {
+		return &part{}, nil
+	}
+	var found []*vnode.Trashed
+	for _, t := range v.Trashed() {
+		if u.means(t.Name, t.Dropped) {
+			found = append(found, t)
+		}
+	}
+	if len(found) == 0 {
+		return nil, vnode.ErrNotInTrash
+	}
+	last := found[len(found)-1]
+	if len(found) > 1 && u.ID == 0 {
+		return nil, u.ambiguous("TABLES", len(found), last.Dropped)
+	}
+	if u.ID = last.Dropped; last.Stable != nil {
+		t := newTable(column("id", sql.TypeBigInt))
+		t.add(integer(u.ID))
+		return &part{columns: t.columns, rows: t.rows}, nil
+	}
+	_, err := v.Write(ctx, vnode.Statement{ID: who, Op: u.op(vnode.Numbered{})})
+	return &part{}, err
+}
+
+var droppedColumns = []sql.Column{
+	varchar("name", vnode.MaxNameBytes), varchar("type", 12), column("id", sql.TypeBigInt),
+	column("drop_time", sql.TypeTimestamp), column("kept_until", sql.TypeTimestamp),
+}
+
+func droppedRow(name, kind string, g mnode.Grace) []sql.Value {
+	return []sql.Value{text(name), text(kind), integer(g.Dropped), instant(g.Dropped), instant(g.Until)}
+}
+
+func (e *Engine) showDroppedDatabases() *Result {
+	list := newTable(droppedColumns...)
+	for _, t := range e.cluster.View().Trash {
+		list.add(droppedRow(t.Name, "database", t.Grace)...)
+	}
+	return list.result(sql.Millisecond)
+}
+
+// showDroppedTables lists the trash of a database by name.
+func (e *Engine) showDroppedTables(ctx context.Context, s Session, q *sql.Show) (*Result, error) {
+	db, err := e.database(ctx, cmp.Or(q.Database, s.Database))
+	if err != nil {
+		return nil, err
+	}
+	all := newTable(droppedColumns...)
+	if !e.cluster.View().Level.Has(level.Trash) {
+		return all.result(sql.Millisecond), nil
+	}
+	answers, err := e.parts(ctx, &request{database: db.Name, text: q.String(), parsed: q, moment: sql.Moment{Zone: s.Zone}}, db.Groups)
+	if err != nil {
+		return nil, err
+	}
+	row := make([]sql.Value, len(droppedColumns))
+	for g, p := range answers {
+		if len(p.columns) != len(row) {
+			return nil, errPart
+		}
+		for i := range p.rows {
+			for c := range row {
+				row[c] = p.columns[c].Value(i)
+			}
+			if shardOf(row[0].Text, db.Groups) == db.Groups[g] { // every group has the super tables
+				all.add(row...)
+			}
+		}
+	}
+	sorted := &part{columns: all.columns, rows: all.rows}
+	sortPart(sorted, []sortKey{{}})
+	return &Result{Columns: sorted.columns, Rows: sorted.rows}, nil
+}
+
+// droppedPart lists the trash of one group.
+func droppedPart(v *vnode.Vnode) *part {
+	list := newTable(droppedColumns...)
+	for _, t := range v.Trashed() {
+		kind := "table"
+		if t.Stable != nil {
+			kind = "super table"
+		}
+		list.add(droppedRow(t.Name, kind, mnode.Grace(t.Grace))...)
+	}
+	return &part{columns: list.columns, rows: list.rows}
+}
+
+// Purge removes something from the trash for good, as PURGE does, without a client.
+func (e *Engine) Purge(ctx context.Context, d sql.Dropped) error {
+	ctx, cancel := context.WithTimeout(ctx, e.config.MaxWait)
+	defer cancel()
+	return e.untrash(ctx, Session{}, untrashOf(&sql.Purge{Dropped: d}))
+}

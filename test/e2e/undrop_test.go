@@ -1,0 +1,99 @@
+package e2e
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"syscall"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/client"
+)
+
+const createPumps = "CREATE STABLE d.pumps (ts TIMESTAMP, n BIGINT) TAGS (site INT)"
+
+// pumpRound writes one row to each of eight pumps, as a gateway does.
+func pumpRound(t *testing.T, c *client.Client, round int) {
+	t.Helper()
+	statement := "INSERT INTO"
+	for p := range 8 {
+		statement += fmt.Sprintf(" d.p%d USING d.pumps TAGS (%d) VALUES (%d, 1)", p, p, 1_700_000_000_000+round)
+	}
+	query(t, c, statement)
+}
+
+func wantCount(t *testing.T, c *client.Client, table string, want int64) {
+	t.Helper()
+	if got, _ := query(t, c, "SELECT COUNT(*) FROM "+table).Int(0, 0); got != want {
+		t.Errorf("%s has %d rows, want %d", table, got, want)
+	}
+}
+
+// TestUndrop: wrong drops are taken back while a gateway writes on, and hosts die.
+func TestUndrop(t *testing.T) {
+	t.Parallel()
+	_, a, b, c := pairWithTable(t)
+	put(t, c, 0, 5)
+	query(t, c, createPumps)
+	pumpRound(t, c, 1)
+
+	onB := dial(t, b) // it forwards
+	query(t, onB, "DROP TABLE d.t, d.p1")
+	pumpRound(t, c, 2) // makes p1 anew
+	query(t, onB, "DROP STABLE d.pumps")
+	refusedWith(t, c, "SELECT * FROM d.t", 0x2603, "")
+	refusedWith(t, onB, "UNDROP TABLE d.p1", 0x0362, "UNDROP that first")
+	if got := column(t, query(t, onB, "SHOW d.DROPPED TABLES"), "name"); !slices.Equal(got, []string{"p1", "pumps", "t"}) {
+		t.Errorf("dropped are %q", got)
+	}
+	if b.Says(`user=root from=127.0.0.1 statement="DROP STABLE d.pumps"`) != 1 {
+		t.Error("the log does not say who has dropped what")
+	}
+	query(t, c, createPumps)
+	pumpRound(t, c, 3)
+
+	a.End(syscall.SIGKILL)
+	query(t, onB, "UNDROP STABLE d.pumps")
+	wantCount(t, onB, "d.pumps", 23)
+	query(t, onB, "UNDROP TABLE d.p1")
+	wantCount(t, onB, "d.pumps", 24)
+
+	query(t, onB, "CREATE TABLE d.t (ts TIMESTAMP, other DOUBLE)")
+	refusedWith(t, onB, "UNDROP TABLE d.t", 0x0603, "other columns")
+	query(t, onB, "DROP TABLE d.t")
+	refusedWith(t, onB, "UNDROP TABLE d.t", 0x0118, "2 of that name")
+	first, _ := query(t, onB, "SHOW d.DROPPED TABLES").Int(0, 2)
+	query(t, onB, fmt.Sprint("UNDROP TABLE d.t ID ", first))
+	query(t, onB, "PURGE TABLE d.t") // the other one
+	refusedWith(t, onB, "UNDROP TABLE d.t", 0x2603, "SHOW DROPPED TABLES")
+
+	query(t, onB, "DROP DATABASE d")
+	b.End(syscall.SIGKILL)
+	serving(t, b.Start())
+	serving(t, a.Start())
+	query(t, c, "CREATE DATABASE d REPLICA 2")
+	refusedWith(t, c, "SELECT * FROM d.t", 0x2603, "")
+	refusedWith(t, c, "UNDROP DATABASE d", 0x0381, "UNDROP DATABASE d AS d_old")
+	query(t, c, "UNDROP DATABASE d AS d_old")
+	wantCount(t, c, "d_old.t", 5)
+	wantCount(t, c, "d_old.pumps", 24)
+	whole(t, c)
+	sameDigests(t, c, a, b, 29)
+}
+
+func TestDropGraceEnds(t *testing.T) {
+	t.Parallel()
+	h, c := single(t, "dropGrace 1s")
+	query(t, c, "CREATE DATABASE d")
+	query(t, c, createPumps)
+	query(t, c, "CREATE TABLE d.t (ts TIMESTAMP, n BIGINT)")
+	query(t, c, "DROP TABLE d.t, d.pumps")
+	await(t, "the tables are purged", func() bool { return h.Says("dropGrace is over") == 2 })
+	refusedWith(t, c, "UNDROP TABLE d.pumps", 0x2603, "")
+	query(t, c, "DROP DATABASE d")
+	await(t, "the database leaves the disk", func() bool {
+		left, err := os.ReadDir(filepath.Join(h.Dir, "data", "vnode"))
+		return err == nil && len(left) == 0
+	})
+}
