@@ -10,6 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
@@ -167,78 +168,94 @@ func run(t *testing.T, e *Engine, statement string) []string {
 	return lines
 }
 
+const longRows = 250_000
+
 // TestLongResults: what is longer than a page, or than one answer of another host,
-// comes whole, in order, and within its limits.
+// comes whole, in order, and within its limits. Under fake time no statement runs into
+// its deadline, however slow the processor is.
 func TestLongResults(t *testing.T) {
-	const rows = 250_000
-	s, e := sides(t, 0, rows)
-	t.Run("as stored", func(t *testing.T) {
-		before := s.forwards.Load()
-		lines, pages, err := answerOf(t, e, "SELECT ts, v, s, site FROM st")
-		if err != nil || len(lines) != 2*rows || pages < 4 || s.forwards.Load()-before < 2 {
-			t.Fatalf("got %d rows in %d pages, %v, want %d", len(lines), pages, err, 2*rows)
-		}
-		slices.Sort(lines)
-		if n := len(slices.Compact(lines)); n != 2*rows {
-			t.Errorf("%d rows came twice", 2*rows-n)
-		}
+	synctest.Test(t, func(t *testing.T) {
+		s, e := sides(t, 0, longRows)
+		longAsStored(t, s, e)
+		longOverAChangeOfMaster(t, s, e)
+		longOfOneTable(t, e)
+		longWithLimits(t, e)
+		longSorted(t, e)
+		longAggregated(t, e)
 	})
-	t.Run("over a change of master", func(t *testing.T) {
-		r, err := e.Run(t.Context(), Session{User: "root", Database: "d"}, []byte("SELECT ts, v FROM st"))
-		if err != nil {
-			t.Fatal(err)
+}
+
+func longAsStored(t *testing.T, s *side, e *Engine) {
+	before := s.forwards.Load()
+	lines, pages, err := answerOf(t, e, "SELECT ts, v, s, site FROM st")
+	if err != nil || len(lines) != 2*longRows || pages < 4 || s.forwards.Load()-before < 2 {
+		t.Fatalf("got %d rows in %d pages, %v, want %d", len(lines), pages, err, 2*longRows)
+	}
+	slices.Sort(lines)
+	if n := len(slices.Compact(lines)); n != 2*longRows {
+		t.Errorf("%d rows came twice", 2*longRows-n)
+	}
+}
+
+func longOverAChangeOfMaster(t *testing.T, s *side, e *Engine) {
+	r, err := e.Run(t.Context(), Session{User: "root", Database: "d"}, []byte("SELECT ts, v FROM st"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer r.Close()
+	count, more := 0, true
+	for ; more && err == nil; more, err = r.Next(t.Context()) {
+		if count += r.Rows; count > longRows*3/2 {
+			s.taken.Store(true)
 		}
-		defer r.Close()
-		count, more := 0, true
-		for ; more && err == nil; more, err = r.Next(t.Context()) {
-			if count += r.Rows; count > rows*3/2 {
-				s.taken.Store(true)
-			}
+	}
+	s.taken.Store(false)
+	if count != 2*longRows || err != nil {
+		t.Errorf("got %d rows, %v, want %d", count, err, 2*longRows)
+	}
+}
+
+func longOfOneTable(t *testing.T, e *Engine) {
+	up := run(t, e, "SELECT ts FROM cc")
+	down := run(t, e, "SELECT ts FROM cc ORDER BY ts DESC")
+	if len(up) != longRows || !slices.IsSorted(up) {
+		t.Errorf("got %d rows, sorted: %v", len(up), slices.IsSorted(up))
+	}
+	if slices.Reverse(down); !slices.Equal(up, down) {
+		t.Errorf("backwards other rows come: %d", len(down))
+	}
+}
+
+func longWithLimits(t *testing.T, e *Engine) {
+	all := run(t, e, "SELECT ts, site FROM st")
+	for _, c := range [][2]int{{10, 0}, {400_000, 5}, {3, 249_999}, {300_000, 300_000}, {5, 900_000}} {
+		got := run(t, e, fmt.Sprintf("SELECT ts, site FROM st LIMIT %d OFFSET %d", c[0], c[1]))
+		want := all[min(c[1], len(all)):min(c[0]+c[1], len(all))]
+		if !slices.Equal(got, want) {
+			t.Errorf("LIMIT %d OFFSET %d: got %d rows, want %d", c[0], c[1], len(got), len(want))
 		}
-		s.taken.Store(false)
-		if count != 2*rows || err != nil {
-			t.Errorf("got %d rows, %v, want %d", count, err, 2*rows)
-		}
-	})
-	t.Run("of one table", func(t *testing.T) {
-		up := run(t, e, "SELECT ts FROM cc")
-		down := run(t, e, "SELECT ts FROM cc ORDER BY ts DESC")
-		if len(up) != rows || !slices.IsSorted(up) {
-			t.Errorf("got %d rows, sorted: %v", len(up), slices.IsSorted(up))
-		}
-		if slices.Reverse(down); !slices.Equal(up, down) {
-			t.Errorf("backwards other rows come: %d", len(down))
-		}
-	})
-	t.Run("some", func(t *testing.T) {
-		all := run(t, e, "SELECT ts, site FROM st")
-		for _, c := range [][2]int{{10, 0}, {400_000, 5}, {3, 249_999}, {300_000, 300_000}, {5, 900_000}} {
-			got := run(t, e, fmt.Sprintf("SELECT ts, site FROM st LIMIT %d OFFSET %d", c[0], c[1]))
-			want := all[min(c[1], len(all)):min(c[0]+c[1], len(all))]
-			if !slices.Equal(got, want) {
-				t.Errorf("LIMIT %d OFFSET %d: got %d rows, want %d", c[0], c[1], len(got), len(want))
-			}
-		}
-	})
-	t.Run("sorted", func(t *testing.T) {
-		got := run(t, e, "SELECT v FROM st ORDER BY v DESC, ts LIMIT 4 OFFSET 1")
-		if want := []string{"249999", "249998", "249998", "249997"}; !slices.Equal(got, want) {
-			t.Errorf("got %v, want %v", got, want)
-		}
-		if got := run(t, e, "SELECT v FROM st ORDER BY v"); len(got) != 2*rows || got[3] != "1" || got[2*rows-1] != "249999" {
-			t.Errorf("got %d rows, the last %s", len(got), got[len(got)-1])
-		}
-		if got := run(t, e, "SELECT DISTINCT s FROM st ORDER BY s"); len(got) != 5 || got[4] != "'text 4'" {
-			t.Errorf("distinct: got %v", got)
-		}
-	})
-	t.Run("aggregated", func(t *testing.T) {
-		// Some 160 bytes for each window: more than one answer holds.
-		got := run(t, e, "SELECT COUNT(*), MAX(v), MIN(s) FROM st INTERVAL(1a)")
-		if want := fmt.Sprintf("2 %d 'text 4'", (rows-1)*7919%rows); len(got) != rows || got[0] != "2 0 'text 0'" || got[rows-1] != want {
-			t.Errorf("got %d windows, the last %s", len(got), got[len(got)-1])
-		}
-	})
+	}
+}
+
+func longSorted(t *testing.T, e *Engine) {
+	got := run(t, e, "SELECT v FROM st ORDER BY v DESC, ts LIMIT 4 OFFSET 1")
+	if want := []string{"249999", "249998", "249998", "249997"}; !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+	if got := run(t, e, "SELECT v FROM st ORDER BY v"); len(got) != 2*longRows || got[3] != "1" || got[2*longRows-1] != "249999" {
+		t.Errorf("got %d rows, the last %s", len(got), got[len(got)-1])
+	}
+	if got := run(t, e, "SELECT DISTINCT s FROM st ORDER BY s"); len(got) != 5 || got[4] != "'text 4'" {
+		t.Errorf("distinct: got %v", got)
+	}
+}
+
+func longAggregated(t *testing.T, e *Engine) {
+	// Some 160 bytes for each window: more than one answer holds.
+	got := run(t, e, "SELECT COUNT(*), MAX(v), MIN(s) FROM st INTERVAL(1a)")
+	if want := fmt.Sprintf("2 %d 'text 4'", (longRows-1)*7919%longRows); len(got) != longRows || got[0] != "2 0 'text 0'" || got[longRows-1] != want {
+		t.Errorf("got %d windows, the last %s", len(got), got[len(got)-1])
+	}
 }
 
 func isNoMemory(err error) bool {
