@@ -3,7 +3,6 @@ package arbitrator
 import (
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 )
@@ -17,14 +16,14 @@ func (st Status) Findings() []alarm.Finding {
 		out = append(out, alarm.Finding{Code: code, Object: object, What: what, Next: next})
 	}
 	const room = "free space on the disk of the data directory, but delete nothing in it, or make the disk larger; it heals by itself"
-	switch {
-	case st.Disk == diskOK:
-	case st.Disk == diskFull:
+	switch st.Disk.State {
+	case DiskOK:
+	case DiskFull:
 		add(alarm.DiskFull, "arbitrator", "its disk is full: it votes on, as it writes over its own old records", room)
-	case strings.HasPrefix(st.Disk, diskStuck):
+	case DiskStuck:
 		add(alarm.DiskFull, "arbitrator", "its disk is full: it answers nothing that it can't sync", room+", and clusters in sync do not need it meanwhile")
 	default:
-		add(alarm.DiskHung, "arbitrator", "its disk does not answer: it is "+st.Disk,
+		add(alarm.DiskHung, "arbitrator", "its disk does not answer: it is "+st.Disk.String(),
 			"look at dmesg and at the storage behind it; clusters in sync do not need it meanwhile")
 	}
 	if full := st.full(); full != "" {

@@ -13,9 +13,9 @@ func TestFindings(t *testing.T) {
 		want  string
 	}{
 		{"all is well", func(*Status) {}, ""},
-		{"the disk is full", func(s *Status) { s.Disk = "full" }, "DISK_FULL arbitrator"},
-		{"the disk is full and nothing can be written over", func(s *Status) { s.Disk = "full and stuck for 3s" }, "DISK_FULL arbitrator"},
-		{"the disk hangs", func(s *Status) { s.Disk = "hung for 3s" }, "DISK_HUNG arbitrator"},
+		{"the disk is full", func(s *Status) { s.Disk.State = DiskFull }, "DISK_FULL arbitrator"},
+		{"the disk is full and nothing can be written over", func(s *Status) { s.Disk.State = DiskStuck }, "DISK_FULL arbitrator"},
+		{"the disk hangs", func(s *Status) { s.Disk.State = DiskHung }, "DISK_HUNG arbitrator"},
 		{"it has forgotten something", func(s *Status) { s.Clusters[0].Tainted = 2 }, "TAINTED cluster 5"},
 		{"its room is used up", func(s *Status) { s.Room = Room{Common: 28 << 20, Limit: 28 << 20} }, "ARBITRATOR_FULL arbitrator"},
 		{"it takes no more clusters", func(s *Status) { s.Clusters = append(s.Clusters, make([]ClusterStatus, MaxClusters)...) }, "ARBITRATOR_FULL arbitrator"},
@@ -48,7 +48,7 @@ func TestFindings(t *testing.T) {
 		}, "OLD_COPY dnode 2 of cluster 5"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			s := Status{Disk: "ok", Clusters: []ClusterStatus{{Cluster: 5, Replicas: 3, Hosts: []HostStatus{
+			s := Status{Disk: Disk{State: DiskOK}, Clusters: []ClusterStatus{{Cluster: 5, Replicas: 3, Hosts: []HostStatus{
 				{Host: 1, EndPoint: "a:6030", Connected: true}, {Host: 2, EndPoint: "b:6030", Connected: true},
 			}}}}
 			c.story(&s)

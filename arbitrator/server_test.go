@@ -180,7 +180,7 @@ func TestServerRemembers(t *testing.T) {
 		t.Fatalf("vote: %+v", got)
 	}
 	st := status(t, s.Server)
-	if st.Identity != uuid.String() || st.Disk != "ok" || len(st.Clusters) != 1 || st.Clusters[0].Replicas != 1 ||
+	if st.Identity != uuid.String() || st.Disk.State != DiskOK || len(st.Clusters) != 1 || st.Clusters[0].Replicas != 1 ||
 		len(st.Clusters[0].Hosts) != 1 || !st.Clusters[0].Hosts[0].Connected || st.Clusters[0].Hosts[0].EndPoint != "host:6030" {
 		t.Errorf("status: %+v", st)
 	}
@@ -419,15 +419,15 @@ func TestNoRoom(t *testing.T) {
 	disk := &roomyDisk{Disk: waltest.NewDisk(4)}
 	disk.free.Store(leastRoom - 1)
 	s := serve(t, disk)
-	await := func(want string) {
+	await := func(want DiskState) {
 		t.Helper()
-		for end := time.Now().Add(20 * time.Second); status(t, s.Server).Disk != want; time.Sleep(10 * time.Millisecond) {
+		for end := time.Now().Add(20 * time.Second); status(t, s.Server).Disk.State != want; time.Sleep(10 * time.Millisecond) {
 			if time.Now().After(end) {
 				t.Fatalf("the disk is %q, want %q", status(t, s.Server).Disk, want)
 			}
 		}
 	}
-	await("full")
+	await(DiskFull)
 	a := connect(t, s.addr, s.store.UUID(), hostOne)
 	a.enroll(t, 7, 3)
 	if got := a.vote(t, 7, 1, 3, 2); got.Raft.GetReject() {
@@ -439,7 +439,7 @@ func TestNoRoom(t *testing.T) {
 		t.Errorf("healthz of an arbitrator that votes: %d %s", rec.Code, rec.Body)
 	}
 	disk.free.Store(2 * leastRoom)
-	await("ok")
+	await(DiskOK)
 }
 
 // A failed sync stops the process: nobody knows what is on the disk.

@@ -8,24 +8,11 @@ import (
 	"io"
 	"net/http"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
-
-// The states of a disk that takes writes. Any other says since when it does not.
-const (
-	diskOK   = "ok"
-	diskFull = "full" // but for the arbitrator's own old records, which it writes over
-)
-
-// diskStuck begins the state of a full disk on which there is no such record left.
-const diskStuck = "full and stuck for "
-
-// hungAfter is when a sync that has not returned is called a hung disk (R43).
-const hungAfter = 500 * time.Millisecond
 
 // Status is what an operator may want to know. Its JSON form is the answer of
 // /status.
@@ -36,7 +23,7 @@ type Status struct {
 	Started    time.Time       `json:"started"`
 	Generation uint64          `json:"generation"`
 	Open       bool            `json:"open"` // anybody may enrol a cluster: there is no enrolment key
-	Disk       string          `json:"disk"` // "ok", "full", "full and stuck for 3s", or "hung for 3s"
+	Disk       Disk            `json:"disk"`
 	Free       uint64          `json:"disk_free_bytes"`
 	Counts     Counts          `json:"counts"`
 	Room       Room            `json:"room"`
@@ -125,26 +112,6 @@ func (s *Server) clusterStatus(cluster id.Cluster, hosts map[id.Host]Member, con
 	return c
 }
 
-// disk says how the disk is, in words.
-func (s *Server) disk() string {
-	if len(s.pending) > 0 {
-		if d := time.Since(s.pending[0].since); d > hungAfter {
-			how := "hung for "
-			if s.room.reserve.Load() {
-				how = diskStuck
-			}
-			return how + d.Round(100*time.Millisecond).String()
-		}
-	}
-	if s.room.reserve.Load() || s.room.none.Load() {
-		return diskFull
-	}
-	return diskOK
-}
-
-// votes reports whether the disk takes what must be on it before an answer.
-func (st *Status) votes() bool { return st.Disk == diskOK || st.Disk == diskFull }
-
 // ---- HTTP ----
 
 // Handler serves /metrics, /healthz and /status.
@@ -157,8 +124,8 @@ func (s *Server) Handler() http.Handler {
 		_ = enc.Encode(st) // the reader has gone
 	}))
 	mux.HandleFunc("GET /healthz", s.withStatus(func(w http.ResponseWriter, st Status) {
-		if !st.votes() {
-			http.Error(w, "disk: "+st.Disk, http.StatusServiceUnavailable)
+		if !st.Disk.writable() {
+			http.Error(w, "disk: "+st.Disk.String(), http.StatusServiceUnavailable)
 			return
 		}
 		_, _ = io.WriteString(w, "ok\n")
@@ -189,10 +156,10 @@ func (s *Server) withStatus(answer func(http.ResponseWriter, Status)) http.Handl
 // few lines would be half of the program.
 func writeMetrics(w io.Writer, st Status) {
 	healthy, full := 0, 0
-	if st.votes() {
+	if st.Disk.writable() {
 		healthy = 1
 	}
-	if strings.HasPrefix(st.Disk, diskFull) {
+	if st.Disk.full() {
 		full = 1
 	}
 	hosts, connected := 0, 0

@@ -187,8 +187,8 @@ func watch(ctx, life context.Context, server *arbitrator.Server, log *slog.Logge
 // activity is a line for whoever asks systemd.
 func activity(s arbitrator.Status) string {
 	line := fmt.Sprintf("votes for %d clusters", len(s.Clusters))
-	if s.Disk != "ok" {
-		line += "; disk " + s.Disk
+	if s.Disk.State != arbitrator.DiskOK {
+		line += "; disk " + s.Disk.String()
 	}
 	if s.Open {
 		line += "; anybody may enrol: tarbitrator key"

@@ -56,9 +56,9 @@ const shownClusters = 20
 // statusScreen draws the status on one screen. It is a pure function.
 func statusScreen(st arbitrator.Status, now time.Time, paint screen.Paint) string {
 	p := &screen.Page{Paint: paint}
-	disk := paint.Good(st.Disk)
-	if st.Disk != "ok" {
-		disk = paint.Bad(st.Disk)
+	disk := paint.Good(st.Disk.String())
+	if st.Disk.State != arbitrator.DiskOK {
+		disk = paint.Bad(st.Disk.String())
 	}
 	p.Printf("arbitrator  %s, up for %s\n", st.Address, screen.Span(now.Sub(st.Started)))
 	p.Printf("directory   %s\n", st.Identity)
@@ -89,7 +89,8 @@ func statusScreen(st arbitrator.Status, now time.Time, paint screen.Paint) strin
 
 // wrong counts what is wrong with a cluster.
 func wrong(c arbitrator.ClusterStatus) int {
-	return len(arbitrator.Status{Disk: "ok", Clusters: []arbitrator.ClusterStatus{c}}.Findings()) + c.Data.Async + c.Data.Leaderless
+	alone := arbitrator.Status{Disk: arbitrator.Disk{State: arbitrator.DiskOK}, Clusters: []arbitrator.ClusterStatus{c}}
+	return len(alone.Findings()) + c.Data.Async + c.Data.Leaderless
 }
 
 func printCluster(p *screen.Page, c arbitrator.ClusterStatus, now time.Time) {

@@ -14,7 +14,7 @@ func TestStatusScreen(t *testing.T) {
 	now := time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC)
 	heard := now.Add(-2 * time.Second)
 	st := arbitrator.Status{
-		Identity: "792740a396f798609f23d243ad59b146", Address: "w.example.com:6042", Started: now.Add(-76 * time.Hour), Disk: "ok",
+		Identity: "792740a396f798609f23d243ad59b146", Address: "w.example.com:6042", Started: now.Add(-76 * time.Hour), Disk: arbitrator.Disk{State: arbitrator.DiskOK},
 		Counts: arbitrator.Counts{Clusters: 2, Replicas: 5, Tainted: 1},
 		Clusters: []arbitrator.ClusterStatus{
 			{Cluster: 5, Replicas: 3, Heard: &heard, Data: arbitrator.DataStatus{Groups: 3, Sync: 3}, Hosts: []arbitrator.HostStatus{
