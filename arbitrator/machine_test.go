@@ -65,7 +65,7 @@ func (d *disk) take(effects []Effect) {
 			d.pending = append(d.pending, e)
 		case Send:
 			for _, m := range e.Messages {
-				if m.Kind == peer.KindSurvivor && m.Survivor.Leave == peer.LeaveGiven && d.alone.Directory != e.To {
+				if m.Kind == peer.KindSurvivor && m.Survivor.Permission == peer.Permitted && d.alone.Directory != e.To {
 					d.t.Fatalf("%v may go on alone, durable is %+v", e.To.Short(), d.alone)
 				}
 				d.judge(Key{e.Cluster, m.Group, m.From}, m)
@@ -160,7 +160,7 @@ func play(t *testing.T, seed uint64, steps int) {
 	o := oddsmaker{rand.New(rand.NewPCG(seed, 1))}
 	d := &disk{t: t, durable: map[Key]Record{}}
 	cfg := DefaultConfig()
-	cfg.Watch = 0 // so that leave is given now and then
+	cfg.Watch = 0 // so that permission is given now and then
 	m := NewMachine(cfg, own, 0, nil)
 	now := time.Duration(0)
 	for range steps {

@@ -273,7 +273,7 @@ func others(links []peer.Link, but peer.Remote) (list []Present) {
 }
 
 // enrols reports whether a cluster asks for something here that must be remembered: a
-// replica, or leave to go on alone.
+// replica, or permission to go on alone.
 func (s *Server) enrols(messages []peer.Message) bool {
 	return slices.ContainsFunc(messages, func(m peer.Message) bool {
 		return m.Kind == peer.KindEnroll && m.Enroll.Witness == s.store.UUID() ||

@@ -241,10 +241,10 @@ func showMessage(m peer.Message) string {
 	case peer.KindPong:
 		return "pong"
 	case peer.KindSurvivor:
-		switch m.Survivor.Leave {
-		case peer.LeaveGiven:
+		switch m.Survivor.Permission {
+		case peer.Permitted:
 			return "go on alone"
-		case peer.LeaveSoon:
+		case peer.AskAgain:
 			return "ask again"
 		case peer.OtherLives:
 			return hostName(m.Survivor.Directory) + " lives"

@@ -16,7 +16,7 @@ type Survivor struct {
 	Dnode     id.Host // of Directory, and when by its clock: for texts
 	At        uint64  // seconds since 1970
 	// Grown: a replica was enrolled since. So the cluster has a master again, and
-	// the leave is used up.
+	// the permission is used up.
 	Grown bool
 	// Over is the survivor before, which an operator called lost; zero: none. If it
 	// comes back and serves, it is refused.
@@ -58,36 +58,36 @@ func (m *Machine) survive(now time.Duration, r *Received, ask *peer.Survive) {
 		return // the handshake saw to that
 	}
 	c := m.cluster(r.Cluster)
-	leave, group := m.leave(now, c, r, ask)
-	if leave.Leave == peer.LeaveGiven && (!c.repeats(r.From) || c.live > 0) { // a crash can leave the first part of the Write
+	answer, group := m.permit(now, c, r, ask)
+	if answer.Permission == peer.Permitted && (!c.permitted(r.From) || c.live > 0) { // a crash can leave the first part of the Write
 		m.note(c, c.survivor.next(r, ask))
 		m.retireAll(c)
 		m.reports = append(m.reports, Report{What: "a host goes on alone", Args: []any{
 			"cluster", uint64(c.id), "host", uint32(ask.Dnode), "directory", r.From.Short(), "others_lost", ask.OthersLost,
 		}})
 	}
-	if leave.Leave == peer.LeaveGiven {
-		leave.Directory = c.survivor.Over // also when it asks once more
+	if answer.Permission == peer.Permitted {
+		answer.Directory = c.survivor.Over // also when it asks once more
 	}
-	m.owe(&c.owed, c.id, r.From, peer.Message{Kind: peer.KindSurvivor, Group: group, Survivor: &leave})
+	m.owe(&c.owed, c.id, r.From, peer.Message{Kind: peer.KindSurvivor, Group: group, Survivor: &answer})
 }
 
-// leave decides whether a host may go on alone; if not, what stands in its way,
+// permit decides whether a host may go on alone; if not, what stands in its way,
 // and for LeftBehind in which group.
 //
 // Who shows votes that live belongs to the cluster as it is now. So a survivor
 // whose cluster has grown again is no obstacle to whoever outlives it, and a host
 // that was given up stays out.
-func (m *Machine) leave(now time.Duration, c *cluster, r *Received, ask *peer.Survive) (peer.Survivor, id.Group) {
+func (m *Machine) permit(now time.Duration, c *cluster, r *Received, ask *peer.Survive) (peer.Survivor, id.Group) {
 	if len(r.Others) > 0 {
 		c.watch = watch{}
-		return peer.Survivor{Leave: peer.OtherLives, Directory: r.Others[0].Directory, Dnode: r.Others[0].Dnode}, 0
+		return peer.Survivor{Permission: peer.OtherLives, Directory: r.Others[0].Directory, Dnode: r.Others[0].Dnode}, 0
 	}
 	if !c.watch.over(now, r.From, m.cfg.Watch) {
-		return peer.Survivor{Leave: peer.LeaveSoon}, 0
+		return peer.Survivor{Permission: peer.AskAgain}, 0
 	}
-	if ask.OthersLost || c.repeats(r.From) {
-		return peer.Survivor{Leave: peer.LeaveGiven}, 0
+	if ask.OthersLost || c.permitted(r.From) {
+		return peer.Survivor{Permission: peer.Permitted}, 0
 	}
 	dead := slices.IndexFunc(ask.Seats, func(s peer.Seat) bool {
 		rep := c.groups[s.Group][s.Replica]
@@ -96,13 +96,13 @@ func (m *Machine) leave(now time.Duration, c *cluster, r *Received, ask *peer.Su
 	s := c.survivor
 	switch {
 	case dead < 0 && (len(ask.Seats) > 0 || s.Directory.IsZero()):
-		return peer.Survivor{Leave: peer.LeaveGiven}, 0
+		return peer.Survivor{Permission: peer.Permitted}, 0
 	case !s.Directory.IsZero() && s.Directory != r.From:
-		return peer.Survivor{Leave: peer.OtherWentOn, Directory: s.Directory, Dnode: s.Dnode, At: s.At}, 0
+		return peer.Survivor{Permission: peer.OtherWentOn, Directory: s.Directory, Dnode: s.Dnode, At: s.At}, 0
 	case dead < 0: // it went on alone, and others have joined it since
-		return peer.Survivor{Leave: peer.LeftBehind}, 0
+		return peer.Survivor{Permission: peer.LeftBehind}, 0
 	}
-	return peer.Survivor{Leave: peer.LeftBehind}, ask.Seats[dead].Group
+	return peer.Survivor{Permission: peer.LeftBehind}, ask.Seats[dead].Group
 }
 
 // next returns who goes on alone after s: r.From, perhaps again.
@@ -117,13 +117,13 @@ func (s Survivor) next(r *Received, ask *peer.Survive) Survivor {
 	return n
 }
 
-// repeats reports whether a directory has leave already: it was interrupted, or
+// permitted reports whether a directory has permission already: it was interrupted, or
 // did not hear the answer.
-func (c *cluster) repeats(directory id.UUID) bool {
+func (c *cluster) permitted(directory id.UUID) bool {
 	return c.survivor.Directory == directory && !c.survivor.Grown
 }
 
-// note enters a survivor into the Write under way. Leave that somebody else was
+// note enters a survivor into the Write under way. Permission that somebody else was
 // given, and was not told yet, is void.
 func (m *Machine) note(c *cluster, s Survivor) {
 	m.forgetAnswers(&c.owed)
@@ -169,7 +169,7 @@ func (m *Machine) noteTool(r *Received) {
 }
 
 // isTool reports whether a process is tnode recover. Before there was KindSurvive
-// it had the replicas retired and took that for leave. A host that serves retires
+// it had the replicas retired and took that for permission. A host that serves retires
 // replicas, too, and may.
 func (m *Machine) isTool(r *Received) bool {
 	c := m.clusters[r.Cluster]

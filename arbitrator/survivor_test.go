@@ -13,22 +13,22 @@ import (
 var hostTwo = peer.Identity{Cluster: tale, Host: 2, Secret: peer.Secret{42}}
 
 // Nobody goes on alone while another host is connected. When it has gone there is
-// no leave at once either, for it may come back.
+// no permission at once either, for it may come back.
 func TestNoLeaveWhileAnotherHostIsThere(t *testing.T) {
 	s := serve(t, waltest.NewDisk(1))
 	uuid := s.store.UUID()
 	a := connect(t, s.addr, uuid, hostOne)
 	a.enroll(t, 7, 3)
 	ask := peer.Message{Kind: peer.KindSurvive, Survive: &peer.Survive{Witness: uuid, OthersLost: true, Seats: []peer.Seat{{Group: 7, Replica: 3}}}}
-	if got := a.ask(t, ask); got.Kind != peer.KindSurvivor || got.Survivor.Leave != peer.LeaveSoon {
+	if got := a.ask(t, ask); got.Kind != peer.KindSurvivor || got.Survivor.Permission != peer.AskAgain {
 		t.Errorf("alone: %+v", got)
 	}
 	b := connect(t, s.addr, uuid, hostTwo)
 	b.ask(t, peer.Message{Kind: peer.KindPing}) // once it is answered, the server knows the connection, too
-	if got := a.ask(t, ask).Survivor; got == nil || *got != (peer.Survivor{Leave: peer.OtherLives, Directory: peer.Key{8: 2}.UUID(), Dnode: 2}) {
+	if got := a.ask(t, ask).Survivor; got == nil || *got != (peer.Survivor{Permission: peer.OtherLives, Directory: peer.Key{8: 2}.UUID(), Dnode: 2}) {
 		t.Errorf("beside dnode 2: %+v", got)
 	}
-	if got := b.ask(t, ask).Survivor; got == nil || got.Leave != peer.OtherLives || got.Dnode != 1 {
+	if got := b.ask(t, ask).Survivor; got == nil || got.Permission != peer.OtherLives || got.Dnode != 1 {
 		t.Errorf("beside dnode 1: %+v", got)
 	}
 }
@@ -78,13 +78,13 @@ func TestOverruledSurvivorIsRefused(t *testing.T) {
 	}
 }
 
-// What a crash leaves of the Write that gives leave names who asked, so that it
+// What a crash leaves of the Write that gives permission names who asked, so that it
 // can ask again, though some of its votes are gone and some are not.
 func TestLeaveCutByACrash(t *testing.T) {
 	m := NewMachine(DefaultConfig(), own, 1, []Record{
 		{Key: Key{tale, 7, 3}, Retired: true}, {Key: Key{tale, 8, 3}},
 	}, Survivor{Cluster: tale, Directory: hostA})
-	ask := func(from id.UUID) (last peer.Leave) {
+	ask := func(from id.UUID) (last peer.Permission) {
 		r := Received{Cluster: tale, From: from, To: own, Messages: []peer.Message{{Kind: peer.KindSurvive, Survive: &peer.Survive{
 			Witness: own, Seats: []peer.Seat{{Group: 7, Replica: 3}, {Group: 8, Replica: 3}},
 		}}}}
@@ -92,7 +92,7 @@ func TestLeaveCutByACrash(t *testing.T) {
 			for _, effects := range [][]Effect{m.Step(now, []Event{r}), m.Step(now, []Event{Synced{Seq: m.handed}})} {
 				for _, e := range effects {
 					if s, ok := e.(Send); ok {
-						last = s.Messages[0].Survivor.Leave
+						last = s.Messages[0].Survivor.Permission
 					}
 				}
 			}
@@ -102,8 +102,8 @@ func TestLeaveCutByACrash(t *testing.T) {
 	if got := ask(hostB); got != peer.OtherWentOn {
 		t.Errorf("another host gets answer %d, want %d", got, peer.OtherWentOn)
 	}
-	if got := ask(hostA); got != peer.LeaveGiven {
-		t.Errorf("who had asked gets answer %d, want %d", got, peer.LeaveGiven)
+	if got := ask(hostA); got != peer.Permitted {
+		t.Errorf("who had asked gets answer %d, want %d", got, peer.Permitted)
 	}
 	if live, _, _ := m.ClusterCounts(tale); live > 0 {
 		t.Errorf("%d replicas may still vote", live)

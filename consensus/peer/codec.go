@@ -89,7 +89,7 @@ func appendMessage(dst []byte, m *Message) []byte {
 		return appendSurvive(dst, m.Survive)
 	case KindSurvivor:
 		a := m.Survivor
-		dst = append(append(dst, byte(a.Leave)), a.Directory[:]...)
+		dst = append(append(dst, byte(a.Permission)), a.Directory[:]...)
 		return binary.AppendUvarint(binary.AppendUvarint(dst, uint64(a.Dnode)), a.At)
 	case KindPing, KindPong:
 		return binary.AppendUvarint(binary.AppendUvarint(dst, uint64(m.Ping.At)), uint64(m.Ping.Election))
@@ -165,7 +165,7 @@ func (d *decoder) message(m *Message) {
 	case KindSurvive:
 		m.Survive = d.survive()
 	case KindSurvivor:
-		m.Survivor = &Survivor{Leave: Leave(d.Byte()), Directory: d.uuid(), Dnode: d.host(), At: d.Uvarint()}
+		m.Survivor = &Survivor{Permission: Permission(d.Byte()), Directory: d.uuid(), Dnode: d.host(), At: d.Uvarint()}
 	case KindPing, KindPong:
 		m.Ping = Ping{At: d.duration(), Election: d.duration()}
 	case KindGoodbye:

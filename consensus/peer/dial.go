@@ -117,7 +117,7 @@ func (n *Net) accept(ctx context.Context, l net.Listener) error {
 // welcome serves one connection that has entered.
 func (n *Net) welcome(nc net.Conn, slot *connlimit.Slot) {
 	c, err := n.prove(nc, slot)
-	n.leave(nc, slot)
+	n.releaseSlot(nc, slot)
 	if err != nil {
 		nc.Close()
 		var refused *refusedError
@@ -310,7 +310,7 @@ func (n *Net) enter(nc net.Conn) *connlimit.Slot {
 	return slot
 }
 
-func (n *Net) leave(nc net.Conn, slot *connlimit.Slot) {
+func (n *Net) releaseSlot(nc net.Conn, slot *connlimit.Slot) {
 	slot.Release()
 	n.mu.Lock()
 	defer n.mu.Unlock()

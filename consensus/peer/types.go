@@ -222,21 +222,21 @@ type Seat struct {
 
 // Survivor is the arbitrator's answer to a Survive.
 type Survivor struct {
-	Leave     Leave
-	Directory id.UUID // who lives or went on alone
-	Dnode     id.Host // of Directory
-	At        uint64  // when it went on alone, by its clock
+	Permission Permission
+	Directory  id.UUID // who lives or went on alone
+	Dnode      id.Host // of Directory
+	At         uint64  // when it went on alone, by its clock
 }
 
-// Leave says whether a host may go on alone, and why not. The numbers are part of
+// Permission says whether a host may go on alone, and why not. The numbers are part of
 // the wire format.
-type Leave uint8
+type Permission uint8
 
 // The answers to a Survive.
 const (
-	LeaveGiven  Leave = 1 // it may, nobody else
-	LeaveSoon   Leave = 2 // ask again: the arbitrator still looks whether another host is there
-	OtherLives  Leave = 3 // Directory is connected to the arbitrator
-	OtherWentOn Leave = 4 // Directory went on alone
-	LeftBehind  Leave = 5 // Message.Group has changed its members without this host
+	Permitted   Permission = 1 // it may, nobody else
+	AskAgain    Permission = 2 // ask again: the arbitrator still looks whether another host is there
+	OtherLives  Permission = 3 // Directory is connected to the arbitrator
+	OtherWentOn Permission = 4 // Directory went on alone
+	LeftBehind  Permission = 5 // Message.Group has changed its members without this host
 )

@@ -17,7 +17,7 @@ import (
 // on alone as well there would be two masters.
 var ErrOutlived = errors.New("others went on without this host")
 
-// arbitrator is an arbitrator that is asked for leave to go on alone.
+// arbitrator is an arbitrator that is asked for permission to go on alone.
 type arbitrator struct {
 	uuid  id.UUID
 	addr  string      // where it was last, empty if nobody knows
@@ -25,7 +25,7 @@ type arbitrator struct {
 	rank  int         // in which order they are asked: 1 for one that answers where another one was
 }
 
-// findArbitrators lists whom to ask for leave: everyone who votes in a group here;
+// findArbitrators lists whom to ask for permission: everyone who votes in a group here;
 // the cluster's arbitrator, also where no group needs its vote; and whoever
 // answers at their addresses now, for one that was emptied can keep two hosts
 // apart as well as the one before.
@@ -91,7 +91,7 @@ type Vouched struct {
 	OthersLost     bool // whoever went on without this host is lost, too
 }
 
-// Fence gets leave from every arbitrator. It takes some seconds: others may be
+// Fence gets permission from every arbitrator. It takes some seconds: others may be
 // about to connect.
 func (r *StoppedHost) Fence(ctx context.Context, w Vouched) error {
 	if why := r.record.OldCopy(); why != "" && !w.OthersLost { // it was told so while it ran
@@ -136,7 +136,7 @@ func (r *StoppedHost) askPermission(ctx context.Context, a arbitrator, othersLos
 				continue
 			}
 			switch err := r.verdict(a, f.messages[i]); {
-			case f.messages[i].Survivor.Leave == peer.LeaveSoon:
+			case f.messages[i].Survivor.Permission == peer.AskAgain:
 				patience.Reset(farWithin)
 			case othersLost && errors.Is(err, ErrOutlived): // it answers the question before
 			default:
@@ -148,7 +148,7 @@ func (r *StoppedHost) askPermission(ctx context.Context, a arbitrator, othersLos
 			}
 			return fmt.Errorf("%w at %s%s", ErrNoArbitrator, a.addr, r.fault(a.uuid))
 		case <-ctx.Done():
-			return fmt.Errorf("ask the arbitrator at %s for leave: %w", a.addr, context.Cause(ctx))
+			return fmt.Errorf("ask the arbitrator at %s for permission: %w", a.addr, context.Cause(ctx))
 		}
 	}
 }
@@ -170,8 +170,8 @@ func (r *StoppedHost) verdict(a arbitrator, m peer.Message) error {
 	if s.Dnode == r.Dnode() {
 		other += fmt.Sprintf(" with another data directory (%s)", s.Directory.Short())
 	}
-	switch s.Leave {
-	case peer.LeaveGiven:
+	switch s.Permission {
+	case peer.Permitted:
 		r.over = r.over || !s.Directory.IsZero()
 		return nil
 	case peer.OtherLives:
@@ -182,5 +182,5 @@ func (r *StoppedHost) verdict(a arbitrator, m peer.Message) error {
 	case peer.LeftBehind:
 		return fmt.Errorf("%w: the arbitrator at %s has no vote any more that this host's log gives it in group %d, so the members may be others now", ErrOutlived, a.addr, m.Group)
 	}
-	return fmt.Errorf("the arbitrator at %s gives an answer that this program does not know (%d): upgrade it", a.addr, s.Leave)
+	return fmt.Errorf("the arbitrator at %s gives an answer that this program does not know (%d): upgrade it", a.addr, s.Permission)
 }

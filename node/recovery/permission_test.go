@@ -36,7 +36,7 @@ func run(t *testing.T, n *peer.Net) (addr string) {
 	return l.Addr().String()
 }
 
-// newArbitrator starts an arbitrator that has one answer to whoever asks for leave.
+// newArbitrator starts an arbitrator that has one answer to whoever asks for permission.
 // Nil: its program is older than the question, so it hangs up.
 func newArbitrator(t *testing.T, k peer.Key, says *peer.Survivor) arbitrator {
 	t.Helper()
@@ -76,25 +76,25 @@ func newAsker(t *testing.T, list ...arbitrator) *StoppedHost {
 	return r
 }
 
-// Every arbitrator must give leave. What an operator says counts for those only
+// Every arbitrator must give permission. What an operator says counts for those only
 // that do not answer at all.
 func TestLeaveOfEveryArbitrator(t *testing.T) {
-	yes, w1, w2 := &peer.Survivor{Leave: peer.LeaveGiven}, peer.Key{8: 1}, peer.Key{8: 2}
+	yes, w1, w2 := &peer.Survivor{Permission: peer.Permitted}, peer.Key{8: 1}, peer.Key{8: 2}
 	gone := arbitrator{uuid: w1.UUID(), addr: "127.0.0.1:1"}
 	for name, c := range map[string]struct {
 		list []arbitrator
 		lost bool
 		is   error  // that the answer is
-		says string // ... and its words; both empty: there is leave
+		says string // ... and its words; both empty: there is permission
 	}{
 		"both agree":                       {list: []arbitrator{newArbitrator(t, w1, yes), newArbitrator(t, w2, yes)}},
-		"the second one refuses":           {[]arbitrator{newArbitrator(t, w1, yes), newArbitrator(t, w2, &peer.Survivor{Leave: peer.OtherWentOn, Dnode: 2})}, true, ErrOutlived, "dnode 2 go on alone"},
-		"one is lost, one refuses":         {[]arbitrator{gone, newArbitrator(t, w2, &peer.Survivor{Leave: peer.OtherLives, Dnode: 2})}, true, nil, "dnode 2 is connected"},
+		"the second one refuses":           {[]arbitrator{newArbitrator(t, w1, yes), newArbitrator(t, w2, &peer.Survivor{Permission: peer.OtherWentOn, Dnode: 2})}, true, ErrOutlived, "dnode 2 go on alone"},
+		"one is lost, one refuses":         {[]arbitrator{gone, newArbitrator(t, w2, &peer.Survivor{Permission: peer.OtherLives, Dnode: 2})}, true, nil, "dnode 2 is connected"},
 		"one is lost, one agrees":          {list: []arbitrator{gone, newArbitrator(t, w2, yes)}, lost: true},
 		"one does not answer":              {[]arbitrator{gone, newArbitrator(t, w2, yes)}, false, ErrNoArbitrator, ""},
-		"a group has other members":        {[]arbitrator{newArbitrator(t, w1, &peer.Survivor{Leave: peer.LeftBehind})}, true, ErrOutlived, "group 5"},
+		"a group has other members":        {[]arbitrator{newArbitrator(t, w1, &peer.Survivor{Permission: peer.LeftBehind})}, true, ErrOutlived, "group 5"},
 		"one is older than the question":   {[]arbitrator{newArbitrator(t, w1, nil)}, true, nil, "upgrade it"},
-		"one is newer than this program":   {[]arbitrator{newArbitrator(t, w1, &peer.Survivor{Leave: 99})}, true, nil, "99"},
+		"one is newer than this program":   {[]arbitrator{newArbitrator(t, w1, &peer.Survivor{Permission: 99})}, true, nil, "99"},
 		"there is none: nobody is to vote": {},
 	} {
 		r := newAsker(t, c.list...)

@@ -35,7 +35,7 @@ import (
 // What is done, in this order, so that there are never two masters:
 //
 //  1. no other data host answers;
-//  2. the arbitrator gives leave, to one host only, and retires its replicas of
+//  2. the arbitrator gives permission, to one host only, and retires its replicas of
 //     every group: whoever comes back gets no vote;
 //  3. the log is rewritten in one write: every group has this host as its only
 //     member, under a new replica id, so that nothing which is said to the old
@@ -57,7 +57,7 @@ type StoppedHost struct {
 
 	arbitrators []arbitrator
 	heard       map[id.UUID]bool // the directories that have said anything in this run
-	over        bool             // leave was given over another survivor, who is lost
+	over        bool             // permission was given over another survivor, who is lost
 }
 
 // frame is what an arbitrator has said.
@@ -171,7 +171,7 @@ func (r *StoppedHost) Connect(ctx context.Context) (done <-chan struct{}, err er
 	seen := host.OpenLineages(r.config.DataDir, r.slog)
 	r.net = peer.NewNet(peer.Config{
 		Key: who.Key, Addr: r.config.EndPoint(), Lineage: r.record.Lineage(),
-		// An old copy of an arbitrator may have forgotten whom it gave leave (R30).
+		// An old copy of an arbitrator may have forgotten whom it gave permission (R30).
 		Verify: seen.Verify, OnSequence: seen.Heard,
 		OnFrame: func(from peer.Remote, _ peer.Class, msgs []peer.Message) {
 			select {

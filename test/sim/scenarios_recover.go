@@ -48,7 +48,7 @@ func givenUp(cl *cluster, witnessLost bool) {
 	} else {
 		at := a.last(g.id, g.witnessSeat())
 		record = &at
-		cl.leave(f, a, g)
+		cl.permit(f, a, g)
 	}
 	n := f.goOnAlone(g, record)
 	acks := g.acks
@@ -101,7 +101,7 @@ func (cl *cluster) comeAndGo(d time.Duration, boxes ...mortal) {
 
 // bothRecover runs tnode recover on both hosts, which can't reach each other, in
 // any order and at once, interrupted, and beside an arbitrator that dies: one of
-// them gets leave, however often they ask, and the other never does.
+// them gets permission, however often they ask, and the other never does.
 func bothRecover(cl *cluster) {
 	g, l, f, a := cl.groups[0], cl.lead(), cl.follow(), cl.arb()
 	cl.net.cutBoth(&l.box, &f.box)
@@ -113,16 +113,16 @@ func bothRecover(cl *cluster) {
 	cl.stop(f)
 	record := a.last(g.id, g.witnessSeat())
 
-	var leave *host // who has it
+	var permitted *host
 	hosts := []*host{l, f}
 	look := func(t *tool) {
-		if t.answer != peer.LeaveGiven {
+		if t.answer != peer.Permitted {
 			return
 		}
-		if leave != nil && leave != t.host {
-			cl.fail("R35", "%s and %s go on alone", leave.name, t.host.name)
+		if permitted != nil && permitted != t.host {
+			cl.fail("R35", "%s and %s go on alone", permitted.name, t.host.name)
 		}
-		leave = t.host
+		permitted = t.host
 	}
 	for range 2 + cl.pick(6) {
 		first := cl.pick(2)
@@ -153,11 +153,11 @@ func bothRecover(cl *cluster) {
 			look(t)
 		}
 	}
-	if leave == nil {
+	if permitted == nil {
 		cl.fail("R35", "nobody may go on")
 	}
-	lost := hosts[1-slices.Index(hosts, leave)]
-	leave.goOnAlone(g, &record)
+	lost := hosts[1-slices.Index(hosts, permitted)]
+	permitted.goOnAlone(g, &record)
 	cl.heal()
 	cl.wantService(3 * sec)
 	cl.comeAndGo(cl.between(sec, 3*sec), l, f, a)
@@ -168,15 +168,15 @@ func bothRecover(cl *cluster) {
 	}
 }
 
-// leave has the arbitrator let a stopped host go on alone. Those that died without
+// permit has the arbitrator let a stopped host go on alone. Those that died without
 // a word are connected for a while.
-func (cl *cluster) leave(h *host, a *witness, g *group) {
+func (cl *cluster) permit(h *host, a *witness, g *group) {
 	t := &tool{ended: true}
 	if !cl.until(20*sec, func() bool {
-		if t.ended && t.answer != peer.LeaveGiven {
+		if t.ended && t.answer != peer.Permitted {
 			t = cl.recover(h, a, g)
 		}
-		return t.answer == peer.LeaveGiven
+		return t.answer == peer.Permitted
 	}) {
 		cl.fail("R35", "%s does not let %s go on alone within 20 s", a.name, h.name)
 	}

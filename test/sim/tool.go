@@ -10,11 +10,11 @@ import (
 )
 
 // tool is tnode recover on a stopped host, as far as the arbitrator hears of it:
-// it asks for leave until there is an answer or somebody interrupts it.
+// it asks for permission until there is an answer or somebody interrupts it.
 type tool struct {
 	host   *host
 	ended  bool
-	answer peer.Leave // zero: interrupted
+	answer peer.Permission // zero: interrupted
 }
 
 // recover runs the tool for a stopped host. Frames are lost now and then.
@@ -39,16 +39,16 @@ func (cl *cluster) recover(h *host, a *witness, g *group) *tool {
 }
 
 // end is an answer, or an interruption.
-func (a *witness) end(t *tool, answer peer.Leave) {
+func (a *witness) end(t *tool, answer peer.Permission) {
 	t.ended, t.answer = true, answer
 	delete(a.tools, t.host.uuid)
 }
 
 // answered brings an answer to the tool that runs for a directory, if one does.
 func (a *witness) answered(to id.UUID, s peer.Survivor) {
-	a.cluster.tracef("%s answers %d to tnode recover for %s", a.name, s.Leave, to.Short())
-	if t := a.tools[to]; t != nil && s.Leave != peer.LeaveSoon {
-		a.end(t, s.Leave)
+	a.cluster.tracef("%s answers %d to tnode recover for %s", a.name, s.Permission, to.Short())
+	if t := a.tools[to]; t != nil && s.Permission != peer.AskAgain {
+		a.end(t, s.Permission)
 	}
 }
 
