@@ -13,8 +13,8 @@ type owed struct {
 	waits int    // those in Machine.waiting
 }
 
-// held is an answer that waits for a Write.
-type held struct {
+// pendingAnswer is an answer that waits for a Write.
+type pendingAnswer struct {
 	due     uint64
 	by      *owed
 	cluster id.Cluster
@@ -39,25 +39,25 @@ func (m *Machine) owe(by *owed, c id.Cluster, to id.UUID, msg peer.Message) {
 		m.counts.Dropped++
 	default:
 		by.waits++
-		m.waiting = append(m.waiting, held{by.due, by, c, to, msg})
+		m.waiting = append(m.waiting, pendingAnswer{by.due, by, c, to, msg})
 	}
 }
 
 // forgetAnswers drops what waits: it no longer holds.
 func (m *Machine) forgetAnswers(by *owed) {
-	m.waiting = slices.DeleteFunc(m.waiting, func(h held) bool { return h.by == by })
+	m.waiting = slices.DeleteFunc(m.waiting, func(a pendingAnswer) bool { return a.by == by })
 	by.waits = 0
 }
 
 // synced releases the answers that waited for Writes up to seq.
 func (m *Machine) synced(seq uint64) {
 	m.durable = max(m.durable, min(seq, m.handed))
-	m.waiting = slices.DeleteFunc(m.waiting, func(h held) bool {
-		if h.due > m.durable {
+	m.waiting = slices.DeleteFunc(m.waiting, func(a pendingAnswer) bool {
+		if a.due > m.durable {
 			return false
 		}
-		h.by.waits--
-		m.send(h.cluster, h.to, h.msg)
+		a.by.waits--
+		m.send(a.cluster, a.to, a.msg)
 		return true
 	})
 }

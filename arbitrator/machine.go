@@ -28,9 +28,9 @@ type Machine struct {
 	clusters map[id.Cluster]*cluster
 	counts   Counts
 
-	handed  uint64 // Seq of the last Write handed out
-	durable uint64 // Seq of the last Write known to be durable: the generation (R30)
-	waiting []held // answers that wait for a Write, in the order of their making
+	handed  uint64          // Seq of the last Write handed out
+	durable uint64          // Seq of the last Write known to be durable: the generation (R30)
+	waiting []pendingAnswer // answers that wait for a Write, in the order of their making
 
 	// What the Step under way has gathered.
 	step    uint64

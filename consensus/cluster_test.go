@@ -306,7 +306,7 @@ func (cl *cluster) again(t *testing.T, r *testHost) *testHost {
 }
 
 // lag makes a pair of hosts, of which the second is away and so far behind that
-// the first has cut its log.
+// the first has compacted its log.
 func (cl *cluster) lag(t *testing.T, entries int) (master, other *testHost) {
 	t.Helper()
 	cl.conf.KeepForReplicaBytes = 500 // five entries of a waltest.MemoryLog

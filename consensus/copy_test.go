@@ -213,7 +213,7 @@ func TestLogStaysForWhoComesBack(t *testing.T) {
 	})
 }
 
-// A leader whose disk is full cuts its log behind a copy that is read. Its reader is
+// A leader whose disk is full compacts its log behind a copy that is read. Its reader is
 // told at once, and finishes the next one.
 func TestCopyOfACutLogEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

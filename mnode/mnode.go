@@ -38,10 +38,10 @@ type Mnode struct {
 var _ consensus.StateMachine = (*Mnode)(nil)
 
 // Open reads the last checkpoint in dir, which it makes if there is none, or the
-// copy of another replica's state that has taken its place. mark is what the log
+// copy of another replica's state that has taken its place. checkpointed is what the log
 // says is durable here (consensus.Stored.Checkpoint), zero for a new replica. What was
 // applied after it comes again through Apply.
-func Open(dir string, mark id.Index, log *slog.Logger) (*Mnode, error) {
+func Open(dir string, checkpointed id.Index, log *slog.Logger) (*Mnode, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("open metadata: %w", err)
 	}
@@ -50,7 +50,7 @@ func Open(dir string, mark id.Index, log *slog.Logger) (*Mnode, error) {
 	if err != nil {
 		return nil, err
 	}
-	named, err := m.adoptNamed(v.Index, mark)
+	named, err := m.adoptNamed(v.Index, checkpointed)
 	if err != nil {
 		return nil, fmt.Errorf("open metadata: %w", err)
 	}

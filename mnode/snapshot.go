@@ -146,19 +146,19 @@ func (m *Mnode) adopt(index id.Index) error {
 	return errors.Join(checkfile.SyncDir(m.dir), m.removeCopies(index))
 }
 
-// adoptNamed finds, when the metadata is opened, what the log's mark belongs to: a
+// adoptNamed finds, when the metadata is opened, what the log's checkpoint belongs to: a
 // finished copy, if the log has named it, or the state at index. It removes
 // other copies.
 //
-// A checkpoint that has reached a copy is in the state, and has moved the mark
-// only after that. So a copy up to the mark and above the state was named.
-func (m *Mnode) adoptNamed(index, mark id.Index) (named bool, err error) {
+// A checkpoint that has reached a copy is in the state, and has moved that of the log
+// only after that. So a copy up to the checkpoint and above the state was named.
+func (m *Mnode) adoptNamed(index, checkpointed id.Index) (named bool, err error) {
 	copies, err := m.copies()
 	if err != nil {
 		return false, err
 	}
 	for _, i := range slices.Backward(copies) {
-		if i > index && i <= mark {
+		if i > index && i <= checkpointed {
 			if err := m.adopt(i); err != nil {
 				return false, err
 			}

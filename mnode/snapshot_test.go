@@ -109,18 +109,18 @@ func TestLargeStateGoesInPieces(t *testing.T) {
 }
 
 // TestOpenByMark dies at every step of a copy: which state is opened is decided
-// by the log's mark, and by how far the old state had been brought without the
+// by the log's checkpoint, and by how far the old state had been brought without the
 // copy.
 func TestOpenByMark(t *testing.T) {
 	for name, c := range map[string]struct {
-		mark       id.Index
-		checkpoint bool // the old state passes the copy, at entry 12
-		want       id.Index
+		checkpointed id.Index
+		checkpoint   bool // the old state passes the copy, at entry 12
+		want         id.Index
 	}{
-		"the log has not named it": {mark: 2, want: 2},
-		"the log has named it":     {mark: 9, want: 9},
-		"the log has overtaken it": {mark: 12, checkpoint: true, want: 12},
-		"not yet in its mark":      {mark: 9, checkpoint: true, want: 12},
+		"the log has not named it":  {checkpointed: 2, want: 2},
+		"the log has named it":      {checkpointed: 9, want: 9},
+		"the log has overtaken it":  {checkpointed: 12, checkpoint: true, want: 12},
+		"not yet in its checkpoint": {checkpointed: 9, checkpoint: true, want: 12},
 	} {
 		t.Run(name, func(t *testing.T) {
 			from, dir := openTest(t, t.TempDir()), t.TempDir()
@@ -139,14 +139,14 @@ func TestOpenByMark(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			m, err := Open(dir, c.mark, slog.New(slog.DiscardHandler))
+			m, err := Open(dir, c.checkpointed, slog.New(slog.DiscardHandler))
 			if err != nil {
 				t.Fatal(err)
 			}
 			if m.Applied() != c.want || m.View().Index != c.want {
 				t.Errorf("opened at entry %d, want %d", m.Applied(), c.want)
 			}
-			if err := m.Install(c.mark); c.mark <= c.want && err != nil {
+			if err := m.Install(c.checkpointed); c.checkpointed <= c.want && err != nil {
 				t.Errorf("installed once more: %v", err)
 			}
 			if left, err := m.copies(); len(left) > 0 || err != nil {

@@ -26,13 +26,13 @@ type lastHolder struct {
 	}
 }
 
-// heldEvery is how often to look: far more often than a leader that has lost
+// sampleEvery is how often to look: far more often than a leader that has lost
 // its quorum needs to notice that.
-const heldEvery = 100 * time.Millisecond
+const sampleEvery = 100 * time.Millisecond
 
 // run looks until ctx ends.
 func (l *lastHolder) run(ctx context.Context) error {
-	ticker := time.NewTicker(heldEvery)
+	ticker := time.NewTicker(sampleEvery)
 	defer ticker.Stop()
 	for {
 		l.note(l.groups())

@@ -184,7 +184,7 @@ func (m *Machine) sample(g *group) {
 	for _, r := range g.conf.dataMembers() {
 		if r != g.self {
 			m.out.send(g.conf.members[r].UUID, peer.Beats, peer.Message{
-				Kind: peer.KindHeld, Group: g.id, From: g.self, To: r, Index: spare,
+				Kind: peer.KindCompact, Group: g.id, From: g.self, To: r, Index: spare,
 			})
 		}
 	}

@@ -62,7 +62,7 @@ func (m *Machine) receiveForGroup(from id.UUID, msg *peer.Message) {
 			m.peerHangs(g, msg)
 		case peer.KindUnready:
 			m.unready(g, msg)
-		case peer.KindHeld:
+		case peer.KindCompact:
 			g.retention.allowed = max(g.retention.allowed, min(msg.Index, g.commit()))
 			m.compact(g)
 		}

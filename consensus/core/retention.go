@@ -15,7 +15,7 @@ import (
 // and until the leader, who knows what the others lack, lets it go.
 type retention struct {
 	checkpoint id.Index // the state survives a power cut up to here; may be ahead of a replay
-	allowed    id.Index // the leader lets the log go up to here (KindHeld)
+	allowed    id.Index // the leader lets the log go up to here (KindCompact)
 }
 
 // checkpointed notes that the state machine survives a power cut up to i. It is

@@ -79,7 +79,7 @@ func appendMessage(dst []byte, m *Message) []byte {
 		return append(dst, byte(m.Refusal))
 	case KindHung, KindUnready:
 		return binary.AppendUvarint(dst, uint64(m.Term))
-	case KindHeld:
+	case KindCompact:
 		return binary.AppendUvarint(dst, uint64(m.Index))
 	case KindPosition:
 		return binary.AppendUvarint(binary.AppendUvarint(dst, uint64(m.Term)), uint64(m.Index))
@@ -155,7 +155,7 @@ func (d *decoder) message(m *Message) {
 		m.Refusal = Refusal(d.Byte())
 	case KindHung, KindUnready:
 		m.Term = id.Term(d.Uvarint())
-	case KindHeld:
+	case KindCompact:
 		m.Index = id.Index(d.Uvarint())
 	case KindPosition:
 		m.Term, m.Index = id.Term(d.Uvarint()), id.Index(d.Uvarint())

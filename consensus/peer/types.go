@@ -38,7 +38,7 @@ const (
 	KindEnrolled Kind = 10 // Enroll, echoed: the record is durable
 	KindRetire   Kind = 11 // Enroll: forget this replica for ever (R24)
 	KindRetired  Kind = 12 // Enroll, echoed: the record is gone
-	KindHeld     Kind = 13 // Index: every member holds the log up to here; older entries may be cut
+	KindCompact  Kind = 13 // Index: every member holds the log up to here; older entries may be compacted
 	KindPosition Kind = 14 // host to arbitrator: how far does your record reach? Answered in kind: Term, Index (R35)
 	KindUnready  Kind = 15 // Term: a replica that was handed the lead could not serve yet; its leader stays (R33)
 	KindSurvive  Kind = 16 // Survive: a stopped host to the arbitrator: may it go on alone? (R35)
@@ -62,7 +62,7 @@ type Message struct {
 	Refusal Refusal  // KindRefusal
 	Term    id.Term  // KindHung, KindPosition, KindUnready
 	Enroll  *Enroll  // KindEnroll to KindRetired
-	Index   id.Index // KindHeld, KindPosition
+	Index   id.Index // KindCompact, KindPosition
 	Ping    Ping     // KindPing; KindPong: the same again
 
 	Survive  *Survive  // KindSurvive

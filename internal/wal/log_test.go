@@ -90,12 +90,12 @@ func TestOps(t *testing.T) {
 		{"many in one op", []wal.Op{{Group: 1, Entries: run(1, 300, 1, 1000)}}, wal.Position{}, wal.Position{Index: 300, Term: 1}, nil},
 		{"replace the end", []wal.Op{{Group: 1, Entries: run(1, 5, 1, 10)}, {Group: 1, Entries: run(3, 1, 2, 10)}}, wal.Position{}, wal.Position{Index: 3, Term: 2}, nil},
 		{"replace all", []wal.Op{{Group: 1, Entries: run(1, 5, 1, 10)}, {Group: 1, Entries: run(1, 2, 1, 20)}}, wal.Position{}, wal.Position{Index: 2, Term: 1}, nil},
-		{"cut", []wal.Op{{Group: 1, Entries: run(1, 5, 1, 10), Compact: 3}}, wal.Position{Index: 3, Term: 1}, wal.Position{Index: 5, Term: 1}, nil},
-		{"cut all", []wal.Op{{Group: 1, Entries: run(1, 5, 1, 10)}, {Group: 1, Compact: 5}}, wal.Position{Index: 5, Term: 1}, wal.Position{Index: 5, Term: 1}, nil},
-		{"cut below the start", []wal.Op{{Group: 1, Start: &wal.Position{Index: 9, Term: 2}, Compact: 4}}, wal.Position{Index: 9, Term: 2}, wal.Position{Index: 9, Term: 2}, nil},
+		{"compact", []wal.Op{{Group: 1, Entries: run(1, 5, 1, 10), Compact: 3}}, wal.Position{Index: 3, Term: 1}, wal.Position{Index: 5, Term: 1}, nil},
+		{"compact all", []wal.Op{{Group: 1, Entries: run(1, 5, 1, 10)}, {Group: 1, Compact: 5}}, wal.Position{Index: 5, Term: 1}, wal.Position{Index: 5, Term: 1}, nil},
+		{"compact below the start", []wal.Op{{Group: 1, Start: &wal.Position{Index: 9, Term: 2}, Compact: 4}}, wal.Position{Index: 9, Term: 2}, wal.Position{Index: 9, Term: 2}, nil},
 		{"start", []wal.Op{{Group: 1, Entries: run(1, 5, 1, 10)}, {Group: 1, Start: &wal.Position{Index: 100, Term: 4}, Entries: run(101, 2, 4, 10)}}, wal.Position{Index: 100, Term: 4}, wal.Position{Index: 102, Term: 4}, nil},
 		{"start anew below", []wal.Op{{Group: 1, Start: &wal.Position{Index: 100, Term: 4}}, {Group: 1, Start: &wal.Position{Index: 2, Term: 1}}}, wal.Position{Index: 2, Term: 1}, wal.Position{Index: 2, Term: 1}, nil},
-		{"hard, mark, meta", []wal.Op{{Group: 1, Hard: &hard, Checkpoint: 4, Meta: []byte("m"), Entries: run(1, 5, 7, 1)}}, wal.Position{}, wal.Position{Index: 5, Term: 7},
+		{"hard, checkpoint, meta", []wal.Op{{Group: 1, Hard: &hard, Checkpoint: 4, Meta: []byte("m"), Entries: run(1, 5, 7, 1)}}, wal.Position{}, wal.Position{Index: 5, Term: 7},
 			func(s wal.GroupState) bool { return s.Hard == hard && s.Checkpoint == 4 && string(s.Meta) == "m" }},
 		{"drop and begin again", []wal.Op{{Group: 1, Hard: &hard, Entries: run(1, 5, 1, 10)}, {Group: 1, Drop: true, Checkpoint: 3}}, wal.Position{}, wal.Position{},
 			func(s wal.GroupState) bool { return s.Hard == wal.HardState{} && s.Checkpoint == 3 }},
@@ -184,12 +184,12 @@ func TestEntriesBounds(t *testing.T) {
 // TestBrokenPromise checks that an op that would make a hole never gets in.
 func TestBrokenPromise(t *testing.T) {
 	for name, op := range map[string]wal.Op{
-		"no group":           {Checkpoint: 1},
-		"gap before entries": {Group: 1, Entries: run(7, 1, 1, 1)},
-		"gap within entries": {Group: 1, Entries: []wal.Entry{{Index: 6, Term: 1}, {Index: 8, Term: 1}}},
-		"entries below cut":  {Group: 1, Entries: run(2, 1, 1, 1)},
-		"cut behind the end": {Group: 1, Compact: 6},
-		"large meta":         {Group: 1, Meta: make([]byte, wal.MaxMeta+1)},
+		"no group":                {Checkpoint: 1},
+		"gap before entries":      {Group: 1, Entries: run(7, 1, 1, 1)},
+		"gap within entries":      {Group: 1, Entries: []wal.Entry{{Index: 6, Term: 1}, {Index: 8, Term: 1}}},
+		"entries below the start": {Group: 1, Entries: run(2, 1, 1, 1)},
+		"compact behind the end":  {Group: 1, Compact: 6},
+		"large meta":              {Group: 1, Meta: make([]byte, wal.MaxMeta+1)},
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := open(t, waltest.NewDisk(1), wal.Options{SegmentBytes: 8 << 10})

@@ -80,7 +80,7 @@ func TestShrink(t *testing.T) {
 }
 
 // TestFullDisk fills the disk. Entries are refused before anything has changed,
-// everything else goes on for ever, and a cut makes room again.
+// everything else goes on for ever, and compaction makes room again.
 func TestFullDisk(t *testing.T) {
 	const segmentBytes = 16 << 10
 	disk := waltest.NewDisk(1)
@@ -121,7 +121,7 @@ func TestFullDisk(t *testing.T) {
 		t.Errorf("files grew from %d to %d bytes on a full disk", used, now)
 	}
 	if !l.Full() {
-		t.Error("not full, though nothing was cut")
+		t.Error("not full, though nothing was compacted")
 	}
 	disk.PowerOff()
 	l = open(t, disk, opt)
@@ -134,7 +134,7 @@ func TestFullDisk(t *testing.T) {
 		put(t, l)
 	}
 	if l.Full() {
-		t.Error("full, though everything was cut")
+		t.Error("full, though everything was compacted")
 	}
 	for range 30 {
 		put(t, l, wal.Op{Group: 1, Entries: run(next, 10, 10, 50), Compact: next - 1})

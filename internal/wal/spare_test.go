@@ -10,7 +10,7 @@ import (
 )
 
 // TestSpare checks that what may go leaves as many bytes as asked for, and not
-// many more: after entries were replaced, carried, cut and read again.
+// many more: after entries were replaced, carried, compacted and read again.
 func TestSpare(t *testing.T) {
 	const entryBytes, near = 500, 32 << 10
 	disk := waltest.NewDisk(1)
@@ -40,7 +40,7 @@ func TestSpare(t *testing.T) {
 	put(t, l, wal.Op{Group: 1, Entries: run(1501, 10, 2, entryBytes)})
 	check("replaced", 0, 1510)
 	put(t, l, wal.Op{Group: 1, Compact: 333})
-	check("cut", 333, 1510)
+	check("compact", 333, 1510)
 	for at := id.Index(2001); at <= 4000; at += 10 { // carries what is left in nearly empty segments
 		put(t, l, wal.Op{Group: 2, Entries: run(at, 10, 1, 400), Compact: at - 5})
 		maintain(t, l)

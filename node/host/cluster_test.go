@@ -481,7 +481,7 @@ func (tc *testCluster) answer(e arbitrator.Send) {
 
 // toy is a shard that remembers what it applied.
 type toy struct {
-	consensus.Snapshotter // never called: no log is so long that it is cut
+	consensus.Snapshotter // never called: no log is so long that it is compacted
 
 	mu      sync.Mutex
 	path    string

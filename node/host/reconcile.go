@@ -21,23 +21,23 @@ func (h *Host) attachStored(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("start replicas: %w", err)
 	}
-	marks := map[id.Group]id.Index{}
+	checkpoints := map[id.Group]id.Index{}
 	for _, s := range stored {
-		marks[s.Group] = s.Checkpoint
+		checkpoints[s.Group] = s.Checkpoint
 	}
 	for _, x := range h.record.replicas() {
-		mark, inLog := marks[x.Group]
-		delete(marks, x.Group)
+		checkpointed, inLog := checkpoints[x.Group]
+		delete(checkpoints, x.Group)
 		switch r := found(x, inLog); r.state {
 		case stateStored:
-			h.attach(ctx, r, mark)
+			h.attach(ctx, r, checkpointed)
 		case stateFaulty:
 			h.fail(ctx, r, r.fault)
 		default:
 			h.replicas.put(r)
 		}
 	}
-	for g := range marks {
+	for g := range checkpoints {
 		h.log.Error("the log holds a group that this host's record does not know", "group", g)
 	}
 	if h.record.Identity().Bootstrapping {
@@ -46,11 +46,11 @@ func (h *Host) attachStored(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// attach opens a replica whose state is durable up to mark, as the log says.
-func (h *Host) attach(ctx context.Context, r replica, mark id.Index) {
-	sm, err := h.openMachine(r.replicaRecord, mark)
+// attach opens a replica whose state is durable up to checkpointed, as the log says.
+func (h *Host) attach(ctx context.Context, r replica, checkpointed id.Index) {
+	sm, err := h.openMachine(r.replicaRecord, checkpointed)
 	if err == nil {
-		if err = reaches(sm, mark); err != nil {
+		if err = reaches(sm, checkpointed); err != nil {
 			err = errors.Join(err, sm.Close())
 		} else {
 			err = h.groups.Attach(ctx, r.Group, sm.StateMachine)

@@ -95,24 +95,24 @@ func (c *collection) finish() *part {
 	return c.all
 }
 
-// held is rows that are all there. They are given in pages all the same, so that it can
+// buffered is rows that are all there. They are given in pages all the same, so that it can
 // be seen whether somebody reads them.
-type held struct {
+type buffered struct {
 	all *part
 	at  int
 }
 
-func (h *held) next(context.Context) (*part, error) {
-	if h.at == h.all.rows {
+func (b *buffered) next(context.Context) (*part, error) {
+	if b.at == b.all.rows {
 		return nil, nil
 	}
-	to := min(h.all.rows, h.at+max(1, pageBytes*h.all.rows/max(1, h.all.bytes())))
-	p := h.all.shape()
-	p.rows = to - h.at
+	to := min(b.all.rows, b.at+max(1, pageBytes*b.all.rows/max(1, b.all.bytes())))
+	p := b.all.shape()
+	p.rows = to - b.at
 	for i := range p.columns {
-		p.columns[i].Append(&h.all.columns[i], h.at, to)
+		p.columns[i].Append(&b.all.columns[i], b.at, to)
 	}
-	h.at = to
+	b.at = to
 	return p, nil
 }
 
@@ -122,8 +122,8 @@ func (r *Result) paged(ctx context.Context) *Result {
 	if all.bytes() <= pageBytes {
 		return r
 	}
-	h := &held{all: all}
-	first, _ := h.next(ctx) // it can't fail
-	r.Columns, r.Rows, r.rest = first.columns, first.rows, h
+	b := &buffered{all: all}
+	first, _ := b.next(ctx) // it can't fail
+	r.Columns, r.Rows, r.rest = first.columns, first.rows, b
 	return r
 }

@@ -157,7 +157,7 @@ func TestLongAbsence(t *testing.T) {
 			for range 40 {
 				cl.writeMany(rig.A, 1000)
 			}
-			hold() // the log is cut below a checkpoint of the state, now and then
+			hold() // the log is compacted below a checkpoint of the state, now and then
 			hold()
 			cl.start(rig.B)
 			for range 100 {
