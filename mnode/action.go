@@ -124,13 +124,13 @@ func (s *Master) act(ctx context.Context, a Action) (after func(), err error) {
 		}
 		return func() { s.logDecided(a.Command) }, err
 	case Enroll:
-		if !s.outside.Linked(a.Witness) {
+		if !s.executor.Linked(a.Witness) {
 			return nil, errors.New("the arbitrator is not connected")
 		}
 		if a.Retire {
-			err = s.outside.Retire(ctx, a.Group, a.Replica, a.Witness)
+			err = s.executor.Retire(ctx, a.Group, a.Replica, a.Witness)
 		} else {
-			err = s.outside.Enroll(ctx, a.Group, a.Replica, a.Witness)
+			err = s.executor.Enroll(ctx, a.Group, a.Replica, a.Witness)
 		}
 		if errors.Is(err, consensus.ErrRetired) {
 			a.Retire, err = true, nil // the answer to another question
@@ -143,14 +143,14 @@ func (s *Master) act(ctx context.Context, a Action) (after func(), err error) {
 		s.mu.Lock()
 		s.mu.facts.Changing[a.Group] = time.Now()
 		s.mu.Unlock()
-		return nil, s.outside.ChangeMembers(ctx, a.Leader, a.Group, a.Change)
+		return nil, s.executor.ChangeMembers(ctx, a.Leader, a.Group, a.Change)
 	case Transfer:
-		return nil, s.outside.Transfer(ctx, a.Leader, a.Group, a.To)
+		return nil, s.executor.Transfer(ctx, a.Leader, a.Group, a.To)
 	case Spread:
-		refusal, err := s.outside.Define(ctx, a.Group, a.Order)
+		refusal, err := s.executor.Define(ctx, a.Group, a.Order)
 		return func() { s.defined(Step{a.Order.Number, a.Group}, refusal) }, err
 	case Ask:
-		u, err := s.outside.AskArbitrator(ctx, a.EndPoint)
+		u, err := s.executor.AskArbitrator(ctx, a.EndPoint)
 		return func() { s.asked(a.EndPoint, u) }, err
 	}
 	panic(a) // every Action is above

@@ -27,7 +27,7 @@ func (s *Master) findArbitrator(ctx context.Context, now time.Time, v *View) {
 	if arb.EndPoint == "" {
 		return
 	}
-	if !arb.UUID.IsZero() && s.outside.Linked(arb.UUID) {
+	if !arb.UUID.IsZero() && s.executor.Linked(arb.UUID) {
 		s.noteArbitrator(arb.EndPoint, arb.UUID, now)
 		return
 	}
@@ -37,7 +37,7 @@ func (s *Master) findArbitrator(ctx context.Context, now time.Time, v *View) {
 	}
 	const key = "ask the arbitrator"
 	s.start(ctx, now, key, func(ctx context.Context) (func(), error) {
-		u, err := s.outside.AskArbitrator(ctx, arb.EndPoint)
+		u, err := s.executor.AskArbitrator(ctx, arb.EndPoint)
 		return func() {
 			s.noteArbitrator(arb.EndPoint, u, time.Now())
 			s.retry[key] = time.Now().Add(s.cfg.Interval)
@@ -61,7 +61,7 @@ func (s *Master) setArbitrator(ctx context.Context, request Request, endPoint st
 		}
 		ctx, cancel := context.WithTimeout(ctx, actionTimeout)
 		defer cancel()
-		u, err := s.outside.AskArbitrator(ctx, endPoint)
+		u, err := s.executor.AskArbitrator(ctx, endPoint)
 		if err != nil {
 			return refuse(CodeConflict, "no arbitrator answers at %s, the old one stays: is tarbitrator running there? (%v)", endPoint, err), nil
 		}

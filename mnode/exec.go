@@ -65,7 +65,7 @@ func (s *Master) Newest(ctx context.Context) (*View, error) {
 	if err := s.leading(); err != nil {
 		return nil, err
 	}
-	if err := s.outside.Read(ctx, id.Mnode); err != nil {
+	if err := s.executor.Read(ctx, id.Mnode); err != nil {
 		return nil, fmt.Errorf("read metadata: %w", err)
 	}
 	return s.mnode.View(), nil

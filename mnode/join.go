@@ -54,7 +54,7 @@ func (s *Master) Join(ctx context.Context, endPoint string, u id.UUID, vouched b
 func (s *Master) stillThere(n id.Host) (Dnode, bool) {
 	f, v := s.Facts(), s.mnode.View()
 	d, _ := v.Dnode(n)
-	linked := d.UUID == s.cfg.Self || s.outside.Linked(d.UUID)
+	linked := d.UUID == s.cfg.Self || s.executor.Linked(d.UUID)
 	r, fresh := f.Fresh(time.Now(), n)
 	return d, fresh && linked && r.UUID == d.UUID
 }

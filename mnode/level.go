@@ -58,7 +58,7 @@ func (s *Master) propose(ctx context.Context, request Request, c Command) (Resul
 	if now, need := s.mnode.View().Level, needs(c); !now.Has(need) {
 		return refuse(CodeConflict, "not before all hosts run the new version: this needs level %d, and the cluster has %d; SHOW TRANSACTIONS says whom that waits for", need, now), nil
 	}
-	return propose(ctx, s.outside, Envelope{Request: request, At: time.Now().UTC(), Command: c})
+	return propose(ctx, s.executor, Envelope{Request: request, At: time.Now().UTC(), Command: c})
 }
 
 // level raises the cluster's level to what every member has. A dnode whose directory has

@@ -12,9 +12,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
-// Outside is what a master acts through. Every call is bounded by its ctx and
+// Executor is what a master acts through. Every call is bounded by its ctx and
 // may be repeated.
-type Outside interface {
+type Executor interface {
 	Proposer
 	// Read returns once this host has proved that it still leads the group and
 	// has applied everything committed before.
@@ -69,12 +69,12 @@ const (
 //
 // Lock order: Master.mu alone; nothing is called with it held.
 type Master struct {
-	cfg     MasterConfig
-	mnode   *Mnode
-	outside Outside
-	log     *slog.Logger
-	wake    loop.Bell     // something has changed, look again
-	placing chan struct{} // capacity 1: full while a database is placed and proposed
+	cfg      MasterConfig
+	mnode    *Mnode
+	executor Executor
+	log      *slog.Logger
+	wake     loop.Bell     // something has changed, look again
+	placing  chan struct{} // capacity 1: full while a database is placed and proposed
 
 	mu struct {
 		sync.Mutex
@@ -98,8 +98,8 @@ type Master struct {
 }
 
 // NewMaster makes the master of m's host. Call Run.
-func NewMaster(cfg MasterConfig, m *Mnode, outside Outside, log *slog.Logger) *Master {
-	s := &Master{cfg: cfg, mnode: m, outside: outside, log: log, wake: loop.NewBell(), placing: make(chan struct{}, 1)}
+func NewMaster(cfg MasterConfig, m *Mnode, executor Executor, log *slog.Logger) *Master {
+	s := &Master{cfg: cfg, mnode: m, executor: executor, log: log, wake: loop.NewBell(), placing: make(chan struct{}, 1)}
 	s.mu.heard, s.mu.older = make(chan struct{}), map[string]bool{}
 	s.mu.facts = s.blankFacts()
 	return s
@@ -187,11 +187,11 @@ func (s *Master) look(ctx context.Context) time.Duration {
 	s.mu.Unlock()
 	facts := s.Facts()
 	for _, a := range v.Former {
-		facts.Linked[a.UUID] = s.outside.Linked(a.UUID)
+		facts.Linked[a.UUID] = s.executor.Linked(a.UUID)
 	}
 	for _, d := range v.Live() {
 		if d.Restoring {
-			facts.Linked[d.UUID] = s.outside.Linked(d.UUID)
+			facts.Linked[d.UUID] = s.executor.Linked(d.UUID)
 		}
 	}
 	actions, tasks := Plan(now, v, &facts)
@@ -221,7 +221,7 @@ func (s *Master) push(ctx context.Context, now time.Time, v *View, f *Facts) {
 			continue
 		}
 		s.start(ctx, now, pushKey+d.EndPoint, func(ctx context.Context) (func(), error) {
-			err := s.outside.Push(ctx, d.UUID, v)
+			err := s.executor.Push(ctx, d.UUID, v)
 			return func() { s.pushed[d.ID] = v.Index }, err
 		})
 	}

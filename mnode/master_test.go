@@ -14,10 +14,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/level"
 )
 
-// shaky is an Outside on which the first proposal fails. Nothing else of it is
+// shaky is an Executor on which the first proposal fails. Nothing else of it is
 // used while a cluster has one host.
 type shaky struct {
-	Outside
+	Executor
 	proposed []time.Time
 }
 
@@ -61,7 +61,7 @@ func TestFailedActionIsTriedAgainSoon(t *testing.T) {
 	})
 }
 
-// emptied is an Outside with another arbitrator than the cluster knows, to which
+// emptied is an Executor with another arbitrator than the cluster knows, to which
 // there is no connection.
 type emptied struct {
 	shaky

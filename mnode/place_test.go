@@ -68,7 +68,7 @@ func TestPlacesAreChecked(t *testing.T) {
 	}
 }
 
-// instant is an Outside whose log commits at once; before is run ahead of the first command.
+// instant is an Executor whose log commits at once; before is run ahead of the first command.
 type instant struct {
 	shaky
 	mu     sync.Mutex

@@ -40,8 +40,8 @@ type Report struct {
 	History consensus.History `json:",omitzero"`
 	// Clock is what this host's clock showed when it made the report.
 	Clock time.Time
-	// Found is what the host finds wrong with itself and no other can see.
-	Found []alarm.Finding `json:",omitempty"`
+	// Findings are what the host finds wrong with itself and no other can see.
+	Findings []alarm.Finding `json:"Found,omitempty"`
 }
 
 // GroupReport is one replica as its host sees it.

@@ -434,16 +434,16 @@ func (cl *cluster) command(t *testing.T, d *datadriven.TestData) {
 			cl.hosts[n].inbox = append(cl.hosts[n].inbox, Link{Peer: cl.host(name()).uuid, State: peer.LinkUp})
 		}
 		cl.settle()
-	case "join": // a host with the founding record of others asks to be let in
+	case "join": // a host with the initial record of others asks to be let in
 		a, w := cl.host(name()), id.Replica(9)
-		founder := cl.host(d.CmdArgs[1].Key)
-		spec := GroupSpec{Group: group, Replica: 2, Formed: true, Members: []Member{{Replica: 1, UUID: founder.uuid}}}
+		first := cl.host(d.CmdArgs[1].Key)
+		spec := GroupSpec{Group: group, Replica: 2, Formed: true, Members: []Member{{Replica: 1, UUID: first.uuid}}}
 		a.inbox = append(a.inbox, Create{Spec: spec})
-		cl.change(founder, Change{AddLearner: []Member{{Replica: 2, UUID: a.uuid}}})
+		cl.change(first, Change{AddLearner: []Member{{Replica: 2, UUID: a.uuid}}})
 		cl.status(group)
-		cl.toArb(founder, []peer.Message{{Kind: peer.KindEnroll, Group: group, To: w, Enroll: &peer.Enroll{Witness: arbUUID}}})
-		cl.change(founder, Change{AddVoter: []Member{{Replica: 2, UUID: a.uuid}, {Replica: w, UUID: arbUUID, Witness: true}}})
-	case "newcomer": // newcomer c b: c starts from the founding record and is let in by b
+		cl.toArb(first, []peer.Message{{Kind: peer.KindEnroll, Group: group, To: w, Enroll: &peer.Enroll{Witness: arbUUID}}})
+		cl.change(first, Change{AddVoter: []Member{{Replica: 2, UUID: a.uuid}, {Replica: w, UUID: arbUUID, Witness: true}}})
+	case "newcomer": // newcomer c b: c starts from the initial record and is let in by b
 		cl.newcomer(cl.host(name()), cl.host(d.CmdArgs[1].Key), group)
 	case "recover": // of the stopped host: it goes on alone, and the arbitrator's record is retired
 		cl.recover(cl.host(name()), group)

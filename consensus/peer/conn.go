@@ -167,8 +167,8 @@ func (c *conn) push(msgs []Message) bool {
 		size += f.bytes
 	}
 	c.mu.Lock()
-	crowded := c.host.cfg.Keys != nil && c.host.queued.Load() > queueAnswers
-	ok := c.mu.err == nil && (c.mu.bytes+size <= limit && !crowded || c.mu.bytes == 0)
+	congested := c.host.cfg.Keys != nil && c.host.queued.Load() > queueAnswers
+	ok := c.mu.err == nil && (c.mu.bytes+size <= limit && !congested || c.mu.bytes == 0)
 	if ok {
 		c.mu.queue = append(c.mu.queue, frames...)
 		c.mu.bytes += size

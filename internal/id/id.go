@@ -12,7 +12,7 @@ import (
 
 type (
 	// Cluster names one cluster for its life. It is drawn at random when the
-	// cluster is born, is positive as a signed 64-bit number (SQL shows it as
+	// cluster is bootstrapped, is positive as a signed 64-bit number (SQL shows it as
 	// BIGINT), and is never zero.
 	Cluster uint64
 	// Host is a dnode's number: given by the mnode when the dnode is admitted,

@@ -15,7 +15,7 @@ import (
 // A first host whose directory is gone never bootstraps a second cluster: it waits
 // until somebody has typed RESTORE DNODE, wherever it learned of the first one. Whom to
 // join it has from its operator, never from the arbitrator.
-func TestFirstHostAsksBeforeItFounds(t *testing.T) {
+func TestFirstHostAsksBeforeItBootstraps(t *testing.T) {
 	for _, told := range []string{"by secondEp", "by the arbitrator"} {
 		bubble(t, func(t *testing.T) {
 			tc, a, b := pair(t)
@@ -113,7 +113,7 @@ func TestFirstHostUnderAnotherName(t *testing.T) {
 	})
 }
 
-func TestSilentArbitratorDelaysABirth(t *testing.T) {
+func TestSilentArbitratorDelaysTheBootstrap(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc := newTestCluster(t)
 		tc.arb.up = false

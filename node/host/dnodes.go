@@ -39,9 +39,9 @@ type sight struct {
 	remark   mnode.Unready // what the master knows of it besides
 }
 
-// judge says whether the other host is there, so that what it has reported holds, and why it
+// assess says whether the other host is there, so that what it has reported holds, and why it
 // does not count as ready; zero: it does.
-func (s sight) judge(interval time.Duration) (there bool, why mnode.Unready) {
+func (s sight) assess(interval time.Duration) (there bool, why mnode.Unready) {
 	// A report that is a little late is no news, unless the connection is gone, too. Without
 	// a master nobody tells of reports, and the connection is all there is.
 	there = s.linked && (s.reported || s.noMaster) || s.reported && s.ago <= interval
@@ -93,7 +93,7 @@ func (h *Host) known(now time.Time, v *mnode.View) map[id.Host]known {
 		if s.reported && (!s.linked || !s.noMaster) { // else no report could refute it
 			s.gone = h.vanished(d.UUID, now.Add(-k.seen))
 		}
-		k.there, k.why = s.judge(h.cfg.Interval)
+		k.there, k.why = s.assess(h.cfg.Interval)
 		k.copy = s.copy
 		if clock := k.report.Clock; k.ready() && !clock.IsZero() {
 			k.ahead = clock.Add(k.seen).Sub(now)
@@ -158,7 +158,7 @@ func dnodeRow(d mnode.Dnode, k known) DnodeRow {
 		row.Status = DnodeReady
 	}
 	if k.there {
-		row.Findings = k.report.Found
+		row.Findings = k.report.Findings
 	}
 	return row
 }

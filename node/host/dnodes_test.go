@@ -9,7 +9,7 @@ import (
 
 // What another host is to this one follows from its connection, its last report, and what
 // the mnode master says.
-func TestOtherHostIsJudged(t *testing.T) {
+func TestOtherHostIsAssessed(t *testing.T) {
 	const interval = time.Second
 	misfit := mnode.Unready{Reason: "another timezone", Cause: mnode.SettingsDiffer}
 	emptied := mnode.Unready{Reason: "new directory", Cause: mnode.NewDirectory}
@@ -32,7 +32,7 @@ func TestOtherHostIsJudged(t *testing.T) {
 		{"... and the master knows why", sight{reported: true, gone: "stopped", remark: emptied}, false, emptied},
 		{"its directory is refused", sight{reported: true, copy: true}, false, says("old copy of its directory, see SHOW ALARMS")},
 	} {
-		if there, why := c.sight.judge(interval); there != c.there || why != c.why {
+		if there, why := c.sight.assess(interval); there != c.there || why != c.why {
 			t.Errorf("%s: got %v, %+v, want %v, %+v", c.name, there, why, c.there, c.why)
 		}
 	}

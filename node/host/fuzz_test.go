@@ -103,7 +103,7 @@ func FuzzHear(f *testing.F) {
 	b, err := json.Marshal(mnode.Answer{
 		Master: id.UUID{2}, View: view, Unready: mnode.Unready{Reason: "timezone differs"}, Tasks: []mnode.Task{{For: time.Second}},
 		Others: []mnode.Relayed{{Ago: time.Second, Report: mnode.Report{
-			Dnode: 2, UUID: id.UUID{2}, EndPoint: "b:1", Found: []alarm.Finding{{}},
+			Dnode: 2, UUID: id.UUID{2}, EndPoint: "b:1", Findings: []alarm.Finding{{}},
 			Groups: []mnode.GroupReport{{Status: consensus.Status{Group: id.Mnode, Self: 2, Formed: true, Role: consensus.RoleMaster, Leader: id.UUID{2}, Mode: 9}}},
 		}}},
 	})

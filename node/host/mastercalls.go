@@ -16,7 +16,7 @@ import (
 // masterCalls is what this host's mnode master acts through.
 type masterCalls struct{ *Host }
 
-var _ mnode.Outside = masterCalls{}
+var _ mnode.Executor = masterCalls{}
 
 func (h *Host) masterConfig() mnode.MasterConfig {
 	_, survived := h.record.Recovery()

@@ -142,7 +142,7 @@ func (h *Host) Report() mnode.Report {
 		History: h.View().News(self.Dnode, h.groups.History()), Done: id.Index(h.done.Load()), Seen: h.View().Index, Clock: time.Now(),
 	}
 	if h.cfg.Findings != nil {
-		r.Found = h.cfg.Findings()
+		r.Findings = h.cfg.Findings()
 	}
 	if arb := h.View().Arbitrator.UUID; h.linked().to(arb) {
 		r.Arbitrator, r.ArbitratorSecret = arb, h.secretOf(arb)

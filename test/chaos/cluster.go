@@ -19,7 +19,7 @@ import (
 // cluster is a cluster of processes with those who use it.
 type cluster struct {
 	*rig.Rig
-	home      string
+	workDir   string
 	random    *rand.Rand
 	load      *load
 	registers *registers
@@ -33,19 +33,19 @@ type cluster struct {
 const shortLog = "walKeepForReplica 64KiB"
 
 func run(ctx context.Context) (err error) {
-	home := *dir
-	if home == "" {
-		if home, err = os.MkdirTemp("", "chaos"); err != nil {
+	workDir := *dir
+	if workDir == "" {
+		if workDir, err = os.MkdirTemp("", "chaos"); err != nil {
 			return err
 		}
 		defer func() {
 			if err == nil {
-				err = os.RemoveAll(home)
+				err = os.RemoveAll(workDir)
 			}
 		}()
 	}
-	fmt.Printf("seed %d, logs in %s\n", *seed, home)
-	r, err := rig.New(home, rig.Options{Bin: *bin, Disks: true, Config: []string{shortLog, "dropGrace 1s"}})
+	fmt.Printf("seed %d, logs in %s\n", *seed, workDir)
+	r, err := rig.New(workDir, rig.Options{Bin: *bin, Disks: true, Config: []string{shortLog, "dropGrace 1s"}})
 	if err != nil {
 		return err
 	}
@@ -55,7 +55,7 @@ func run(ctx context.Context) (err error) {
 	if err := r.Up(up); err != nil {
 		return err
 	}
-	cl, err := newCluster(up, r, home)
+	cl, err := newCluster(up, r, workDir)
 	if err != nil {
 		return err
 	}
@@ -64,9 +64,9 @@ func run(ctx context.Context) (err error) {
 
 const database = "CREATE DATABASE d REPLICA 2 VGROUPS 2"
 
-func newCluster(ctx context.Context, r *rig.Rig, home string) (*cluster, error) {
+func newCluster(ctx context.Context, r *rig.Rig, workDir string) (*cluster, error) {
 	hosts := []string{r.EndPoint(rig.A), r.EndPoint(rig.B)}
-	cl := &cluster{Rig: r, home: home, random: rand.New(rand.NewPCG(*seed, 0)), kinds: map[string]int{}}
+	cl := &cluster{Rig: r, workDir: workDir, random: rand.New(rand.NewPCG(*seed, 0)), kinds: map[string]int{}}
 	cl.load = newLoad(hosts, *writers)
 	cl.registers = newRegisters(hosts, *keys, *clients, cl.random, cl.load)
 	if err := r.SQL(ctx, rig.A, database); err != nil {
@@ -183,7 +183,7 @@ func (cl *cluster) checkHistory() error {
 	err := linearizable(history, decideWithin)
 	var violation *notLinearizable
 	if errors.As(err, &violation) {
-		picture := filepath.Join(cl.home, fmt.Sprintf("register%d.html", violation.key))
+		picture := filepath.Join(cl.workDir, fmt.Sprintf("register%d.html", violation.key))
 		err = errors.Join(err, porcupine.VisualizePath(register, violation.info, picture), fmt.Errorf("see %s", picture))
 	}
 	return err

@@ -23,15 +23,15 @@ var programParts = []string{"go.mod", "go.sum", "arbitrator", "client", "cmd", "
 // history shows or the count of rows. The checks know nothing of the bug.
 func plant(patch string) (code int) {
 	err := func() error {
-		home, err := os.MkdirTemp("", "planted-")
+		workDir, err := os.MkdirTemp("", "planted-")
 		if err != nil {
 			return fmt.Errorf("make a copy: %w", err)
 		}
-		defer os.RemoveAll(home)
-		if err := buildPlanted(patch, home); err != nil {
+		defer os.RemoveAll(workDir)
+		if err := buildPlanted(patch, workDir); err != nil {
 			return err
 		}
-		args := []string{"-bin", filepath.Join(home, "bin"), "-dir", filepath.Join(home, "run")}
+		args := []string{"-bin", filepath.Join(workDir, "bin"), "-dir", filepath.Join(workDir, "run")}
 		for _, a := range os.Args[1:] {
 			if name := strings.TrimLeft(a, "-"); !strings.HasPrefix(name, "plant=") {
 				args = append(args, a)
@@ -58,23 +58,23 @@ func plant(patch string) (code int) {
 	return 0
 }
 
-func buildPlanted(patch, home string) error {
+func buildPlanted(patch, workDir string) error {
 	patch, err := filepath.Abs(patch)
 	if err != nil {
 		return fmt.Errorf("find the patch: %w", err)
 	}
-	tree := filepath.Join(home, "tree")
+	tree := filepath.Join(workDir, "tree")
 	if err := os.MkdirAll(tree, 0o700); err != nil {
 		return fmt.Errorf("make a copy: %w", err)
 	}
 	for _, args := range [][]string{
 		append(append([]string{"cp", "-r"}, programParts...), tree),
 		{"git", "-C", tree, "apply", "-C1", "--whitespace=nowarn", patch},
-		{"go", "build", "-C", tree, "-o", filepath.Join(home, "bin") + "/", "./cmd/..."},
+		{"go", "build", "-C", tree, "-o", filepath.Join(workDir, "bin") + "/", "./cmd/..."},
 	} {
 		if out, err := exec.Command(args[0], args[1:]...).CombinedOutput(); err != nil {
 			return fmt.Errorf("%s: %w: %s", strings.Join(args, " "), err, out)
 		}
 	}
-	return os.Mkdir(filepath.Join(home, "run"), 0o700)
+	return os.Mkdir(filepath.Join(workDir, "run"), 0o700)
 }

@@ -59,7 +59,7 @@ func TestRestoreDnode(t *testing.T) {
 			return status == "offline" && strings.HasPrefix(why, "new directory: ")
 		})
 		if status, body := post(t, x.host, "/rest/sql", "SHOW DNODES"); !strings.Contains(body, "RESTORE DNODE "+x.dnode) {
-			t.Errorf("its door says %d %s", status, body)
+			t.Errorf("its HTTP port says %d %s", status, body)
 		}
 		refusedWith(t, onOther, "DROP DNODE "+x.dnode, 0x0334, "RESTORE DNODE "+x.dnode)
 		put(t, onOther, rows+10, rows+20)
@@ -77,7 +77,7 @@ func TestRestoreDnode(t *testing.T) {
 		whole(t, c)
 	}
 	if a.Says("bootstrapping a new cluster") != 1 {
-		t.Error("the wiped first host founded a second cluster")
+		t.Error("the wiped first host bootstrapped a second cluster")
 	}
 }
 

@@ -15,25 +15,25 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/programs"
 )
 
-// door is a row of the table of the clients' port: what is asked, and whether each
+// request is a row of the table of the clients' port: what is asked, and whether each
 // kind of account gets it.
-type door struct {
+type request struct {
 	ask string
 	may []bool
 }
 
-var doorRow = regexp.MustCompile("(?m)^\\| `([^`]+)`[^|]*((?:\\| (?:yes|no) )+)\\|$")
+var requestRow = regexp.MustCompile("(?m)^\\| `([^`]+)`[^|]*((?:\\| (?:yes|no) )+)\\|$")
 
-// doors reads the table in docs/operate/security.md.
-func doors(t *testing.T) []door {
+// requests reads the table in docs/operate/security.md.
+func requests(t *testing.T) []request {
 	t.Helper()
 	page, err := os.ReadFile("../../docs/operate/security.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	var list []door
-	for _, row := range doorRow.FindAllStringSubmatch(string(page), -1) {
-		d := door{ask: row[1]}
+	var list []request
+	for _, row := range requestRow.FindAllStringSubmatch(string(page), -1) {
+		d := request{ask: row[1]}
 		for _, cell := range strings.Fields(strings.ReplaceAll(row[2], "|", " ")) {
 			d.may = append(d.may, cell == "yes")
 		}
@@ -56,7 +56,7 @@ func TestWhoMayDoWhat(t *testing.T) {
 	} {
 		query(t, root, s)
 	}
-	table := doors(t)
+	table := requests(t)
 	if len(table) < 30 {
 		t.Fatalf("only %d rows found in the manual", len(table))
 	}

@@ -193,7 +193,7 @@ func TestArbitratorAddressOfNone(t *testing.T) {
 			t.Errorf("%s: exit code %d at SIGTERM, want 0", c.what, code)
 		}
 		if h.Says("bootstrapping a new cluster") > 0 {
-			t.Errorf("%s: it founded a cluster", c.what)
+			t.Errorf("%s: it bootstrapped a cluster", c.what)
 		}
 	}
 }

@@ -303,8 +303,8 @@ func (c *chaos) swap(old *witness) {
 	}
 }
 
-// birth is R40 with everything late, twice, and hosts that die in between.
-func birth(cl *cluster) {
+// creation is R40 with everything late, twice, and hosts that die in between.
+func creation(cl *cluster) {
 	cl.newHost("A")
 	cl.newHost("B")
 	cl.newWitness("W")
@@ -330,7 +330,7 @@ func (cl *cluster) bear(gid id.Group) {
 	for _, b := range []*box{&cl.hosts[0].box, &cl.hosts[1].box, &cl.arb().box} {
 		r := g.seat(b)
 		voters = append(voters, r)
-		g.founding = append(g.founding, g.member(r))
+		g.initial = append(g.initial, g.member(r))
 	}
 	g.found(voters...)
 	formed := false
@@ -368,7 +368,7 @@ func (cl *cluster) bear(gid id.Group) {
 		}
 		return all
 	}
-	t := cl.begin("birth of group "+itoa(uint64(gid)), g.enrolledBy(cl.groups[0], voters[2]), create, form)
+	t := cl.begin("creation of group "+itoa(uint64(gid)), g.enrolledBy(cl.groups[0], voters[2]), create, form)
 	c := &chaos{cluster: cl, on: true}
 	for end := cl.now + 2*sec; cl.now < end; cl.run(cl.between(50*ms, 500*ms)) {
 		if h := c.host(); cl.chance(0.6) {
@@ -379,7 +379,7 @@ func (cl *cluster) bear(gid id.Group) {
 	cl.heal()
 	if !cl.until(10*sec, t.done) {
 		cl.dump()
-		cl.fail("I9", "group %d is not born within 10 s after healing", gid)
+		cl.fail("I9", "group %d is not formed within 10 s after healing", gid)
 	}
 	g.dropped = false
 	g.gapSince = cl.now

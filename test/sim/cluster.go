@@ -36,9 +36,9 @@ type cluster struct {
 	copiesOffered, copiesBegun, copiesInstalled int           // of states, from host to host
 	pieceTakes                                  time.Duration // of a copy, at most
 
-	hash  uint64    // of everything that happened, in order
-	trace io.Writer // nil: off
-	birth uint64    // directories made so far
+	hash        uint64    // of everything that happened, in order
+	trace       io.Writer // nil: off
+	directories uint64    // made so far
 }
 
 // violation is the panic that ends a run in which something that must never
@@ -89,9 +89,9 @@ func (cl *cluster) pick(n int) int { return cl.rng.IntN(n) }
 
 // directory makes the identity of a new data directory.
 func (cl *cluster) directory(name string) id.UUID {
-	cl.birth++
+	cl.directories++
 	var u id.UUID
-	u[0], u[1], u[15] = byte(cl.rng.Uint32()), name[0], byte(cl.birth)
+	u[0], u[1], u[15] = byte(cl.rng.Uint32()), name[0], byte(cl.directories)
 	return u
 }
 

@@ -121,7 +121,7 @@ const generationEvery = 15 * time.Second
 
 // meet notes who has sent a frame, and takes a cluster in that enrols a replica.
 func (a *witness) meet(e arbitrator.Received) {
-	from := a.cluster.net.home(&a.box, e.From)
+	from := a.cluster.net.locate(&a.box, e.From)
 	if _, known := a.store.VotesKeys(clusterID); !known {
 		enrols := slices.ContainsFunc(e.Messages, func(m peer.Message) bool {
 			return m.Kind == peer.KindEnroll && m.Enroll.Witness == a.uuid

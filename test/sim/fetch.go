@@ -55,7 +55,7 @@ var (
 // fetch begins to copy.
 func (h *host) fetch(e core.Fetch) {
 	f := &fetch{to: h.replicas[e.Group], life: h.life, order: e, pieces: 1 + h.cluster.pick(12), heard: h.cluster.now}
-	if b := h.cluster.net.home(&h.box, e.From); b != nil {
+	if b := h.cluster.net.locate(&h.box, e.From); b != nil {
 		f.from = h.cluster.hostAt(b)
 	}
 	if f.from == nil || f.to == nil {

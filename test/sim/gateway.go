@@ -97,7 +97,7 @@ func (c *client) send() {
 		if s.Leader == h.uuid {
 			c.target = h
 		}
-	} else if b := cl.net.home(&h.box, s.Leader); b != nil {
+	} else if b := cl.net.locate(&h.box, s.Leader); b != nil {
 		c.target = cl.hostAt(b)
 	}
 	op, try, target := c.op, c.try, c.target

@@ -38,7 +38,7 @@ type group struct {
 	gap      time.Duration // longest time without an acknowledgement
 	dropped  bool
 
-	founding      []core.Member   // the initial record
+	initial       []core.Member   // the initial record
 	enrolling     int             // enrolments without an answer
 	askAgain      time.Duration   // no change of membership is asked for before
 	changedBefore int             // changes at the last fault

@@ -240,7 +240,7 @@ func (h *host) leaderChanged(e core.LeaderChange) {
 
 // send puts a frame on the wire, after the checker has read it.
 func (h *host) send(e core.Send) {
-	to := h.cluster.net.home(&h.box, e.To)
+	to := h.cluster.net.locate(&h.box, e.To)
 	if to == nil {
 		h.cluster.fail("wire", "%s sends to a directory that never was: %s", h.name, e.To)
 	}

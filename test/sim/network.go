@@ -277,9 +277,9 @@ func (n *network) tell(from, to *box, sequence uint64) {
 	})
 }
 
-// home is where from reaches a directory: where it is connected to, else where
+// locate returns where from reaches a directory: where it is connected to, else where
 // it was last.
-func (n *network) home(from *box, u id.UUID) *box {
+func (n *network) locate(from *box, u id.UUID) *box {
 	var last *box
 	for _, b := range n.boxes {
 		if b.uuid != u && !slices.Contains(b.former, u) {

@@ -40,7 +40,7 @@ func members() []scenario {
 			cl.wantGap(electionGap)
 		})},
 		{"growth", growth},
-		{"birth", birth},
+		{"creation", creation},
 		{"alone", func(cl *cluster) { // R39: a lone leader and its reads
 			cl.cell(1, 1)
 			cl.load.astray, cl.load.every = 1, 2*ms

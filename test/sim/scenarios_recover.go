@@ -230,7 +230,7 @@ func (g *group) checkLoss(h *host, left core.Remains, record wal.Position) {
 func (g *group) fork(h *host, as id.Replica, term id.Term) *group {
 	s := h.store.durable[g.id]
 	n := &group{
-		cluster: g.cluster, id: g.id, seats: map[id.Replica]seat{as: {box: &h.box, uuid: h.uuid}}, next: as + 1, founding: g.founding, gapSince: g.cluster.now,
+		cluster: g.cluster, id: g.id, seats: map[id.Replica]seat{as: {box: &h.box, uuid: h.uuid}}, next: as + 1, initial: g.initial, gapSince: g.cluster.now,
 		leaders: map[id.Term]id.Replica{}, lives: map[id.Term]uint64{}, votes: map[ballot]id.Replica{}, openings: map[id.Term]int{},
 		log: slices.Clone(g.log[:s.start.Index-1]),
 	}

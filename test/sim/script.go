@@ -67,7 +67,7 @@ func (cl *cluster) found(gid id.Group, hosts []*host, arbs []*witness) *group {
 		add(&a.box)
 	}
 	g.found(voters...)
-	g.founding = members
+	g.initial = members
 	for i, h := range hosts {
 		h.create(g, voters[i], false)
 	}
@@ -83,7 +83,7 @@ func (cl *cluster) found(gid id.Group, hosts []*host, arbs []*witness) *group {
 		return g.enrolling == 0
 	})
 	if !ok {
-		cl.fail("birth", "group %d: not created everywhere within 5 s", gid)
+		cl.fail("creation", "group %d: not created everywhere within 5 s", gid)
 	}
 	for _, h := range hosts {
 		h.post(core.Form{Group: gid})
@@ -102,7 +102,7 @@ func (h *host) create(g *group, r id.Replica, formed bool) {
 		return
 	}
 	h.newReplica(g, r)
-	h.post(core.Create{Spec: core.GroupSpec{Group: g.id, Replica: r, Members: g.founding, Formed: formed}})
+	h.post(core.Create{Spec: core.GroupSpec{Group: g.id, Replica: r, Members: g.initial, Formed: formed}})
 }
 
 // enroll has h ask the arbitrator of replica r to keep its record, or to drop it.

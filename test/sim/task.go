@@ -164,7 +164,7 @@ func (h *host) retire() {
 	h.removed = true
 }
 
-// enrolledBy has the leader of another group ask: a group that is being born has
+// enrolledBy has the leader of another group ask: a group that is being created has
 // none.
 func (g *group) enrolledBy(by *group, r id.Replica) func() bool {
 	asked, answered := time.Duration(-1), false

@@ -359,7 +359,7 @@ func (all records) holds(g id.Group, r id.Replica, i id.Index, term id.Term) boo
 
 // send puts answers on the wire, after the checker has read them.
 func (a *witness) send(e arbitrator.Send) {
-	to := a.cluster.net.home(&a.box, e.To)
+	to := a.cluster.net.locate(&a.box, e.To)
 	for i := range e.Messages {
 		if s := e.Messages[i].Survivor; s != nil {
 			a.answered(e.To, *s)

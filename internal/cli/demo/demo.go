@@ -89,9 +89,9 @@ func (s *story) leave(ctx context.Context, dir string, err error) error {
 
 func (s *story) say(format string, args ...any) { s.journal.say(format, args...) }
 
-// tell is the story: birth, load, three deaths, verdict.
+// tell is the story: bootstrap, load, three deaths, verdict.
 func (s *story) tell(ctx context.Context) error {
-	if err := s.birth(ctx); err != nil {
+	if err := s.bootstrap(ctx); err != nil {
 		return err
 	}
 	writing, stop := context.WithCancel(ctx)
@@ -111,8 +111,8 @@ func (s *story) tell(ctx context.Context) error {
 	return s.verdict(ctx)
 }
 
-// birth starts the three processes and makes them a cluster with a database.
-func (s *story) birth(ctx context.Context) error {
+// bootstrap starts the three processes and makes them a cluster with a database.
+func (s *story) bootstrap(ctx context.Context) error {
 	for _, p := range []*process{s.rig.arbitrator, s.rig.hosts[0], s.rig.hosts[1]} {
 		if err := p.start(); err != nil {
 			return err
@@ -121,7 +121,7 @@ func (s *story) birth(ctx context.Context) error {
 		s.say("%s started on %s (pid %d)", p.name, p.listen, p.pid())
 	}
 	a, b := s.rig.hosts[0], s.rig.hosts[1]
-	err := await(ctx, "host A founds a cluster", startWithin, func(ctx context.Context) (bool, error) {
+	err := await(ctx, "host A bootstraps a cluster", startWithin, func(ctx context.Context) (bool, error) {
 		err := s.client.Ping(ctx, a.http)
 		return err == nil, err
 	})

@@ -1,9 +1,9 @@
-// Command carrierbench compares ways to carry small messages between hosts: a
+// Command transportbench compares ways to carry small messages between hosts: a
 // gRPC stream, the frames of package peer, and bare frames over TCP as the
-// floor; and what it costs to seal a frame. docs/decisions/0005-carrier.md
+// floor; and what it costs to seal a frame. docs/decisions/0005-transport.md
 // quotes it.
 //
-//	cd tools/carrierbench && go run . [-for 2s]
+//	cd tools/transportbench && go run . [-for 2s]
 package main
 
 import (

@@ -15,9 +15,9 @@ var (
 	constants = regexp.MustCompile(`(?m)^\s*(?:const )?(\w+)\s*= "(/[^"]*)"`)
 )
 
-// TestEveryDoorIsInTheManual: each path that a data host serves to clients stands in the
+// TestEveryPathIsInTheManual: each path that a data host serves to clients stands in the
 // manual's page on who can do what, so that nobody adds one without a thought.
-func TestEveryDoorIsInTheManual(t *testing.T) {
+func TestEveryPathIsInTheManual(t *testing.T) {
 	page, err := os.ReadFile(securityPage)
 	if err != nil {
 		t.Fatal(err)

@@ -1,4 +1,4 @@
-module github.com/tarbitrator/tarbitrator/tools/carrierbench
+module github.com/tarbitrator/tarbitrator/tools/transportbench
 
 go 1.26.0
 
