@@ -14,6 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/connlimit"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
 // dial connects to addr and shakes hands, as self, with the directory that p
@@ -107,10 +108,7 @@ func (n *Net) accept(ctx context.Context, l net.Listener) error {
 		}
 		// Out of file descriptors, most likely: those in use will end.
 		n.noise("can't accept connections", "err", err)
-		select {
-		case <-ctx.Done():
-		case <-time.After(100 * time.Millisecond):
-		}
+		_ = loop.Pause(ctx, 100*time.Millisecond) // the next round sees that ctx has ended
 	}
 }
 
