@@ -49,7 +49,7 @@ func (m *Machine) again(c id.Cluster) time.Duration {
 	return max(seekWithin, seekElections*m.electionOf(c))
 }
 
-// sought notes that somebody asks for a vote, as he would within again.
+// sought notes that a candidate asks for a vote, as it would within again.
 func (t *talk) sought(now, again time.Duration) {
 	if t.seekFrom == 0 || now-t.seekTo > again {
 		t.seekFrom = now

@@ -390,7 +390,7 @@ type lookupReply struct {
 }
 
 // lookup answers a host that wonders whether to found a cluster. It needs no
-// secret: who asks knows the end point already.
+// secret: the caller knows the end point already.
 func (s *Server) lookup(_ context.Context, _ peer.Remote, req []byte) ([]byte, error) {
 	var q lookupRequest
 	if err := json.Unmarshal(req, &q); err != nil {

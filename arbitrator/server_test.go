@@ -502,7 +502,7 @@ func TestIntakeIsFair(t *testing.T) {
 	}
 }
 
-// FuzzLookup: whatever a guest asks, he is refused or told who answers, and no cluster that
+// FuzzLookup: whatever a guest asks, it is refused or told who answers, and no cluster that
 // is not there.
 func FuzzLookup(f *testing.F) {
 	f.Add([]byte(`{"end_point":"host:6030"}`))

@@ -31,7 +31,7 @@ type Present struct {
 
 // A host that asks to go on alone is made to wait for Config.Watch, for others
 // may be about to connect: they lost their connection just now, or this process
-// has just started. Who asks repeats itself several times in watchGap; after a
+// has just started. The host repeats itself several times in watchGap; after a
 // longer silence the wait begins anew, for nobody was looked for meanwhile.
 const watchGap = time.Second
 
@@ -75,7 +75,7 @@ func (m *Machine) survive(now time.Duration, r *Received, ask *peer.Survive) {
 // permit decides whether a host may go on alone; if not, what stands in its way,
 // and for LeftBehind in which group.
 //
-// Who shows votes that live belongs to the cluster as it is now. So a survivor
+// A host that shows live votes belongs to the cluster as it is now. So a survivor
 // whose cluster has grown again is no obstacle to whoever outlives it, and a host
 // that was given up stays out.
 func (m *Machine) permit(now time.Duration, c *cluster, r *Received, ask *peer.Survive) (peer.Survivor, id.Group) {
@@ -91,7 +91,7 @@ func (m *Machine) permit(now time.Duration, c *cluster, r *Received, ask *peer.S
 	}
 	dead := slices.IndexFunc(ask.Seats, func(s peer.Seat) bool {
 		rep := c.groups[s.Group][s.Replica]
-		return rep == nil || rep.Retired || rep.Tainted // who forgets may have forgotten a survivor
+		return rep == nil || rep.Retired || rep.Tainted // a tainted record may have forgotten a survivor
 	})
 	s := c.survivor
 	switch {

@@ -250,7 +250,7 @@ func TestCopyOfACutLogEnds(t *testing.T) {
 	})
 }
 
-// Who can't finish a copy, as its disk is too small or damaged, does not keep its
+// A replica that can't finish a copy, as its disk is too small or damaged, does not keep its
 // leader's log for ever.
 func TestLogIsNotKeptForACopyInVain(t *testing.T) {
 	for name, spoil := range map[string]int{"no room": 0, "always damaged": math.MaxInt} {

@@ -39,7 +39,7 @@ func TestPace(t *testing.T) {
 	})
 }
 
-// TestPaceOfADistantReader: who needs some time for the way to a host and back gets
+// TestPaceOfADistantReader: a reader that needs some time for the way to a host and back gets
 // as much as others, and who needs far more gets no more at once than an answer holds.
 func TestPaceOfADistantReader(t *testing.T) {
 	const n = 64 << 10

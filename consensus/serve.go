@@ -32,7 +32,7 @@ const (
 // reading is a snapshot that another host reads here. It stays open when all was
 // read: what the reader made of it may be lost until its log has named the copy.
 // It ends when that host is back in the log, reads another one, or has got no
-// further for readIdle: who has no room for it, or finds each copy damaged, would
+// further for readIdle: a reader that has no room for it, or finds each copy damaged, would
 // have the log kept until the disk here is full.
 type reading struct {
 	openedCopy

@@ -52,7 +52,7 @@ type (
 	// the command may be repeated, with another Proof.
 	CreateDnode struct {
 		EndPoint string
-		Proof    string `json:",omitempty"` // as typed; empty: who vouches for the host decides
+		Proof    string `json:",omitempty"` // as typed; empty: whoever vouches for the host decides
 	}
 
 	// AdmitDnode binds a directory to the dnode that was created for EndPoint.
@@ -89,7 +89,7 @@ type (
 		Account Account `json:",omitzero"`
 	}
 
-	// DropUser removes a user with his grants. root stays.
+	// DropUser removes a user with its grants. root stays.
 	DropUser struct{ Name string }
 
 	// GrantRights adds to what an account may do.

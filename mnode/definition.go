@@ -37,7 +37,7 @@ type Definition struct {
 	InTrash  bool  `json:",omitempty" level:"4"` // it undrops or purges
 }
 
-// RefusedDefinition is why a definition has ended without effect: who waits for it
+// RefusedDefinition is why a definition has ended without effect: whoever waits for it
 // may look after it has gone.
 type RefusedDefinition struct {
 	Number uint64

@@ -7,7 +7,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// Who proposes decides. A command that makes vgroups names the hosts of each, chosen by
+// The proposer decides. A command that makes vgroups names the hosts of each, chosen by
 // package balance on the master that proposes it. apply only checks whether they can be
 // had in the state that it meets: so hosts of two versions never choose differently.
 

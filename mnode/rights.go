@@ -22,7 +22,7 @@ type Grant struct {
 const maxGrants = 16384
 
 // covers reports whether a grant is about a table, or the whole database if table
-// is empty. of is the table's super table, if it has one: who may read that may
+// is empty. of is the table's super table, if it has one: an account that may read that may
 // read all that are made of it.
 func (g Grant) covers(database, table, of string) bool {
 	return g.Database == "" || g.Database == database &&

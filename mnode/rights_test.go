@@ -65,7 +65,7 @@ func TestGrantsAndRevokes(t *testing.T) {
 			grant(on(all, "plant", "pumps", "")), grant(on(read, "plant", "p1", "pumps")), ForgetTables{Database: "plant", Tables: []string{"pumps"}},
 		}, "- - - -", 0},
 		{"a user goes, and comes again", []Command{grant(all), DropUser{Name: "joe"}, CreateUser{Name: "joe", Hash: testHash}}, "- - - -", 0},
-		{"a database of his own", []Command{DropDatabase{Name: "ship"}, CreateDatabase{Name: "ship", Options: DefaultOptions(), Owner: "joe"}}, "- - - rws", 0},
+		{"a database of its own", []Command{DropDatabase{Name: "ship"}, CreateDatabase{Name: "ship", Options: DefaultOptions(), Owner: "joe"}}, "- - - rws", 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			v := withUser(t)

@@ -15,7 +15,7 @@ import (
 //	    └── every dnode and the arbitrator ─┘
 //	          know the newer one
 //
-// Invariant: the older one never ends before that. Who has only an ended secret is
+// Invariant: the older one never ends before that. A host that has only an ended secret is
 // outside for good: it was dropped, or its directory was copied.
 
 // ChangeSecret draws a line between the hosts that there are and those that were.

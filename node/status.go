@@ -24,7 +24,7 @@ func (u users) PasswordHash(name string) (string, bool) {
 	return user.Hash, true
 }
 
-// FirstPassword reports whether a user still has the one that he was born with.
+// FirstPassword reports whether a user still has the initial password.
 func (u users) FirstPassword(name string) bool {
 	user, _ := u.host.View().User(name)
 	return user.Default

@@ -74,7 +74,7 @@ func startTellers(ctx context.Context, command alertCommand) *pairOfTellers {
 	return p
 }
 
-// The master tells. Who follows it tells what is new and what has gone, and not what
+// The master tells. Its successor tells what is new and what has gone, and not what
 // was told before. While there is no master each host says so.
 func TestTellersOfTwoMasters(t *testing.T) {
 	command, said := script(t, `echo "$ALERT_FROM $ALERT_STATE $ALERT_CODE" >>"$out"`)

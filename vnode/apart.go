@@ -115,7 +115,7 @@ func putBlock(set func(key, value []byte) error, dir *directory, key, block []by
 	values := h.body
 	if !h.oneRow {
 		if err := dir.parse(h, columns); err != nil {
-			return set(key, block) // who reads it says what is wrong with it
+			return set(key, block) // its reader says what is wrong with it
 		}
 		values = dir.rest
 	}

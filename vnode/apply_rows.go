@@ -2,7 +2,7 @@ package vnode
 
 // What inserts do: the blocks of the log become those of the store.
 
-// insert stores the blocks of an insert, all of them or none: who is refused may
+// insert stores the blocks of an insert, all of them or none: a caller that is refused may
 // then repeat the statement as it is. Tables that are gone are passed over.
 func (a *applier) insert(d *decoder) (outcome, error) {
 	n := d.count(3)

@@ -7,7 +7,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// Install implements consensus.Snapshotter. Who reads the old state is told
+// Install implements consensus.Snapshotter. A reader of the old state is told
 // ErrReplaced; it is closed and removed beside, by Run.
 func (v *Vnode) Install(index id.Index) error {
 	old := v.current.Load()

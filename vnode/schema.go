@@ -47,7 +47,7 @@ type Schema struct {
 }
 
 // Shape names the columns of a table: the place in the group's log of the
-// statement that made them so. Who lays rows out by columns that he was told, by
+// statement that made them so. A host that lays rows out by columns that it was told, by
 // another replica or earlier, says by which; zero: by whatever there is.
 type Shape uint64
 

@@ -427,8 +427,8 @@ func wantStates(t testing.TB, v *Vnode, want ...id.Index) {
 	}
 }
 
-// TestReadersOfAnOldState: who reads when a copy is installed is told so, and
-// sees nothing of the copy; the old state goes once he has left. So do readers
+// TestReadersOfAnOldState: a query that reads when a copy is installed is told so, and
+// sees nothing of the copy; the old state goes once it has left. So do readers
 // of a replica that closes.
 func TestReadersOfAnOldState(t *testing.T) {
 	from, cfg := openTest(t, testConfig(t.TempDir()), nil), testConfig(t.TempDir())

@@ -74,7 +74,7 @@ func (c Config) Check() error {
 // stopped.
 //
 // What it holds is its state. A copy of another replica's (Receive, Install)
-// takes the place of the old one as a whole: who reads goes on with the one that
+// takes the place of the old one as a whole: a reader goes on with the one that
 // it began with until that ends, and fails then.
 //
 // Lock order: none of the locks below it is held while another is taken.

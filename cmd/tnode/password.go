@@ -83,7 +83,7 @@ func newPassword(ctx context.Context, name string) (string, error) {
 const passwordWithin = time.Minute
 
 // ownAnswers reports why nothing can be asked of the host that runs here, through the
-// socket in its data directory: who may open that needs no password.
+// socket in its data directory: whoever may open that needs no password.
 func ownAnswers(ctx context.Context, dataDir string) error {
 	conn, err := api.DialSocket(ctx, dataDir)
 	switch {

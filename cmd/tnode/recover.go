@@ -135,7 +135,7 @@ The arbitrator takes part again by itself once there are two data hosts.
 }
 
 // fence gets the arbitrator's permission. That others have gone on is overruled only by
-// who knows it, and by name.
+// an operator who knows it, and by name.
 func fence(ctx context.Context, r *recovery.StoppedHost, a accepted, lost string, out io.Writer) error {
 	fmt.Fprintln(out, "\nAsking the arbitrator whether this host may go on alone. It looks for others for some seconds.")
 	err := r.Fence(ctx, a.vouched)

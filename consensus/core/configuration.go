@@ -11,7 +11,7 @@ import (
 
 // configuration is who belongs to a group from one entry of its log on.
 //
-// Invariant: who votes changes only with a committed entry, or with a copy of the
+// Invariant: the voters change only with a committed entry, or with a copy of the
 // state after one. Each voter and learner is bound to one directory (R29).
 type configuration struct {
 	index    id.Index // of the entry that made it

@@ -208,7 +208,7 @@ func TestCopyIsNamedAtOnce(t *testing.T) {
 }
 
 // A copy that arrives in a later term than its offer waits for an offer of that
-// term: who leads now decides whether it is needed.
+// term: the present leader decides whether it is needed.
 func TestCopyOfAnOlderTermWaits(t *testing.T) {
 	l := newLagging(t, 1)
 	l.step(l.beat(1), l.offer(1))

@@ -141,7 +141,7 @@ func refused(s *session, them error, verdict string) error {
 }
 
 // refused tells the owner if a handshake has failed because the other side
-// takes this directory for an old copy. Who has not proved to know the secret
+// takes this directory for an old copy. A peer that has not proved to know the secret
 // (an introduction proves nothing) is not believed.
 func (n *Net) refused(err error) {
 	var copied *copyError

@@ -84,7 +84,7 @@ type Remote struct {
 // LinkState is what is known about the way to a directory.
 type LinkState uint8
 
-// The states of a link. Silence is not one of them: who listens measures it.
+// The states of a link. Silence is not one of them: the receiver measures it.
 const (
 	LinkDown    LinkState = iota // lost; nothing more is known
 	LinkUp                       // connected and identified

@@ -95,7 +95,7 @@ func (n *Net) accept(ctx context.Context, l net.Listener) error {
 	for {
 		nc, err := l.Accept()
 		if err == nil {
-			// Here and not in its goroutine: who waits for longest is told by the order.
+			// Here and not in its goroutine: the order tells which has waited longest.
 			if slot := n.enter(nc); slot != nil {
 				n.wg.Go(func() { n.welcome(nc, slot) })
 			} else {

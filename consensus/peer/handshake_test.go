@@ -78,7 +78,7 @@ func TestHandshakeProves(t *testing.T) {
 	changed := host1
 	changed.Number, changed.Secret, changed.Former = 1, Secret{7}, testSecret
 	impostor := callerOf(1, host1)
-	impostor.directory = keyOf(3).private() // he says that he is directory 1
+	impostor.directory = keyOf(3).private() // it says that it is directory 1
 	keyed := callerOf(1, host1)
 	keyed.admissionKey = Secret{5}
 	guest := callerOf(1, Identity{})
@@ -166,7 +166,7 @@ func TestFramesAreSealed(t *testing.T) {
 	}
 }
 
-// FuzzAccept: whatever a stranger says, he proves nothing.
+// FuzzAccept: whatever a stranger says, it proves nothing.
 func FuzzAccept(f *testing.F) {
 	known := helloOf(1, hello{class: Beats, cluster: testCluster})
 	f.Add(known.append(nil))

@@ -13,7 +13,7 @@ import (
 )
 
 // Key is the secret half of a data directory's key pair. The directory's name is a
-// hash of the public half, so nobody speaks as a directory whose Key he lacks, and
+// hash of the public half, so no process speaks as a directory whose Key it lacks, and
 // whoever knows the name needs to be told nothing more. The zero Key is none.
 type Key [32]byte
 

@@ -53,7 +53,7 @@ type Net struct {
 	methods map[string]method // fixed before Run
 	queued  atomic.Int64      // bytes that wait to be written, estimated, on all connections
 	kick    loop.Bell         // a link has no goroutine yet
-	// Who has proved nothing: in the handshake, and guests. Those who are silent, and
+	// Peers that have proved nothing: in the handshake, and guests. Those who are silent, and
 	// those from where most come, make room for the others.
 	unproved, guests *connlimit.Limiter
 	wg               sync.WaitGroup // everything that Run started

@@ -160,7 +160,7 @@ func TestOneWayToDial(t *testing.T) {
 	})
 }
 
-// Who answers at the address must be who was meant, and know the secret.
+// The process at the address must be the one that was meant, and know the secret.
 func TestStrangers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newFakeNet()

@@ -49,8 +49,8 @@ func TestSlowWire(t *testing.T) {
 	}
 }
 
-// Who stops reading in the middle of a large message is given up as soon as one
-// who has read nothing of it.
+// A peer that stops reading in the middle of a large message is given up as soon as one
+// that has read nothing of it.
 func TestStopsReading(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newFakeNet()

@@ -58,7 +58,7 @@ func (c *conn) write() error {
 }
 
 // writePiece writes what the other side takes in time unless it has stopped
-// reading: who does is given up like who stops writing. A whole frame may take a
+// reading: such a peer is given up like one that stops writing. A whole frame may take a
 // slow wire far longer.
 func (c *conn) writePiece(piece []byte) error {
 	// Setting a deadline is not free, so it is done once a round.

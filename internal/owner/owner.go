@@ -15,8 +15,8 @@ import (
 	"syscall"
 )
 
-// Become makes root's process one of dir's owner, with his groups, for good, and
-// returns his name. It returns no name if there is nothing to do: another user
+// Become makes root's process one of dir's owner, with that user's groups, for good, and
+// returns the user's name. It returns no name if there is nothing to do: another user
 // runs this, dir is root's, or there is none yet. It must come before anything in
 // dir is opened.
 func Become(dir string) (name string, err error) {
@@ -59,7 +59,7 @@ func known(stat *syscall.Stat_t) (name string, group int, groups []int) {
 	if n, err := strconv.Atoi(u.Gid); err == nil {
 		group = n
 	}
-	ids, _ := u.GroupIds() // without them he has the one
+	ids, _ := u.GroupIds() // without them the primary group remains
 	for _, id := range ids {
 		if n, err := strconv.Atoi(id); err == nil {
 			groups = append(groups, n)

@@ -67,7 +67,7 @@ func (*Grant) Needs() []Need { return super }
 // Needs implements Statement.
 func (*Revoke) Needs() []Need { return super }
 
-// Needs implements Statement: everyone may change his own password.
+// Needs implements Statement: every account may change its own password.
 func (s *AlterUser) Needs() []Need {
 	if s.Account != (Account{}) {
 		return super
@@ -95,7 +95,7 @@ func (s *CreateChildTables) Needs() []Need {
 	return needs
 }
 
-// Needs implements Statement. Who may write rows of one table may not drop it.
+// Needs implements Statement. An account that may write rows of one table may not drop it.
 func (s *DropTable) Needs() []Need {
 	needs := make([]Need, 0, len(s.Tables))
 	for _, t := range s.Tables {

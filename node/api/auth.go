@@ -52,7 +52,7 @@ type Users interface {
 const (
 	verifiedFor = 60 * time.Second // so long after its last use a right credential is remembered
 	tokenLife   = 24 * time.Hour
-	refusedFor  = 60 * time.Second // a wrong one after it was compared: who has it tries again and again
+	refusedFor  = 60 * time.Second // a wrong one after it was compared: its client tries again and again
 	maxVerified = 4096             // credentials remembered; when full, all are forgotten
 	maxRefused  = 4096             // likewise
 	// verifiers is how many comparisons run at once, as each costs a core and much
@@ -174,7 +174,7 @@ func (a *Authenticator) compare(ctx context.Context, user, password string) erro
 		lane.Lock()
 		right := a.users.VerifyPassword(user, password)
 		lane.Unlock()
-		if !c.known { // who was let in before does not make good for others at his address
+		if !c.known { // a known client does not clear the wrong guesses of others at its address
 			a.guesses.record(user, from, right)
 		}
 		a.finish(id, c, right)

@@ -137,7 +137,7 @@ func (s stuck) VerifyPassword(user, password string) bool {
 	return s.book.VerifyPassword(user, password)
 }
 
-// However many bring wrong passwords: who was let in before is let in again at
+// However many bring wrong passwords: a client that was let in before is let in again at
 // once, and their number is bounded.
 func TestKnownClientBesideWrongPasswords(t *testing.T) {
 	b := newBook()

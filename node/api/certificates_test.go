@@ -128,7 +128,7 @@ func TestCertificatesAreReadAgain(t *testing.T) {
 	}
 }
 
-// Who does not encrypt, who trusts nobody and who has no certificate where one is
+// A client that does not encrypt, one that trusts nobody and one that has no certificate where one is
 // needed learn that, at once.
 func TestWhoIsTrusted(t *testing.T) {
 	dir, clients := t.TempDir(), t.TempDir()

@@ -24,7 +24,7 @@ const (
 )
 
 // patience is how long a client may take to read pieceBytes of an answer. There is
-// no limit to the time for a whole one: who reads on gets all of it.
+// no limit to the time for a whole one: a client that reads on gets all of it.
 const (
 	patience   = 30 * time.Second
 	pieceBytes = 64 << 10

@@ -119,7 +119,7 @@ func from(t *testing.T, ip, addr string) net.Conn {
 	return c
 }
 
-// Who asks for much and reads nothing of it holds no place that somebody needs: at
+// A client that asks for much and reads nothing of it holds no place that somebody needs: at
 // whatever path, and with no password.
 func TestUnreadAnswersKeepNobodyOut(t *testing.T) {
 	const most = 4
@@ -153,7 +153,7 @@ func TestUnreadAnswersKeepNobodyOut(t *testing.T) {
 	}
 }
 
-// An answer ends when its client reads nothing of it for patience; who reads on gets
+// An answer ends when its client reads nothing of it for patience; a client that reads on gets
 // all of it, however long that takes.
 func TestPatience(t *testing.T) {
 	for name, reads := range map[string]bool{"reads slowly": true, "reads nothing": false} {

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// FuzzAuthorization: whoever knows no password is not let in, whatever he writes.
+// FuzzAuthorization: a client without a password is not let in, whatever it writes.
 func FuzzAuthorization(f *testing.F) {
 	f.Add(basic("root:taosdata"))
 	f.Add("Basic")

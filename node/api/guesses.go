@@ -9,9 +9,9 @@ import (
 	"time"
 )
 
-// Who tries passwords gets a few for nothing and then waits between two of them,
+// A client that tries passwords gets a few for nothing and then waits between two of them,
 // each time twice as long. What counts is the account together with the address: a
-// stranger slows himself and not root, who comes from elsewhere. Whoever was let in
+// stranger slows itself and not root, who comes from elsewhere. Whoever was let in
 // before does not wait at all, also from the same address.
 const (
 	freeGuesses = 5   // wrong passwords for one account

@@ -27,7 +27,7 @@ func by(t *testing.T, from string) context.Context {
 }
 
 // A stranger who guesses waits longer and longer. Root is let in from elsewhere, and
-// from the same address, too, where he was before.
+// from the same address, too, where it was before.
 func TestGuessing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBook()
@@ -63,7 +63,7 @@ func TestGuessing(t *testing.T) {
 		}
 		var slowed *TooManyGuessesError
 		if err := a.Check(by(t, "10.0.0.7"), "root", "another"); !errors.As(err, &slowed) {
-			t.Errorf("got %v, want that he waits", err)
+			t.Errorf("got %v, want a wait", err)
 		}
 		time.Sleep(burstOver)
 		looked = b.compared.Load()
@@ -118,6 +118,6 @@ func TestFirstPassword(t *testing.T) {
 	}
 	b.set("root", "my own")
 	if _, err := a.Authenticate(by(t, "10.0.0.2"), basic("root:my own")); err != nil {
-		t.Errorf("root with a password of his own: %v", err)
+		t.Errorf("root with a password of its own: %v", err)
 	}
 }

@@ -24,7 +24,7 @@ const (
 	maxSocketConns = 64
 	// maxSocketPath is what fits into the kernel's sockaddr_un, with a zero at its end.
 	maxSocketPath = 107
-	superUser     = "root" // of every cluster; he can't be dropped
+	superUser     = "root" // of every cluster; it can't be dropped
 )
 
 // Socket is the socket in a data directory. Closing it leaves its file there, which

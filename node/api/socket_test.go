@@ -39,7 +39,7 @@ func TestOwnSocket(t *testing.T) {
 			}
 			for header, want := range map[string]string{
 				"":                  "root",
-				basic("root:wrong"): "error: " + ErrAuthFailed.Error(), // who says who he is has to be it
+				basic("root:wrong"): "error: " + ErrAuthFailed.Error(), // a client that names a user must prove it
 			} {
 				if got := askSocket(t, dir, header); got != want {
 					t.Errorf("with header %q: got %q, want %q", header, got, want)

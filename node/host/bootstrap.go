@@ -20,7 +20,7 @@ import (
 // that this host is the first of a new one. If there is one, it returns whom to
 // ask to be let in.
 func (h *Host) beginBootstrap(ctx context.Context) (helpers []string, err error) {
-	for waited := true; waited; { // who was not there before may have come since
+	for waited := true; waited; { // a host that was not there before may have come since
 		if helpers, err = h.askSecondEP(ctx); err != nil || len(helpers) > 0 {
 			return helpers, err
 		}

@@ -15,7 +15,7 @@ import (
 // end point: then its directory is missing, and another cluster beside the old one would
 // split the data.
 //
-// Who may be joined only the operator says, with secondEp. The arbitrator's word stops a
+// Only the operator says which cluster may be joined, with secondEp. The arbitrator's word stops a
 // bootstrap and is shown, no more: anybody may have left it there, and so may another
 // site that has the same private addresses.
 

@@ -88,7 +88,7 @@ func (h *Host) known(now time.Time, v *mnode.View) map[id.Host]known {
 		k := out[d.ID]
 		k.remark = remarks[d.ID]
 		s := sight{reported: k.has, ago: k.seen, linked: links.to(d.UUID), noMaster: noMaster, unfit: k.why, remark: k.remark.Unready}
-		s.copy = !s.linked && h.isCopy(d.UUID) // who is connected is the true one
+		s.copy = !s.linked && h.isCopy(d.UUID) // the connected directory is the true one
 
 		if s.reported && (!s.linked || !s.noMaster) { // else no report could refute it
 			s.gone = h.vanished(d.UUID, now.Add(-k.seen))

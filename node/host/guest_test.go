@@ -90,7 +90,7 @@ func TestProofOpensToOneDirectory(t *testing.T) {
 	})
 }
 
-// Who was dropped still knows the secret. He may change nothing, and is not told the next
+// A dropped host still knows the secret. It may change nothing, and is not told the next
 // one.
 func TestDroppedHostMayAskNothing(t *testing.T) {
 	bubble(t, func(t *testing.T) {

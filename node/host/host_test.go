@@ -159,7 +159,7 @@ func TestDatabaseBeginsOnWhoAnswers(t *testing.T) {
 	}
 }
 
-// Who still has the groups of a database that was dropped, and perhaps made anew, is
+// A host that still has the groups of a database that was dropped, and perhaps made anew, is
 // told at once that they are gone.
 func TestForwardToADroppedGroup(t *testing.T) {
 	bubble(t, func(t *testing.T) {

@@ -29,7 +29,7 @@ const (
 
 type lookupRequest struct {
 	EndPoint string     `json:"end_point"`
-	Cluster  id.Cluster `json:"cluster,omitempty,string"` // of who asks, if he is in one
+	Cluster  id.Cluster `json:"cluster,omitempty,string"` // of the caller, if it is in one
 }
 
 type lookupAnswer struct {

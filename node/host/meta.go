@@ -183,7 +183,7 @@ func (h *Host) RestoreDnode(ctx context.Context, n id.Host, proof string) error 
 	return err
 }
 
-// proved refuses to let in whoever knocks first: he is given the cluster's secret. On
+// proved refuses to let in the first process that knocks: it would be given the cluster's secret. On
 // the machine itself, and among hosts with a joinKey, nobody else can.
 func (h *Host) proved(endPoint, proof string) error {
 	if proof != "" || h.cfg.JoinKey != (peer.Secret{}) || mnode.Loopback(endPoint) {

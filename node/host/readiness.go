@@ -23,7 +23,7 @@ import (
 //	                                                                             ▼     │
 //	old copy ◀── from everywhere, for the life of the process                    dropped
 //
-// It is a value. Who has news steps it (readiness.step); who asks never waits for them.
+// It is a value. Writers replace it with readiness.step; readers never wait for them.
 type Readiness struct {
 	State ReadyState
 	What  string // for people; empty while it serves

@@ -99,7 +99,7 @@ type Record struct {
 	lock *os.File // held until Close: one process per directory
 
 	// writing, unlike other locks, is held while the file is replaced: two changes must
-	// not overtake each other. Who only reads never waits for the disk.
+	// not overtake each other. A reader never waits for the disk.
 	writing sync.Mutex
 	now     atomic.Pointer[contents] // replaced, never changed; nil: nothing yet
 }

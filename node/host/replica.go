@@ -50,7 +50,7 @@ func (e replicaEvent) String() string {
 }
 
 // replica is what this host has of one group. It is a value: next says what is due, and
-// step what comes of it. Who reconciles does it.
+// step what comes of it. Host.reconcile does the work.
 type replica struct {
 	replicaRecord
 	state replicaState

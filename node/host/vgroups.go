@@ -73,7 +73,7 @@ func (h *Host) groupRow(g mnode.Group, hosts map[id.Host]known) GroupRow {
 }
 
 // copyOf finds the copy on its way to a replica among what one host knows of a
-// group's members: who receives it knows, and who sends it.
+// group's members: only its receiver and its sender know.
 func copyOf(r id.Replica, members []consensus.MemberStatus) Copy {
 	for _, m := range members {
 		if m.Replica == r {

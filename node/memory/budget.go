@@ -17,7 +17,7 @@ import (
 
 // Budget is the memory that all statements of this host share. A statement takes some
 // when it begins, more as it grows, and gives all of it back at its end. When there is
-// none left it waits: who has begun comes before who has not, since only who gets on
+// none left it waits: one that has begun comes first, since only one that gets on
 // gives something back.
 //
 // The second half is for one large query at a time: those that have taken parts of the

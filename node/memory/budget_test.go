@@ -19,7 +19,7 @@ func isNoMemory(err error) bool {
 	return errors.As(err, &refusal) && refusal.Code == codeNoMemory && strings.Contains(err.Error(), "statementMemory")
 }
 
-// Who finds no memory waits in line; who has begun comes first.
+// A statement that finds no memory waits in line; one that has begun comes first.
 func TestMemoryInTurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := New(100)
@@ -192,7 +192,7 @@ func TestLargeQueriesTakeTurns(t *testing.T) {
 	})
 }
 
-// INSERTs are not ended: who finds nothing waits as long as the statement may.
+// INSERTs are not ended: one that finds no memory waits as long as it may.
 func TestInsertsAreNotEnded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := New(100)

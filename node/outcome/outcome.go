@@ -30,7 +30,7 @@ const (
 	// Later: nothing was done, as there is no room or no time for it. No other host
 	// would do better.
 	Later
-	// Refused: who has to run it has judged it. A repetition ends the same way.
+	// Refused: the host that has to run it has rejected it. A repetition ends the same way.
 	Refused
 )
 

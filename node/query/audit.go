@@ -10,9 +10,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 )
 
-// recentChanges keeps the log readable: who sends the same statement all the time, as
-// CREATE DATABASE IF NOT EXISTS before each row, is named once a minute, and so is who
-// tries what he may not.
+// recentChanges keeps the log readable: a client that sends the same statement all the time, as
+// CREATE DATABASE IF NOT EXISTS before each row, is named once a minute, and so is one that
+// tries what it may not.
 type recentChanges struct {
 	mu   sync.Mutex
 	said map[string]time.Time

@@ -8,7 +8,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// test compares v, the value of an operand at c, with another operand. Who has
+// test compares v, the value of an operand at c, with another operand. A caller that has
 // evaluated an operand once can so compare it with several others.
 type test func(v sql.Value, c *cursor) (is, known bool)
 

@@ -25,7 +25,7 @@ func (e *Engine) createStable(ctx context.Context, s Session, q *sql.CreateTable
 		return err
 	}
 	create := *q
-	create.IfNotExists = false // who says it again with IF NOT EXISTS means the same
+	create.IfNotExists = false // a repetition with IF NOT EXISTS means the same
 	return e.define(ctx, db, mnode.Define{Table: q.Table.Name, Lenient: q.IfNotExists, Text: create.String()})
 }
 

@@ -73,7 +73,7 @@ func (e *Engine) forget(ctx context.Context, db mnode.Database, q *sql.DropTable
 	return nil
 }
 
-// showGrants lists what accounts are granted: all of them to a super user, his own
+// showGrants lists what accounts are granted: all of them to a super user, its own
 // to anybody else. It is one row for each privilege.
 func (e *Engine) showGrants(s Session) *Result {
 	t := newTable(varchar("user_name", 24), varchar("privilege", 10), varchar("db_name", 64), varchar("table_name", 192))
@@ -95,7 +95,7 @@ func (e *Engine) showGrants(s Session) *Result {
 	return t.result(sql.Millisecond)
 }
 
-// visibleUsers are all accounts to a super user, his own to anybody else.
+// visibleUsers are all accounts to a super user, only itself to any other account.
 func (e *Engine) visibleUsers(s Session) []mnode.User {
 	v := e.cluster.View()
 	u, ok := v.User(s.User)

@@ -48,7 +48,7 @@ func (r *Result) Next(ctx context.Context) (bool, error) {
 }
 
 // OnEnd runs do if the answer is given up while it is written, because others need its
-// memory. Who writes has to be woken then. stop ends that.
+// memory. The writer has to be woken then. stop ends that.
 func (r *Result) OnEnd(do func()) (stop func() bool) {
 	if r.work == nil {
 		return func() bool { return true }

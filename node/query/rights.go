@@ -13,7 +13,7 @@ import (
 const CodeDenied = 0x2644
 
 // Before it refuses, a host asks whether the right was granted a moment ago on another
-// one: for so long, and not more often than that, whoever sends what he may not.
+// one: for so long, and not more often than that, however many forbidden statements come.
 const (
 	askFor   = 2 * time.Second
 	askEvery = 100 * time.Millisecond
@@ -22,8 +22,8 @@ const (
 // Allow returns nil if the user of a session may do what is needed. It is the only
 // place that decides that: every statement passes it before anything else is looked
 // at, an INSERT for each table, and so does every handler that shows something without
-// a statement. Hosts that work for each other ask no more: who a client is, only the
-// host knows that has let him in. what is named in the refusal.
+// a statement. Hosts that work for each other ask no more: only the host that has
+// let a client in knows who it is. what is named in the refusal.
 func (e *Engine) Allow(ctx context.Context, s Session, what fmt.Stringer, needs ...sql.Need) error {
 	err := e.check(ctx, s, what, needs)
 	if err == nil {

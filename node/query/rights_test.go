@@ -53,7 +53,7 @@ func TestAllowAsksBeforeItRefuses(t *testing.T) {
 	e := New(Config{}, c, slog.New(slog.DiscardHandler))
 	joe, what := Session{User: "joe"}, &sql.Show{Kind: sql.ShowTables}
 	if err := e.Allow(t.Context(), joe, what, read); err != nil || c.asked != 1 {
-		t.Errorf("granted elsewhere: got %v after %d questions, want that he may after one", err, c.asked)
+		t.Errorf("granted elsewhere: got %v after %d questions, want it allowed after one", err, c.asked)
 	}
 	c.view, c.newest, c.asked = withGrants(), nil, 0
 	e = New(Config{}, c, slog.New(slog.DiscardHandler))

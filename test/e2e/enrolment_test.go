@@ -16,7 +16,7 @@ import (
 )
 
 // stranger enrols a cluster at an arbitrator, as anybody can who reaches an open one: a
-// number and an end point of his choice. He has left again when it returns.
+// number and an end point of its choice. It is disconnected on return.
 func stranger(t *testing.T, arb *process, c id.Cluster, endPoint string) {
 	t.Helper()
 	witness := id.UUID{}

@@ -6,9 +6,9 @@ import (
 	"testing"
 )
 
-// TestOwnHostNeedsNoPassword: who may open the data directory speaks to the host on
+// TestOwnHostNeedsNoPassword: whoever may open the data directory speaks to the host on
 // this machine as root without a password, also after it was killed. Anybody else, and
-// who asks for another host, needs one.
+// whoever asks for another host, needs one.
 func TestOwnHostNeedsNoPassword(t *testing.T) {
 	t.Parallel()
 	h, c := single(t)

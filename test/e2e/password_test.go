@@ -16,9 +16,9 @@ func letsIn(t *testing.T, h *process, password string) bool {
 	return err == nil
 }
 
-// TestLostPassword: nobody knows the password of root any more. Who may read the
+// TestLostPassword: nobody knows the password of root any more. Whoever may read the
 // data directory of a host that runs gives the cluster a new one; without a master
-// he is told whom the cluster waits for.
+// the tool says whom the cluster waits for.
 func TestLostPassword(t *testing.T) {
 	arb := newArbitrator(t).Start()
 	a := newHost(t, "", arb.Peer).Start()

@@ -43,7 +43,7 @@ func requests(t *testing.T) []request {
 }
 
 // TestWhoMayDoWhat holds every row of the manual's table: each kind of account asks
-// everything, root last, as he gets it.
+// everything, root last, as it gets it.
 func TestWhoMayDoWhat(t *testing.T) {
 	t.Parallel()
 	h, root := single(t)
@@ -116,7 +116,7 @@ func as(t *testing.T, h *process, user, password string) *client.Client {
 	return programs.DialWith(t, config, h)
 }
 
-// TestRightsOnSuperTables: who may read a super table may read all that are made of it,
+// TestRightsOnSuperTables: an account that may read a super table may read all that are made of it,
 // wherever their groups are, and sees nothing else of the database.
 func TestRightsOnSuperTables(t *testing.T) {
 	t.Parallel()

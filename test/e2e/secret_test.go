@@ -87,7 +87,7 @@ func TestAllReplacedInAbsence(t *testing.T) {
 }
 
 // TestSecretUnderFire: the secret is changed again and again while each box in turn is
-// killed and frozen at any moment of the change. Everybody finds together by himself.
+// killed and frozen at any moment of the change. All reconnect without help.
 func TestSecretUnderFire(t *testing.T) {
 	takesLong(t)
 	f := onFire(t, 2)

@@ -36,7 +36,7 @@ func TestNamedPaths(t *testing.T) {
 	}
 }
 
-// TestArchitectureNamesEveryPackage: who reads the floors has seen every package
+// TestArchitectureNamesEveryPackage: a reader of the floors has seen every package
 // that is a part of the product.
 func TestArchitectureNamesEveryPackage(t *testing.T) {
 	b, err := os.ReadFile("../../ARCHITECTURE.md")

@@ -19,7 +19,7 @@ type Load struct {
 	clients *client.Client
 	stop    context.CancelFunc
 	writers sync.WaitGroup
-	turn    sync.RWMutex // a writer reads it during a statement: who locks it sees none under way
+	turn    sync.RWMutex // a writer reads it during a statement: whoever locks it sees none under way
 
 	mu struct {
 		sync.Mutex

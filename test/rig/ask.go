@@ -28,7 +28,7 @@ func (r *Rig) MetricsEndPoint() string { return net.JoinHostPort(r.net.address(A
 // itself only, and whoever tests a rig stands outside.
 const Password = "outside the machines"
 
-// setPassword gives root his own password, from inside the first host.
+// setPassword gives root its own password, from inside the first host.
 func (r *Rig) setPassword(ctx context.Context) error {
 	inside := &http.Client{Transport: &http.Transport{
 		DisableKeepAlives: true,

@@ -165,7 +165,7 @@ type box struct {
 	at      int     // its place in the network
 	number  id.Host // zero: an arbitrator
 	uuid    id.UUID
-	former  []id.UUID // of directories that were wiped: who means one reaches this box
+	former  []id.UUID // of directories that were wiped: a call for one reaches this box
 	witness bool
 	up      bool
 	paused  bool

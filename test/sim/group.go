@@ -25,7 +25,7 @@ type group struct {
 	configs []*config
 
 	leaders  map[id.Term]id.Replica
-	lives    map[id.Term]uint64 // of the host that led: who forgets that it did may lead again, with another log
+	lives    map[id.Term]uint64 // of the host that led: one that forgets that it did may lead again, with another log
 	newest   id.Term            // of leaders
 	votes    map[ballot]id.Replica
 	acked    id.Index // highest acknowledged entry

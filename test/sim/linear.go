@@ -8,7 +8,7 @@ import (
 )
 
 // operation is what a client did with a register: it read it, or put a value
-// into it that nobody else ever does. Who knows no outcome may have been heard.
+// into it that nobody else ever does. A write of unknown outcome may have happened.
 type operation struct {
 	register      uint8
 	read          bool

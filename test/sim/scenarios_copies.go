@@ -207,7 +207,7 @@ func copyStartedToo(cl *cluster) {
 }
 
 // copiedWhileStopped starts a directory and its faithful copy: none is older, so
-// who comes second is refused, or each by somebody.
+// the second to come is refused, or each by somebody.
 func copiedWhileStopped(cl *cluster) {
 	h := cl.hosts[cl.pick(2)]
 	cl.stop(h)

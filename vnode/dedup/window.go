@@ -1,6 +1,6 @@
 // Package dedup knows which statements the last half minute of a log holds,
 // and what came of each, so that one that is proposed again is answered and not
-// run (R46). It keeps nothing over a restart: who owns a Window stores what is
+// run (R46). It keeps nothing over a restart: the owner of a Window stores what is
 // added to it, and adds it again.
 //
 // What is known must be the same on every replica and in every replay. So the

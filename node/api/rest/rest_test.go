@@ -211,7 +211,7 @@ func TestBodyLimit(t *testing.T) {
 	}
 }
 
-// Who is not let in is told how to ask: many programs send a password only then.
+// A client that is not let in is told how to ask: many programs send a password only then.
 func TestChallenge(t *testing.T) {
 	_, h := open(t, DefaultConfig())
 	for _, path := range []string{"/rest/sql", "/rest/login/root/wrong"} {
