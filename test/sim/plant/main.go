@@ -21,15 +21,14 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 )
 
-// parts of the tree that a simulation is built from, and those that tests need instead.
-var (
-	parts     = []string{"go.mod", "go.sum", "consensus", "arbitrator", "internal", "vnode/dedup", "test/sim"}
-	testParts = []string{"go.mod", "go.sum", "consensus", "arbitrator", "internal", "client", "mnode", "vnode", "node"}
-)
+// uncopied is what no planted tree needs. All else is copied, so that a new package
+// can't be forgotten.
+var uncopied = []string{"bin", "tools"}
 
 const patches = "test/sim/planted"
 
@@ -121,14 +120,8 @@ func plant(patch string, from, seeds int) (rule string, found finding, err error
 		return "", found, fmt.Errorf("make a copy: %w", err)
 	}
 	defer os.RemoveAll(dir)
-	test, needs := byTest.FindStringSubmatch(string(text)), parts
-	if test != nil {
-		needs = testParts
-	}
-	for _, p := range needs {
-		if err := copyPart(p, filepath.Join(dir, p)); err != nil {
-			return "", found, fmt.Errorf("copy %s: %w", p, err)
-		}
+	if err := copyTree(".", dir); err != nil {
+		return "", found, err
 	}
 	absolute, err := filepath.Abs(patch)
 	if err != nil {
@@ -137,7 +130,7 @@ func plant(patch string, from, seeds int) (rule string, found finding, err error
 	if err := in(dir, "git", "apply", "-C1", "--whitespace=nowarn", absolute); err != nil {
 		return "", found, fmt.Errorf("the patch no longer applies: %w", err)
 	}
-	if test != nil {
+	if test := byTest.FindStringSubmatch(string(text)); test != nil {
 		found, err = runTest(dir, test[1], test[2])
 	} else {
 		found, err = simulate(dir, from, seeds)
@@ -147,7 +140,7 @@ func plant(patch string, from, seeds int) (rule string, found finding, err error
 
 // simulate runs the simulation of a tree until a seed fails.
 func simulate(dir string, from, seeds int) (found finding, err error) {
-	if err := in(dir, "go", "build", "-o", "sim", "./test/sim"); err != nil {
+	if err := in(dir, "go", "build", "-trimpath", "-o", "sim", "./test/sim"); err != nil {
 		return found, err
 	}
 	cmd := exec.Command(filepath.Join(dir, "sim"), "-procs", "1", "-from", fmt.Sprint(from), "-seeds", fmt.Sprint(seeds))
@@ -169,10 +162,7 @@ func simulate(dir string, from, seeds int) (found finding, err error) {
 // runTest runs one test of a tree. It has to fail by itself: a tree that does not build
 // finds nothing.
 func runTest(dir, pkg, name string) (found finding, err error) {
-	if err := in(dir, "go", "vet", "./"+pkg); err != nil {
-		return found, err
-	}
-	cmd := exec.Command("go", "test", "-count=1", "-run", "^"+name+"$", "./"+pkg)
+	cmd := exec.Command("go", "test", "-trimpath", "-vet=off", "-count=1", "-run", "^"+name+"$", "./"+pkg)
 	cmd.Dir = dir
 	said, err := cmd.CombinedOutput()
 	switch {
@@ -185,7 +175,25 @@ func runTest(dir, pkg, name string) (found finding, err error) {
 	return found, nil
 }
 
-func copyPart(from, to string) error {
+// copyTree copies the sources below root into dir. They are built with -trimpath, so that
+// all copies share the build cache.
+func copyTree(root, dir string) error {
+	entries, err := os.ReadDir(root)
+	if err != nil {
+		return fmt.Errorf("list the tree: %w", err)
+	}
+	for _, e := range entries {
+		if slices.Contains(uncopied, e.Name()) || strings.HasPrefix(e.Name(), ".") {
+			continue
+		}
+		if err := copyEntry(filepath.Join(root, e.Name()), filepath.Join(dir, e.Name())); err != nil {
+			return fmt.Errorf("copy %s: %w", e.Name(), err)
+		}
+	}
+	return nil
+}
+
+func copyEntry(from, to string) error {
 	info, err := os.Stat(from)
 	if err != nil {
 		return err

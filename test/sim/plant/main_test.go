@@ -1,25 +1,40 @@
 package main
 
 import (
+	"os"
 	"path/filepath"
 	"testing"
 )
 
-// A patch that no longer applies proves nothing: it is cut again in the commit
-// that moves its place.
+// A patch proves nothing unless it applies to a copy of the tree, and that copy has the
+// test that is to find it with all its imports. The commit that moves one mends the patch.
 func TestEveryPatchApplies(t *testing.T) {
-	const root = "../../.."
-	files, err := filepath.Glob(filepath.Join(root, patches, "*.patch"))
+	dir := t.TempDir()
+	if err := copyTree("../../..", dir); err != nil {
+		t.Fatal(err)
+	}
+	files, err := filepath.Glob(filepath.Join(dir, patches, "*.patch"))
 	if err != nil || len(files) == 0 {
 		t.Fatalf("no patches in %s: %v", patches, err)
 	}
+	list := []string{"list", "-deps", "-test", "./test/sim"}
 	for _, f := range files {
-		absolute, err := filepath.Abs(f)
+		if err := in(dir, "git", "apply", "--check", "-C1", f); err != nil {
+			t.Error(err)
+		}
+		text, err := os.ReadFile(f)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := in(root, "git", "apply", "--check", "-C1", absolute); err != nil {
-			t.Error(err)
+		if test := byTest.FindStringSubmatch(string(text)); test != nil {
+			pkg, name := test[1], test[2]
+			list = append(list, "./"+pkg)
+			if err := in(dir, "grep", "-rqF", "func "+name+"(", pkg); err != nil {
+				t.Errorf("%s: %s has no %s", filepath.Base(f), pkg, name)
+			}
 		}
+	}
+	if err := in(dir, "go", list...); err != nil {
+		t.Error(err)
 	}
 }
