@@ -23,7 +23,7 @@ func TestStoppingIsNoFault(t *testing.T) {
 	var log strings.Builder
 	h := &Host{log: slog.New(slog.NewTextHandler(&log, nil))}
 	ctx, stop := context.WithCancel(t.Context())
-	stored := func(g id.Group) replica { return found(replicaRecord{Group: g, Replica: 1, Phase: phaseMade}, true) }
+	stored := func(g id.Group) replica { return atStart(replicaRecord{Group: g, Replica: 1, Phase: phaseMade}, true) }
 	h.fail(ctx, stored(2), "open: no such file")
 	if r := h.replicas.get(2); r.fault == "" {
 		t.Error("a fault is not kept")

@@ -62,6 +62,8 @@ type testHost struct {
 	alias   string // another name of addr
 	edit    func(*Config)
 
+	openShard func(Spec) (Shard, error) // for the next start
+
 	mu       sync.Mutex
 	unheard  string // the method of a call whose answer will not reach it, once
 	up       bool
@@ -97,9 +99,9 @@ func (tc *testCluster) buildArbitrator(u id.UUID) {
 	}
 }
 
-// build makes a place for a host.
+// addHost makes a place for a host.
 func (tc *testCluster) addHost(addr string, seed uint64) *testHost {
-	h := &testHost{cluster: tc, addr: addr, dir: tc.t.TempDir(), disk: waltest.NewDisk(seed), first: addrA}
+	h := &testHost{cluster: tc, addr: addr, dir: tc.t.TempDir(), disk: waltest.NewDisk(seed), first: addrA, openShard: openToy}
 	tc.mu.Lock()
 	defer tc.mu.Unlock()
 	tc.all[addr] = h
@@ -142,7 +144,7 @@ func (h *testHost) start() {
 	if h.edit != nil {
 		h.edit(&cfg)
 	}
-	host, err := New(cfg, record, h, groups, openToy, log)
+	host, err := New(cfg, record, h, groups, h.openShard, log)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -28,7 +28,7 @@ func (h *Host) attachStored(ctx context.Context) error {
 	for _, x := range h.record.replicas() {
 		checkpointed, inLog := checkpoints[x.Group]
 		delete(checkpoints, x.Group)
-		switch r := found(x, inLog); r.state {
+		switch r := atStart(x, inLog); r.state {
 		case stateStored:
 			h.attach(ctx, r, checkpointed)
 		case stateFaulty:

@@ -2,6 +2,7 @@ package host
 
 import (
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 )
@@ -36,6 +37,34 @@ func TestReplicaThatCouldNotBeNoted(t *testing.T) {
 			if r.fault != "" || r.state != stateRunning {
 				t.Errorf("group %d is %v: %s", r.Group, r.state, r.fault)
 			}
+		}
+	})
+}
+
+// A host dies before it has noted a new replica, and can't open it at its next start.
+// No report tells of such a replica, so the host has to make it again by itself.
+func TestUnnotedReplicaThatCannotBeOpened(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		tc, a, b := pair(t)
+		b.Host.open = func(s Spec) (Shard, error) {
+			b.record.moveTo(t.TempDir() + "/gone/host")
+			return openToy(s)
+		}
+		created := make(chan error, 1)
+		go func() { created <- a.CreateDatabase(t.Context(), "demo", twoReplicas(1), "") }()
+		tc.until("b has made it", func() bool { return b.replicas.get(2).state == stateMade })
+		b.kill()
+		var opened atomic.Int64
+		b.openShard = func(s Spec) (Shard, error) {
+			if opened.Add(1) == 1 {
+				return nil, syscall.ENOSPC
+			}
+			return openToy(s)
+		}
+		b.start()
+		tc.until("it runs on b", func() bool { return b.replicas.get(2).state == stateRunning })
+		if err := <-created; err != nil {
+			t.Error(err)
 		}
 	})
 }

@@ -17,7 +17,8 @@ import (
 //	removing ◀── dropped, from everywhere     faulty ◀── failed ── stored
 //
 // A process begins with what its log holds as stored. Where else a step fails it is tried
-// again. A faulty replica waits for the next start, or for its removal.
+// again. A faulty replica waits for the next start, or for its removal; one that was never
+// noted is removed and made again.
 type replicaState uint8
 
 const (
@@ -58,8 +59,8 @@ type replica struct {
 	open  machine // from made to running
 }
 
-// found is a replica of this host's record when a process begins.
-func found(x replicaRecord, inLog bool) replica {
+// atStart is a replica of this host's record when a process begins.
+func atStart(x replicaRecord, inLog bool) replica {
 	r := replica{replicaRecord: x, state: stateCreating}
 	switch {
 	case x.Phase == phaseRemoving:
@@ -135,36 +136,33 @@ func (r replica) next(v *mnode.View, self id.UUID) action {
 	g, known := v.Group(r.Group)
 	m, mine := g.On(self)
 	dropping := known && g.State == mnode.Dropping
+	// A View from before the replica was made says nothing about it.
+	replaced := known && uint64(v.Index) > r.Epoch && (!mine || m.Replica != r.Replica) && r.Replica < g.NextReplica
+	stays := mine && !m.Leaving
+	awaited := stays && (g.State == mnode.Creating && hasEveryUUID(g) || g.State == mnode.Formed && m.Joining)
 	switch r.state {
 	case stateRemoving:
 		return doRemove
-	case stateMade:
-		if dropping {
+	case stateAbsent, stateCreating:
+		switch {
+		case dropping && r.state == stateCreating:
 			return doRemove
+		case awaited:
+			return doCreate
+		case stays && g.State == mnode.Formed:
+			return doWait
 		}
-		return doNote
-	case stateRunning, stateFaulty:
-		// A View from before the replica was made says nothing about it.
-		replaced := known && uint64(v.Index) > r.Epoch && (!mine || m.Replica != r.Replica) && r.Replica < g.NextReplica
+	case stateMade, stateRunning, stateFaulty:
 		switch {
 		case dropping, replaced:
 			return doRemove
+		case r.state == stateMade:
+			return doNote
 		case r.state == stateRunning && known && g.State == mnode.Formed:
 			return doForm
+		case r.state == stateFaulty && r.Phase == phaseCreating && awaited:
+			return doRemove // it was never reported, so it has never counted: make it again
 		}
-		return doNothing
-	case stateStored:
-		return doNothing
-	}
-	switch {
-	case dropping && r.state == stateCreating:
-		return doRemove
-	case !mine, m.Leaving, dropping:
-		return doNothing
-	case g.State == mnode.Creating && hasEveryUUID(g), g.State == mnode.Formed && m.Joining:
-		return doCreate
-	case g.State == mnode.Formed:
-		return doWait
 	}
 	return doNothing
 }

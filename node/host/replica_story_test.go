@@ -29,7 +29,7 @@ func TestReplicaStories(t *testing.T) {
 				r = r.failed(strings.TrimSpace(d.Input))
 			case "restart": // restart [log]: the log holds the replica
 				if r.state != stateAbsent {
-					r = found(r.replicaRecord, d.HasArg("log"))
+					r = atStart(r.replicaRecord, d.HasArg("log"))
 				}
 			default:
 				e, known := events[d.Cmd]

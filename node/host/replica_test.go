@@ -30,8 +30,8 @@ func TestReplicaNext(t *testing.T) {
 		{"it is formed", group(formed, here), doWait, doWait, doNote, doForm, doNothing},
 		{"this replica joins it", group(formed, joining), doCreate, doCreate, doNote, doForm, doNothing},
 		{"this replica leaves it", group(formed, leaving), doNothing, doNothing, doNote, doForm, doNothing},
-		{"it has another replica of this host", group(formed, newer), doWait, doWait, doNote, doRemove, doRemove},
-		{"it has no replica of this host", group(formed), doNothing, doNothing, doNote, doRemove, doRemove},
+		{"it has another replica of this host", group(formed, newer), doWait, doWait, doRemove, doRemove, doRemove},
+		{"it has no replica of this host", group(formed), doNothing, doNothing, doRemove, doRemove, doRemove},
 		{"it is dropped", group(dropping, here), doNothing, doRemove, doRemove, doRemove, doRemove},
 	} {
 		for state, want := range map[replicaState]action{
@@ -39,6 +39,9 @@ func TestReplicaNext(t *testing.T) {
 			stateRemoving: doRemove, // whatever the record says
 		} {
 			r := replica{replicaRecord: replicaRecord{Group: 2, Replica: replicaID, Epoch: 8}, state: state}
+			if state == stateRunning || state == stateFaulty {
+				r.Phase = phaseMade // testdata/replica/unnoted has the faulty one that is not
+			}
 			if got := r.next(&mnode.View{Index: 9, Groups: c.groups}, self); got != want {
 				t.Errorf("%s: next for a replica that is %v: got %v, want %v", c.name, state, got, want)
 			}
