@@ -50,7 +50,7 @@ func (h *Host) startFetch(f core.Fetch) {
 
 func (h *Host) fetch(ctx context.Context, f core.Fetch) {
 	begun := time.Now()
-	log := h.slog.With("group", f.Group, "peer", f.From.Short())
+	log := h.log.With("group", f.Group, "peer", f.From.Short())
 	image, err := h.copyFrom(ctx, f)
 	if err != nil {
 		log.Warn("copy from another host failed", "took", time.Since(begun), "err", err)
@@ -61,8 +61,8 @@ func (h *Host) fetch(ctx context.Context, f core.Fetch) {
 }
 
 // copyFrom gets a copy of another host's state and makes it durable beside this
-// host's own. What is left after a failure, or a death of this process, is gone
-// on with the next time, if the other host still has the same snapshot open.
+// host's own. After a failure, or a death of this process, the next fetch
+// resumes the copy, if the other host still has the same snapshot open.
 func (h *Host) copyFrom(ctx context.Context, f core.Fetch) (Image, error) {
 	r := h.replica(f.Group)
 	if r == nil {
@@ -130,7 +130,7 @@ func (h *Host) giveUp(e core.GiveUp) {
 // receive fills a copy and finishes it.
 func (h *Host) receive(ctx context.Context, f core.Fetch, o openedCopy, c Copy) error {
 	at := atCopy{group: f.Group, snapshot: o.snapshot, after: c.After()}
-	log := h.slog.With("group", f.Group, "peer", f.From.Short(), "index", o.image.Index)
+	log := h.log.With("group", f.Group, "peer", f.From.Short(), "index", o.image.Index)
 	log.Info("copy from another host begins", "bytes", o.bytes, "continued", at.after != nil)
 	p := h.copies.begin(f.Group, h.self, o.bytes)
 	defer p.end()
@@ -217,7 +217,7 @@ func (w *worker) install(e core.Install) {
 	}
 	for _, s := range r.readings() { // of a state that goes
 		if err := s.close(); err != nil {
-			w.host.slog.Error("snapshot did not close cleanly", "group", e.Group, "err", err)
+			w.host.log.Error("snapshot did not close cleanly", "group", e.Group, "err", err)
 		}
 	}
 	r.busy.Lock()

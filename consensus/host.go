@@ -47,9 +47,9 @@ type Transport interface {
 type Host struct {
 	conf    Config
 	self    id.UUID
-	log     Log
+	wal     Log
 	net     Transport
-	slog    *slog.Logger
+	log     *slog.Logger
 	start   time.Time
 	inbox   inbox
 	replies replies
@@ -89,7 +89,7 @@ const applyWorkers = 4
 // New returns a host that does nothing until Run. Whoever owns the log calls
 // Durable after each sync; whoever owns the network calls Receive and Linked.
 func New(conf Config, self id.UUID, log Log, net Transport, logger *slog.Logger) *Host {
-	h := &Host{conf: conf, self: self, log: log, net: net, slog: logger, start: time.Now()}
+	h := &Host{conf: conf, self: self, wal: log, net: net, log: logger, start: time.Now()}
 	h.inbox.init()
 	h.replies.init()
 	h.shared.replicas = map[id.Group]*replica{}
@@ -180,7 +180,7 @@ func (h *Host) step(events []core.Event, after []chan struct{}, ticked bool) {
 		switch e := e.(type) {
 		case core.Write:
 			wrote = e.Seq
-			h.log.Append(e.Seq, e.Ops)
+			h.wal.Append(e.Seq, e.Ops)
 		case core.Send:
 			h.net.Send(e.To, e.Class, e.Messages)
 		case core.Apply:
@@ -215,7 +215,7 @@ func (h *Host) step(events []core.Event, after []chan struct{}, ticked bool) {
 			h.report(e)
 		case core.FeedChange:
 			moved = true
-			h.slog.Info("feed changed", "group", e.Group, "from", e.From.String(), "to", e.To.String(), "index", e.Index)
+			h.log.Info("feed changed", "group", e.Group, "from", e.From.String(), "to", e.To.String(), "index", e.Index)
 		case core.FailedOver:
 			moved = true
 			h.failedOver(now, e)
@@ -247,9 +247,9 @@ func (h *Host) release(seq uint64) {
 }
 
 func (h *Host) report(r core.Report) {
-	log := h.slog.Info
+	log := h.log.Info
 	if r.Bad {
-		log = h.slog.Error
+		log = h.log.Error
 	}
 	args := r.Args
 	if r.Group != 0 {
@@ -309,7 +309,7 @@ func (h *Host) end() {
 	h.shared.changed = make(chan struct{})
 	h.shared.Unlock()
 	for _, r := range replicas {
-		r.close(h.slog)
+		r.close(h.log)
 	}
 	h.replies.end()
 	for _, b := range h.barrier {
@@ -346,7 +346,7 @@ func (h *Host) stopped() error {
 
 // Stored lists the groups that the log holds, ordered by group: at start each of
 // them is to be attached or dropped.
-func (h *Host) Stored() ([]Stored, error) { return core.ReadStored(h.log) }
+func (h *Host) Stored() ([]Stored, error) { return core.ReadStored(h.wal) }
 
 // Attach starts a stored group with its state machine.
 func (h *Host) Attach(ctx context.Context, g id.Group, sm StateMachine) error {
@@ -389,7 +389,7 @@ func (h *Host) Drop(ctx context.Context, g id.Group) error {
 	delete(h.shared.replicas, g)
 	h.shared.Unlock()
 	if r != nil {
-		r.close(h.slog)
+		r.close(h.log)
 	}
 	return nil
 }

@@ -201,10 +201,10 @@ func (w *worker) open(c core.Capture) (*reading, error) {
 	}
 	if old != nil {
 		if err := old.close(); err != nil {
-			w.host.slog.Error("snapshot did not close cleanly", "group", c.Group, "err", err)
+			w.host.log.Error("snapshot did not close cleanly", "group", c.Group, "err", err)
 		}
 	}
-	w.host.slog.Info("copy is read by another host", "group", c.Group, "peer", c.For.Short(), "index", c.Image.Index, "bytes", s.bytes)
+	w.host.log.Info("copy is read by another host", "group", c.Group, "peer", c.For.Short(), "index", c.Image.Index, "bytes", s.bytes)
 	return s, nil
 }
 
@@ -289,7 +289,7 @@ func (h *Host) dismiss(e core.Dismiss) {
 	if s == nil || s.image.Index != e.Index {
 		return
 	}
-	log := h.slog.With("group", e.Group, "peer", e.For.Short(), "index", e.Index)
+	log := h.log.With("group", e.Group, "peer", e.For.Short(), "index", e.Index)
 	if e.Err != nil {
 		log.Warn("copy can't be read on by another host", "err", e.Err)
 		s.end(e.Err)
@@ -324,10 +324,10 @@ func (h *Host) sweepOne(s *reading) {
 		return
 	}
 	if err := s.close(); err != nil {
-		h.slog.Error("snapshot did not close cleanly", "group", s.replica.group, "err", err)
+		h.log.Error("snapshot did not close cleanly", "group", s.replica.group, "err", err)
 	}
 	if !ended {
-		h.slog.Warn("copy given up, its reader gets no further", "group", s.replica.group, "peer", s.by.Short(), "index", s.image.Index)
+		h.log.Warn("copy given up, its reader gets no further", "group", s.replica.group, "peer", s.by.Short(), "index", s.image.Index)
 	}
 	if s.replica.removeReading(s) {
 		h.inbox.put(core.Release{Group: s.replica.group, For: s.by, Index: s.image.Index})

@@ -10,6 +10,9 @@ import (
 // decoder takes bytes apart. After the first thing that does not fit everything
 // reads as zero and err says what was wrong, so a caller may check once, at the
 // end, but before it believes a length: count does that itself.
+//
+// It differs from unpack.Reader where the formats of a vnode do: its errors are
+// ErrCorrupt, and fixed numbers are big-endian.
 type decoder struct {
 	src []byte
 	err error

@@ -26,7 +26,7 @@ import (
 func initCommand() *cli.Command {
 	return &cli.Command{
 		Name: "init", Usage: "write the configuration of this host", ArgsUsage: "HOST [HOST]",
-		Description: "Type the same on both data hosts: their names, and first the one that founds the cluster.\n" +
+		Description: "Type the same on both data hosts: their names, and first the one that bootstraps the cluster.\n" +
 			"Which of the two this machine is it finds out. Without arguments it asks.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "arbitrator", Aliases: []string{"a"}, Usage: "`HOST` that runs tarbitrator"},
@@ -91,7 +91,7 @@ func askHosts(c *cli.Context) (hosts []string, arbitrator string, err error) {
 		line, err = in.ReadString('\n')
 		return strings.TrimSpace(line)
 	}
-	hosts = strings.Fields(ask("The names of both data hosts, first the one that founds the cluster"))
+	hosts = strings.Fields(ask("The names of both data hosts, first the one that bootstraps the cluster"))
 	if err == nil && len(hosts) == 0 {
 		return nil, "", errors.New("nothing was written: a cluster needs a host")
 	}

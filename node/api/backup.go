@@ -17,18 +17,18 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/query"
 )
 
-// Keeper gives backups, and takes them back. *query.Engine is one.
-type Keeper interface {
+// Archiver gives backups, and takes them back. *query.Engine is one.
+type Archiver interface {
 	Shards(ctx context.Context, s query.Session, databases []string) ([]backup.Shard, error)
 	Backup(ctx context.Context, s query.Session, g id.Group, to io.Writer, cut func()) error
 	Restore(ctx context.Context, s query.Session, r query.Restored) (rows int64, err error)
 }
 
-// keeping serves the paths of tnode backup and tnode restore.
-type keeping struct {
-	server *Server
-	auth   *Authenticator
-	keeper Keeper
+// backupHandler serves the paths of tnode backup and tnode restore.
+type backupHandler struct {
+	server   *Server
+	auth     *Authenticator
+	archiver Archiver
 }
 
 // Backups hangs the paths on a server by which backups are taken and put back:
@@ -36,15 +36,15 @@ type keeping struct {
 //	GET  /api/v1/backup?database=a&database=b   which vgroups a backup has, as JSON
 //	GET  /api/v1/backup/7                       the part of one of them
 //	POST /api/v1/restore/a?stamp=1&origin=2     a frame with tables
-func Backups(server *Server, auth *Authenticator, keeper Keeper) {
-	k := &keeping{server, auth, keeper}
+func Backups(server *Server, auth *Authenticator, archiver Archiver) {
+	k := &backupHandler{server, auth, archiver}
 	server.Handle("/api/v1/backup", k.known(http.MethodGet, k.shards))
 	server.Handle("/api/v1/backup/", k.known(http.MethodGet, k.part))
 	server.Handle("/api/v1/restore/", k.known(http.MethodPost, k.restore))
 }
 
 // known serves those whom the authenticator knows. An error is answered with its code.
-func (k *keeping) known(method string, serve func(http.ResponseWriter, *http.Request, query.Session) error) http.Handler {
+func (k *backupHandler) known(method string, serve func(http.ResponseWriter, *http.Request, query.Session) error) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != method {
 			w.Header().Set("Allow", method)
@@ -66,8 +66,8 @@ func (k *keeping) known(method string, serve func(http.ResponseWriter, *http.Req
 	})
 }
 
-func (k *keeping) shards(w http.ResponseWriter, r *http.Request, s query.Session) error {
-	shards, err := k.keeper.Shards(r.Context(), s, r.URL.Query()["database"])
+func (k *backupHandler) shards(w http.ResponseWriter, r *http.Request, s query.Session) error {
+	shards, err := k.archiver.Shards(r.Context(), s, r.URL.Query()["database"])
 	if err != nil {
 		return err
 	}
@@ -96,7 +96,7 @@ func number(text string, bits int) (uint64, error) {
 	return n, nil
 }
 
-func (k *keeping) part(w http.ResponseWriter, r *http.Request, s query.Session) error {
+func (k *backupHandler) part(w http.ResponseWriter, r *http.Request, s query.Session) error {
 	g, err := number(strings.TrimPrefix(r.URL.Path, "/api/v1/backup/"), 32)
 	if err != nil {
 		return err
@@ -105,7 +105,7 @@ func (k *keeping) part(w http.ResponseWriter, r *http.Request, s query.Session) 
 	to, control := &answerTo{ResponseWriter: w}, http.NewResponseController(w)
 	// A connection that knows no deadline, as in tests, has no slow client.
 	cut := func() { _ = control.SetWriteDeadline(time.Unix(1, 0)) }
-	if err := k.keeper.Backup(r.Context(), s, id.Group(g), to, cut); err != nil {
+	if err := k.archiver.Backup(r.Context(), s, id.Group(g), to, cut); err != nil {
 		if to.begun {
 			panic(http.ErrAbortHandler) // a part without its end is none, and the client asks again
 		}
@@ -114,7 +114,7 @@ func (k *keeping) part(w http.ResponseWriter, r *http.Request, s query.Session) 
 	return nil
 }
 
-func (k *keeping) restore(w http.ResponseWriter, r *http.Request, s query.Session) error {
+func (k *backupHandler) restore(w http.ResponseWriter, r *http.Request, s query.Session) error {
 	body, err := k.server.ReadBody(r)
 	if err != nil {
 		return err
@@ -129,7 +129,7 @@ func (k *keeping) restore(w http.ResponseWriter, r *http.Request, s query.Sessio
 		}
 		to.Stamp, to.Origin = hlc.Stamp(stamp), id.Cluster(origin)
 	}
-	rows, err := k.keeper.Restore(r.Context(), s, to)
+	rows, err := k.archiver.Restore(r.Context(), s, to)
 	if err != nil {
 		return err
 	}

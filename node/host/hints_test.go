@@ -10,7 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// told by gossip in these tests.
+// heard is what gossip tells in these tests.
 type heard struct {
 	endPoint string
 	since    time.Time

@@ -17,17 +17,17 @@ type reply uint8
 const (
 	replyDone      reply = 0 // the body follows
 	replyNotLeader reply = 1 // the leader's UUID follows
-	replyLost      reply = 2 // this and all others are followed by a text
+	replyLost      reply = 2 // a text follows this one and all below
 	replyUnknown   reply = 3
 	replyBusy      reply = 4
 	replyNotRun    reply = 5
-	replyCoded     reply = 6 // after its code
+	replyCoded     reply = 6 // a code comes before the text
 	replyText      reply = 7 // an error without a code
 	replyFull      reply = 8
 )
 
-// arrivals is what the caller gets for a reply that is nothing but a text.
-var arrivals = map[reply]error{
+// sentinels holds the error that the caller gets for a reply that is nothing but a text.
+var sentinels = map[reply]error{
 	replyLost:    consensus.ErrLost,
 	replyUnknown: consensus.ErrUnknownOutcome,
 	replyBusy:    consensus.ErrBusy,
@@ -69,8 +69,8 @@ func Decode(g id.Group, answer []byte) ([]byte, error) {
 		return nil, &CodedError{Code: binary.LittleEndian.Uint16(rest), Text: string(rest[2:])}
 	case kind == replyText:
 		return nil, errors.New(string(rest))
-	case arrivals[kind] != nil:
-		return nil, fmt.Errorf("%w (%s)", arrivals[kind], rest)
+	case sentinels[kind] != nil:
+		return nil, fmt.Errorf("%w (%s)", sentinels[kind], rest)
 	}
 	return nil, fmt.Errorf("%w: damaged reply, or one of a newer version: %d", consensus.ErrUnknownOutcome, kind)
 }

@@ -41,7 +41,7 @@ type request struct {
 
 func itoa(n uint64) string { return strconv.FormatUint(n, 10) }
 
-// start lets clients work from now on.
+// startLoad lets clients work from now on.
 func (cl *cluster) startLoad() {
 	if cl.load.on {
 		return

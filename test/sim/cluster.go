@@ -12,7 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// cluster is the one cluster of every run.
+// clusterID is the one cluster of every run.
 const clusterID id.Cluster = 7
 
 // cluster is one run: some boxes, the network between them, the clients, and the

@@ -81,8 +81,8 @@ func prepare(dir string) error {
 	return nil
 }
 
-// tidy removes what an interrupted backup has left and this one does not have.
-func tidy(dir string, parts []backup.Part) error {
+// prune removes what an interrupted backup has left and this one does not have.
+func prune(dir string, parts []backup.Part) error {
 	files, err := os.ReadDir(dir)
 	if err != nil {
 		return fmt.Errorf("write backup: %w", err)

@@ -32,7 +32,7 @@ func (t *Tool) Save(ctx context.Context, databases []string, dir string) error {
 		}
 		parts = append(parts, p)
 	}
-	if err := tidy(dir, parts); err != nil {
+	if err := prune(dir, parts); err != nil {
 		return err
 	}
 	err = keep(dir, wholeName, func(to io.Writer) error { return end(to, parts) })
