@@ -56,6 +56,18 @@ func TestArchitectureNamesEveryPackage(t *testing.T) {
 	}
 }
 
+// TestArchitectureFitsTwoPages: what outgrows them belongs in docs or in a package's comment.
+func TestArchitectureFitsTwoPages(t *testing.T) {
+	const linesPerPage = 60
+	b, err := os.ReadFile("../../ARCHITECTURE.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if lines := strings.Count(string(b), "\n"); lines > 2*linesPerPage {
+		t.Errorf("ARCHITECTURE.md has %d lines, want at most %d", lines, 2*linesPerPage)
+	}
+}
+
 // pages lists every page of the tree.
 func pages(t *testing.T) []string {
 	t.Helper()
