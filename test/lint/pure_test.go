@@ -10,12 +10,12 @@ import (
 	"testing"
 )
 
-// pure lists the packages that decide and do nothing else: the simulation runs them on
-// one thread, with a clock and a disk of its own.
-var pure = []string{"consensus/core"}
+// pure lists the packages that decide and do nothing else: the same input gives the same
+// answer, on every host and in the simulation.
+var pure = []string{"consensus/core", "balance"}
 
-// outsideWorld is what a pure package imports nothing of.
-var outsideWorld = []string{"context", "sync", "sync/atomic", "log/slog", "os", "net"}
+// impure is what a pure package imports nothing of.
+var impure = []string{"context", "sync", "sync/atomic", "log/slog", "os", "net"}
 
 // clocks are the functions of package time that read the clock, or wait for it. Values
 // of time are fine.
@@ -27,7 +27,7 @@ func TestPurePackages(t *testing.T) {
 			continue
 		}
 		for _, imp := range p.Imports {
-			if slices.ContainsFunc(outsideWorld, func(bad string) bool { return imp == bad || strings.HasPrefix(imp, bad+"/") }) {
+			if slices.ContainsFunc(impure, func(bad string) bool { return imp == bad || strings.HasPrefix(imp, bad+"/") }) {
 				t.Errorf("%s must not import %s: it only decides", p.ImportPath, imp)
 			}
 		}

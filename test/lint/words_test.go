@@ -1,0 +1,77 @@
+package lint
+
+import (
+	"io/fs"
+	"os"
+	"path"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// retired maps words that this tree once used to those of the glossary, or of the field.
+var retired = map[string]string{
+	"grave": "tombstone", "bury": "tombstone", "buried": "tombstone", "stillborn": "tombstone",
+	"birth": "bootstrap", "founds": "bootstraps", "tidy": "compact", "carrier": "transport",
+	"he": "it", "him": "it", "his": "its", "himself": "itself",
+}
+
+// word is one word of a sentence, or of a name in camel case.
+var word = regexp.MustCompile(`[A-Za-z][a-z]+`)
+
+func TestRetiredWords(t *testing.T) {
+	eachLine(t, func(file string, number int, line string) {
+		for _, w := range word.FindAllString(line, -1) {
+			if better, old := retired[strings.ToLower(w)]; old {
+				t.Errorf("%s:%d: say %q, not %q", file, number, better, w)
+			}
+		}
+	})
+}
+
+// searchesText matches a search in the text of an error or of a reason.
+var searchesText = regexp.MustCompile(`strings\.(Contains|Has|Cut|Index)\w*\([\w.]*\b(?i:error\(\)|reason|why|what|fault),`)
+
+// verdicts is the one exception: two phrases are part of the wire format of level 0.
+const verdicts = "consensus/peer/copycause.go"
+
+// TestReasonsAreNotParsed: programs go by values, so a text for people is free to change.
+func TestReasonsAreNotParsed(t *testing.T) {
+	excused := 0
+	eachLine(t, func(file string, number int, line string) {
+		switch {
+		case outside(file), strings.HasSuffix(file, "_test.go"), !searchesText.MatchString(line):
+		case file == verdicts:
+			excused++
+		default:
+			t.Errorf("%s:%d: searches a text for people; give the cause a value", file, number)
+		}
+	})
+	if excused != 2 {
+		t.Errorf("%s: got %d searches, want 2", verdicts, excused)
+	}
+}
+
+// eachLine visits every line of all pages and all Go files but this one.
+func eachLine(t *testing.T, visit func(file string, number int, line string)) {
+	t.Helper()
+	tree := os.DirFS("../..")
+	err := fs.WalkDir(tree, ".", func(file string, d fs.DirEntry, err error) error {
+		switch ext := path.Ext(file); {
+		case err != nil:
+			return err
+		case d.IsDir() && file != "." && (strings.HasPrefix(d.Name(), ".") || d.Name() == "bin"):
+			return fs.SkipDir
+		case ext != ".go" && ext != ".md", file == "test/lint/words_test.go":
+			return nil
+		}
+		text, err := fs.ReadFile(tree, file)
+		for i, line := range strings.Split(string(text), "\n") {
+			visit(file, i+1, line)
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+}
