@@ -194,7 +194,7 @@ func (dir *directory) find(h *blockHead) error {
 	return d.end()
 }
 
-// aggregate reads what appendAggregate wrote.
+// aggregate reads what appendIntAggregate or appendFloatAggregate wrote.
 func (d *decoder) aggregate(c *columnHead, t sql.Type) {
 	switch t.Storage() {
 	case sql.StoreInts:

@@ -205,14 +205,14 @@ func (v *Vnode) prepareInsert(op Insert) ([]byte, error) {
 	if len(op.Tables) == 0 {
 		return nil, fmt.Errorf("%w: no tables", ErrBadStatement)
 	}
-	parts := make([]*part, 0, len(op.Tables))
-	byName := make(map[string]*part)
+	targets := make([]*target, 0, len(op.Tables))
+	byName := make(map[string]*target)
 	for i := range op.Tables {
-		p, err := v.partOf(&op.Tables[i])
+		p, err := v.targetOf(&op.Tables[i])
 		if err != nil {
 			return nil, err
 		}
-		// One table has one part: two could write the same timestamp under the
+		// One table has one target: two could write the same timestamp under the
 		// same stamp.
 		if len(op.Tables) > 1 {
 			if first := byName[p.name]; first != nil {
@@ -223,14 +223,14 @@ func (v *Vnode) prepareInsert(op Insert) ([]byte, error) {
 			}
 			byName[p.name] = p
 		}
-		parts = append(parts, p)
+		targets = append(targets, p)
 	}
 	e, _ := encoders.Get().(*encoder)
 	defer encoders.Put(e)
-	body := binary.AppendUvarint(nil, uint64(len(parts)))
-	for _, p := range parts {
+	body := binary.AppendUvarint(nil, uint64(len(targets)))
+	for _, p := range targets {
 		var err error
-		if body, err = v.appendPart(body, e, p); err != nil {
+		if body, err = v.appendTarget(body, e, p); err != nil {
 			return nil, fmt.Errorf("table %s: %w", p.name, err)
 		}
 		if len(body) > MaxStatementBytes {
@@ -240,8 +240,8 @@ func (v *Vnode) prepareInsert(op Insert) ([]byte, error) {
 	return body, nil
 }
 
-// part is the rows of an insert for one table.
-type part struct {
+// target is one table of an insert, with its rows.
+type target struct {
 	insertTable
 	schema *Schema
 	rows   []placed // as often as the statement names the table
@@ -250,9 +250,9 @@ type part struct {
 // maxAhead is how far the clock of another cluster may be ahead of ours.
 const maxAhead = time.Hour
 
-// partOf finds the table that rows are for.
-func (v *Vnode) partOf(in *TableRows) (*part, error) {
-	p := &part{insertTable: insertTable{name: in.Table, own: version{in.Stamp, in.Origin}, foreign: in.Origin != 0}}
+// targetOf finds the table that rows are for.
+func (v *Vnode) targetOf(in *TableRows) (*target, error) {
+	p := &target{insertTable: insertTable{name: in.Table, own: version{in.Stamp, in.Origin}, foreign: in.Origin != 0}}
 	if p.foreign && in.Stamp.Ahead(v.now().UnixNano()) > maxAhead {
 		return nil, fmt.Errorf("rows stamped %s by cluster %d: more than %s ahead: %w", in.Stamp, in.Origin, maxAhead, ErrOutOfRange)
 	}
@@ -272,8 +272,8 @@ func (v *Vnode) partOf(in *TableRows) (*part, error) {
 	return p, nil
 }
 
-// create says how the table of a part is to be created.
-func (v *Vnode) create(p *part, in *TableRows) error {
+// create says how the table of a target is to be created.
+func (v *Vnode) create(p *target, in *TableRows) error {
 	if in.Using == nil {
 		return fmt.Errorf("%w: %s", ErrNoTable, in.Table)
 	}
@@ -290,8 +290,8 @@ func (v *Vnode) create(p *part, in *TableRows) error {
 	return err
 }
 
-// join adds the rows of another part for the same table.
-func (p *part) join(o *part) error {
+// join adds the rows of another target for the same table.
+func (p *target) join(o *target) error {
 	if p.own != o.own || p.schema != o.schema {
 		return fmt.Errorf("table %s twice in one statement: %w", p.name, ErrBadStatement)
 	}
@@ -299,7 +299,7 @@ func (p *part) join(o *part) error {
 	return nil
 }
 
-func (v *Vnode) appendPart(body []byte, e *encoder, p *part) ([]byte, error) {
+func (v *Vnode) appendTarget(body []byte, e *encoder, p *target) ([]byte, error) {
 	all, err := joined(p.rows, p.schema)
 	if err != nil {
 		return nil, err
