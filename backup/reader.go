@@ -111,7 +111,7 @@ func (r *Reader) take(f Frame, sum []byte) (err error) {
 
 func (r *Reader) endPart(f Frame, sum []byte) error {
 	says := read(f.Payload)
-	tables, rows := says.number(1<<62), says.number(1<<62)
+	tables, rows := says.UpTo(1<<62), says.UpTo(1<<62)
 	if says.Err() != nil || tables != r.part.Tables || rows != r.part.Rows || !bytes.Equal(says.Rest(), sum) {
 		return fmt.Errorf("%w: it is not what its end says", ErrDamaged)
 	}

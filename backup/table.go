@@ -57,9 +57,9 @@ func appendColumns(dst []byte, list []sql.Column) []byte {
 }
 
 func (r *reader) columns() (list []sql.Column) {
-	for range r.number(maxColumns) {
-		c := sql.Column{Name: r.text(maxName), Type: sql.Type(r.Byte())}
-		c.Length, c.Scale = int(r.number(1<<31-1)), int(r.number(1<<31-1))
+	for range r.UpTo(maxColumns) {
+		c := sql.Column{Name: r.Text(maxName), Type: sql.Type(r.Byte())}
+		c.Length, c.Scale = int(r.UpTo(1<<31-1)), int(r.UpTo(1<<31-1))
 		if !c.Type.Valid() || c.Type.Storage() == sql.StoreNone {
 			r.fail(fmt.Sprintf("%s of column %s", c.Type, c.Name))
 		}
@@ -81,7 +81,7 @@ func (f Frame) Stable() (Stable, error) {
 	if f.Kind != KindStable {
 		r.fail(fmt.Sprintf("a frame of kind %d is no super table", f.Kind))
 	}
-	s := Stable{Name: r.text(maxName), Columns: r.columns(), Tags: r.columns()}
+	s := Stable{Name: r.Text(maxName), Columns: r.columns(), Tags: r.columns()}
 	if len(s.Columns) < 2 || s.Columns[0].Type != sql.TypeTimestamp {
 		r.fail("a super table without a timestamp and a column")
 	}
@@ -119,7 +119,7 @@ func (t *Table) append(dst []byte, lo, hi int, more bool) []byte {
 
 func (r *reader) table() (t Table) {
 	t.More = r.Byte() == 1
-	t.Name, t.Stable, t.Tags = r.text(maxName), r.text(maxName), r.columns()
+	t.Name, t.Stable, t.Tags = r.Text(maxName), r.Text(maxName), r.columns()
 	for _, c := range t.Tags {
 		tag := r.values(c, 1)
 		if r.Err() != nil {
@@ -133,7 +133,7 @@ func (r *reader) table() (t Table) {
 		return t
 	}
 	t.Time = columns[0]
-	rows := int(r.number(uint64(len(r.Rest()))))
+	rows := int(r.UpTo(uint64(len(r.Rest()))))
 	t.Rows = &sql.Rows{Timestamps: steps[int64](r, rows)}
 	t.Stamps, t.Origins = steps[hlc.Stamp](r, rows), steps[id.Cluster](r, rows)
 	for _, c := range columns[1:] {
@@ -148,7 +148,7 @@ func (r *reader) table() (t Table) {
 // Counts is how many tables begin in a frame with tables, and how many rows it has.
 func (f Frame) Counts() (tables, rows uint64, err error) {
 	r := read(f.Payload)
-	tables, rows = r.number(maxRaw), r.number(maxRaw)
+	tables, rows = r.UpTo(maxRaw), r.UpTo(maxRaw)
 	return tables, rows, r.wrong()
 }
 
@@ -158,7 +158,7 @@ func (f Frame) Tables() ([]Table, error) {
 	if f.Kind != KindTables {
 		packed.fail(fmt.Sprintf("a frame of kind %d has no tables", f.Kind))
 	}
-	tables, rows := packed.number(maxRaw), packed.number(maxRaw)
+	tables, rows := packed.UpTo(maxRaw), packed.UpTo(maxRaw)
 	if err := packed.wrong(); err != nil {
 		return nil, err
 	}

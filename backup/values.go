@@ -107,7 +107,7 @@ func (r *reader) texts(v *sql.Values, rows int) {
 	v.Ends = make([]uint32, rows)
 	end := uint64(0)
 	for i := range v.Ends {
-		end += r.number(maxRaw)
+		end += r.UpTo(maxRaw)
 		v.Ends[i] = uint32(min(end, math.MaxUint32))
 	}
 	v.Data = append([]byte(nil), r.Bytes(end)...)
@@ -184,23 +184,11 @@ func read(b []byte) *reader { return &reader{unpack.From(b)} }
 
 func (r *reader) fail(what string) { r.Fail(errors.New(what)) }
 
-// number reads a count and refuses one above limit.
-func (r *reader) number(limit uint64) uint64 {
-	n := r.Uvarint()
-	if n > limit {
-		r.fail("a count is out of range")
-		return 0
-	}
-	return n
-}
-
 // varint reads what binary.AppendVarint has written.
 func (r *reader) varint() int64 {
 	n := r.Uvarint()
 	return int64(n>>1) ^ -int64(n&1)
 }
-
-func (r *reader) text(limit uint64) string { return string(r.Bytes(r.number(limit))) }
 
 // wrong is what was wrong so far.
 func (r *reader) wrong() error {

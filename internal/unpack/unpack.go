@@ -96,6 +96,19 @@ func (r *Reader) Uvarint() uint64 {
 	return v
 }
 
+// UpTo is Uvarint that refuses a number above limit.
+func (r *Reader) UpTo(limit uint64) uint64 {
+	n := r.Uvarint()
+	if n > limit {
+		r.Fail(errors.New("a count is out of range"))
+		return 0
+	}
+	return n
+}
+
+// Text reads a length of at most limit, and a string of that many bytes.
+func (r *Reader) Text(limit uint64) string { return string(r.Bytes(r.UpTo(limit))) }
+
 // Bytes reads n bytes; they point into the input. Nil when n is zero.
 func (r *Reader) Bytes(n uint64) []byte {
 	if n > uint64(len(r.rest)) {

@@ -82,11 +82,11 @@ func decodeRequest(b []byte) (*request, error) {
 	if v := r.Byte(); v != requestVersion {
 		r.fail(fmt.Sprintf("version %d", v))
 	}
-	q := &request{id: r.id(), database: r.text(maxNameBytes)}
+	q := &request{id: r.id(), database: r.Text(maxNameBytes)}
 	q.moment.Now = time.Unix(0, int64(r.Uint64()))
-	zone := r.text(maxNameBytes)
-	q.text = r.text(maxStatementBytes)
-	q.slice = slice{span: r.span(), depth: r.Byte(), number: r.number(1<<maxDepth - 1)}
+	zone := r.Text(maxNameBytes)
+	q.text = r.Text(maxStatementBytes)
+	q.slice = slice{span: r.span(), depth: r.Byte(), number: r.UpTo(1<<maxDepth - 1)}
 	if r.Byte() == 1 {
 		q.after = r.place()
 	}

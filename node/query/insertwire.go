@@ -64,7 +64,7 @@ func decodeInsert(body []byte) (vnode.StatementID, *batch, error) {
 	}
 	who := r.id()
 	b := &batch{}
-	for range r.number(maxTables) {
+	for range r.UpTo(maxTables) {
 		if r.Err() != nil {
 			break
 		}
@@ -74,10 +74,10 @@ func decodeInsert(body []byte) (vnode.StatementID, *batch, error) {
 }
 
 func (r *reader) table() vnode.TableRows {
-	t := vnode.TableRows{Table: r.text(maxNameBytes), Shape: vnode.Shape(r.number(math.MaxUint64)), Rows: &sql.Rows{}}
-	stable := r.text(maxNameBytes)
+	t := vnode.TableRows{Table: r.Text(maxNameBytes), Shape: vnode.Shape(r.UpTo(math.MaxUint64)), Rows: &sql.Rows{}}
+	stable := r.Text(maxNameBytes)
 	var tags []sql.Value
-	for range r.number(vnode.MaxTags) {
+	for range r.UpTo(vnode.MaxTags) {
 		tag := r.column(1)
 		if r.Err() != nil {
 			return t
@@ -87,8 +87,8 @@ func (r *reader) table() vnode.TableRows {
 	if stable != "" {
 		t.Using = &vnode.Using{Stable: stable, Tags: tags}
 	}
-	rows := int(r.number(maxRows))
-	columns := r.number(vnode.MaxColumns)
+	rows := int(r.UpTo(maxRows))
+	columns := r.UpTo(vnode.MaxColumns)
 	time := r.column(rows)
 	if time.Type != sql.TypeTimestamp {
 		r.fail("rows without a timestamp")

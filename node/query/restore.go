@@ -100,7 +100,7 @@ func decodeRestored(body []byte) (Restored, []backup.Table, error) {
 	if v := b.Byte(); v != requestVersion {
 		b.fail(fmt.Sprintf("version %d", v))
 	}
-	r := Restored{Database: b.text(maxNameBytes), Stamp: hlc.Stamp(b.Uint64()), Origin: id.Cluster(b.Uint64())}
+	r := Restored{Database: b.Text(maxNameBytes), Stamp: hlc.Stamp(b.Uint64()), Origin: id.Cluster(b.Uint64())}
 	frame := b.Bytes(uint64(len(b.Rest())))
 	if err := b.end(); err != nil {
 		return r, nil, err

@@ -93,7 +93,7 @@ func (p *place) append(b []byte) []byte {
 }
 
 func (r *reader) place() *place {
-	return &place{table: r.text(maxNameBytes), time: int64(r.Uint64()), given: r.number(math.MaxInt64)}
+	return &place{table: r.Text(maxNameBytes), time: int64(r.Uint64()), given: r.UpTo(math.MaxInt64)}
 }
 
 func appendRange(b []byte, span vnode.Range) []byte {
@@ -142,16 +142,6 @@ type reader struct{ unpack.Reader }
 
 func (r *reader) fail(what string) { r.Fail(errors.New(what)) }
 
-// number reads a count and refuses one above limit.
-func (r *reader) number(limit uint64) uint64 {
-	n := r.Uvarint()
-	if n > limit {
-		r.fail("a count is out of range")
-		return 0
-	}
-	return n
-}
-
 // end returns the first error, which may be that something is left.
 func (r *reader) end() error {
 	if err := r.End(); err != nil {
@@ -159,8 +149,6 @@ func (r *reader) end() error {
 	}
 	return nil
 }
-
-func (r *reader) text(limit uint64) string { return string(r.Bytes(r.number(limit))) }
 
 // The bounds of texts in messages between hosts.
 const (
@@ -178,8 +166,8 @@ func decodePart(b []byte) (*part, error) {
 		r.fail("flags")
 	}
 	p := &part{super: flags&flagSuper != 0}
-	p.affected = int64(r.number(math.MaxInt64))
-	p.made = vnode.Shape(r.number(math.MaxUint64))
+	p.affected = int64(r.UpTo(math.MaxInt64))
+	p.made = vnode.Shape(r.UpTo(math.MaxUint64))
 	p.precision = sql.Precision(r.Byte())
 	if p.precision > sql.Nanosecond {
 		r.fail("precision")
@@ -191,10 +179,10 @@ func decodePart(b []byte) (*part, error) {
 		cut := int64(r.Uint64())
 		p.cut = &cut
 	}
-	p.keys = int(r.number(maxPartColumns))
+	p.keys = int(r.UpTo(maxPartColumns))
 	// A row of no column at all takes no byte: only columns make rows believable.
-	p.rows = int(r.number(math.MaxInt32))
-	columns := r.number(maxPartColumns)
+	p.rows = int(r.UpTo(math.MaxInt32))
+	columns := r.UpTo(maxPartColumns)
 	if columns == 0 && p.rows > 0 || columns < uint64(p.keys) {
 		r.fail("rows without columns")
 	}
@@ -208,15 +196,15 @@ func decodePart(b []byte) (*part, error) {
 }
 
 func (r *reader) column(rows int) (v sql.Values) {
-	v.Name = r.text(maxNameBytes)
+	v.Name = r.Text(maxNameBytes)
 	v.Type = sql.Type(r.Byte())
-	v.Length = int(r.number(math.MaxInt32))
-	v.Scale = int(r.number(math.MaxInt32))
+	v.Length = int(r.UpTo(math.MaxInt32))
+	v.Scale = int(r.UpTo(math.MaxInt32))
 	if !v.Type.Valid() {
 		r.fail("type")
 		return v
 	}
-	words := r.Bytes(8 * r.number(uint64(rows+63)/64))
+	words := r.Bytes(8 * r.UpTo(uint64(rows+63)/64))
 	for ; len(words) > 0; words = words[8:] {
 		v.Nulls = append(v.Nulls, binary.LittleEndian.Uint64(words))
 	}
