@@ -203,15 +203,16 @@ func (m *Machine) tickRaft(g *group) {
 	g.node.Tick()
 }
 
-// beat says what the library's heartbeat would.
+// beat says what the library's heartbeat would. g.role and g.term are those of the last
+// drain: a message earlier in this step may have ended that leadership.
 func (m *Machine) beat(g *group) {
-	if !g.leading() {
+	if !g.leading() || g.hardTerm() != g.term {
 		return
 	}
 	for _, r := range slices.Sorted(maps.Keys(g.progress)) {
 		if r != g.self {
 			m.route(g, &raftpb.Message{
-				Type: raftpb.MsgHeartbeat.Enum(), From: new(uint64(g.self)), To: new(uint64(r)), Term: new(uint64(g.hardTerm())),
+				Type: raftpb.MsgHeartbeat.Enum(), From: new(uint64(g.self)), To: new(uint64(r)), Term: new(uint64(g.term)),
 				Commit: new(uint64(min(g.match(r), g.commit()))), // what it certainly has
 			})
 		}

@@ -66,3 +66,26 @@ func TestEnrolmentGoesOnWithTheConnection(t *testing.T) {
 		t.Errorf("asked %d times after the answer", n)
 	}
 }
+
+// A leader with a far arbitrator beats by itself between the library's ticks. If it hears of
+// a newer term in the same step, it must not speak as the leader of that one (I1).
+func TestDeposedLeaderDoesNotBeat(t *testing.T) {
+	s, a, b := newPair(t)
+	s.far = 800 * time.Millisecond
+	s.run(time.Minute)
+	g := a.m.groups[2]
+	if !g.leading() || a.m.patience(g) == 0 {
+		t.Fatal("a is to lead, and to know that its arbitrator is far")
+	}
+	g.election.partOfTick = 0 // the next tick is not the library's
+	newer := &raftpb.Message{Type: raftpb.MsgHeartbeat.Enum(), From: new(uint64(2)), To: new(uint64(1)), Term: new(uint64(g.term + 1))}
+	heard := Received{From: b.uuid, Messages: []peer.Message{{Kind: peer.KindRaft, Group: 2, From: 2, To: 1, Raft: newer}}}
+	for _, e := range a.m.Step(s.now+s.conf.Tick, []Event{heard, Tick{}}) {
+		send, _ := e.(Send)
+		for _, msg := range send.Messages {
+			if msg.Raft.GetType() == raftpb.MsgHeartbeat {
+				t.Errorf("a beats in term %d, which b leads", msg.Raft.GetTerm())
+			}
+		}
+	}
+}
