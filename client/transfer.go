@@ -19,17 +19,9 @@ func (c *Client) Get(ctx context.Context, path string) (io.ReadCloser, error) {
 	return c.transfer(ctx, http.MethodGet, path, nil)
 }
 
-// Post sends what may be sent twice to whichever host takes it.
-func (c *Client) Post(ctx context.Context, path string, body []byte) error {
-	answer, err := c.transfer(ctx, http.MethodPost, path, body)
-	if err != nil {
-		return err
-	}
-	defer answer.Close()
-	if _, err := io.Copy(io.Discard, answer); err != nil {
-		return fmt.Errorf("read the answer: %w", err)
-	}
-	return nil
+// Post is Get with a body, which may be sent twice.
+func (c *Client) Post(ctx context.Context, path string, body []byte) (io.ReadCloser, error) {
+	return c.transfer(ctx, http.MethodPost, path, body)
 }
 
 // transfer asks one host after the other.

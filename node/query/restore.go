@@ -35,7 +35,6 @@ const rawFrame = 256 << 10
 
 // Restore writes the tables of one frame of a backup. It may be repeated.
 func (e *Engine) Restore(ctx context.Context, s Session, r Restored) (rows int64, err error) {
-	r.Database = fold(r.Database)
 	need := sql.Need{Right: sql.RightWrite, On: sql.TableName{Database: r.Database}}
 	if err := e.Allow(ctx, s, named("restore of "+r.Database), need); err != nil {
 		return 0, err

@@ -35,6 +35,7 @@ var notFuzzed = map[string]string{
 	"node.memTotal":                         fromSystem,
 	"cmd/tarbitrator.fetch":                 plainJSON,
 	"internal/cli/backups.Tool.shards":      plainJSON,
+	"internal/cli/backups.load.send":        plainJSON,
 	"cmd/tnode.setPassword":                 plainJSON,
 	"internal/cli/demo.process.traffic":     plainJSON,
 	"node.Node.askGossip":                   plainJSON,

@@ -2,76 +2,61 @@ package backups
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/url"
 	"slices"
+	"sync/atomic"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/tarbitrator/tarbitrator/backup"
-	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// Choice says what is put back, and where.
-type Choice struct {
-	Databases []string // of those in the backup; none: all
-	Tables    []string // of those, by their own name or that of their super table; none: all
-	As        string   // another name, of one database
-	Replica   int      // of databases that are created; zero: as they had
-	// Without one of these a database that exists is left alone.
-	Merge     bool // rows that were written after the backup stay
-	Overwrite bool // the rows of the backup win
-}
-
 // Load puts a backup back.
 func (t *Tool) Load(ctx context.Context, from string, c Choice) error {
-	in, err := open(from)
+	in, parts, err := t.open(from, c.takes)
 	if err != nil {
 		return err
 	}
 	defer in.Close()
 	l := &load{tool: t, choice: c, ready: map[string]bool{}, stables: map[string]backup.Stable{}, found: map[string]bool{}}
-	r := backup.NewReader(in)
-	whole := false
-	for {
-		f, err := r.Next()
-		if errors.Is(err, io.EOF) {
-			break
-		}
-		if err == nil {
-			whole = whole || f.Kind == backup.KindWhole
-			err = l.frame(ctx, f, r.Part())
-		}
-		if err != nil {
-			err = errors.Join(err, l.wait())
-			if l.rows > 0 {
-				err = fmt.Errorf("%w\n%s rows were put back before: --merge adds the rest, from this backup or another", err, grouped(l.rows))
-			}
+	if parts != nil {
+		if err := l.check(ctx, parts); err != nil {
 			return err
 		}
 	}
-	if !whole {
-		return fmt.Errorf("%w: it ends before its end. What was there is put back", backup.ErrNotWhole)
-	}
-	for _, name := range c.Databases {
-		if !slices.ContainsFunc(l.parts, func(p backup.Part) bool { return p.Shard.Database == name }) {
-			return fmt.Errorf("the backup has no database %s", name)
+	err = errors.Join(l.all(ctx, backup.NewReader(in)), l.wait())
+	stored := l.stored.Load()
+	if err != nil {
+		if len(l.ready) > 0 {
+			err = fmt.Errorf("%w\n%s rows were put back before: --merge adds the rest, from this backup or another", err, grouped(stored))
 		}
+		return err
 	}
-	for _, name := range c.Tables {
+	t.say("Restored: %s rows of %s tables.", grouped(stored), grouped(l.tables))
+	if stored < l.rows {
+		t.say("%s rows are older than KEEP and were left out: to get them, create a database with a longer KEEP and restore into it with --as and --merge.", grouped(l.rows-stored))
+	}
+	return nil
+}
+
+// all puts back what a reader has, which must be all that was chosen.
+func (l *load) all(ctx context.Context, r *backup.Reader) error {
+	err := walk(r, func(f backup.Frame) error { return l.frame(ctx, f, r.Part()) })
+	if err != nil {
+		return err
+	}
+	if err := l.choice.fits(l.parts); err != nil {
+		return err
+	}
+	for _, name := range l.choice.Tables {
 		if !l.found[name] {
 			return fmt.Errorf("the backup has no table %s there", name)
 		}
 	}
-	if len(c.Tables) > 0 {
-		t.say("Restored: %s rows.", grouped(l.rows))
-		return nil
-	}
-	tables, rows := sum(l.parts)
-	t.say("Restored: %s rows of %s tables.", grouped(rows), grouped(tables))
 	return nil
 }
 
@@ -84,10 +69,10 @@ type load struct {
 	choice Choice
 	ready  map[string]bool // databases and super tables that are there
 	parts  []backup.Part   // that were put back
+	found  map[string]bool // of Choice.Tables
 
-	// If only some tables are wanted:
-	found map[string]bool // of Choice.Tables
-	rows  uint64          // of them
+	tables, rows uint64        // that were sent
+	stored       atomic.Uint64 // of these rows
 
 	// Of the part at hand:
 	skip    bool
@@ -127,7 +112,12 @@ func (l *load) frame(ctx context.Context, f backup.Frame, part backup.Part) erro
 				return err
 			}
 		}
-		l.sending.Go(func() error { return l.tool.client.Post(l.during, l.path, f.Append(nil)) })
+		tables, rows, err := f.Counts()
+		if err != nil {
+			return err
+		}
+		l.tables, l.rows = l.tables+tables, l.rows+rows
+		l.sending.Go(func() error { return l.send(l.during, f) })
 		l.tool.progress(part)
 	case backup.KindEnd:
 		if err := l.wait(); err != nil {
@@ -137,6 +127,23 @@ func (l *load) frame(ctx context.Context, f backup.Frame, part backup.Part) erro
 			l.tool.say("%s", line(part))
 		}
 	}
+	return nil
+}
+
+// send writes a frame with tables into the cluster.
+func (l *load) send(ctx context.Context, f backup.Frame) error {
+	answer, err := l.tool.client.Post(ctx, l.path, f.Append(nil))
+	if err != nil {
+		return fmt.Errorf("restore database %s: %w", l.to, err)
+	}
+	defer answer.Close()
+	var stored struct {
+		Rows uint64 `json:"rows"`
+	}
+	if err := json.NewDecoder(answer).Decode(&stored); err != nil {
+		return fmt.Errorf("read how many rows were put back: %w", err)
+	}
+	l.stored.Add(stored.Rows)
 	return nil
 }
 
@@ -156,7 +163,6 @@ func (l *load) pick(ctx context.Context, f backup.Frame) (backup.Frame, error) {
 	}
 	tables = slices.DeleteFunc(tables, func(t backup.Table) bool { return !l.wants(t.Name) && !l.wants(t.Stable) })
 	for _, t := range tables {
-		l.rows += uint64(t.Rows.Len())
 		if t.Stable != "" {
 			if err := l.stable(ctx, l.stables[t.Stable]); err != nil {
 				return f, err
@@ -181,18 +187,18 @@ func (l *load) wait() error {
 
 // begin makes sure that the database of a part is there.
 func (l *load) begin(ctx context.Context, s backup.Shard) error {
-	if l.skip = len(l.choice.Databases) > 0 && !slices.Contains(l.choice.Databases, s.Database); l.skip {
+	if l.skip = !l.choice.takes(s.Database); l.skip {
 		return nil
 	}
-	l.to = s.Database
-	if l.choice.As != "" {
-		if len(l.parts) > 0 && l.parts[0].Shard.Database != s.Database {
-			return errors.New("--as names one database, and the backup has several: --database says which")
-		}
-		l.to = l.choice.As
+	if l.choice.As != "" && len(l.parts) > 0 && l.parts[0].Shard.Database != s.Database {
+		return errSeveral
 	}
-	if !l.ready[l.to] {
-		if err := l.create(ctx, s); err != nil {
+	q, err := l.choice.target(s)
+	if err != nil {
+		return err
+	}
+	if l.to = q.Name; !l.ready[l.to] {
+		if err := l.create(ctx, q); err != nil {
 			return err
 		}
 		l.ready[l.to] = true
@@ -204,35 +210,6 @@ func (l *load) begin(ctx context.Context, s backup.Shard) error {
 	l.sending, l.during = errgroup.WithContext(ctx)
 	l.sending.SetLimit(atOnce)
 	return nil
-}
-
-const codeDatabaseExists = 0x0381
-
-// create creates the database, or finds that it may use the one there is.
-func (l *load) create(ctx context.Context, s backup.Shard) error {
-	parsed, err := sql.Parse("CREATE DATABASE d " + s.Options)
-	if err != nil {
-		return fmt.Errorf("options of database %s: %w", s.Database, err)
-	}
-	q, ok := parsed.(*sql.CreateDatabase)
-	if !ok {
-		return fmt.Errorf("options of database %s: %w", s.Database, backup.ErrDamaged)
-	}
-	q.Name = l.to
-	for i := range q.Given {
-		if q.Given[i].Option == "replica" && l.choice.Replica > 0 {
-			q.Given[i].Ints = []int64{int64(l.choice.Replica)}
-		}
-	}
-	_, err = l.tool.client.Exec(ctx, q.String())
-	var refused *client.Error
-	if !errors.As(err, &refused) || refused.Code != codeDatabaseExists {
-		return err
-	}
-	if l.choice.Merge || l.choice.Overwrite {
-		return nil
-	}
-	return fmt.Errorf("database %s exists, and nothing was changed: --as puts the backup beside it under another name, --merge adds what it lacks (also to go on with a restore that was interrupted), --overwrite replaces what was written since", l.to)
 }
 
 // stable makes sure that a super table is there. Every part has all of its database.

@@ -1,28 +1,16 @@
 package backups
 
-import (
-	"errors"
-	"io"
-
-	"github.com/tarbitrator/tarbitrator/backup"
-)
+import "github.com/tarbitrator/tarbitrator/backup"
 
 // Verify reads all of a backup, down to each value.
 func (t *Tool) Verify(from string) error {
-	in, err := open(from)
+	in, _, err := t.open(from, func(string) bool { return true })
 	if err != nil {
 		return err
 	}
 	defer in.Close()
-	r, whole := backup.NewReader(in), false
-	for {
-		f, err := r.Next()
-		if errors.Is(err, io.EOF) {
-			break
-		}
-		if err != nil {
-			return err
-		}
+	r := backup.NewReader(in)
+	err = walk(r, func(f backup.Frame) (err error) {
 		switch f.Kind {
 		case backup.KindStable:
 			_, err = f.Stable()
@@ -31,15 +19,11 @@ func (t *Tool) Verify(from string) error {
 			t.progress(r.Part())
 		case backup.KindEnd:
 			t.say("%s", line(r.Part()))
-		case backup.KindWhole:
-			whole = true
 		}
-		if err != nil {
-			return err
-		}
-	}
-	if !whole {
-		return backup.ErrNotWhole
+		return err
+	})
+	if err != nil {
+		return err
 	}
 	t.saved(r.Parts())
 	return nil

@@ -1,0 +1,123 @@
+package backups
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tarbitrator/tarbitrator/backup"
+	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+)
+
+// Choice says what is put back, and where. Names are taken letter for letter.
+type Choice struct {
+	Databases []string // of those in the backup; none: all
+	Tables    []string // of those, by their own name or that of their super table; none: all
+	As        string   // another name, of one database
+	Replica   int      // of databases that are created; zero: as they had
+	// Without one of these a database that exists is left alone.
+	Merge     bool // rows that were written after the backup stay
+	Overwrite bool // the rows of the backup win
+}
+
+func (c *Choice) takes(database string) bool {
+	return len(c.Databases) == 0 || slices.Contains(c.Databases, database)
+}
+
+var errSeveral = errors.New("--as names one database, and the backup has several: --database says which")
+
+// fits reports why these parts are not what was chosen.
+func (c *Choice) fits(parts []backup.Part) error {
+	has := map[string]bool{}
+	for _, p := range parts {
+		has[p.Shard.Database] = true
+	}
+	for _, name := range c.Databases {
+		if !has[name] {
+			return fmt.Errorf("the backup has no database %s: tnode backup verify lists those that it has", name)
+		}
+	}
+	if c.As != "" && len(has) > 1 {
+		return errSeveral
+	}
+	return nil
+}
+
+// target is the statement that creates the database for a part.
+func (c *Choice) target(s backup.Shard) (*sql.CreateDatabase, error) {
+	parsed, err := sql.Parse("CREATE DATABASE d " + s.Options)
+	if err != nil {
+		return nil, fmt.Errorf("options of database %s: %w", s.Database, err)
+	}
+	q, ok := parsed.(*sql.CreateDatabase)
+	if !ok {
+		return nil, fmt.Errorf("options of database %s: %w", s.Database, backup.ErrDamaged)
+	}
+	if q.Name = s.Database; c.As != "" {
+		q.Name = c.As
+	}
+	for _, g := range q.Given {
+		switch {
+		case c.Replica == 0:
+		case g.Option == "replica":
+			g.Ints[0] = int64(c.Replica)
+		case g.Option == "quorum":
+			g.Ints[0] = min(g.Ints[0], int64(c.Replica))
+		}
+	}
+	return q, nil
+}
+
+// check finds what would stop a restore of these parts halfway.
+func (l *load) check(ctx context.Context, parts []backup.Part) error {
+	if err := l.choice.fits(parts); err != nil {
+		return err
+	}
+	for _, p := range parts {
+		q, err := l.choice.target(p.Shard)
+		if err != nil {
+			return err
+		}
+		if _, err := l.exists(ctx, q); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// exists reports whether a database is there. It is an error if it is, and may not be used.
+func (l *load) exists(ctx context.Context, q *sql.CreateDatabase) (bool, error) {
+	names, err := l.tool.client.Query(ctx, "SHOW DATABASES")
+	if err != nil || !slices.ContainsFunc(names.Data, func(row []any) bool { return row[0] == q.Name }) {
+		return false, err
+	}
+	if !l.choice.Merge && !l.choice.Overwrite {
+		return true, fmt.Errorf("database %s exists, and was left alone: --as puts the backup beside it under another name, --merge adds what it lacks (also to go on with a restore that was interrupted), --overwrite replaces what was written since", q.Name)
+	}
+	shown, err := l.tool.client.Query(ctx, (&sql.Show{Kind: sql.ShowCreateDatabase, Database: q.Name}).String())
+	if err != nil {
+		return true, err
+	}
+	// Timestamps are numbers: in another precision they would be other times.
+	if _, has, _ := strings.Cut(shown.Text(0, 1), " PRECISION '"); !strings.HasPrefix(has, q.Options.Precision.String()) {
+		return true, fmt.Errorf("database %s has the precision %.2s, the backup %s: --as puts the backup beside it under another name", q.Name, has, q.Options.Precision)
+	}
+	return true, nil
+}
+
+const codeFewDnodes = 0x0334
+
+// create creates a database, or finds that it may use the one there is.
+func (l *load) create(ctx context.Context, q *sql.CreateDatabase) error {
+	if there, err := l.exists(ctx, q); there || err != nil {
+		return err
+	}
+	_, err := l.tool.client.Exec(ctx, q.String())
+	if refused := (*client.Error)(nil); errors.As(err, &refused) && refused.Code == codeFewDnodes {
+		return fmt.Errorf("create database %s: %w; --replica 1 restores it with one copy", q.Name, err)
+	}
+	return err
+}

@@ -1,0 +1,83 @@
+package e2e
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// fails runs a tool that must end with exit code 1 and these words.
+func fails(t *testing.T, words string, args ...string) {
+	t.Helper()
+	if code, out := tool(t, args...); code != 1 || !strings.Contains(out, words) {
+		t.Errorf("tnode %s: exit code %d, want 1 and %q: %s", strings.Join(args, " "), code, words, out)
+	}
+}
+
+// damage changes a byte of a file, under all names that it has.
+func damage(t *testing.T, name string) {
+	t.Helper()
+	b, err := os.ReadFile(name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	b[len(b)/2] ^= 1
+	if err := os.WriteFile(name, b, 0o600); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// TestRestoreDoesWhatItSays: a restore writes where it was told to, or nowhere, and what it
+// reports is so.
+func TestRestoreDoesWhatItSays(t *testing.T) {
+	t.Parallel()
+	h, c := single(t)
+	for _, db := range []string{"a", "`A`"} {
+		query(t, c, "CREATE DATABASE "+db+" VGROUPS 1")
+		query(t, c, "CREATE TABLE "+db+".t (ts TIMESTAMP, n INT)")
+		query(t, c, "INSERT INTO "+db+".t VALUES (NOW - 30d, 1) (NOW - 20d, 2) (NOW, 3)")
+	}
+	dir := filepath.Join(t.TempDir(), "b")
+	must(t, "backup", "-h", h.HTTP, "-d", "a", "-d", "A", dir)
+	restore := func(options ...string) []string {
+		return slices.Concat([]string{"restore", "-h", h.HTTP}, options, []string{dir})
+	}
+	exists := func(db string) bool { return slices.Contains(column(t, query(t, c, "SHOW DATABASES"), "name"), db) }
+
+	t.Run("capital letters", func(t *testing.T) {
+		query(t, c, "DROP DATABASE `A`")
+		must(t, restore("-d", "A")...)
+		for _, db := range []string{"a", "`A`"} {
+			if n, _ := query(t, c, "SELECT COUNT(*) FROM "+db+".t").Int(0, 0); n != 3 {
+				t.Errorf("%s has %d rows, want 3", db, n)
+			}
+		}
+	})
+	t.Run("another precision", func(t *testing.T) {
+		query(t, c, "CREATE DATABASE fine VGROUPS 1 PRECISION 'us'")
+		fails(t, "precision", restore("-d", "a", "--as", "fine", "--merge")...)
+	})
+	t.Run("rows older than KEEP", func(t *testing.T) {
+		query(t, c, "CREATE DATABASE brief VGROUPS 1 KEEP 10")
+		out := must(t, restore("-d", "a", "--as", "brief", "--merge")...)
+		if !strings.Contains(out, "Restored: 1 rows") || !strings.Contains(out, "2 rows are older than KEEP") {
+			t.Errorf("one of three rows came back: %s", out)
+		}
+	})
+	t.Run("a refusal changes nothing", func(t *testing.T) {
+		query(t, c, "DROP DATABASE a")
+		fails(t, "database A exists", restore()...)
+		fails(t, "--database says which", restore("--as", "either")...)
+		fails(t, "no database typo", restore("-d", "a", "-d", "typo")...)
+		if exists("a") || exists("either") {
+			t.Error("a database was made")
+		}
+	})
+	t.Run("another database is damaged", func(t *testing.T) {
+		damage(t, filepath.Join(dir, "vgroup-2"))
+		fails(t, "damaged", "backup", "verify", dir)
+		must(t, restore("-d", "A", "--as", "saved")...)
+	})
+}
