@@ -3,13 +3,13 @@ package backup
 import (
 	"bytes"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"math"
 	"math/rand/v2"
 	"os"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -18,12 +18,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
-
-// recorded is a backup of the first version. It is never written again: every later
-// version reads it.
-const recorded = "testdata/first.backup"
-
-var record = flag.Bool("record", false, "write "+recorded+", if there is none")
 
 var pumps = Stable{
 	Name:    "pumps",
@@ -82,13 +76,28 @@ func part(t testing.TB, s Shard, tables ...Table) []byte {
 	if err := w.Stable(&pumps); err != nil {
 		t.Fatal(err)
 	}
-	for i := range tables {
-		if _, err := w.Table(&tables[i]); err != nil {
+	var days []Day // one for each table
+	for i, empty := range tables {
+		days = append(days, Day{Number: int64(i - 1), Rows: uint64(empty.Rows.Len()), Digest: Digest{byte(s.Group), byte(i)}})
+		var columns []sql.Column
+		for _, c := range empty.Rows.Columns {
+			columns = append(columns, c.Column)
+		}
+		empty.Rows = sql.NewRows(columns, 0)
+		if _, err := w.Table(&empty); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := w.End(); err != nil {
+	if err := errors.Join(w.Flush(), w.Flush(), w.End(days...)); err != nil {
 		t.Fatal(err)
+	}
+	for i, rows := range tables {
+		rows.More = true
+		begun := w.BeginDay(days[i])
+		_, err := w.Table(&rows)
+		if err := errors.Join(begun, err, w.End()); err != nil {
+			t.Fatal(err)
+		}
 	}
 	return b.Bytes()
 }
@@ -117,7 +126,11 @@ func all(from io.Reader) (r *Reader, tables []Table, whole bool, err error) {
 					tables = append(tables, t)
 					continue
 				}
-				last := &tables[len(tables)-1]
+				at := slices.IndexFunc(tables, func(o Table) bool { return o.Name == t.Name })
+				if at < 0 {
+					return r, tables, whole, fmt.Errorf("rows of %s before its definition", t.Name)
+				}
+				last := &tables[at]
 				last.Rows.Append(t.Rows, 0, t.Rows.Len())
 				last.Stamps, last.Origins = append(last.Stamps, t.Stamps...), append(last.Origins, t.Origins...)
 			}
@@ -203,26 +216,20 @@ func TestPack(t *testing.T) {
 	same(t, got, want)
 }
 
-// TestRecorded: what the first version wrote is read for ever.
+// TestRecorded: what earlier versions wrote is read for ever.
 func TestRecorded(t *testing.T) {
-	written, want := sample(t)
-	if *record {
-		if _, err := os.Stat(recorded); err == nil {
-			t.Fatal("it is there already, and stays as it is")
-		}
-		if err := os.WriteFile(recorded, written, 0o600); err != nil {
+	_, want := sample(t)
+	for _, name := range []string{"first", "days"} {
+		b, err := os.ReadFile("testdata/" + name + ".backup")
+		if err != nil {
 			t.Fatal(err)
 		}
+		_, got, whole, err := all(bytes.NewReader(b))
+		if err != nil || !whole {
+			t.Fatalf("%s: whole is %v: %v", name, whole, err)
+		}
+		same(t, got, want)
 	}
-	b, err := os.ReadFile(recorded)
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, got, whole, err := all(bytes.NewReader(b))
-	if err != nil || !whole {
-		t.Fatalf("whole is %v: %v", whole, err)
-	}
-	same(t, got, want)
 }
 
 // TestHalfIsNotWhole: a backup that ends early, or lacks a part, is not taken for one.
@@ -233,9 +240,17 @@ func TestHalfIsNotWhole(t *testing.T) {
 			t.Fatalf("the first %d of %d bytes: whole is %v, %v", n, len(b), whole, err)
 		}
 	}
-	second := bytes.LastIndex(b[:bytes.LastIndex(b, []byte(magic))], []byte(magic))
-	if _, _, whole, err := all(bytes.NewReader(b[second:])); !errors.Is(err, ErrDamaged) {
-		t.Errorf("without its first part: whole is %v, %v", whole, err)
+	parts := bytes.Split(b, []byte(magic))
+	for from := 1; from < len(parts); from++ {
+		for to := from + 1; to < len(parts); to++ {
+			without, swapped := slices.Delete(slices.Clone(parts), from, to), slices.Clone(parts)
+			swapped[from], swapped[to] = swapped[to], swapped[from]
+			for _, wrong := range [][][]byte{without, swapped} {
+				if _, _, whole, err := all(bytes.NewReader(bytes.Join(wrong, []byte(magic)))); !errors.Is(err, ErrDamaged) {
+					t.Errorf("parts %d to %d missing or swapped: whole is %v, %v", from, to, whole, err)
+				}
+			}
+		}
 	}
 }
 
@@ -263,6 +278,8 @@ func FuzzRead(f *testing.F) {
 		_, _, _, _ = all(bytes.NewReader(b))
 		_, _ = DecodeFrame(b)
 		_, _ = DecodeWhole(b)
+		_, _ = DecodeKnown(b)
+		_, _ = ReadPart(bytes.NewReader(b), func(Part) {})
 		frame := Frame{Kind(kind), b}
 		_, _ = frame.Shard()
 		_, _ = frame.Whole()

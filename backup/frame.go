@@ -10,18 +10,30 @@ import (
 )
 
 // magic begins every part: the kind of file, and the version of the format.
-const magic = "TARBKUP1"
+const (
+	magic  = "TARBKUP2"
+	magic1 = "TARBKUP1" // without days: all rows are in the part of their vgroup
+)
+
+// checkMagic refuses what does not begin like a part.
+func checkMagic(b []byte) error {
+	if word := string(b[:min(len(b), len(magic))]); word != magic && word != magic1 {
+		return fmt.Errorf("this is no backup, or one of a newer version: it starts with %q, want %q", word, magic)
+	}
+	return nil
+}
 
 // Kind says what a frame holds.
 type Kind byte
 
-// The kinds of frame, in the order in which a backup has them.
+// The kinds of frame.
 const (
 	KindShard  Kind = 1 // begins the part of one vgroup
 	KindStable Kind = 2 // one super table
 	KindTables Kind = 3 // tables with rows
-	KindEnd    Kind = 4 // ends the part of one vgroup
+	KindEnd    Kind = 4 // ends the part of a vgroup or a day
 	KindWhole  Kind = 5 // ends the backup: all parts that it has
+	KindDay    Kind = 6 // lists a day in the part of its vgroup, and begins its own part
 )
 
 // Frame is a piece of a backup with a checksum of its own.

@@ -1,7 +1,6 @@
 package backup
 
 import (
-	"bytes"
 	"encoding/json"
 	"fmt"
 	"time"
@@ -31,6 +30,15 @@ type Part struct {
 	Rows   uint64 `json:"rows"`
 	Bytes  uint64 `json:"bytes"`
 	Sum    []byte `json:"sha256"` // of all its bytes before the frame that ends it
+
+	Days []Day `json:"-"` // of a vgroup: those that follow it
+	Day  Day   `json:"-"` // of a day, which has no Shard: which one it is
+}
+
+// With is the part of a vgroup with the rows and bytes of one more of its days.
+func (p Part) With(day Part) Part {
+	p.Rows, p.Bytes = p.Rows+day.Rows, p.Bytes+day.Bytes
+	return p
 }
 
 // Whole is the last frame of a backup: nothing without it is one.
@@ -66,17 +74,12 @@ func (w Whole) Append(dst []byte) ([]byte, error) {
 
 // DecodeWhole reads the part that ends a backup.
 func DecodeWhole(b []byte) (Whole, error) {
-	rest, ok := bytes.CutPrefix(b, []byte(magic))
-	if !ok {
-		return Whole{}, errNoBackup(b)
+	if err := checkMagic(b); err != nil {
+		return Whole{}, err
 	}
-	f, err := DecodeFrame(rest)
+	f, err := DecodeFrame(b[len(magic):])
 	if err != nil {
 		return Whole{}, err
 	}
 	return f.Whole()
-}
-
-func errNoBackup(b []byte) error {
-	return fmt.Errorf("this is no backup, or one of a newer version: it starts with %q, want %q", b[:min(len(b), len(magic))], magic)
 }

@@ -3,10 +3,8 @@ package backup
 import (
 	"bufio"
 	"bytes"
-	"crypto/sha256"
 	"errors"
 	"fmt"
-	"hash"
 	"io"
 	"slices"
 )
@@ -14,110 +12,101 @@ import (
 // ErrNotWhole means that a backup, or a part of one, lacks its end.
 var ErrNotWhole = errors.New("the backup is not whole")
 
-// Reader reads a backup frame by frame, and checks everything on the way.
-type Reader struct {
-	from   *bufio.Reader
-	sum    hash.Hash // of the part at hand; nil: between two
-	part   Part
-	tables bool // the part's super tables are through
-	parts  []Part
-	ended  bool
+// notWhole is err, but for the end of what should go on.
+func notWhole(err error) error {
+	if errors.Is(cut(err), io.ErrUnexpectedEOF) {
+		return fmt.Errorf("%w: it is cut off", ErrNotWhole)
+	}
+	return err
 }
 
-// NewReader reads a backup, or a single part of one.
+// Reader reads a backup frame by frame, and checks everything on the way. It gives a vgroup
+// and its days as one part: no KindDay, and one KindEnd behind the last of its rows.
+type Reader struct {
+	from  *bufio.Reader
+	at    *partReader // nil: between two
+	group Part        // the vgroup at hand, with the days that are through
+	due   []Day       // its other days
+	parts []Part
+	ended bool
+}
+
+// NewReader reads a backup, or a single vgroup of one.
 func NewReader(from io.Reader) *Reader { return &Reader{from: bufio.NewReaderSize(from, 64<<10)} }
 
-// Parts are those that were read to their end.
+// Parts are the vgroups that were read to their end.
 func (r *Reader) Parts() []Part { return r.parts }
 
-// Part is the one at hand, as far as it was read; after its end the last one.
-func (r *Reader) Part() Part { return r.part }
+// Part is the vgroup at hand, as far as it was read; after its end the last one.
+func (r *Reader) Part() Part {
+	switch {
+	case r.at == nil:
+		return r.group
+	case len(r.due) > 0:
+		return r.group.With(r.at.part)
+	}
+	return r.at.part
+}
 
-// Next is the next frame. io.EOF comes behind the end of a whole backup, or of a part if
+// Next is the next frame. io.EOF comes behind the end of a whole backup, or of a vgroup if
 // nothing follows it: then KindWhole has not been seen.
 func (r *Reader) Next() (Frame, error) {
-	f, err := r.next()
-	switch {
-	case errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, io.EOF) && r.sum != nil:
-		return f, fmt.Errorf("%w: it is cut off in vgroup %d of database %s", ErrNotWhole, r.part.Shard.Group, r.part.Shard.Database)
-	case err == nil || errors.Is(err, io.EOF):
-		return f, err
-	}
-	return f, fmt.Errorf("vgroup %d of database %s, behind byte %d: %w", r.part.Shard.Group, r.part.Shard.Database, r.part.Bytes, err)
-}
-
-func (r *Reader) next() (Frame, error) {
-	first := r.sum == nil
-	if first {
-		if err := r.begin(); err != nil {
-			return Frame{}, err
+	for {
+		f, err := r.next()
+		switch {
+		case errors.Is(err, io.EOF) && len(r.due) == 0:
+			return f, err
+		case err != nil:
+			return f, fmt.Errorf("%s: %w", r.where(), notWhole(err))
+		case f.Kind != KindDay && (f.Kind != KindEnd || len(r.due) == 0):
+			return f, nil
 		}
 	}
-	f, err := ReadFrame(r.from)
-	if err != nil {
-		return f, err
-	}
-	if first != (f.Kind == KindShard || f.Kind == KindWhole) {
-		return f, fmt.Errorf("%w: a frame of kind %d where none belongs", ErrDamaged, f.Kind)
-	}
-	sum := r.sum.Sum(nil) // before this frame
-	head := f.head()
-	r.sum.Write(head)
-	r.sum.Write(f.Payload)
-	r.part.Bytes += uint64(len(head) + len(f.Payload))
-	return f, r.take(f, sum)
 }
 
-// begin reads what begins a part.
-func (r *Reader) begin() error {
-	word := make([]byte, len(magic))
-	if _, err := io.ReadFull(r.from, word); err != nil {
-		return err
+// where is the place of an error, for people.
+func (r *Reader) where() string {
+	switch s := r.Part().Shard; {
+	case len(r.due) > 0:
+		return fmt.Sprintf("vgroup %d of database %s, rows of %s", s.Group, s.Database, r.due[0])
+	case r.at != nil && s.Group != 0:
+		return fmt.Sprintf("vgroup %d of database %s", s.Group, s.Database)
 	}
-	switch {
+	return fmt.Sprintf("after %d whole vgroups", len(r.parts))
+}
+
+func (r *Reader) next() (f Frame, err error) {
+	if r.at == nil {
+		if r.at, err = beginPart(r.from); err != nil {
+			return f, err
+		}
+	}
+	if f, err = r.at.next(); err != nil {
+		return f, err
+	}
+	switch day := r.at.first == KindDay; {
 	case r.ended:
-		return fmt.Errorf("%w: it goes on after its end", ErrDamaged)
-	case string(word) != magic:
-		return errNoBackup(word)
+		return f, fmt.Errorf("%w: it goes on after its end", ErrDamaged)
+	case day != (len(r.due) > 0), day && r.at.part.Day != r.due[0]:
+		return f, fmt.Errorf("%w: it has other days than the vgroup lists", ErrDamaged)
+	case f.Kind == KindEnd:
+		r.endPart()
+	case f.Kind == KindWhole:
+		err = r.endAll(f)
 	}
-	r.sum, r.part, r.tables = sha256.New(), Part{Bytes: uint64(len(magic))}, false
-	r.sum.Write(word)
-	return nil
+	return f, err
 }
 
-// take checks a frame against those before it. sum is that of all of the part before it.
-func (r *Reader) take(f Frame, sum []byte) (err error) {
-	switch f.Kind {
-	case KindShard:
-		r.part.Shard, err = f.Shard()
-		return err
-	case KindStable:
-		if r.tables {
-			return fmt.Errorf("%w: a super table behind tables", ErrDamaged)
-		}
-		return nil
-	case KindTables:
-		r.tables = true
-		tables, rows, err := f.Counts()
-		r.part.Tables, r.part.Rows = r.part.Tables+tables, r.part.Rows+rows
-		return err
-	case KindEnd:
-		return r.endPart(f, sum)
-	case KindWhole:
-		return r.endAll(f)
+func (r *Reader) endPart() {
+	r.group, r.at = r.Part(), nil
+	if len(r.due) > 0 {
+		r.due = r.due[1:]
+	} else {
+		r.due = r.group.Days
 	}
-	return fmt.Errorf("%w: a frame of the unknown kind %d", ErrDamaged, f.Kind)
-}
-
-func (r *Reader) endPart(f Frame, sum []byte) error {
-	says := read(f.Payload)
-	tables, rows := says.UpTo(1<<62), says.UpTo(1<<62)
-	if says.Err() != nil || tables != r.part.Tables || rows != r.part.Rows || !bytes.Equal(says.Rest(), sum) {
-		return fmt.Errorf("%w: it is not what its end says", ErrDamaged)
+	if len(r.due) == 0 {
+		r.parts = append(r.parts, r.group)
 	}
-	r.part.Sum, r.sum = sum, nil
-	r.parts = append(r.parts, r.part)
-	return nil
 }
 
 func (r *Reader) endAll(f Frame) error {
@@ -129,6 +118,6 @@ func (r *Reader) endAll(f Frame) error {
 	if !slices.EqualFunc(w.Parts, r.parts, same) {
 		return fmt.Errorf("%w: it has other parts than its end says", ErrDamaged)
 	}
-	r.sum, r.ended = nil, true
+	r.at, r.ended = nil, true
 	return nil
 }

@@ -31,7 +31,7 @@ type Table struct {
 	// which cluster.
 	Stamps  []hlc.Stamp
 	Origins []id.Cluster
-	More    bool // rows of it were there before
+	More    bool // the table stood in the backup before
 }
 
 // The bounds of what is read. A value takes a byte at least, so that the bytes of a

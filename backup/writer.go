@@ -15,7 +15,11 @@ import (
 // a row is longer. A host takes one of them as the body of a request.
 const frameBytes = 256 << 10
 
-// Writer writes the part of one vgroup: its head, its super tables, its tables, its end.
+// frameTables bounds the tables that begin in a frame: one request has to create them.
+const frameTables = 512
+
+// Writer writes the part of one vgroup (its head, its super tables, its tables, its end), and then
+// those of its days.
 type Writer struct {
 	to   io.Writer
 	sum  hash.Hash
@@ -61,8 +65,8 @@ func (w *Writer) Table(t *Table) (int, error) {
 	written, more := 0, t.More
 	for lo := 0; lo == 0 || lo < t.Rows.Len(); {
 		hi, size := t.portion(lo)
-		if len(w.raw) > 0 && len(w.raw)+size > frameBytes {
-			if err := w.flush(); err != nil {
+		if len(w.raw) > 0 && len(w.raw)+size > frameBytes || w.tables == frameTables {
+			if err := w.Flush(); err != nil {
 				return written, err
 			}
 		}
@@ -98,11 +102,8 @@ func (t *Table) portion(lo int) (hi, size int) {
 	return hi, size
 }
 
-// flush writes the tables at hand as a frame.
-func (w *Writer) flush() error {
-	if len(w.raw) == 0 {
-		return nil
-	}
+// Flush writes the tables at hand as a frame, also if there are none.
+func (w *Writer) Flush() error {
 	var err error
 	if w.frame, err = packTables(w.frame[:0], w.pack, w.raw, w.tables, w.rows); err != nil {
 		return err
@@ -144,10 +145,25 @@ func Pack(list []Table) (Frame, error) {
 	return Frame{KindTables, payload}, err
 }
 
-// End ends the part. Without it nobody takes it for one.
-func (w *Writer) End() error {
-	if err := w.flush(); err != nil {
-		return err
+// BeginDay begins the part of a day, after End.
+func (w *Writer) BeginDay(d Day) error {
+	w.sum.Reset()
+	w.allTables, w.allRows = 0, 0
+	return w.write(d.frame().Append([]byte(magic)))
+}
+
+// End ends a part, that of a vgroup with the days that follow it. Without it nobody takes it
+// for one.
+func (w *Writer) End(days ...Day) error {
+	if len(w.raw) > 0 {
+		if err := w.Flush(); err != nil {
+			return err
+		}
+	}
+	for _, d := range days {
+		if err := w.write(d.frame().Append(nil)); err != nil {
+			return err
+		}
 	}
 	payload := binary.AppendUvarint(binary.AppendUvarint(nil, w.allTables), w.allRows)
 	return w.write(Frame{KindEnd, w.sum.Sum(payload)}.Append(nil))

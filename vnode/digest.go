@@ -84,15 +84,18 @@ type digester struct {
 }
 
 func (d *digester) table(t *Table, s *Schema) {
-	d.buf = append(d.buf, 't')
-	d.buf = appendBytes(d.buf, t.Name)
-	d.buf = appendColumns(d.buf, s.All())
-	if t.Stable != nil {
-		d.buf = appendBytes(d.buf, t.Stable.Name)
-		d.buf = appendColumns(d.buf, t.Stable.Tags)
-		d.buf = appendValues(d.buf, t.Tags())
-	}
+	d.buf = appendDefinition(append(d.buf, 't'), t, s)
 	d.flush()
+}
+
+// appendDefinition appends the name, columns and tags of a table.
+func appendDefinition(dst []byte, t *Table, s *Schema) []byte {
+	dst = appendColumns(appendBytes(dst, t.Name), s.All())
+	if t.Stable != nil {
+		dst = appendColumns(appendBytes(dst, t.Stable.Name), t.Stable.Tags)
+		dst = appendValues(dst, t.Tags())
+	}
+	return dst
 }
 
 func (d *digester) rows(rows *sql.Rows, lo, hi int) {

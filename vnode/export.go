@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
+	"time"
 
 	"github.com/dgraph-io/badger/v4"
 
@@ -13,23 +15,30 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// Exporter takes what an export gives, in this order. An error ends the export. What it
-// is given is valid until it returns.
-type Exporter interface {
-	// Begin says which moment of the log the export shows. ctx ends when the export has
-	// to, as its replica closes: whoever waits in one of these methods minds it.
-	Begin(ctx context.Context, at id.Index, stamp hlc.Stamp) error
-	Stable(s *Stable) error
-	// Rows takes a table with its next rows: at least once for each table, if only
-	// without any.
-	Rows(t *Table, rows *sql.Rows, stamps []hlc.Stamp, origins []id.Cluster) error
-	// End says that this was all.
-	End() error
+// Export is everything that a replica holds, as of one index of the log: what is written
+// meanwhile is not in it. Its memory does not grow with the number of rows. It belongs to one
+// goroutine.
+type Export struct {
+	Index   id.Index
+	Stamp   hlc.Stamp // no row is newer
+	Stables []*Stable // by name
+	Tables  []*Table  // oldest first
+
+	txn   *badger.Txn
+	local id.Cluster
+	group id.Group
+	day   int64   // its length, in the precision of the database
+	span  Range   // what is kept
+	spans []Range // where each of Tables has rows, once Days has looked
+
+	r      *reader
+	given  int  // runs of r
+	values bool // r decodes them
 }
 
-// Export gives everything that this replica holds, as of one index of the log: what is
-// written meanwhile is not in it. Its memory does not grow with the number of rows.
-func (v *Vnode) Export(ctx context.Context, to Exporter) error {
+// Export calls read with an export, which is valid until it returns. Its ctx ends when the
+// replica has to close: whoever waits there minds it.
+func (v *Vnode) Export(ctx context.Context, read func(context.Context, *Export) error) error {
 	on, err := v.enter()
 	if err != nil {
 		return err
@@ -51,123 +60,128 @@ func (v *Vnode) Export(ctx context.Context, to Exporter) error {
 	if err != nil {
 		return err
 	}
-	if err := to.Begin(ctx, at.index, at.stamp); err != nil {
-		return err
-	}
-	stables := make([]*Stable, 0, len(tables.stables))
-	for _, s := range tables.stables {
-		stables = append(stables, s)
-	}
-	slices.SortFunc(stables, func(a, b *Stable) int { return cmp.Compare(a.Name, b.Name) })
-	for _, s := range stables {
-		if err := to.Stable(s); err != nil {
-			return err
-		}
-	}
 	span, err := on.visible(txn, Range{})
 	if err != nil {
 		return err
 	}
-	e := &export{ctx: ctx, txn: txn, local: v.cfg.Cluster, span: span, to: to}
-	defer e.close()
-	for _, t := range tables.all() {
-		if err := e.table(t); err != nil {
-			return fmt.Errorf("export table %s: %w", t.Name, err)
-		}
+	e := &Export{
+		Index: at.index, Stamp: at.stamp, Tables: tables.all(),
+		Stables: slices.SortedFunc(maps.Values(tables.stables), func(a, b *Stable) int { return cmp.Compare(a.Name, b.Name) }),
+		txn:     txn, local: v.cfg.Cluster, group: v.cfg.Group, day: int64(24 * time.Hour / v.cfg.Precision.Unit()), span: span,
 	}
-	return to.End()
+	defer e.close()
+	return read(ctx, e)
 }
 
-// export carries one Export.
-type export struct {
-	ctx   context.Context //nolint:containedctx // as long as the call that carries it
-	txn   *badger.Txn
-	local id.Cluster
-	span  Range
-	to    Exporter
-
-	r       *reader
-	batches int // that r has given
-	schema  *Schema
-	batch   int // the most rows that are handed over at once
-	rows    *sql.Rows
-	stamps  []hlc.Stamp
-	origins []id.Cluster
-}
-
-// readerBatches is how many batches one reader gives, and then the table at hand: its
+// readerRuns is how many runs one reader gives, and then the table at hand: its
 // iterator keeps files that nobody else needs any more.
-const readerBatches = 256
+const readerRuns = 1024
 
-func (e *export) close() {
+func (e *Export) close() {
 	if e.r != nil {
 		e.r.close()
 		e.r = nil
 	}
 }
 
-// table gives one table.
-func (e *export) table(t *Table) error {
-	if e.batches >= readerBatches {
+// runs gives the rows of a table in a range, decoded with their values or without.
+func (e *Export) runs(ctx context.Context, t *Table, span Range, values bool, take func(run) error) error {
+	if e.r == nil || e.given >= readerRuns || e.values != values {
 		e.close()
+		e.r, e.given, e.values = newReader(e.txn, e.local), 0, values
 	}
-	if e.r == nil {
-		e.r, e.batches, e.schema = newReader(e.txn, e.local), 0, nil
-	}
-	if schema := t.Schema(); schema != e.schema {
-		e.schema = schema
+	switch schema := t.Schema(); {
+	case schema == e.r.schema:
+	case values:
 		e.r.want(schema, schema.liveColumns())
-		e.rows, e.batch = sql.NewRows(e.r.wanted, 0), batchRows(e.r.wanted)
+	default:
+		e.r.want(schema, nil)
 	}
-	if err := e.r.seek(t, e.span); err != nil {
+	if err := e.r.seek(t, span); err != nil {
 		return err
 	}
-	for given := false; ; {
-		if e.ctx.Err() != nil {
-			return context.Cause(e.ctx)
-		}
-		run, ok, err := e.r.next()
-		if err == nil && ok {
-			err = e.r.decode(run.block)
-		}
-		if err != nil {
+	for ; ctx.Err() == nil; e.given++ {
+		r, ok, err := e.r.next()
+		if err != nil || !ok {
 			return err
 		}
-		if !ok {
-			if e.rows.Len() > 0 || !given {
-				return e.flush(t)
-			}
-			return nil
+		if err := e.r.decode(r.block); err != nil {
+			return err
 		}
-		for run.lo < run.hi {
-			n := min(run.hi-run.lo, e.batch-e.rows.Len())
-			e.add(run, n)
-			run.lo += n
-			if e.rows.Len() == e.batch {
-				given = true
-				if err := e.flush(t); err != nil {
-					return err
-				}
-			}
+		if err := take(r); err != nil {
+			return err
 		}
 	}
+	return context.Cause(ctx)
 }
 
-// add collects the first n rows of a run with their versions.
-func (e *export) add(r run, n int) {
-	e.rows.Append(r.block.rows, r.lo, r.lo+n)
-	for row := r.lo; row < r.lo+n; row++ {
-		v := r.block.version(row)
-		e.stamps, e.origins = append(e.stamps, v.stamp), append(e.origins, v.origin)
+// VersionedRows is rows with when and where each was written.
+type VersionedRows struct {
+	Rows    *sql.Rows
+	Stamps  []hlc.Stamp
+	Origins []id.Cluster
+}
+
+// Rows gives the rows of a day that Days has found, table by table and in order of time. They
+// are valid until take returns.
+func (e *Export) Rows(ctx context.Context, day int64, take func(*Table, *VersionedRows) error) error {
+	span := Range{From: max(day*e.day, e.span.From), To: (day + 1) * e.day}
+	b := &exportBatch{take: take}
+	for i, t := range e.Tables {
+		if has := e.spans[i]; has.To <= span.From || has.From >= span.To {
+			continue
+		}
+		b.begin(t)
+		err := e.runs(ctx, t, span, true, b.add)
+		if err == nil {
+			err = b.flush()
+		}
+		if err != nil {
+			return fmt.Errorf("export table %s: %w", t.Name, err)
+		}
 	}
+	return nil
 }
 
-// flush hands over what is collected.
-func (e *export) flush(t *Table) error {
-	err := e.to.Rows(t, e.rows, e.stamps, e.origins)
-	e.rows.Reset()
-	e.stamps, e.origins = e.stamps[:0], e.origins[:0]
-	e.batches++
+// exportBatch collects the rows that are handed over at once.
+type exportBatch struct {
+	VersionedRows
+	table *Table
+	most  int
+	take  func(*Table, *VersionedRows) error
+}
+
+func (b *exportBatch) begin(t *Table) {
+	if schema := t.Schema(); b.table == nil || schema != b.table.Schema() {
+		b.Rows, b.most = sql.NewRows(schema.Live(), 0), batchRows(schema.Live())
+	}
+	b.table = t
+}
+
+func (b *exportBatch) add(r run) error {
+	for r.lo < r.hi {
+		if b.Rows.Len() == b.most {
+			if err := b.flush(); err != nil {
+				return err
+			}
+		}
+		hi := min(r.hi, r.lo+b.most-b.Rows.Len())
+		b.Rows.Append(r.block.rows, r.lo, hi)
+		for ; r.lo < hi; r.lo++ {
+			v := r.block.version(r.lo)
+			b.Stamps, b.Origins = append(b.Stamps, v.stamp), append(b.Origins, v.origin)
+		}
+	}
+	return nil
+}
+
+func (b *exportBatch) flush() error {
+	if b.Rows.Len() == 0 {
+		return nil
+	}
+	err := b.take(b.table, &b.VersionedRows)
+	b.Rows.Reset()
+	b.Stamps, b.Origins = b.Stamps[:0], b.Origins[:0]
 	return err
 }
 

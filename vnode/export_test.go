@@ -5,86 +5,150 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"testing"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
-	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// exported collects an export as lines, and runs during between its head and its rows.
+// exported is what an export has given.
 type exported struct {
-	lines  []string
-	during func()
-	stamps []hlc.Stamp
+	days   []Day
+	tables map[string][]string // a line for each row, with its version
 }
 
-func (e *exported) Begin(context.Context, id.Index, hlc.Stamp) error { e.during(); return nil }
-
-func (e *exported) End() error { e.lines = append(e.lines, "end"); return nil }
-
-func (e *exported) Stable(s *Stable) error {
-	e.lines = append(e.lines, "super "+s.Name)
-	return nil
+// export reads all of an export, and runs during once it has begun.
+func export(t testing.TB, v *Vnode, during func()) exported {
+	t.Helper()
+	got := exported{tables: map[string][]string{}}
+	err := v.Export(t.Context(), func(ctx context.Context, e *Export) (err error) {
+		during()
+		for _, table := range e.Tables {
+			got.tables[table.Name] = nil
+		}
+		got.days, err = e.Days(ctx, func(int) error { return nil })
+		for _, d := range got.days {
+			rows := uint64(0)
+			err := e.Rows(ctx, d.Number, func(table *Table, r *VersionedRows) error {
+				for i, ts := range r.Rows.Timestamps {
+					line := fmt.Sprint(ts, " ", version{r.Stamps[i], r.Origins[i]})
+					for c := range r.Rows.Columns {
+						line += " " + valueText(r.Rows.Columns[c].Value(i))
+					}
+					got.tables[table.Name] = append(got.tables[table.Name], line)
+					rows++
+				}
+				return nil
+			})
+			if err != nil || rows != d.Rows {
+				t.Errorf("day %d has %d rows, want %d: %v", d.Number, rows, d.Rows, err)
+			}
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return got
 }
 
-func (e *exported) Rows(t *Table, rows *sql.Rows, stamps []hlc.Stamp, _ []id.Cluster) error {
-	e.lines = append(e.lines, fmt.Sprint(t.Name, " ", rows.Len()))
-	e.stamps = append(e.stamps, stamps...)
-	return nil
+// sensors is a replica with a super table, and how its tables are made.
+func sensors(t *testing.T, cfg Config) (*Vnode, *Using) {
+	v, _ := leader(t, cfg)
+	write(t, v, CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}})
+	return v, &Using{Stable: "st", Tags: []sql.Value{{}}}
 }
 
 // TestExport: an export shows one moment, also of tables that are dropped meanwhile.
 func TestExport(t *testing.T) {
-	v, _ := leader(t, testConfig(t.TempDir()))
-	write(t, v, CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}})
-	using := &Using{Stable: "st", Tags: []sql.Value{{}}}
+	v, using := sensors(t, testConfig(t.TempDir()))
 	write(t, v, CreateTable{Name: "plain", Columns: tableColumns(sensorColumns...)})
 	write(t, v, CreateChild{Name: "empty", Using: *using})
 	write(t, v, Insert{Tables: []TableRows{{Table: "a", Using: using, Rows: numbers(1, 1, 1, 2, 2, 2)}, {Table: "plain", Rows: numbers(1, 1, 1)}}})
 	write(t, v, Insert{Tables: []TableRows{{Table: "a", Rows: numbers(2, 3, 3, 3, 3, 3)}}})
-	e := &exported{during: func() {
+	e := export(t, v, func() {
 		write(t, v, DropTable{Name: "plain"})
 		write(t, v, Insert{Tables: []TableRows{{Table: "a", Rows: numbers(4, 4, 4)}, {Table: "b", Using: using, Rows: numbers(4, 4, 4)}}})
-	}}
-	if err := v.Export(t.Context(), e); err != nil {
-		t.Fatal(err)
-	}
-	if got, want := strings.Join(e.lines, ", "), "super st, plain 1, empty 0, a 3, end"; got != want {
-		t.Errorf("got %s, want %s", got, want)
-	}
-	if len(e.stamps) != 4 || e.stamps[2] != e.stamps[3] || e.stamps[1] >= e.stamps[2] || slices.Contains(e.stamps, 0) {
-		t.Errorf("the rows have the stamps %v", e.stamps)
+	})
+	if len(e.tables) != 3 || len(e.tables["plain"]) != 1 || len(e.tables["a"]) != 3 {
+		t.Errorf("got %v, want empty, plain with a row and a with three", e.tables)
 	}
 }
 
-// exportedRows collects the rows of an export by table, with their versions.
-type exportedRows struct {
-	exported
-	tables map[string][]string
-}
+const dayMillis = 24 * 60 * 60 * 1000
 
-func (e *exportedRows) Rows(t *Table, rows *sql.Rows, stamps []hlc.Stamp, origins []id.Cluster) error {
-	lines := e.tables[t.Name]
-	for i, ts := range rows.Timestamps {
-		line := fmt.Sprint(ts, " ", version{stamps[i], origins[i]})
-		for c := range rows.Columns {
-			line += " " + valueText(rows.Columns[c].Value(i))
+// TestDigestsOfDays: the digest of a day changes with what an export gives of it, and with
+// nothing else. The days lie around the start of 1970, where timestamps change their sign.
+func TestDigestsOfDays(t *testing.T) {
+	cfg := testConfig(t.TempDir())
+	cfg.Keep = 100 * 365 * 24 * time.Hour
+	v, using := sensors(t, cfg)
+	insert := func(table string, times ...int64) Insert {
+		rows := numbers(make([]float64, 3*len(times))...)
+		rows.Timestamps = times
+		return Insert{Tables: []TableRows{{Table: table, Using: using, Rows: rows}}}
+	}
+	restored := insert("b", dayMillis+5)
+	restored.Tables[0].Stamp, restored.Tables[0].Origin = hlc.At(testNow.Add(-time.Hour)), testCluster
+	var before []Day
+	for _, step := range []struct {
+		name    string
+		ops     []Op
+		changed []int64
+	}{
+		{"one block over three days", []Op{insert("a", -1, 0, dayMillis-1, dayMillis)}, []int64{-1, 0, 1}},
+		{"a new day", []Op{insert("a", 5*dayMillis)}, []int64{5}},
+		{"a late row", []Op{insert("a", -dayMillis)}, []int64{-1}},
+		{"a row written again", []Op{insert("a", 0)}, []int64{0}},
+		{"a table without rows", []Op{CreateChild{Name: "b", Using: *using}}, nil},
+		{"a row with an old version", []Op{restored}, []int64{1}},
+		{"the same once more", []Op{restored}, nil},
+		{"a table made anew", []Op{DropTable{Name: "b"}, restored}, []int64{1}},
+		{"another tag", []Op{SetTags{Table: "b", Names: []string{"x"}, Tags: []sql.Value{{Type: sql.TypeInt, Int: 1}}}}, []int64{1}},
+		{"a table dropped", []Op{DropTable{Name: "b"}}, []int64{1}},
+		{"another column", []Op{AddColumn{Name: "st", Column: sql.Column{Name: "more", Type: sql.TypeInt}}}, []int64{-1, 0, 1, 5}},
+	} {
+		for _, op := range step.ops {
+			write(t, v, op)
 		}
-		lines = append(lines, line)
+		days := export(t, v, func() {}).days
+		var changed []int64
+		for _, d := range days {
+			if !slices.ContainsFunc(before, func(o Day) bool { return o.Digest == d.Digest }) {
+				changed = append(changed, d.Number)
+			}
+		}
+		if !slices.Equal(changed, step.changed) {
+			t.Errorf("%s: days %v have changed, want %v", step.name, changed, step.changed)
+		}
+		mergeAll(t, v)
+		if before = export(t, v, func() {}).days; !slices.Equal(before, days) {
+			t.Errorf("%s: a merge has changed the days", step.name)
+		}
 	}
-	e.tables[t.Name] = lines
-	return nil
+}
+
+// TestDayThatKeepCuts: rows that KEEP has taken from a day are neither in its digest nor given.
+func TestDayThatKeepCuts(t *testing.T) {
+	cfg := testConfig(t.TempDir())
+	cfg.Keep = 24 * time.Hour
+	v, using := sensors(t, cfg)
+	write(t, v, Insert{Tables: []TableRows{{Table: "a", Using: using, Rows: numbers(60e3-dayMillis, 1, 1, 7200e3-dayMillis, 2, 2, 0, 3, 3)}}})
+	before := export(t, v, func() {}).days
+	// The log's time moves on with a row of a cluster whose clock is ahead.
+	write(t, v, Insert{Tables: []TableRows{{Table: "a", Rows: numbers(dayMillis, 4, 4), Stamp: hlc.At(testNow.Add(30 * time.Minute)), Origin: testCluster + 1}}})
+	write(t, v, Insert{Tables: []TableRows{{Table: "a", Rows: numbers(dayMillis, 5, 5)}}})
+	after := export(t, v, func() {}).days
+	if before[0].Rows != 2 || after[0].Rows != 1 || after[0].Digest == before[0].Digest || after[1] != before[1] {
+		t.Errorf("the days were %v and are %v", before, after)
+	}
 }
 
 // checkExport compares an export with the model.
 func (g *generator) checkExport(v *Vnode) {
 	g.t.Helper()
-	e := &exportedRows{exported: exported{during: func() {}}, tables: map[string][]string{}}
-	if err := v.Export(g.t.Context(), e); err != nil {
-		g.t.Fatal(err)
-	}
+	e := export(g.t, v, func() {})
 	if len(e.tables) != len(g.tables) {
 		g.t.Fatalf("%d tables exported, want %d", len(e.tables), len(g.tables))
 	}

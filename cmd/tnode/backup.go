@@ -21,7 +21,11 @@ func backupCommand() *cli.Command {
 		Name: "backup", Usage: "take a backup of a running cluster into a new directory, or - for standard output",
 		ArgsUsage:   "DIR|-",
 		Description: "Options stand before DIR. If it is interrupted, the same command goes on.",
-		Flags:       append(hostFlags(), databaseFlag("only this `DATABASE`; may be given several times")),
+		Flags: append(hostFlags(),
+			databaseFlag("only this `DATABASE`; may be given several times"),
+			&cli.StringFlag{Name: "base", Usage: "share the days that have not changed with the `EARLIER` backup; each stays whole without the other"},
+			&cli.IntFlag{Name: "keep", DefaultText: "DIR is the backup", Usage: "add a backup to the series in DIR, with the newest as its base, and remove all but the newest `N`"},
+		),
 		Subcommands: []*cli.Command{{
 			Name: "verify", Usage: "read all of a backup and check it", ArgsUsage: "DIR|FILE|-", OnUsageError: usage,
 			Action: func(c *cli.Context) error {
@@ -33,26 +37,41 @@ func backupCommand() *cli.Command {
 			},
 		}},
 		OnUsageError: hostUsage,
-		Action: func(c *cli.Context) error {
-			to, err := onlyArgument(c)
-			if err != nil {
-				return err
-			}
-			cluster, err := dial(c)
-			if err != nil {
-				return err
-			}
-			defer cluster.Close()
-			tool := backups.New(cluster, os.Stderr)
-			if to != "-" {
-				return reached(tool.Save(c.Context, c.StringSlice("database"), to))
-			}
-			if term.IsTerminal(int(os.Stdout.Fd())) {
-				return usage(c, errors.New("a backup is no text for a terminal: send it to a file or a program"), false)
-			}
-			return reached(tool.Stream(c.Context, c.StringSlice("database"), os.Stdout))
-		},
+		Action:       takeBackup,
 	}
+}
+
+func takeBackup(c *cli.Context) error {
+	to, err := onlyArgument(c)
+	if err != nil {
+		return err
+	}
+	switch series := c.IsSet("keep"); {
+	case series && c.Int("keep") < 1:
+		err = errors.New("--keep takes 1 or more")
+	case series && c.IsSet("base"):
+		err = errors.New("--keep finds the base by itself: leave --base out")
+	case to == "-" && (series || c.IsSet("base")):
+		err = errors.New("a stream has all rows: --base and --keep are for directories")
+	case to == "-" && term.IsTerminal(int(os.Stdout.Fd())):
+		err = errors.New("a backup is no text for a terminal: send it to a file or a program")
+	}
+	if err != nil {
+		return usage(c, err, false)
+	}
+	cluster, err := dial(c)
+	if err != nil {
+		return err
+	}
+	defer cluster.Close()
+	tool, databases := backups.New(cluster, os.Stderr), c.StringSlice("database")
+	switch {
+	case to == "-":
+		return reached(tool.Stream(c.Context, databases, os.Stdout))
+	case c.IsSet("keep"):
+		return reached(tool.SaveNext(c.Context, databases, to, c.Int("keep")))
+	}
+	return reached(tool.Save(c.Context, databases, to, c.String("base")))
 }
 
 func restoreCommand() *cli.Command {

@@ -20,7 +20,7 @@ import (
 // Archiver gives backups, and takes them back. *query.Engine is one.
 type Archiver interface {
 	Shards(ctx context.Context, s query.Session, databases []string) ([]backup.Shard, error)
-	Backup(ctx context.Context, s query.Session, g id.Group, to io.Writer, cut func()) error
+	Backup(ctx context.Context, s query.Session, g id.Group, known backup.Known, to io.Writer, cut func()) error
 	Restore(ctx context.Context, s query.Session, r query.Restored) (rows int64, err error)
 }
 
@@ -34,12 +34,12 @@ type backupHandler struct {
 // Backups hangs the paths on a server by which backups are taken and put back:
 //
 //	GET  /api/v1/backup?database=a&database=b   which vgroups a backup has, as JSON
-//	GET  /api/v1/backup/7                       the part of one of them
+//	POST /api/v1/backup/7                       one of them, without the days whose digests are the body
 //	POST /api/v1/restore/a?stamp=1&origin=2     a frame with tables
 func Backups(server *Server, auth *Authenticator, archiver Archiver) {
 	k := &backupHandler{server, auth, archiver}
 	server.Handle("/api/v1/backup", k.known(http.MethodGet, k.shards))
-	server.Handle("/api/v1/backup/", k.known(http.MethodGet, k.part))
+	server.Handle("/api/v1/backup/", k.known(http.MethodPost, k.part))
 	server.Handle("/api/v1/restore/", k.known(http.MethodPost, k.restore))
 }
 
@@ -76,7 +76,7 @@ func (k *backupHandler) shards(w http.ResponseWriter, r *http.Request, s query.S
 	return nil
 }
 
-// answerTo counts what was written of an answer.
+// answerTo sends an answer at once, however little of it there is, and notes that it has begun.
 type answerTo struct {
 	http.ResponseWriter
 	begun bool
@@ -84,7 +84,11 @@ type answerTo struct {
 
 func (a *answerTo) Write(b []byte) (int, error) {
 	a.begun = true
-	return a.ResponseWriter.Write(b)
+	n, err := a.ResponseWriter.Write(b)
+	if err != nil {
+		return n, err
+	}
+	return n, http.NewResponseController(a.ResponseWriter).Flush()
 }
 
 // number reads a number of a path or of a parameter.
@@ -101,11 +105,20 @@ func (k *backupHandler) part(w http.ResponseWriter, r *http.Request, s query.Ses
 	if err != nil {
 		return err
 	}
+	body, err := k.server.ReadBody(r)
+	if err != nil {
+		return err
+	}
+	known, err := backup.DecodeKnown(body.Bytes())
+	body.Release()
+	if err != nil {
+		return &outcome.CodedError{Code: CodeUnreadable, Text: err.Error()}
+	}
 	w.Header().Set("Content-Type", "application/octet-stream")
 	to, control := &answerTo{ResponseWriter: w}, http.NewResponseController(w)
 	// A connection that knows no deadline, as in tests, has no slow client.
 	cut := func() { _ = control.SetWriteDeadline(time.Unix(1, 0)) }
-	if err := k.archiver.Backup(r.Context(), s, id.Group(g), to, cut); err != nil {
+	if err := k.archiver.Backup(r.Context(), s, id.Group(g), known, to, cut); err != nil {
 		if to.begun {
 			panic(http.ErrAbortHandler) // a part without its end is none, and the client asks again
 		}

@@ -35,7 +35,10 @@ func (e *Engine) Shards(ctx context.Context, s Session, databases []string) ([]b
 		}
 	}
 	var shards []backup.Shard
-	for _, name := range databases {
+	for i, name := range databases {
+		if slices.Contains(databases[:i], name) {
+			continue
+		}
 		if err := e.allowBackup(ctx, s, name); err != nil {
 			return nil, err
 		}
@@ -83,9 +86,10 @@ func optionsText(o mnode.Options) string {
 	return strings.Join(parts, " ")
 }
 
-// Backup writes the part of one group, with all that was acknowledged before the call. A
-// replica that has to close waits for nobody who is slow to read: cut ends such a write.
-func (e *Engine) Backup(ctx context.Context, s Session, g id.Group, to io.Writer, cut func()) error {
+// Backup writes one group with all that was acknowledged before the call, but for the days
+// that are known.
+// A replica that has to close waits for nobody who is slow to read: cut ends such a write.
+func (e *Engine) Backup(ctx context.Context, s Session, g id.Group, known backup.Known, to io.Writer, cut func()) error {
 	db, err := e.databaseOf(g)
 	if err != nil {
 		return err
@@ -94,14 +98,16 @@ func (e *Engine) Backup(ctx context.Context, s Session, g id.Group, to io.Writer
 		return err
 	}
 	e.log.Info("backup of a vgroup begins", "group", g, "database", db.Name, "user", s.User, "from", s.Address)
-	replica, ok := e.cluster.Vnode(g)
-	if !ok {
-		return e.relay(ctx, g, to)
+	if replica, ok := e.cluster.Vnode(g); !ok {
+		err = e.relay(ctx, g, known, to)
+	} else if err = e.catchUp(ctx, replica); err == nil {
+		x := &exporter{shard: e.shard(db, g), known: known, to: to, pace: e.config.Pace, cut: func(error) { cut() }}
+		err = replica.Export(ctx, x.write)
 	}
-	if err := e.catchUp(ctx, replica); err != nil {
-		return err
+	if err != nil { // once an answer has begun, its reader can't be told why it ends
+		e.log.Warn("backup of a vgroup is given up", "group", g, "database", db.Name, "err", err)
 	}
-	return replica.Export(ctx, &exporter{shard: e.shard(db, g), to: to, pace: e.config.Pace, cut: func(error) { cut() }})
+	return err
 }
 
 // databaseOf is the database that a group is of.
@@ -157,53 +163,4 @@ func (e *Engine) newestHere(ctx context.Context, g id.Group, _ []byte) (*part, e
 		return nil, err
 	}
 	return &part{affected: int64(v.Newest())}, nil
-}
-
-// packing is how many times as much as a byte of a copy a byte of a backup counts: it is
-// unpacked, checked and packed again on a processor that writes need, too.
-const packing = 3
-
-// exporter writes what a replica exports.
-type exporter struct {
-	shard backup.Shard
-	to    io.Writer
-	pace  func(ctx context.Context, bytes int) error
-	cut   func(why error) // ends a write that waits
-
-	ctx    context.Context //nolint:containedctx // as long as the export
-	closed func() bool     // cut is not called any more
-	w      *backup.Writer
-	last   *vnode.Table
-}
-
-// Begin implements vnode.Exporter.
-func (x *exporter) Begin(ctx context.Context, at id.Index, stamp hlc.Stamp) (err error) {
-	x.ctx, x.closed = ctx, context.AfterFunc(ctx, func() { x.cut(context.Cause(ctx)) })
-	x.shard.Index, x.shard.Stamp = at, stamp
-	x.w, err = backup.NewWriter(x.to, x.shard)
-	return err
-}
-
-// End implements vnode.Exporter.
-func (x *exporter) End() error {
-	defer x.closed()
-	return x.w.End()
-}
-
-// Stable implements vnode.Exporter.
-func (x *exporter) Stable(s *vnode.Stable) error {
-	return x.w.Stable(&backup.Stable{Name: s.Name, Columns: s.Schema().All(), Tags: s.Tags})
-}
-
-// Rows implements vnode.Exporter.
-func (x *exporter) Rows(t *vnode.Table, rows *sql.Rows, stamps []hlc.Stamp, origins []id.Cluster) error {
-	out := backup.Table{Name: t.Name, Time: t.Schema().Time, Rows: rows, Stamps: stamps, Origins: origins, More: t == x.last}
-	if x.last = t; t.Stable != nil {
-		out.Stable, out.Tags, out.Values = t.Stable.Name, t.Stable.Tags, t.Tags()
-	}
-	n, err := x.w.Table(&out)
-	if err != nil || x.pace == nil {
-		return err
-	}
-	return x.pace(x.ctx, packing*n)
 }

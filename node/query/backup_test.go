@@ -1,13 +1,17 @@
 package query
 
 import (
+	"bytes"
+	"context"
 	"encoding/binary"
 	"io"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/backup"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
 // Somebody who takes a backup and stops reading holds up no replica that has to close, as
@@ -17,7 +21,7 @@ func TestBackupHoldsUpNoReplica(t *testing.T) {
 	from, to := io.Pipe()
 	ended := make(chan error, 1)
 	go func() {
-		ended <- e.Backup(t.Context(), Session{User: "root"}, s.group, to, func() { _ = to.CloseWithError(io.ErrClosedPipe) })
+		ended <- e.Backup(t.Context(), Session{User: "root"}, s.group, nil, to, func() { _ = to.CloseWithError(io.ErrClosedPipe) })
 	}()
 	if _, err := from.Read(make([]byte, 1)); err != nil {
 		t.Fatal(err)
@@ -39,17 +43,38 @@ func TestBackupHoldsUpNoReplica(t *testing.T) {
 	}
 }
 
+// A reader gives up on a silent host: it hears of an export while that looks for its days.
+func TestSlowExportIsHeard(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, _ := sides(t, 64<<20, 1)
+		var sent bytes.Buffer
+		w, err := backup.NewWriter(&sent, backup.Shard{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		sent.Reset()
+		x := &exporter{w: w, unpaced: paceBytes, pace: func(context.Context, int) error { time.Sleep(exportBeat); return nil }}
+		err = s.log.v.Export(t.Context(), func(ctx context.Context, from *vnode.Export) error {
+			_, err := x.days(ctx, from)
+			return err
+		})
+		if err != nil || sent.Len() == 0 {
+			t.Errorf("%d bytes were sent meanwhile: %v", sent.Len(), err)
+		}
+	})
+}
+
 // The first piece is asked for twice, as its answer was slow: the export that nobody
 // reads ends, and does not take the other one with it.
 func TestForgottenRelayEndsAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, e := sides(t, 64<<20, 0)
-		forgotten, err := e.openRelay(t.Context(), s.group, 7)
+		forgotten, err := e.openRelay(t.Context(), s.group, 7, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(relayIdle / 2)
-		read, err := e.openRelay(t.Context(), s.group, 7)
+		read, err := e.openRelay(t.Context(), s.group, 7, nil)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/backup"
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -48,12 +49,13 @@ type relayed struct {
 var errRelay = &sql.Error{Code: outcome.Uncoded, Text: "the master of the group has changed, or has waited too long: this part of the backup begins anew"}
 
 // relay copies the part of a group from its master.
-func (e *Engine) relay(ctx context.Context, g id.Group, to io.Writer) error {
+func (e *Engine) relay(ctx context.Context, g id.Group, known backup.Known, to io.Writer) error {
 	body := binary.LittleEndian.AppendUint64(nil, rand.Uint64())
 	for number := uint64(0); ; number++ {
 		waiting, cancel := context.WithTimeoutCause(ctx, e.config.MaxWait, outcome.ErrWaited)
-		piece, err := e.cluster.Forward(waiting, g, MethodRelay, binary.LittleEndian.AppendUint64(body[:8:8], number))
+		piece, err := e.cluster.Forward(waiting, g, MethodRelay, known.Append(binary.LittleEndian.AppendUint64(body[:8:8], number)))
 		cancel()
+		known = nil // goes with the first piece only
 		if err != nil {
 			return err
 		}
@@ -70,15 +72,16 @@ func (e *Engine) relay(ctx context.Context, g id.Group, to io.Writer) error {
 }
 
 // decodeRelay reads which piece of which relay is asked for.
-func decodeRelay(body []byte) (key, number uint64, err error) {
+func decodeRelay(body []byte) (key, number uint64, known backup.Known, err error) {
 	r := &reader{unpack.From(body)}
 	key, number = r.Uint64(), r.Uint64()
-	return key, number, r.end()
+	known, err = backup.DecodeKnown(r.Bytes(uint64(len(r.Rest()))))
+	return key, number, known, errors.Join(r.end(), err)
 }
 
 // relayHere answers with a piece: a byte, which is 1 for the last one, and its bytes.
 func (e *Engine) relayHere(ctx context.Context, _ id.UUID, g id.Group, body []byte) ([]byte, error) {
-	key, number, err := decodeRelay(body)
+	key, number, known, err := decodeRelay(body)
 	if err != nil {
 		return nil, err
 	}
@@ -89,7 +92,7 @@ func (e *Engine) relayHere(ctx context.Context, _ id.UUID, g id.Group, body []by
 		if number > 0 {
 			return nil, errRelay
 		}
-		if x, err = e.openRelay(ctx, g, key); err != nil {
+		if x, err = e.openRelay(ctx, g, key, known); err != nil {
 			return nil, err
 		}
 	}
@@ -105,7 +108,7 @@ func (e *Engine) relayHere(ctx context.Context, _ id.UUID, g id.Group, body []by
 
 // openRelay begins an export for another host. It ends when it was read, when nobody
 // reads it, or with the replica.
-func (e *Engine) openRelay(ctx context.Context, g id.Group, key uint64) (*relayed, error) {
+func (e *Engine) openRelay(ctx context.Context, g id.Group, key uint64, known backup.Known) (*relayed, error) {
 	v, ok := e.cluster.Vnode(g)
 	if !ok {
 		return nil, consensus.ErrNoGroup
@@ -133,11 +136,8 @@ func (e *Engine) openRelay(ctx context.Context, g id.Group, key uint64) (*relaye
 	}
 	e.relays.open[key] = x
 	e.relays.mu.Unlock()
-	go func() {
-		to.CloseWithError(v.Export(context.WithoutCancel(ctx), &exporter{
-			shard: e.shard(db, g), to: to, pace: e.config.Pace, cut: func(why error) { to.CloseWithError(why) },
-		}))
-	}()
+	out := &exporter{shard: e.shard(db, g), known: known, to: to, pace: e.config.Pace, cut: func(why error) { to.CloseWithError(why) }}
+	go func() { to.CloseWithError(v.Export(context.WithoutCancel(ctx), out.write)) }()
 	return x, nil
 }
 

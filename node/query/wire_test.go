@@ -103,12 +103,12 @@ func FuzzOrder(f *testing.F) {
 	})
 }
 
-// FuzzRelay: only two numbers ask for a piece.
+// FuzzRelay: only two numbers and whole digests ask for a piece.
 func FuzzRelay(f *testing.F) {
 	f.Add(binary.LittleEndian.AppendUint64(make([]byte, 8), 3))
 	f.Add([]byte{1})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if _, _, err := decodeRelay(b); (err == nil) != (len(b) == 16) {
+		if _, _, _, err := decodeRelay(b); (err == nil) != (len(b) >= 16 && len(b)%16 == 0 && len(b) <= 16+16*backup.MaxKnown) {
 			t.Errorf("%x: %v", b, err)
 		}
 	})

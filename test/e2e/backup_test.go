@@ -115,11 +115,10 @@ func TestBackupGoesOn(t *testing.T) {
 	h, c := single(t)
 	query(t, c, "CREATE DATABASE d VGROUPS 2")
 	query(t, c, "CREATE STABLE d.pumps (ts TIMESTAMP, v DOUBLE, s NCHAR(20)) TAGS (site VARCHAR(20), n INT)")
-	query(t, c, "INSERT INTO d.p1 USING d.pumps TAGS ('a', 1) VALUES (1700000000000, 1, 'x')")
-	want := contents(t, c, "d")
+	query(t, c, "INSERT INTO d.p1 USING d.pumps TAGS ('a', 1) VALUES (1700000000000, 1, 'x') (1700100000000, 2, 'y')")
 	dir := filepath.Join(t.TempDir(), "b")
 	must(t, "backup", "-h", h.HTTP, dir)
-	parts, err := filepath.Glob(filepath.Join(dir, "vgroup-*"))
+	parts, err := filepath.Glob(filepath.Join(dir, "vgroup-*.*"))
 	if err != nil || len(parts) != 2 {
 		t.Fatalf("%d parts: %v", len(parts), err)
 	}
@@ -133,7 +132,9 @@ func TestBackupGoesOn(t *testing.T) {
 			t.Errorf("%v of a half one: exit code %d: %s", ask, code, out)
 		}
 	}
-	if out := must(t, "backup", "-h", h.HTTP, dir); !strings.Contains(out, "was there already") {
+	query(t, c, "INSERT INTO d.p1 VALUES (1700200000000, 3, 'meanwhile')")
+	want := contents(t, c, "d")
+	if out := must(t, "backup", "-h", h.HTTP, dir); !strings.Contains(out, "(1 rows were there already") {
 		t.Errorf("it began anew: %s", out)
 	}
 	must(t, "restore", "-h", h.HTTP, "--as", "e", dir)
@@ -153,9 +154,11 @@ func TestBackupOfBothHosts(t *testing.T) {
 		query(t, c, fmt.Sprintf("INSERT INTO d.p%d USING d.pumps TAGS ('K', %d) VALUES (1700000000000, %d, '')", i, i, i))
 	}
 	want := contents(t, c, "d")
+	dir := t.TempDir()
 	for i, h := range []*process{a, b} {
-		dir := filepath.Join(t.TempDir(), "b")
-		must(t, "backup", "-h", h.HTTP, "-d", "d", dir)
+		if out := must(t, "backup", "-h", h.HTTP, "-d", "d", "--keep", "1", dir); strings.Count(out, "there already") != 4*i {
+			t.Errorf("backup %d, want %d vgroups from its base: %s", i, 4*i, out)
+		}
 		as := fmt.Sprint("e", i)
 		must(t, "restore", "-h", h.HTTP, "--as", as, dir)
 		equal(t, as, contents(t, c, as), want)
@@ -205,8 +208,8 @@ func outlives(t *testing.T, c, after *client.Client, hosts string, fault func())
 		ended <- fmt.Sprint(code, " ", out)
 	}()
 	await(t, "the first rows are back", func() bool {
-		_, err := c.Query(t.Context(), "SELECT LAST(n) FROM e.t")
-		return err == nil
+		rows, err := c.Query(t.Context(), "SELECT n FROM e.t LIMIT 1")
+		return err == nil && len(rows.Data) > 0
 	})
 	fault()
 	if out := <-ended; !strings.HasPrefix(out, "0 ") {

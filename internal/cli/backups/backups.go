@@ -34,10 +34,20 @@ const showEvery = 200 * time.Millisecond
 
 // progress shows how far a part has come, where somebody looks.
 func (t *Tool) progress(p backup.Part) {
-	if t.live() && time.Since(t.shown) >= showEvery {
-		t.shown = time.Now()
-		fmt.Fprintf(t.notes, "\r\x1b[K%.79s", fmt.Sprintf("%s rows, %s MB of %s, vgroup %d", grouped(p.Rows), grouped(p.Bytes/1e6), p.Shard.Database, p.Shard.Group))
+	if !t.live() || time.Since(t.shown) < showEvery {
+		return
 	}
+	t.shown = time.Now()
+	text, all := grouped(p.Rows)+" rows", uint64(0)
+	for _, d := range p.Days {
+		all += d.Rows
+	}
+	if p.Rows == 0 {
+		text = "looking at " + grouped(p.Tables) + " tables"
+	} else if all > 0 {
+		text += fmt.Sprintf(" (%d %%)", 100*p.Rows/all)
+	}
+	fmt.Fprintf(t.notes, "\r\x1b[K%.79s", fmt.Sprintf("%s of %s, vgroup %d", text, p.Shard.Database, p.Shard.Group))
 }
 
 // say prints a line that stays.

@@ -7,8 +7,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
-	"strings"
+	"regexp"
+	"syscall"
 
 	"github.com/tarbitrator/tarbitrator/backup"
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -25,6 +25,20 @@ const (
 
 func partName(g id.Group) string { return fmt.Sprint(partPrefix, g) }
 
+func dayName(g id.Group, d backup.Day) string { return partName(g) + "." + d.String() }
+
+// fileNames are those of a vgroup and its days, in the order of the stream.
+func fileNames(p backup.Part) []string {
+	names := []string{partName(p.Shard.Group)}
+	for _, d := range p.Days {
+		names = append(names, dayName(p.Shard.Group, d))
+	}
+	return names
+}
+
+// ownName matches what a backup writes before it is whole. Nothing else is ever removed.
+var ownName = regexp.MustCompile(`^(vgroup-\d+(\.\d{4}-\d\d-\d\d)?|whole)(\.\d+\.unfinished)?$`)
+
 // keep writes a file that is there as a whole or not at all.
 func keep(dir, name string, write func(io.Writer) error) error {
 	f, err := os.CreateTemp(dir, name+".*"+unfinished)
@@ -39,10 +53,15 @@ func keep(dir, name string, write func(io.Writer) error) error {
 	if err = finish(f, err); err != nil {
 		return err
 	}
-	if err := os.Rename(f.Name(), filepath.Join(dir, name)); err != nil {
-		return fmt.Errorf("write backup: %w", err)
+	return rename(f.Name(), filepath.Join(dir, name))
+}
+
+// rename is durable when it returns.
+func rename(from, to string) error {
+	if err := os.Rename(from, to); err != nil {
+		return err
 	}
-	return syncDir(dir)
+	return syncDir(filepath.Dir(to))
 }
 
 func syncDir(dir string) error {
@@ -53,19 +72,35 @@ func syncDir(dir string) error {
 	return finish(d, d.Sync())
 }
 
-// prepare makes the directory of a new backup, or of one that was interrupted. What it lies in
-// has to be there: else a disk that is not mounted would fill the one below.
-func prepare(dir string) error {
+// claim makes a directory if need be, and keeps other backups out until the lock is closed. What it
+// lies in has to be there: else a disk that is not mounted would fill the one below.
+func claim(dir string) (lock io.Closer, err error) {
 	absolute, err := filepath.Abs(dir)
 	if err != nil {
-		return fmt.Errorf("write backup: %w", err)
+		return nil, fmt.Errorf("write backup: %w", err)
 	}
 	if at := mounts.Missing(absolute); at != "" {
-		return fmt.Errorf("the disk that /etc/fstab has at %s is not mounted: mount it, or name another directory than %s", at, dir)
+		return nil, fmt.Errorf("the disk that /etc/fstab has at %s is not mounted: mount it, or name another directory than %s", at, dir)
 	}
-	if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
-		return fmt.Errorf("write backup: %w", err)
+	if err = os.Mkdir(dir, 0o700); err == nil {
+		err = syncDir(filepath.Dir(absolute))
 	}
+	if err != nil && !errors.Is(err, fs.ErrExist) {
+		return nil, fmt.Errorf("write backup: %w", err)
+	}
+	d, err := os.Open(dir)
+	if err != nil {
+		return nil, fmt.Errorf("write backup: %w", err)
+	}
+	// Any other error is of a file system that locks no directories: it gets its backup.
+	if err := syscall.Flock(int(d.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); errors.Is(err, syscall.EWOULDBLOCK) {
+		return nil, finish(d, fmt.Errorf("another tnode backup is writing to %s: wait for it to end", dir))
+	}
+	return d, nil
+}
+
+// checkUnused refuses a directory that holds anything but an interrupted backup.
+func checkUnused(dir string) error {
 	files, err := os.ReadDir(dir)
 	if err != nil {
 		return fmt.Errorf("write backup: %w", err)
@@ -74,21 +109,27 @@ func prepare(dir string) error {
 		switch {
 		case f.Name() == wholeName:
 			return fmt.Errorf("%s holds a whole backup already: name a new directory", dir)
-		case !strings.HasPrefix(f.Name(), partPrefix) && !strings.HasSuffix(f.Name(), unfinished):
+		case !ownName.MatchString(f.Name()):
 			return fmt.Errorf("%s holds other files, as %s: name a new directory", dir, f.Name())
 		}
 	}
 	return nil
 }
 
-// prune removes what an interrupted backup has left and this one does not have.
+// prune removes what an interrupted backup or the base has left and this one does not have.
 func prune(dir string, parts []backup.Part) error {
 	files, err := os.ReadDir(dir)
 	if err != nil {
 		return fmt.Errorf("write backup: %w", err)
 	}
+	needed := map[string]bool{}
+	for _, p := range parts {
+		for _, name := range fileNames(p) {
+			needed[name] = true
+		}
+	}
 	for _, f := range files {
-		if !slices.ContainsFunc(parts, func(p backup.Part) bool { return partName(p.Shard.Group) == f.Name() }) {
+		if !needed[f.Name()] && ownName.MatchString(f.Name()) {
 			if err := os.Remove(filepath.Join(dir, f.Name())); err != nil && !errors.Is(err, fs.ErrNotExist) {
 				return fmt.Errorf("write backup: %w", err)
 			}

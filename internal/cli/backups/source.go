@@ -13,8 +13,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/backup"
 )
 
-// open opens a backup: a directory, a file that was a stream, or "-", which is standard
-// input. Of a directory only the databases that are wanted are read, and their parts are known
+// open opens a backup: a directory, the newest of a series, a file that was a stream, or "-",
+// which is standard input.
+//
+// Of a directory only the databases that are wanted are read, and their parts are known
 // in advance; of the others parts is nil.
 func (t *Tool) open(from string, wanted func(database string) bool) (in io.ReadCloser, parts []backup.Part, err error) {
 	if from == "-" {
@@ -28,6 +30,14 @@ func (t *Tool) open(from string, wanted func(database string) bool) (in io.ReadC
 		in, err = os.Open(from)
 		return in, nil, err
 	}
+	all, err := series(from)
+	if err != nil {
+		return nil, nil, err
+	}
+	if len(all) > 0 {
+		from = all[len(all)-1]
+		t.say("The newest backup there is %s.", from)
+	}
 	whole, err := readWhole(from)
 	if err != nil {
 		return nil, nil, err
@@ -39,7 +49,13 @@ func (t *Tool) open(from string, wanted func(database string) bool) (in io.ReadC
 	}
 	files := &files{end: bytes.NewReader(end)}
 	for _, p := range whole.Parts {
-		files.names = append(files.names, filepath.Join(from, partName(p.Shard.Group)))
+		group, err := readFile(filepath.Join(from, partName(p.Shard.Group)))
+		if err != nil {
+			return nil, nil, fmt.Errorf("database %s: %w", p.Shard.Database, err)
+		}
+		for _, name := range fileNames(group) {
+			files.names = append(files.names, filepath.Join(from, name))
+		}
 	}
 	return files, whole.Parts, nil
 }

@@ -1,0 +1,103 @@
+package backups
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"time"
+)
+
+// A series is a directory of backups that are named for when they were taken. Only whole ones
+// have such a name: one is made, and removed, under another.
+const (
+	seriesLayout = "2006-01-02T150405Z"
+	nextName     = ".tnode-next"
+	removedName  = ".tnode-removed"
+)
+
+var seriesName = regexp.MustCompile(`^\d{4}-\d\d-\d\dT\d{6}Z$`)
+
+// series are the paths of the backups in a directory, oldest first.
+func series(dir string) (paths []string, err error) {
+	files, err := os.ReadDir(dir)
+	if err != nil {
+		return nil, fmt.Errorf("list backups: %w", err)
+	}
+	for _, f := range files {
+		if path := filepath.Join(dir, f.Name()); f.IsDir() && seriesName.MatchString(f.Name()) && isThere(filepath.Join(path, wholeName)) {
+			paths = append(paths, path)
+		}
+	}
+	return paths, nil
+}
+
+func isThere(path string) bool {
+	_, err := os.Lstat(path)
+	return err == nil
+}
+
+// SaveNext adds a backup to the series in a directory, with the newest as its base. Once it is
+// whole, the oldest are removed until at most count are left.
+func (t *Tool) SaveNext(ctx context.Context, databases []string, dir string, count int) error {
+	lock, err := claim(dir)
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+	if isThere(filepath.Join(dir, wholeName)) {
+		return fmt.Errorf("%s is a backup itself: with --keep, name the directory that backups lie in", dir)
+	}
+	older, err := series(dir)
+	if err != nil {
+		return err
+	}
+	next, base := filepath.Join(dir, nextName), ""
+	if len(older) > 0 {
+		base = older[len(older)-1]
+	}
+	// The last run may have ended between that file and the name.
+	if err := os.Remove(filepath.Join(next, wholeName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("write backup: %w", err)
+	}
+	if err := t.Save(ctx, databases, next, base); err != nil {
+		return err
+	}
+	path := freeName(dir, time.Now())
+	if err := rename(next, path); err != nil {
+		return fmt.Errorf("name backup: %w", err)
+	}
+	t.say("It is in %s.", path)
+	for _, old := range older[:max(0, len(older)+1-count)] {
+		if err := remove(old); err != nil {
+			return fmt.Errorf("remove an old backup: %w", err)
+		}
+		t.say("Removed %s.", old)
+	}
+	return nil
+}
+
+// freeName is the path of a backup that was taken at a moment. If that second has one already
+// it waits for the next: a name from the future would sort behind later backups.
+func freeName(dir string, at time.Time) string {
+	for {
+		if path := filepath.Join(dir, at.UTC().Format(seriesLayout)); !isThere(path) {
+			return path
+		}
+		at = <-time.After(time.Second)
+	}
+}
+
+func remove(path string) error {
+	removed := filepath.Join(filepath.Dir(path), removedName)
+	if err := os.RemoveAll(removed); err != nil {
+		return err
+	}
+	if err := rename(path, removed); err != nil {
+		return err
+	}
+	return os.RemoveAll(removed)
+}

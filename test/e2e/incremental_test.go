@@ -1,0 +1,140 @@
+package e2e
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/test/programs"
+)
+
+// threeDays is a host with one vgroup, whose table pN has a row on the Nth of January 2026.
+func threeDays(t *testing.T) (*process, *client.Client) {
+	t.Helper()
+	h, c := single(t)
+	query(t, c, "CREATE DATABASE d VGROUPS 1 KEEP 36500")
+	query(t, c, "CREATE STABLE d.pumps (ts TIMESTAMP, v DOUBLE, s NCHAR(20)) TAGS (site VARCHAR(20), n INT)")
+	for n := 1; n <= 3; n++ {
+		query(t, c, fmt.Sprintf("INSERT INTO d.p%d USING d.pumps TAGS ('a', 1) VALUES ('2026-01-0%[1]dT12:00:00Z', 1, 'x')", n))
+	}
+	return h, c
+}
+
+func dayFile(dir string, n int) string {
+	return filepath.Join(dir, fmt.Sprint("vgroup-2.2026-01-0", n))
+}
+
+// sharedDays are the days that are one file in two backups.
+func sharedDays(a, b string) (days []int) {
+	for n := 1; n <= 9; n++ {
+		one, _ := os.Stat(dayFile(a, n)) // nil is the same as no other
+		other, _ := os.Stat(dayFile(b, n))
+		if os.SameFile(one, other) {
+			days = append(days, n)
+		}
+	}
+	return days
+}
+
+// TestIncrementalBackup: a backup shares with its base the days that have not changed, leaves
+// the base as it was, and restores what the cluster had when all before it are gone.
+func TestIncrementalBackup(t *testing.T) {
+	t.Parallel()
+	h, c := threeDays(t)
+	dirs, wants := []string{t.TempDir()}, []map[string][][]any{contents(t, c, "d")}
+	must(t, "backup", "-h", h.HTTP, dirs[0])
+	next := func(what string, shared ...int) {
+		t.Helper()
+		base, dir := dirs[len(dirs)-1], t.TempDir()
+		must(t, "backup", "-h", h.HTTP, "--base", base, dir)
+		if got := sharedDays(base, dir); !slices.Equal(got, shared) {
+			t.Errorf("%s: days %v are shared, want %v", what, got, shared)
+		}
+		dirs, wants = append(dirs, dir), append(wants, contents(t, c, "d"))
+	}
+	query(t, c, "INSERT INTO d.p1 VALUES ('2026-01-01T12:00:00Z', 2, 'again') ('2026-01-04T00:00:00Z', 3, 'new')")
+	next("a row again, and a new day", 2, 3)
+	query(t, c, "DROP TABLE d.p2, d.p3")
+	query(t, c, "INSERT INTO d.p2 USING d.pumps TAGS ('b', 2) VALUES ('2026-01-02T13:00:00Z', 4, 'anew')")
+	next("tables dropped and made anew", 1, 4)
+	query(t, c, "UNDROP TABLE d.p3")
+	next("a table brought back", 1, 2, 4)
+	must(t, "restore", "-h", h.HTTP, "--merge", dirs[0])
+	next("rows with old versions", 1, 3, 4) // p1 has a newer row, p3 that very one
+	for i, dir := range dirs {
+		as := fmt.Sprint("e", i)
+		must(t, "restore", "-h", h.HTTP, "--as", as, dir)
+		equal(t, as, contents(t, c, as), wants[i])
+		if err := os.RemoveAll(dir); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// TestBackupSeries: --keep hands no damage down, and removes only its own old backups, after a
+// new one is whole.
+func TestBackupSeries(t *testing.T) {
+	t.Parallel()
+	h, _ := threeDays(t)
+	dir := t.TempDir()
+	nightly := []string{"backup", "-h", h.HTTP, "--keep", "2", dir}
+	series := func() []string {
+		names, _ := filepath.Glob(filepath.Join(dir, "*Z")) // the pattern is good
+		return names
+	}
+	byHand := filepath.Join(dir, "2020-01-01")
+	must(t, "backup", "-h", h.HTTP, byHand)
+	must(t, nightly...)
+	damage(t, dayFile(series()[0], 2))
+	fails(t, "2026-01-02", "backup", "verify", dir)
+	if out := must(t, nightly...); !strings.Contains(out, "verify the older") {
+		t.Errorf("nobody is told of the damage: %s", out)
+	}
+	fails(t, "typo", "backup", "-h", h.HTTP, "--keep", "1", "-d", "typo", dir)
+	two := series()
+	if len(two) != 2 || !slices.Equal(sharedDays(two[0], two[1]), []int{1, 3}) {
+		t.Fatalf("got %v, want two backups that share the sound days", two)
+	}
+	must(t, nightly...)
+	if now := series(); len(now) != 2 || now[0] != two[1] {
+		t.Errorf("after %v there are %v", two, now)
+	}
+	must(t, "backup", "verify", dir)
+	must(t, "backup", "verify", byHand)
+
+	other, err := os.Open(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer other.Close()
+	if err := syscall.Flock(int(other.Fd()), syscall.LOCK_EX); err != nil {
+		t.Fatal(err)
+	}
+	fails(t, "another tnode backup", nightly...)
+}
+
+// TestBackupAsStream: what goes to standard output is restored from standard input, by another
+// cluster.
+func TestBackupAsStream(t *testing.T) {
+	t.Parallel()
+	h, c := threeDays(t)
+	stream, err := exec.Command(programs.Path("tnode"), "backup", "-h", h.HTTP, "-").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	other, there := single(t)
+	code, out := programs.Run(t, string(stream[:len(stream)-1]), "tnode", "restore", "-h", other.HTTP, "-")
+	if code != 1 || !strings.Contains(out, "not whole") || !strings.Contains(out, "3 rows were put back") {
+		t.Errorf("a stream that is cut off: exit code %d: %s", code, out)
+	}
+	if code, out := programs.Run(t, string(stream), "tnode", "restore", "-h", other.HTTP, "--merge", "-"); code != 0 {
+		t.Fatalf("exit code %d: %s", code, out)
+	}
+	equal(t, "elsewhere", contents(t, there, "d"), contents(t, c, "d"))
+}
