@@ -75,7 +75,7 @@ test-packages: ## install, crash, upgrade and remove the packages on three machi
 	@if [ "$$(id -u)" = 0 ] && command -v systemd-nspawn mmdebstrap lintian rpm >/dev/null; then packaging/test; \
 	else echo "test-packages: skipped, it needs root and apt-get install systemd-container mmdebstrap lintian rpm"; fi
 
-bench: build ## every figure of docs/benchmarks: hot paths, consensus, faults, copies, the arbitrator's cost, 300 power cuts, planted bugs (root, an idle machine)
+bench: build ## every figure of docs/benchmarks: hot paths, consensus, faults, copies, a backup, the arbitrator's cost, 300 power cuts, planted bugs (root, an idle machine)
 	$(GO) test -run xxx -bench . -benchtime 1s ./internal/sql ./internal/wal ./consensus ./vnode ./node/api/rest
 	$(GO) build -o bin/bench/ ./test/bench/...
 	bin/bench/consensus
@@ -87,6 +87,7 @@ bench: build ## every figure of docs/benchmarks: hot paths, consensus, faults, c
 	bin/bench/arbitrator
 	bin/bench/faults
 	bin/bench/copy
+	bin/bench/backup
 	$(GO) test -count=1 -run PowerCut ./internal/wal -cycles 300
 	$(GO) run ./test/sim/plant
 

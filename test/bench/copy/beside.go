@@ -6,32 +6,33 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/test/bench/steady"
 	"github.com/tarbitrator/tarbitrator/test/rig"
 )
 
 // measureBeside measures with both hosts in sync: alone, and beside larger
 // statements.
 func measureBeside(ctx context.Context, r *rig.Rig) error {
-	l, err := startLoad(ctx, r.EndPoint(rig.A), r.EndPoint(rig.B))
+	l, err := steady.Start(ctx, r.EndPoint(rig.A), *rate, *rows)
 	if err != nil {
 		return err
 	}
-	defer l.stop()
-	time.Sleep(settle)
-	alone, err := l.watch(r, rig.Everybody, func() error { return l.during(*window) })
+	defer l.Stop()
+	time.Sleep(steady.Settle)
+	alone, err := l.Watch(r, rig.Everybody, func() error { return l.During(*window) })
 	if err != nil {
 		return err
 	}
-	alone.print("alone")
+	alone.Print("alone")
 	pressing, stop := context.WithCancel(ctx)
 	pressed := make(chan error, 1)
 	go func() { pressed <- press(pressing, r.EndPoint(rig.A)) }()
-	both, err := l.watch(r, rig.Everybody, func() error { return l.during(*window) })
+	both, err := l.Watch(r, rig.Everybody, func() error { return l.During(*window) })
 	stop()
 	if err := errors.Join(err, <-pressed); err != nil {
 		return err
 	}
-	both.print(fmt.Sprintf("%d MB/s", *beside))
+	both.Print(fmt.Sprintf("%d MB/s", *beside))
 	return nil
 }
 

@@ -22,13 +22,12 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"net/http"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/test/bench/steady"
 	"github.com/tarbitrator/tarbitrator/test/rig"
 )
 
@@ -46,9 +45,6 @@ var (
 	disk    = flag.Bool("disk", false, "host A writes to this machine's disk, not to memory; so it does with -beside")
 	keep    = flag.Bool("keep", false, "keep the logs")
 )
-
-// maxRatio is the gate: the p99 during a copy, against that of the pair in sync.
-const maxRatio = 1.5
 
 func main() { rig.Main(run) }
 
@@ -79,7 +75,7 @@ func run(ctx context.Context) (err error) {
 	if err := prepare(ctx, r); err != nil {
 		return err
 	}
-	printHead()
+	steady.PrintHead()
 	if *beside > 0 {
 		return measureBeside(ctx, r)
 	}
@@ -102,17 +98,11 @@ func diskMB() int { return 6*(*stateMB+*missed) + 2048 }
 func prepare(ctx context.Context, r *rig.Rig) error {
 	up, cancel := context.WithTimeout(ctx, 20*time.Minute)
 	defer cancel()
-	if err := r.Up(up); err != nil {
+	if err := steady.Prepare(up, r, *vgroups); err != nil {
 		return err
 	}
-	statements := []string{fmt.Sprintf("CREATE DATABASE d REPLICA 2 VGROUPS %d", *vgroups)}
 	for i := range tables {
-		statements = append(statements,
-			fmt.Sprintf("CREATE TABLE d.f%d (ts TIMESTAMP, s VARCHAR(%d))", i, fillBytes),
-			fmt.Sprintf("CREATE TABLE d.t%d (ts TIMESTAMP, v DOUBLE, n BIGINT)", i))
-	}
-	for _, s := range statements {
-		if err := r.SQL(up, rig.A, s); err != nil {
+		if err := r.SQL(up, rig.A, fmt.Sprintf("CREATE TABLE d.f%d (ts TIMESTAMP, s VARCHAR(%d))", i, fillBytes)); err != nil {
 			return err
 		}
 	}
@@ -121,7 +111,7 @@ func prepare(ctx context.Context, r *rig.Rig) error {
 		return err
 	}
 	fmt.Printf("%d MB of rows written in %.0f s\n", *stateMB, time.Since(begun).Seconds())
-	if err := inSync(up, r); err != nil {
+	if err := steady.InSync(up, r, *vgroups); err != nil {
 		return err
 	}
 	return digested(up, r)
@@ -147,39 +137,20 @@ func digested(ctx context.Context, r *rig.Rig) error {
 	return err
 }
 
-// inSync waits until every vgroup has what it should have.
-func inSync(ctx context.Context, r *rig.Rig) error {
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
-	defer cancel()
-	c := &http.Client{Timeout: time.Second}
-	for since := time.Now(); ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
-		body, err := rig.Ask(ctx, c, r.EndPoint(rig.A), "SHOW d.VGROUPS")
-		if err != nil || strings.Count(body, `"shut"`) != *vgroups {
-			since = time.Now()
-		} else if time.Since(since) > settle {
-			return nil
-		}
-	}
-	return errors.New("the pair does not get in sync: see SHOW VGROUPS")
-}
-
-// settle is how long things must be as they should before they are measured.
-const settle = 3 * time.Second
-
 // digest is how long a store has to put away what was written at once.
 const digest = 10 * time.Second
 
 // round is one copy and what came before and after.
-type round struct{ before, alone, during, after phase }
+type round struct{ before, alone, during, after steady.Phase }
 
 func measure(ctx context.Context, r *rig.Rig) (one round, err error) {
-	l, err := startLoad(ctx, r.EndPoint(rig.A), r.EndPoint(rig.B))
+	l, err := steady.Start(ctx, r.EndPoint(rig.A), *rate, *rows)
 	if err != nil {
 		return one, err
 	}
-	defer l.stop()
-	time.Sleep(settle)
-	if one.before, err = l.watch(r, rig.Everybody, func() error { return l.during(*window) }); err != nil {
+	defer l.Stop()
+	time.Sleep(steady.Settle)
+	if one.before, err = l.Watch(r, rig.Everybody, func() error { return l.During(*window) }); err != nil {
 		return one, err
 	}
 	if _, err := r.Terminate(rig.B); err != nil {
@@ -191,8 +162,8 @@ func measure(ctx context.Context, r *rig.Rig) (one round, err error) {
 		}
 		time.Sleep(digest)
 	}
-	time.Sleep(settle)
-	if one.alone, err = l.watch(r, []string{rig.A, rig.Arbitrator}, func() error { return l.during(*window) }); err != nil {
+	time.Sleep(steady.Settle)
+	if one.alone, err = l.Watch(r, []string{rig.A, rig.Arbitrator}, func() error { return l.During(*window) }); err != nil {
 		return one, err
 	}
 	was, err := installed(r)
@@ -202,11 +173,11 @@ func measure(ctx context.Context, r *rig.Rig) (one round, err error) {
 	if err := r.Start(rig.B); err != nil {
 		return one, err
 	}
-	one.during, err = l.watch(r, rig.Everybody, func() error {
+	one.during, err = l.Watch(r, rig.Everybody, func() error {
 		if *missed > 0 {
-			return inSync(ctx, r)
+			return steady.InSync(ctx, r, *vgroups)
 		}
-		return l.until(func() (bool, error) {
+		return l.Until(func() (bool, error) {
 			n, err := installed(r)
 			return n >= was+*vgroups, err
 		})
@@ -214,10 +185,10 @@ func measure(ctx context.Context, r *rig.Rig) (one round, err error) {
 	if err != nil {
 		return one, err
 	}
-	if err := inSync(ctx, r); err != nil {
+	if err := steady.InSync(ctx, r, *vgroups); err != nil {
 		return one, err
 	}
-	one.after, err = l.watch(r, rig.Everybody, func() error { return l.during(*window) })
+	one.after, err = l.Watch(r, rig.Everybody, func() error { return l.During(*window) })
 	return one, err
 }
 
@@ -227,36 +198,18 @@ func installed(r *rig.Rig) (int, error) {
 	return strings.Count(string(log), "copy installed"), err
 }
 
-func printHead() {
-	fmt.Printf("%-9s %6s %9s %9s %9s %9s  %-22s %s\n", "", "s", "p50", "p99", "max", "MB to disk", "cores used by a b w", "MB of memory (own) of a b w")
-}
-
 func (o round) print() {
-	o.before.print("in sync")
-	o.alone.print("b away")
-	o.during.print("copy")
-	o.after.print("after")
-	fmt.Printf("%-9s %.1f MB/s\n", "", float64(cmp.Or(*missed, *stateMB))*1.048576/o.during.took.Seconds())
+	o.before.Print("in sync")
+	o.alone.Print("b away")
+	o.during.Print("copy")
+	o.after.Print("after")
+	fmt.Printf("%-9s %.1f MB/s\n", "", float64(cmp.Or(*missed, *stateMB))*1.048576/o.during.Took.Seconds())
 }
 
-// judge compares medians: a disk that stalls now and then moves the p99 of one window
-// by more than the limit.
 func judge(all []round) error {
-	var inSync, copying []time.Duration
+	var calm, copying []steady.Phase
 	for _, o := range all {
-		inSync = append(inSync, o.before.p99, o.after.p99)
-		copying = append(copying, o.during.p99)
+		calm, copying = append(calm, o.before, o.after), append(copying, o.during)
 	}
-	ratio := float64(median(copying)) / float64(median(inSync))
-	fmt.Printf("p99 during a copy: %.2f times that of the pair in sync (medians of %d and %d, limit %.1f)\n", ratio, len(copying), len(inSync), maxRatio)
-	if ratio > maxRatio {
-		return errors.New("above the limit")
-	}
-	return nil
-}
-
-func median(list []time.Duration) time.Duration {
-	slices.Sort(list)
-	n := len(list)
-	return (list[(n-1)/2] + list[n/2]) / 2
+	return steady.Judge("a copy", copying, calm)
 }

@@ -1,18 +1,19 @@
-package main
+package steady
 
 import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/test/rig"
 )
 
-// phase is what one measurement gives.
-type phase struct {
-	took          time.Duration
+// Phase is what one measurement gives.
+type Phase struct {
+	Took          time.Duration
 	p50, p99, max time.Duration
 	written       uint64 // bytes that the disk was given to write
 	used          []used // by each process
@@ -24,11 +25,11 @@ type used struct {
 	resident, own uint64  // bytes of memory, at most
 }
 
-// watch measures while f runs.
-func (l *load) watch(r *rig.Rig, names []string, f func() error) (phase, error) {
+// Watch measures while f runs.
+func (l *Load) Watch(r *rig.Rig, names []string, f func() error) (Phase, error) {
 	before, err := count(r, names)
 	if err != nil {
-		return phase{}, err
+		return Phase{}, err
 	}
 	memory := startMemory(r, names)
 	from := time.Now()
@@ -36,24 +37,24 @@ func (l *load) watch(r *rig.Rig, names []string, f func() error) (phase, error) 
 	to := time.Now()
 	resident, own := memory.stop()
 	if err != nil {
-		return phase{}, err
+		return Phase{}, err
 	}
 	after, err := count(r, names)
 	if err != nil {
-		return phase{}, err
+		return Phase{}, err
 	}
 	time.Sleep(time.Second) // the last ones are answered
 	times := l.between(from, to)
 	if len(times) < 100 {
-		return phase{}, errors.New("fewer than 100 statements, no p99")
+		return Phase{}, errors.New("fewer than 100 statements, no p99")
 	}
-	p := phase{
-		took: to.Sub(from), written: after.written - before.written,
+	p := Phase{
+		Took: to.Sub(from), written: after.written - before.written,
 		p50: times[len(times)/2], p99: times[len(times)*99/100], max: times[len(times)-1],
 	}
 	for i := range names {
 		p.used = append(p.used, used{
-			cpu: (after.cpu[i] - before.cpu[i]).Seconds() / p.took.Seconds(), resident: resident[i], own: own[i],
+			cpu: (after.cpu[i] - before.cpu[i]).Seconds() / p.Took.Seconds(), resident: resident[i], own: own[i],
 		})
 	}
 	return p, nil
@@ -115,14 +116,44 @@ func (m *memory) stop() (resident, own []uint64) {
 	return m.resident, m.own
 }
 
-func (p phase) print(name string) {
+// PrintHead names the columns of Print.
+func PrintHead() {
+	fmt.Printf("%-9s %6s %9s %9s %9s %9s  %-22s %s\n", "", "s", "p50", "p99", "max", "MB to disk", "cores used by a b w", "MB of memory (own) of a b w")
+}
+
+// Print prints a line of a table.
+func (p Phase) Print(name string) {
 	var cpu, memory []string
 	for _, u := range p.used {
 		cpu = append(cpu, fmt.Sprintf("%.2f", u.cpu))
 		memory = append(memory, fmt.Sprintf("%d (%d)", u.resident>>20, u.own>>20))
 	}
-	fmt.Printf("%-9s %6.1f %9s %9s %9s %9d  %-22s %s\n", name, p.took.Seconds(), ms(p.p50), ms(p.p99), ms(p.max),
+	fmt.Printf("%-9s %6.1f %9s %9s %9s %9d  %-22s %s\n", name, p.Took.Seconds(), ms(p.p50), ms(p.p99), ms(p.max),
 		p.written/1e6, strings.Join(cpu, " "), strings.Join(memory, " "))
 }
 
 func ms(d time.Duration) string { return fmt.Sprintf("%.1f ms", float64(d.Microseconds())/1000) }
+
+// maxRatio is the gate: the p99 while something goes on, against that of the pair in sync.
+const maxRatio = 1.5
+
+// Judge compares medians: a disk that stalls now and then moves the p99 of one window
+// by more than the limit.
+func Judge(what string, during, calm []Phase) error {
+	ratio := float64(medianP99(during)) / float64(medianP99(calm))
+	fmt.Printf("p99 during %s: %.2f times that of the pair in sync (medians of %d and %d, limit %.1f)\n", what, ratio, len(during), len(calm), maxRatio)
+	if ratio > maxRatio {
+		return fmt.Errorf("p99 during %s is above the limit", what)
+	}
+	return nil
+}
+
+func medianP99(phases []Phase) time.Duration {
+	list := make([]time.Duration, len(phases))
+	for i, p := range phases {
+		list[i] = p.p99
+	}
+	slices.Sort(list)
+	n := len(list)
+	return (list[(n-1)/2] + list[n/2]) / 2
+}

@@ -1,11 +1,12 @@
-package main
+// Package steady is the moderate load that plants make, for benchmarks that ask how much longer
+// its statements take while something else goes on. It does not find out how much a cluster
+// can take: test/bench/ingest does.
+package steady
 
 import (
 	"context"
-	"encoding/hex"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"net/http"
 	"slices"
 	"strconv"
@@ -14,44 +15,18 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/tarbitrator/tarbitrator/test/rig"
 )
 
 const (
-	tables    = 64
-	fillBytes = 1000 // of the text in a row of the data
-	fillRows  = 200  // of one statement
-	// fillAtOnce keeps the disk busy and the queue of the group short.
-	fillAtOnce = 4
-	// epoch is the first timestamp; a row a second follows.
-	epoch = 1_700_000_000_000
+	// Tables is how many a load writes to: d.t0 and so on.
+	Tables = 64
+	// Epoch is its first timestamp; a row a second follows.
+	Epoch = 1_700_000_000_000
 )
 
-// fill writes so many bytes of rows that nothing makes shorter.
-func fill(ctx context.Context, host string, size int) error {
-	all, ctx := errgroup.WithContext(ctx)
-	all.SetLimit(fillAtOnce)
-	c := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: fillAtOnce}}
-	for i := range size / (fillBytes * fillRows) {
-		all.Go(func() error {
-			var b strings.Builder
-			fmt.Fprintf(&b, "INSERT INTO d.f%d VALUES", i%tables)
-			noise := rand.NewChaCha8([32]byte{byte(i), byte(i >> 8), byte(i >> 16)})
-			text := make([]byte, fillBytes/2)
-			for row := range fillRows {
-				_, _ = noise.Read(text) // never fails
-				fmt.Fprintf(&b, "(%d,'%s')", epoch+int64(i*fillRows+row), hex.EncodeToString(text))
-			}
-			return insert(ctx, c, host, b.String())
-		})
-	}
-	return all.Wait()
-}
-
-// insert runs one statement, which must succeed.
-func insert(ctx context.Context, c *http.Client, host, statement string) error {
+// Insert runs one statement, which must succeed.
+func Insert(ctx context.Context, c *http.Client, host, statement string) error {
 	body, err := rig.Ask(ctx, c, host, statement)
 	if err == nil && !strings.HasPrefix(body, `{"code":0,`) {
 		err = fmt.Errorf("statement failed: %.200s", body)
@@ -59,14 +34,17 @@ func insert(ctx context.Context, c *http.Client, host, statement string) error {
 	return err
 }
 
-// load sends statements at fixed moments, whether or not those before it are
+// Load sends statements at fixed moments, whether or not those before it are
 // answered: a stall makes all of them late that were due meanwhile. A statement
 // takes from when it was due until its answer.
-type load struct {
-	hosts  [2]string // the second is asked where the first does not serve
+type Load struct {
+	host   string
+	rate   int // statements per second
+	rows   int // of each
 	client *http.Client
 	cancel context.CancelFunc
 	wait   sync.WaitGroup
+	first  int64        // row
 	next   atomic.Int64 // row
 
 	mu struct {
@@ -78,6 +56,7 @@ type load struct {
 
 // answered is one statement.
 type answered struct {
+	row  int64 // its first
 	due  time.Time
 	took time.Duration
 }
@@ -89,14 +68,16 @@ const senders = 1024
 // started is the first row of the next load: no two write the same.
 var started int64
 
-func startLoad(ctx context.Context, host, other string) (*load, error) {
-	if *rate <= 0 || *rows <= 0 {
+// Start sends a host rate statements a second, each of so many rows.
+func Start(ctx context.Context, host string, rate, rows int) (*Load, error) {
+	if rate <= 0 || rows <= 0 {
 		return nil, errors.New("-rate and -rows must be above zero")
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	l := &load{hosts: [2]string{host, other}, cancel: cancel, client: &http.Client{
+	l := &Load{host: host, rate: rate, rows: rows, cancel: cancel, client: &http.Client{
 		Timeout: time.Minute, Transport: &http.Transport{MaxIdleConnsPerHost: senders},
 	}}
+	l.first = started
 	l.next.Store(started)
 	due := make(chan time.Time, senders)
 	l.wait.Go(func() { l.clock(ctx, due) })
@@ -111,9 +92,9 @@ func startLoad(ctx context.Context, host, other string) (*load, error) {
 }
 
 // clock says when statements are due, and closes due when ctx ends.
-func (l *load) clock(ctx context.Context, due chan<- time.Time) {
+func (l *Load) clock(ctx context.Context, due chan<- time.Time) {
 	defer close(due)
-	step := time.Second / time.Duration(*rate)
+	step := time.Second / time.Duration(l.rate)
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for at := time.Now(); ; at = at.Add(step) {
@@ -131,10 +112,10 @@ func (l *load) clock(ctx context.Context, due chan<- time.Time) {
 	}
 }
 
-func (l *load) send(ctx context.Context, due time.Time) {
-	to := l.next.Add(int64(*rows))
-	row := to - int64(*rows)
-	err := insert(ctx, l.client, l.hosts[0], statement(row))
+func (l *Load) send(ctx context.Context, due time.Time) {
+	to := l.next.Add(int64(l.rows))
+	row := to - int64(l.rows)
+	err := Insert(ctx, l.client, l.host, l.statement(row))
 	took := time.Since(due)
 	if ctx.Err() != nil {
 		return
@@ -145,16 +126,16 @@ func (l *load) send(ctx context.Context, due time.Time) {
 		l.mu.err = errors.Join(l.mu.err, err)
 		return
 	}
-	l.mu.done = append(l.mu.done, answered{due: due, took: took})
+	l.mu.done = append(l.mu.done, answered{row: row, due: due, took: took})
 }
 
 // statement inserts rows from one on, with values as sensors give them.
-func statement(row int64) string {
-	b := fmt.Appendf(nil, "INSERT INTO d.t%d VALUES ", row/int64(*rows)%tables)
-	for i := range int64(*rows) {
+func (l *Load) statement(row int64) string {
+	b := fmt.Appendf(nil, "INSERT INTO d.t%d VALUES ", row/int64(l.rows)%Tables)
+	for i := range int64(l.rows) {
 		at := row + i
 		b = append(b, '(')
-		b = strconv.AppendInt(b, epoch+at*1000, 10)
+		b = strconv.AppendInt(b, Epoch+at*1000, 10)
 		b = append(b, ',')
 		b = strconv.AppendFloat(b, float64(2000+at*7%500)/100, 'f', 2, 64)
 		b = append(b, ',')
@@ -164,22 +145,22 @@ func statement(row int64) string {
 	return string(b)
 }
 
-// stop ends the load.
-func (l *load) stop() {
+// Stop ends the load.
+func (l *Load) Stop() {
 	l.cancel()
 	l.wait.Wait()
 	l.client.CloseIdleConnections()
 	started = l.next.Load()
 }
 
-// during waits.
-func (l *load) during(d time.Duration) error {
+// During waits.
+func (l *Load) During(d time.Duration) error {
 	end := time.Now().Add(d)
-	return l.until(func() (bool, error) { return time.Now().After(end), nil })
+	return l.Until(func() (bool, error) { return time.Now().After(end), nil })
 }
 
-// until waits until so is true, or a statement has failed.
-func (l *load) until(so func() (bool, error)) error {
+// Until waits until so is true, or a statement has failed.
+func (l *Load) Until(so func() (bool, error)) error {
 	for end := time.Now().Add(20 * time.Minute); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
 		l.mu.Lock()
 		err := l.mu.err
@@ -194,8 +175,23 @@ func (l *load) until(so func() (bool, error)) error {
 	return errors.New("not within 20 minutes")
 }
 
+// Acknowledged is a timestamp before which all rows of the load are acknowledged.
+func (l *Load) Acknowledged() int64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	done := make(map[int64]bool, len(l.mu.done))
+	for _, a := range l.mu.done {
+		done[a.row] = true
+	}
+	row := l.first
+	for done[row] {
+		row += int64(l.rows)
+	}
+	return Epoch + row*1000
+}
+
 // between is how long the statements took that were due in this time, sorted.
-func (l *load) between(from, to time.Time) []time.Duration {
+func (l *Load) between(from, to time.Time) []time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	var list []time.Duration

@@ -1,0 +1,170 @@
+// Command backup measures how long statements take while tnode backup reads the database that
+// they write to, restores that backup into another cluster, and compares the rows: real
+// processes in network namespaces, under the load of test/bench/copy.
+//
+// It measures before the backup, during it, during an incremental one, and after. The hosts'
+// disks are in memory, since those of virtual machines stall by themselves; the backup goes to
+// the real one. All processes share the processors.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/test/bench/steady"
+	"github.com/tarbitrator/tarbitrator/test/rig"
+)
+
+var (
+	bin     = flag.String("bin", "bin", "directory of tnode and tarbitrator")
+	million = flag.Int("million", 100, "millions of rows that are there before the load")
+	window  = flag.Duration("window", 20*time.Second, "how long to measure before and after")
+	rate    = flag.Int("rate", 200, "statements per second")
+	rows    = flag.Int("rows", 100, "rows of one statement")
+	from    = flag.String("from", rig.A, "host that is asked for the backup: a leads, b does not")
+	keep    = flag.Bool("keep", false, "keep the logs and the backups")
+)
+
+const vgroups = 2
+
+func main() { rig.Main(run) }
+
+// bench is one run.
+type bench struct {
+	dir                              string
+	before, full, incremental, after steady.Phase
+	acknowledged                     int64 // the load's rows before this timestamp must be in the backup
+	want                             contents
+}
+
+func run(ctx context.Context) error {
+	dir, err := os.MkdirTemp("", "backup")
+	if err != nil {
+		return err
+	}
+	if *keep {
+		fmt.Fprintln(os.Stderr, "logs and backups in", dir)
+	} else {
+		defer os.RemoveAll(dir)
+	}
+	b := &bench{dir: dir}
+	if err := os.WriteFile(b.path("password"), []byte(rig.Password), 0o600); err != nil {
+		return err
+	}
+	if err := b.onCluster(ctx, "here", b.take); err != nil {
+		return err
+	}
+	calm := []steady.Phase{b.before, b.after}
+	return errors.Join(
+		steady.Judge("a backup", []steady.Phase{b.full}, calm),
+		steady.Judge("an incremental backup", []steady.Phase{b.incremental}, calm),
+		b.onCluster(ctx, "elsewhere", b.restore),
+	)
+}
+
+func (b *bench) path(name string) string { return filepath.Join(b.dir, name) }
+
+// onCluster runs do with machines of its own.
+func (b *bench) onCluster(ctx context.Context, name string, do func(context.Context, *rig.Rig) error) error {
+	ctx, cancel := context.WithTimeout(ctx, 30*time.Minute)
+	defer cancel()
+	if err := os.Mkdir(b.path(name), 0o700); err != nil {
+		return err
+	}
+	r, err := rig.New(b.path(name), rig.Options{Bin: *bin, Disks: true, DiskMB: 2048 + 20**million, Memory: true})
+	if err != nil {
+		return err
+	}
+	return errors.Join(do(ctx, r), r.Close())
+}
+
+// tool runs tnode backup or tnode restore against a host.
+func (b *bench) tool(ctx context.Context, verb, host string, args ...string) error {
+	args = append([]string{verb, "-h", host, "--password-file", b.path("password")}, args...)
+	cmd := exec.CommandContext(ctx, filepath.Join(*bin, "tnode"), args...)
+	cmd.Stderr = os.Stderr
+	if err := cmd.Run(); err != nil {
+		return fmt.Errorf("tnode %s: %w", verb, err)
+	}
+	return nil
+}
+
+// take fills a cluster and takes the backups.
+func (b *bench) take(ctx context.Context, r *rig.Rig) (err error) {
+	if err := steady.Prepare(ctx, r, vgroups); err != nil {
+		return err
+	}
+	begun := time.Now()
+	if err := fill(ctx, r); err != nil {
+		return err
+	}
+	fmt.Printf("%d million rows written in %.0f s\n", *million, time.Since(begun).Seconds())
+	if err := steady.InSync(ctx, r, vgroups); err != nil {
+		return err
+	}
+	if err := b.measure(ctx, r); err != nil {
+		return err
+	}
+	steady.PrintHead()
+	b.before.Print("before")
+	b.full.Print("backup")
+	b.incremental.Print("--base")
+	b.after.Print("after")
+	b.want, err = contentsOf(ctx, r, b.acknowledged)
+	return err
+}
+
+func (b *bench) measure(ctx context.Context, r *rig.Rig) error {
+	l, err := steady.Start(ctx, r.EndPoint(rig.A), *rate, *rows)
+	if err != nil {
+		return err
+	}
+	defer l.Stop()
+	calm := func() error { return l.During(*window) }
+	backup := func(args ...string) (steady.Phase, error) {
+		b.acknowledged = l.Acknowledged()
+		return l.Watch(r, rig.Everybody, func() error { return b.tool(ctx, "backup", r.EndPoint(*from), args...) })
+	}
+	if err := calm(); err != nil { // the stores put away what was written at once
+		return err
+	}
+	if b.before, err = l.Watch(r, rig.Everybody, calm); err != nil {
+		return err
+	}
+	if b.full, err = backup(b.path("first")); err != nil {
+		return err
+	}
+	if b.incremental, err = backup("--base", b.path("first"), b.path("second")); err != nil {
+		return err
+	}
+	b.after, err = l.Watch(r, rig.Everybody, calm)
+	return err
+}
+
+// restore puts the second backup into a new cluster. All but its newest days are the files that
+// the first has written, which is removed before.
+func (b *bench) restore(ctx context.Context, r *rig.Rig) error {
+	if err := errors.Join(os.RemoveAll(b.path("first")), r.Up(ctx)); err != nil {
+		return err
+	}
+	begun := time.Now()
+	if err := b.tool(ctx, "restore", r.EndPoint(rig.A), b.path("second")); err != nil {
+		return err
+	}
+	fmt.Printf("restored into another cluster in %.0f s\n", time.Since(begun).Seconds())
+	got, err := contentsOf(ctx, r, b.acknowledged)
+	if err != nil {
+		return err
+	}
+	if got != b.want || got.filled.rows != int64(*million)*1e6 || got.loaded.rows != (b.acknowledged-steady.Epoch)/1000 {
+		return fmt.Errorf("other rows than were written: restored %+v, the first cluster had %+v", got, b.want)
+	}
+	fmt.Printf("the same rows by SHA-256: %d, and %d that the load had written\n", got.filled.rows, got.loaded.rows)
+	return nil
+}

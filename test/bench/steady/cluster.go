@@ -1,0 +1,47 @@
+package steady
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/test/rig"
+)
+
+// Prepare starts a cluster with the database d and the tables of a load.
+func Prepare(ctx context.Context, r *rig.Rig, vgroups int) error {
+	if err := r.Up(ctx); err != nil {
+		return err
+	}
+	if err := r.SQL(ctx, rig.A, fmt.Sprintf("CREATE DATABASE d REPLICA 2 VGROUPS %d", vgroups)); err != nil {
+		return err
+	}
+	for i := range Tables {
+		if err := r.SQL(ctx, rig.A, fmt.Sprintf("CREATE TABLE d.t%d (ts TIMESTAMP, v DOUBLE, n BIGINT)", i)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// InSync waits until every vgroup has what it should have.
+func InSync(ctx context.Context, r *rig.Rig, vgroups int) error {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
+	defer cancel()
+	c := &http.Client{Timeout: time.Second}
+	for since := time.Now(); ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
+		body, err := rig.Ask(ctx, c, r.EndPoint(rig.A), "SHOW d.VGROUPS")
+		if err != nil || strings.Count(body, `"shut"`) != vgroups {
+			since = time.Now()
+		} else if time.Since(since) > Settle {
+			return nil
+		}
+	}
+	return errors.New("the pair does not get in sync: see SHOW VGROUPS")
+}
+
+// Settle is how long things must be as they should before they are measured.
+const Settle = 3 * time.Second
