@@ -79,7 +79,7 @@ func (s *Shell) Interact(ctx context.Context) error {
 		case leave:
 			return nil
 		case explain:
-			fmt.Fprint(s.out, help)
+			fmt.Fprint(s.out, help(""))
 		default:
 			s.answer(ctx, text)
 		}
@@ -108,15 +108,6 @@ func (s *Shell) answer(ctx context.Context, line string) {
 	}
 }
 
-// help is what the prompt says of itself.
-const help = `Where to begin:
-  SHOW DATABASES;  USE d;  SHOW TABLES;  DESCRIBE t;
-  SHOW DNODES;  SHOW VGROUPS;  SHOW ALARMS;  SHOW FAILOVERS;
-A statement may have several lines; its semicolon ends it. Ctrl-C ends the one that
-runs, or drops what was typed; Ctrl-D leaves. "tnode status" shows the whole cluster
-on one screen.
-`
-
 // What the prompt itself does.
 const (
 	leave   = "exit"
@@ -141,7 +132,8 @@ func command(text string) string {
 // a backslash: it is a command of another shell.
 func complete(text string) bool {
 	text = strings.TrimSpace(text)
-	return text == "" || strings.HasSuffix(text, ";") || strings.HasPrefix(text, `\`) || command(text) != ""
+	_, asks := asksHelp(text)
+	return text == "" || asks || strings.HasSuffix(text, ";") || strings.HasPrefix(text, `\`) || command(text) != ""
 }
 
 // hint stands below a statement that goes on although Enter was pressed.
@@ -159,6 +151,10 @@ var errLetters = errors.New("this is not UTF-8, and was not run: set the termina
 func (s *Shell) run(ctx context.Context, statement string) error {
 	if !utf8.ValidString(statement) {
 		return errLetters
+	}
+	if about, ok := asksHelp(statement); ok {
+		fmt.Fprint(s.out, help(about))
+		return nil
 	}
 	start := time.Now()
 	rows, err := s.client.Stream(ctx, statement)

@@ -55,7 +55,7 @@ func TestComplete(t *testing.T) {
 		{"quit", leave, true, false},
 		{`\q`, leave, true, false},
 		{`\dt`, "", true, false}, // the host refuses it
-		{"help me", "", false, false},
+		{"help me", "", true, false},
 		{"SELECT 1", "", false, false},
 		{"SELECT 1\n", "", false, true},
 		{"SELECT 1\nFROM t;", "", true, false},

@@ -1,0 +1,36 @@
+package shell
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+)
+
+// Help needs no host, and fits a terminal.
+func TestHelp(t *testing.T) {
+	type question struct{ typed, want, not string }
+	questions := []question{
+		{"help", "create database,", "VGROUPS n"},
+		{"HELP Types;", "BIGINT UNSIGNED", "SELECT"},
+		{`\h drop stable`, "DROP {TABLE | STABLE}", "DROP USER"},
+		{"help keep", "1d to 365000d", "SELECT"},
+		{"help me", "no help on that", "SELECT"},
+		{"help all", "ALTER CLUSTER SECRET", "no help"},
+	}
+	for _, topic := range sql.Grammar {
+		questions = append(questions, question{"help " + topic.Name, helpPage(topic), "no help"})
+	}
+	for _, q := range questions {
+		var out strings.Builder
+		err := (&Shell{out: &out}).Execute(t.Context(), q.typed)
+		if got := out.String(); err != nil || !strings.Contains(got, q.want) || strings.Contains(got, q.not) {
+			t.Errorf("%s: want %q and no %q, got %v:\n%s", q.typed, q.want, q.not, err, got)
+		}
+		for line := range strings.SplitSeq(out.String(), "\n") {
+			if len(line) > helpWidth {
+				t.Errorf("%s: a line of %d characters: %s", q.typed, len(line), line)
+			}
+		}
+	}
+}

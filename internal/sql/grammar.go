@@ -1,0 +1,169 @@
+package sql
+
+// Topic is one entry of the manual: a statement, or something that statements are made of.
+type Topic struct {
+	Name   string
+	Syntax string // [optional], {one | of these}, ... more of the same; further lines of a form are indented
+	Text   string // one paragraph
+	// Table, if there is one, has the names of its columns first.
+	Table    func() [][]string
+	Examples []string
+	// Later is statements that the parser reads, and that this version refuses to run.
+	Later []string
+}
+
+// Grammar is the language as people look it up: help in the shell and docs/sql.md are printed
+// from it. Tests hold that it has every statement and every word that the parser knows, and run
+// its examples on a host, in this order.
+var Grammar = []Topic{{
+	Name:   "CREATE DATABASE",
+	Syntax: "CREATE DATABASE [IF NOT EXISTS] db [option value]...",
+	Text: "REPLICA is how many hosts hold each row, VGROUPS into how many shards the tables are spread, KEEP at what age rows go " +
+		"(days, or with the unit m, h or d), PRECISION the unit of timestamps. The other options are taken because scripts set them, and have no effect.",
+	Table:    optionTable,
+	Examples: []string{"CREATE DATABASE plant REPLICA 1 KEEP 36500d PRECISION 'ms'"},
+}, {
+	Name:     "ALTER DATABASE",
+	Syntax:   "ALTER DATABASE db REPLICA n",
+	Text:     "Adds or removes copies while the database serves. SHOW TRANSACTIONS says how far that is.",
+	Examples: []string{"ALTER DATABASE plant REPLICA 1"},
+	Later:    []string{"ALTER DATABASE plant KEEP 30d"},
+}, {
+	Name:     "USE",
+	Syntax:   "USE db",
+	Text:     "In the shell, names without a database mean this one from now on. Over HTTP the path says it: /rest/sql/db.",
+	Examples: []string{"USE plant"},
+}, {
+	Name: "Types",
+	Text: "Of columns and tags. Every value but a row's timestamp may be NULL.", Table: typeTable,
+}, {
+	Name:     "CREATE STABLE",
+	Syntax:   "CREATE {STABLE | TABLE} [IF NOT EXISTS] [db.]stable\n  (column TIMESTAMP, column type, ...) TAGS (tag type, ...)",
+	Text:     "A super table is the pattern for many tables, one for each device. They have its columns, and each has its own values of the tags.",
+	Examples: []string{"CREATE STABLE pumps (ts TIMESTAMP, flow DOUBLE) TAGS (site VARCHAR(20))"},
+}, {
+	Name: "CREATE TABLE",
+	Syntax: "CREATE TABLE [IF NOT EXISTS] [db.]table (column TIMESTAMP, column type, ...)\n" +
+		"CREATE TABLE {[IF NOT EXISTS] [db.]table\n  USING [db.]stable [(tag, ...)] TAGS (value, ...)}...",
+	Text:     "The first column is the key: there is no other PRIMARY KEY. Names are turned to lower case unless they stand in back quotes.",
+	Examples: []string{"CREATE TABLE notes (ts TIMESTAMP, note NCHAR(200))", "CREATE TABLE p1 USING pumps TAGS ('north')"},
+}, {
+	Name: "INSERT",
+	Syntax: "{INSERT | IMPORT} INTO {[db.]table\n  [USING [db.]stable [(tag, ...)] TAGS (value, ...)]\n" +
+		"  [(column, ...)] VALUES (value, ...)...}...",
+	Text: "A row replaces the one with the same timestamp. USING creates the table if it is not there.",
+	Examples: []string{
+		"INSERT INTO p1 VALUES ('2026-12-22T08:00:00Z', 1.5) (NOW, 1.75)",
+		"INSERT INTO p2 USING pumps TAGS ('south') (ts, flow) VALUES (NOW - 1m, 2)",
+	},
+}, {
+	Name: "SELECT",
+	Syntax: `SELECT [DISTINCT] {* | expression [[AS] name]}, ...
+  [FROM [db.]table [[AS] name]] [WHERE condition]
+  [PARTITION BY column, ...]
+  [INTERVAL(duration [, offset]) | GROUP BY column, ...] [HAVING condition]
+  [ORDER BY expression [ASC | DESC] [NULLS {FIRST | LAST}], ...]
+  [SLIMIT n [SOFFSET n]] [LIMIT n [OFFSET n]]`,
+	Text: "A super table gives the rows of all its tables, with their tags and tbname as columns. The aggregates are COUNT, SUM, AVG, MIN, MAX, " +
+		"FIRST, LAST and SPREAD. INTERVAL computes them for windows of time, which have the columns _wstart, _wend and _wduration. SLIMIT counts partitions, LIMIT rows.",
+	Examples: []string{
+		"SELECT * FROM p1 WHERE ts > NOW - 1h ORDER BY ts DESC LIMIT 10",
+		"SELECT _wstart, site, AVG(flow) FROM pumps PARTITION BY site INTERVAL(10m)",
+		"SELECT tbname, LAST(flow) FROM pumps GROUP BY tbname",
+	},
+	Later: []string{
+		"SELECT AVG(flow) FROM p1 INTERVAL(10m) SLIDING(5m)",
+		"SELECT AVG(flow) FROM p1 INTERVAL(10m) FILL(PREV)",
+		"SELECT * FROM (SELECT flow FROM p1)",
+	},
+}, {
+	Name: "Expressions",
+	Syntax: `12, 1.5e3, 'text', TRUE, FALSE, NULL, NOW, TODAY()
+x {+ | - | * | / | %} y, time {+ | -} duration
+x {= | <> | != | < | <= | > | >=} y, x IS [NOT] NULL
+x [NOT] BETWEEN y AND z, x [NOT] IN (value, ...), x [NOT] LIKE 'pattern'
+NOT x, x AND y, x OR y
+SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
+	Text: "A time is a text such as '2026-12-22 08:00:00', or a number in the precision of the database. A duration is a number with a unit: " +
+		"b (nanoseconds), u (microseconds), a (milliseconds), s, m, h, d, w, n (months), y. In a pattern % is any text and _ one character.",
+	Examples: []string{"SELECT flow * 60 FROM pumps WHERE site LIKE 'n%' AND flow BETWEEN 1 AND 2"},
+	Later:    []string{"SELECT * FROM pumps WHERE site MATCH '^n' OR site NMATCH 'h$'", "SELECT CAST(flow AS INT) FROM p1"},
+}, {
+	Name:     "DESCRIBE",
+	Syntax:   "{DESCRIBE | DESC} [db.]table",
+	Text:     "Lists the columns and tags of a table or super table.",
+	Examples: []string{"DESCRIBE pumps"},
+}, {
+	Name: "SHOW",
+	Text: "Lists what there is, as far as the account may see it.", Table: showTable,
+	Examples: []string{"SHOW plant.TABLES LIKE 'p%'"},
+	Later:    []string{"SHOW VNODES ON DNODE 1", "SHOW DNODE 1 VARIABLES", "SHOW ARBGROUPS", "SHOW CREATE STABLE pumps", "SHOW CREATE TABLE p1"},
+}, {
+	Name:     "DROP TABLE",
+	Syntax:   "DROP {TABLE | STABLE} [IF EXISTS] [db.]table, ...",
+	Text:     "A super table takes all its tables with it. UNDROP brings them back for as long as dropGrace says.",
+	Examples: []string{"DROP TABLE IF EXISTS p2, notes"},
+}, {
+	Name:     "DROP DATABASE",
+	Syntax:   "DROP DATABASE [IF EXISTS] db",
+	Text:     "The name is free at once. UNDROP brings the database back for as long as dropGrace says.",
+	Examples: []string{"DROP DATABASE plant"},
+}, {
+	Name:     "UNDROP",
+	Syntax:   "UNDROP DATABASE db [ID n] [AS name]\nUNDROP {TABLE | STABLE} [db.]table [ID n]",
+	Text:     "Brings back what SHOW DROPPED lists, with its rows and without its grants. ID says which, where several had that name.",
+	Examples: []string{"UNDROP DATABASE plant", "UNDROP TABLE plant.p2"},
+}, {
+	Name:     "PURGE",
+	Syntax:   "PURGE DATABASE db [ID n]\nPURGE {TABLE | STABLE} [db.]table [ID n]",
+	Text:     "Removes for good what SHOW DROPPED lists, never anything that is in use.",
+	Examples: []string{"PURGE TABLE plant.notes"},
+}, {
+	Name:   "CREATE USER",
+	Syntax: "CREATE USER user PASS 'password'\n  [ENABLE {0 | 1}] [SYSINFO {0 | 1}] [CREATEDB {0 | 1}]",
+	Text: "ENABLE lets the account log in, SYSINFO see the state of the cluster, CREATEDB create databases. " +
+		"It reads and writes nothing else until GRANT says so.",
+	Examples: []string{"CREATE USER grafana PASS 'a long one'"},
+}, {
+	Name:     "ALTER USER",
+	Syntax:   "ALTER USER user [PASS 'password']\n  [ENABLE {0 | 1}] [SYSINFO {0 | 1}] [CREATEDB {0 | 1}]",
+	Text:     "Changes what it names. Every account may change its own password.",
+	Examples: []string{"ALTER USER grafana SYSINFO 0"},
+}, {
+	Name:     "GRANT",
+	Syntax:   "GRANT {READ | WRITE | ALL}, ... ON {*.* | db.* | db.table} TO user",
+	Text:     "WRITE does not include READ. A grant on a super table counts for all its tables.",
+	Examples: []string{"GRANT READ ON plant.* TO grafana"},
+}, {
+	Name:     "REVOKE",
+	Syntax:   "REVOKE {READ | WRITE | ALL}, ... ON {*.* | db.* | db.table} FROM user",
+	Text:     "Takes away every grant within what it names. It is refused where a wider grant would leave the right.",
+	Examples: []string{"REVOKE READ ON plant.* FROM grafana"},
+}, {
+	Name:     "DROP USER",
+	Syntax:   "DROP USER user",
+	Text:     "Removes an account with its grants.",
+	Examples: []string{"DROP USER grafana"},
+}, {
+	Name:     "CREATE DNODE",
+	Syntax:   "CREATE DNODE {'host:port' | host PORT n} [PROOF 'digits']",
+	Text:     "Lets a data host into the cluster. The log of the host that waits has this statement, with its proof.",
+	Examples: []string{"CREATE DNODE 'b.example.com:6030' PROOF '3f9a-1c22-07be-55d1-90ac'"},
+	Later:    []string{"CREATE MNODE ON DNODE 2"},
+}, {
+	Name:     "RESTORE DNODE",
+	Syntax:   "RESTORE DNODE id [PROOF 'digits']",
+	Text:     "Lets a host that has lost its data directory in again: it gets its data from the others. Backups are put back by tnode restore.",
+	Examples: []string{"RESTORE DNODE 2 PROOF '3f9a-1c22-07be-55d1-90ac'"},
+}, {
+	Name:     "DROP DNODE",
+	Syntax:   "DROP DNODE {id | 'host:port'} [FORCE]",
+	Text:     "Takes a data host out of the cluster for good. FORCE has no effect: a host that is offline is dropped without it.",
+	Examples: []string{"DROP DNODE 2"},
+	Later:    []string{"DROP DNODE 2 UNSAFE", "DROP MNODE ON DNODE 2"},
+}, {
+	Name:     "ALTER CLUSTER",
+	Syntax:   "ALTER CLUSTER ARBITRATOR {'host:port' | ''}\nALTER CLUSTER SECRET",
+	Text:     "ARBITRATOR names another arbitrator, or none. SECRET draws a new secret by which the hosts know each other.",
+	Examples: []string{"ALTER CLUSTER ARBITRATOR 'w2.example.com:6042'", "ALTER CLUSTER SECRET"},
+}}

@@ -1,0 +1,111 @@
+package sql
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/internal/golden"
+)
+
+// inSource is what the group of a pattern matches in the code of this package.
+func inSource(t *testing.T, pattern string) (found []string) {
+	t.Helper()
+	names, _ := filepath.Glob("*.go") // the pattern is good
+	for _, name := range slices.DeleteFunc(names, func(n string) bool { return strings.HasSuffix(n, "_test.go") }) {
+		code, err := os.ReadFile(name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, m := range regexp.MustCompile(pattern).FindAllSubmatch(code, -1) {
+			found = append(found, string(m[1]))
+		}
+	}
+	if len(found) < 20 {
+		t.Fatalf("%s matches only %v", pattern, found)
+	}
+	return found
+}
+
+func TestGrammarHasEveryStatement(t *testing.T) {
+	statements, kinds := map[string]bool{}, map[ShowKind]bool{}
+	for _, topic := range Grammar {
+		for _, example := range slices.Concat(topic.Examples, topic.Later) {
+			s, err := Parse(example)
+			if err != nil {
+				t.Errorf("%s: %v", example, err)
+			}
+			statements[fmt.Sprintf("%T", s)] = true
+			if show, ok := s.(*Show); ok {
+				kinds[show.Kind] = true
+			}
+		}
+	}
+	for _, name := range inSource(t, `\*(\w+)\) Needs\(\)`) {
+		if !statements["*sql."+name] {
+			t.Errorf("Grammar has no example of %s", name)
+		}
+	}
+	for _, s := range shows {
+		if showTexts[s.kind].lists == "" && !kinds[s.kind] {
+			t.Errorf("SHOW %v is neither in showTexts nor among what comes later", s.words)
+		}
+	}
+}
+
+// Keywords, options and types: what the parser looks for, the manual names.
+func TestGrammarHasEveryWord(t *testing.T) {
+	words := inSource(t, `\bp\.(?:accept|expect|is|limit|privilege)\(("[^)]+")\)`)
+	for name := range optionsByName {
+		words = append(words, name)
+	}
+	for name := range typeNames {
+		words = append(words, name)
+	}
+	for _, s := range new(Account).settings() {
+		words = append(words, s.name)
+	}
+	word := regexp.MustCompile(`\w+`)
+	named := word.FindAllString(manual(), -1)
+	for _, w := range word.FindAllString(strings.ToUpper(strings.Join(words, " ")), -1) {
+		if !slices.Contains(named, w) {
+			t.Errorf("the parser knows %s, and Grammar does not", w)
+		}
+	}
+	for _, row := range typeTable() {
+		if row[1] == "" {
+			t.Errorf("typeTexts lacks %s", row[0])
+		}
+	}
+}
+
+func TestManualIsTheGrammar(t *testing.T) { golden.Check(t, "../../../docs/sql.md", []byte(manual())) }
+
+// manual is docs/sql.md.
+func manual() string {
+	var b strings.Builder
+	b.WriteString("# SQL\n\n<!-- From internal/sql/grammar.go, by: go test ./internal/sql -run Manual -golden -->\n\n" +
+		"`help` in `tnode sql` shows the same. `[x]` may be left out, `{x | y}` is one of them, `...` is more of the same.\n\n")
+	var links []string
+	for _, topic := range Grammar {
+		links = append(links, fmt.Sprintf("[%s](#%s)", topic.Name, strings.ReplaceAll(fold(topic.Name), " ", "-")))
+	}
+	b.WriteString(strings.Join(links, ",\n") + "\n")
+	for _, topic := range Grammar {
+		fmt.Fprintf(&b, "\n## %s\n\n%s%s\n", topic.Name, when(topic.Syntax != "", "```\n"+topic.Syntax+"\n```\n\n"), topic.Text)
+		if topic.Table != nil {
+			rows := topic.Table()
+			fmt.Fprintf(&b, "\n| %s |\n%s|\n", strings.Join(rows[0], " | "), strings.Repeat("| --- ", len(rows[0])))
+			for _, row := range rows[1:] {
+				fmt.Fprintf(&b, "| `%s` | %s |\n", row[0], strings.Join(row[1:], " | "))
+			}
+		}
+		b.WriteString(when(topic.Examples != nil, "\n```sql\n"+strings.Join(topic.Examples, ";\n")+";\n```\n"))
+		b.WriteString(when(topic.Later != nil, "\nNot in this version:\n\n- `"+strings.Join(topic.Later, "`\n- `")+"`\n"))
+	}
+	return b.String()
+}

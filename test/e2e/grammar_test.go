@@ -1,0 +1,55 @@
+package e2e
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/test/programs"
+)
+
+// TestManualIsTrue: a host runs what help and docs/sql.md show, and refuses what they say comes
+// later. Statements about other machines are left to the tests that have some.
+func TestManualIsTrue(t *testing.T) {
+	t.Parallel()
+	h, _ := single(t)
+	config := client.DefaultConfig()
+	config.Database = "plant"
+	c := programs.DialWith(t, config, h)
+	machines := regexp.MustCompile(`DNODE|ARBITRATOR`)
+	for _, topic := range sql.Grammar {
+		for _, s := range append(tableStatements(topic), topic.Examples...) {
+			if machines.MatchString(s) && topic.Name != "SHOW" {
+				continue
+			}
+			if _, err := c.Query(t.Context(), s); err != nil {
+				t.Errorf("%s: %v", s, err)
+			}
+		}
+		for _, s := range topic.Later {
+			if _, err := c.Query(t.Context(), s); err == nil || !strings.Contains(err.Error(), "not supported in this version") {
+				t.Errorf("%s is said to come later, and the answer is: %v", s, err)
+			}
+		}
+	}
+}
+
+// tableStatements try each row of the tables of SHOW and of the types.
+func tableStatements(topic sql.Topic) (list []string) {
+	switch topic.Name {
+	case "SHOW":
+		for _, row := range topic.Table()[1:] {
+			list = append(list, strings.NewReplacer("[", "", "]", "", "db", "plant").Replace(row[0]))
+		}
+	case "Types":
+		for i, row := range topic.Table()[1:] {
+			if name, _, _ := strings.Cut(strings.ReplaceAll(row[0], "(n)", "(9)"), ","); row[1] != "not in this version" {
+				list = append(list, fmt.Sprintf("CREATE STABLE t%d (ts TIMESTAMP, v INT) TAGS (x %s)", i, name))
+			}
+		}
+	}
+	return list
+}
