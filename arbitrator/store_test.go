@@ -168,7 +168,7 @@ func TestStoreFormat(t *testing.T) {
 			t.Errorf("%s: %v", names[i], err)
 		}
 	}
-	golden.Check(t, "votes.golden", []byte(b.String()))
+	golden.Promise(t, "votes.golden", []byte(b.String()))
 }
 
 // FuzzStoreRead: what is read is either refused or written back the same.

@@ -375,7 +375,7 @@ func TestCopyBodiesGolden(t *testing.T) {
 	} {
 		fmt.Fprintf(&got, "%s %x\n", body.name, body.bytes)
 	}
-	golden.Check(t, "copy.golden", []byte(got.String()))
+	golden.Promise(t, "copy.golden", []byte(got.String()))
 }
 
 // FuzzCopyBodies: what a decoder takes is what encodes to the same bytes, and it

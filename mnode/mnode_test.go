@@ -112,7 +112,7 @@ func TestGoldenCommands(t *testing.T) {
 		}
 		fmt.Fprintf(&b, "version %d kind %d header %x body %s\n", raw[0], raw[1], raw[2:commandHeader], raw[commandHeader:])
 	}
-	golden.Check(t, "commands.golden", b.Bytes())
+	golden.Promise(t, "commands.golden", b.Bytes())
 }
 
 func TestUnknownCommandsStopTheReplica(t *testing.T) {

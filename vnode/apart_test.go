@@ -137,7 +137,7 @@ func TestLongestRow(t *testing.T) {
 // whose values lie apart.
 func TestStoredGolden(t *testing.T) {
 	s := stored{block: encode(sensorRows(40, 1_700_000_000_000, 3), nil)[:20], place: 0x0102030405060708, apart: 5000}
-	golden.Check(t, "apart.golden", s.append(nil))
+	golden.Promise(t, "apart.golden", s.append(nil))
 	got, err := parseStored(s.append(nil))
 	if err != nil || !bytes.Equal(got.block, s.block) || got.place != s.place || got.apart != s.apart {
 		t.Errorf("got %+v, %v, want %+v", got, err, s)

@@ -226,9 +226,9 @@ func TestBlockGolden(t *testing.T) {
 		"sensor": sensorRows(40, 1_700_000_000_000, 3),
 		"one":    sensorRows(1, 1_700_000_000_000, 0),
 	} {
-		golden.Check(t, "block-"+name+".golden", encode(rows, nil))
+		golden.Promise(t, "block-"+name+".golden", encode(rows, nil))
 	}
-	golden.Check(t, "block-all.golden", encode(randomRows(rng, 50), nil))
+	golden.Promise(t, "block-all.golden", encode(randomRows(rng, 50), nil))
 }
 
 // FuzzBlock: no bytes make the decoder panic, and what it accepts has as many

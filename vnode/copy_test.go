@@ -20,8 +20,8 @@ import (
 
 // TestCopyGolden keeps the formats of a copy.
 func TestCopyGolden(t *testing.T) {
-	golden.Check(t, "progress.golden", progress{snapshot: consensus.SnapshotID{1, 2, 3}, image: imageOf(900), tables: 300, after: []byte("d-key")}.append(nil))
-	golden.Check(t, "piece.golden", appendRecord(appendRecord(nil, []byte("a"), []byte("position")), []byte("w-key"), nil))
+	golden.Promise(t, "progress.golden", progress{snapshot: consensus.SnapshotID{1, 2, 3}, image: imageOf(900), tables: 300, after: []byte("d-key")}.append(nil))
+	golden.Promise(t, "piece.golden", appendRecord(appendRecord(nil, []byte("a"), []byte("position")), []byte("w-key"), nil))
 }
 
 // FuzzPiece: a piece that is accepted has rising keys, and read again after it

@@ -55,7 +55,7 @@ func TestEntryRoundTrip(t *testing.T) {
 			t.Errorf("got id %v, want %v", who, want)
 		}
 	}
-	golden.Check(t, "entry.golden", testEntry())
+	golden.Promise(t, "entry.golden", testEntry())
 }
 
 // TestStoreGolden keeps the formats of the store's records.
@@ -63,18 +63,18 @@ func TestStoreGolden(t *testing.T) {
 	schema := newSchema(tableColumns(allColumns...), 1<<positionBits).without("b", 2<<positionBits)
 	o := object{created: 1 << 60, name: "st", schema: schema, tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}}
 	s := newStable(1<<positionBits, &o)
-	golden.Check(t, "stable.golden", appendStable(nil, s))
+	golden.Promise(t, "stable.golden", appendStable(nil, s))
 	o = object{created: 1 << 60, name: "c", values: tagValues{[]sql.Value{{Type: sql.TypeInt, Int: 5}}, 3 << positionBits}}
-	golden.Check(t, "child.golden", appendTable(nil, newTable(3<<positionBits, &o, s)))
+	golden.Promise(t, "child.golden", appendTable(nil, newTable(3<<positionBits, &o, s)))
 	o = object{created: 1 << 60, name: "t", schema: schema}
-	golden.Check(t, "table.golden", appendTable(nil, newTable(4<<positionBits, &o, nil)))
-	golden.Check(t, "tombstone.golden", (&tombstone{id: 5, name: "c", under: 3, dropped: 9 << positionBits}).append(nil))
-	golden.Check(t, "executed.golden", (&executed{Numbered{7, 5}, 9 << positionBits, outcome{fault: faultTableExists}}).append(nil))
-	golden.Check(t, "position.golden", position{7, 1 << 60, 3, 1 << 59}.append(nil))
+	golden.Promise(t, "table.golden", appendTable(nil, newTable(4<<positionBits, &o, nil)))
+	golden.Promise(t, "tombstone.golden", (&tombstone{id: 5, name: "c", under: 3, dropped: 9 << positionBits}).append(nil))
+	golden.Promise(t, "executed.golden", (&executed{Numbered{7, 5}, 9 << positionBits, outcome{fault: faultTableExists}}).append(nil))
+	golden.Promise(t, "position.golden", position{7, 1 << 60, 3, 1 << 59}.append(nil))
 	var ids []byte
 	ids = appendFirstOutcome(ids, StatementID{}, StatementID{5, 100}, firstOutcome{pos: 7 << positionBits, rows: 1})
 	ids = appendFirstOutcome(ids, StatementID{5, 100}, StatementID{5, 99}, firstOutcome{pos: 7<<positionBits | 2, fault: faultNoTable, extra: true})
-	golden.Check(t, "ids.golden", ids)
+	golden.Promise(t, "ids.golden", ids)
 }
 
 // TestRejectedEntry: an entry that this version does not write stops the group

@@ -271,13 +271,13 @@ func TestTrashFormats(t *testing.T) {
 		"undrop": Undrop{Name: "s", Dropped: grace.Dropped, Numbered: number},
 		"purge":  Purge{Name: "t", Dropped: grace.Dropped},
 	} {
-		d := decoder{src: golden.Check(t, name+".golden", appendOp([]byte{byte(op.kind())}, op))}
+		d := decoder{src: golden.Promise(t, name+".golden", appendOp([]byte{byte(op.kind())}, op))}
 		if got := d.op(opKind(d.byte())); got != op || d.end() != nil {
 			t.Errorf("got %+v, %v, want %+v", got, d.err, op)
 		}
 	}
 	table := newTable(7, &object{name: "t", schema: newSchema(tableColumns(sensorColumns...), 7)}, nil)
-	o, err := parseObject(golden.Check(t, "trashed.golden", (&Trashed{Table: table, Grace: grace, place: 9}).record()))
+	o, err := parseObject(golden.Promise(t, "trashed.golden", (&Trashed{Table: table, Grace: grace, place: 9}).record()))
 	if err != nil || o.name != "t" || o.trashed != 9 || o.grace != grace {
 		t.Errorf("got %+v, %v", o, err)
 	}

@@ -39,7 +39,7 @@ func TestGroupRecordSurvivesTheRoundTrip(t *testing.T) {
 func TestRecordGolden(t *testing.T) {
 	c := newConfiguration(3, Member{Replica: 1, UUID: id.UUID{1}}, Member{Replica: 2, UUID: id.UUID{2}, Witness: true})
 	c.set(confOf(1, 2))
-	golden.Check(t, "record.golden", fmt.Appendf(nil, "%x\n", c.encode(nil)))
+	golden.Promise(t, "record.golden", fmt.Appendf(nil, "%x\n", c.encode(nil)))
 }
 
 func confOf(voters ...uint64) *raftpb.ConfState { return &raftpb.ConfState{Voters: voters} }

@@ -180,7 +180,7 @@ func TestLongVerdict(t *testing.T) {
 // The bytes of a lineage are those of the golden file.
 func TestLineageGolden(t *testing.T) {
 	o := Lineage{Start{300, 0x0102030405060708, 70000}, true, []Start{{298, 1, 5}, {299, 2, 69999}}}
-	golden.Check(t, "lineage.golden", []byte(hex.EncodeToString(AppendLineage(nil, &o))+"\n"))
+	golden.Promise(t, "lineage.golden", []byte(hex.EncodeToString(AppendLineage(nil, &o))+"\n"))
 }
 
 // An arbitrator that introduces itself has proved nothing: its word stops nobody.

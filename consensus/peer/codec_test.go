@@ -138,7 +138,7 @@ func TestWireFormat(t *testing.T) {
 		one := appendMessage(nil, &msgs[i])
 		fmt.Fprintf(&b, "%s (%d bytes)\n%s", names[i], len(one), hex.Dump(one))
 	}
-	golden.Check(t, "messages.golden", []byte(b.String()))
+	golden.Promise(t, "messages.golden", []byte(b.String()))
 }
 
 // Every way to cut a frame short is refused.

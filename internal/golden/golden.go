@@ -6,6 +6,7 @@ package golden
 import (
 	"bytes"
 	"flag"
+	"fmt"
 	"os"
 	"path/filepath"
 	"testing"
@@ -15,7 +16,7 @@ import (
 var rewrite = flag.Bool("golden", false, "write the golden files again, to be looked at with git diff")
 
 // Check compares got with the file of that name in testdata, and returns what the
-// file has. A difference fails the test, which goes on.
+// file has. A difference fails the test, which goes on. Formats use Promise.
 func Check(t testing.TB, name string, got []byte) (want []byte) {
 	t.Helper()
 	path := filepath.Join("testdata", name)
@@ -31,10 +32,13 @@ func Check(t testing.TB, name string, got []byte) (want []byte) {
 	if bytes.Equal(got, want) {
 		return want
 	}
-	verb := "%s differs (go test -golden writes it again; a format needs a new version): got\n%x\nwant\n%x"
-	if utf8.Valid(got) && utf8.Valid(want) {
-		verb = "%s differs (go test -golden writes it again; a format needs a new version): got\n%s\nwant\n%s"
-	}
-	t.Errorf(verb, path, got, want)
+	t.Errorf("%s differs (go test -golden writes it again): %s", path, difference(got, want))
 	return want
+}
+
+func difference(got, want []byte) string {
+	if utf8.Valid(got) && utf8.Valid(want) {
+		return fmt.Sprintf("got\n%s\nwant\n%s", got, want)
+	}
+	return fmt.Sprintf("got\n%x\nwant\n%x", got, want)
 }

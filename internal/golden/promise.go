@@ -1,0 +1,38 @@
+package golden
+
+import (
+	"bytes"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"testing"
+	"unicode/utf8"
+)
+
+// Promise is Check for bytes that other versions read. -golden writes a file that is not there
+// and adds lines to a listing, but never changes what was recorded.
+func Promise(t testing.TB, name string, got []byte) (want []byte) {
+	t.Helper()
+	want, err := os.ReadFile(filepath.Join("testdata", name))
+	if errors.Is(err, fs.ErrNotExist) || err == nil && keeps(got, want) {
+		return Check(t, name, got)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Errorf("%s is a promise, and -golden does not change it: keep a test that reads it, and record the new version of the format under another name (docs/format/README.md): %s",
+		name, difference(got, want))
+	return want
+}
+
+// keeps reports whether got is what was recorded, or a listing with all its lines in their order.
+func keeps(got, recorded []byte) bool {
+	if !utf8.Valid(recorded) || bytes.IndexByte(recorded, 0) >= 0 || !bytes.HasSuffix(recorded, []byte("\n")) {
+		return bytes.Equal(got, recorded)
+	}
+	for line := range bytes.Lines(got) {
+		recorded = bytes.TrimPrefix(recorded, line)
+	}
+	return len(recorded) == 0
+}

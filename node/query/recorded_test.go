@@ -1,0 +1,27 @@
+package query
+
+import (
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/backup"
+	"github.com/tarbitrator/tarbitrator/internal/golden"
+	"github.com/tarbitrator/tarbitrator/vnode"
+)
+
+// During an upgrade hosts of two versions forward statements, rows and answers to each other.
+func TestRecordedCalls(t *testing.T) {
+	if r, err := decodeRequest(golden.Promise(t, "request.golden", sampleRequest().encode())); err != nil || r.text != "SELECT 1" {
+		t.Errorf("a statement is read as %+v, %v", r, err)
+	}
+	if p, err := decodePart(golden.Promise(t, "part.golden", samplePart().encode())); err != nil || p.rows != 2 || p.affected != 7 {
+		t.Errorf("an answer is read as %+v, %v", p, err)
+	}
+	who := vnode.StatementID{Boot: 1, Seq: 2}
+	if got, b, err := decodeInsert(golden.Promise(t, "insert.golden", encodeInsert(who, sampleInsert()))); err != nil || got != who || len(b.tables) != 2 {
+		t.Errorf("rows are read as %+v, %v", b, err)
+	}
+	sent := Restored{Database: "d", Stamp: 3, Origin: 4, Frame: backup.Frame{Kind: backup.KindTables, Payload: []byte{0, 0, 3, 0}}.Append(nil)}
+	if r, _, err := decodeRestored(golden.Promise(t, "restored.golden", sent.encode())); err != nil || r.Stamp != 3 || r.Origin != 4 {
+		t.Errorf("restored rows are read as %+v, %v", r, err)
+	}
+}

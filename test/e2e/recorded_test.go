@@ -1,0 +1,138 @@
+package e2e
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/test/programs"
+)
+
+// A recording is an archive of what one version has left when all three machines were killed:
+// their data directories, a backup, and the rows as that version showed them.
+
+var recording = flag.String("record", "", "record the directories of a cluster of this version, in testdata/NAME.tar.gz")
+
+func system(t *testing.T, name string, args ...string) {
+	t.Helper()
+	if out, err := exec.Command(name, args...).CombinedOutput(); err != nil {
+		t.Fatalf("%s %v: %v: %s", name, args, err, out)
+	}
+}
+
+// TestRecordedClusters: this version starts on the directories of every recorded one, and
+// restores its backup.
+func TestRecordedClusters(t *testing.T) {
+	t.Parallel()
+	archives, _ := filepath.Glob("testdata/*.tar.gz") // the pattern is good
+	if len(archives) == 0 {
+		t.Fatal("the recordings are gone")
+	}
+	for _, archive := range archives {
+		t.Run(filepath.Base(archive), func(t *testing.T) { readRecording(t, archive) })
+	}
+}
+
+func readRecording(t *testing.T, archive string) {
+	dir := t.TempDir()
+	system(t, "tar", "--no-same-owner", "-xzf", archive, "-C", dir)
+	want, err := os.ReadFile(filepath.Join(dir, "rows"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	arb := newArbitrator(t)
+	a := newHost(t, "", arb.Peer)
+	b := newHost(t, a.Peer, arb.Peer)
+	for name, p := range map[string]*process{"arbitrator": arb, "a": a, "b": b} {
+		system(t, "mv", filepath.Join(dir, name), filepath.Join(p.Dir, "data"))
+		p.Start()
+	}
+	await(t, "the arbitrator remembers the cluster", func() bool {
+		status, err := arb.ArbitratorStatus()
+		return err == nil && len(status.Clusters) == 1
+	})
+	serving(t, a)
+	serving(t, b)
+	c := dial(t, a, b)
+	must(t, "restore", "-h", a.HTTP, "--as", "e", "--replica", "1", "--overwrite", filepath.Join(dir, "backup"))
+	reader := client.DefaultConfig()
+	reader.User, reader.Password = "reader", "as it was"
+	for database, c := range map[string]*client.Client{"d": programs.DialWith(t, reader, a, b), "e": c} {
+		if got := fmt.Sprint(contents(t, c, database)); got != string(want) {
+			t.Errorf("database %s has %.500s, want %.500s", database, got, want)
+		}
+	}
+	query(t, c, "INSERT INTO d.p0 VALUES (NOW, 1, 'today')")
+}
+
+// pairApart is a pair on an address that no other test has: whenever its hosts are started
+// again, they dial where they last saw each other.
+func pairApart(t *testing.T) (arb, a, b *process, c *client.Client) {
+	const address = "127.16.6.1"
+	move := strings.NewReplacer("127.0.0.1", address).Replace
+	arb = newArbitrator(t)
+	arb.Option("--bind", address)
+	arb.Start()
+	a, b = newHost(t, "", move(arb.Peer)), newHost(t, "", move(arb.Peer))
+	for _, p := range []*process{a, b} {
+		p.Peer, p.HTTP = move(p.Peer), move(p.HTTP)
+		p.Configure("fqdn "+address, "bind "+address, "firstEp "+a.Peer)
+		p.Start()
+	}
+	return arb, a, b, joined(t, a, b)
+}
+
+// TestRecordCluster makes a recording, and replaces none.
+func TestRecordCluster(t *testing.T) {
+	archive := filepath.Join("testdata", *recording+".tar.gz")
+	if *recording == "" {
+		t.Skip("-record NAME makes a recording")
+	}
+	if _, err := os.Stat(archive); err == nil {
+		t.Fatalf("%s is a promise, and stays as it is", archive)
+	}
+	arb, a, b, c := pairApart(t)
+	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 2 KEEP 36500")
+	query(t, c, "CREATE USER reader PASS 'as it was'")
+	query(t, c, "GRANT READ ON d.* TO reader")
+	query(t, c, "CREATE STABLE d.pumps (ts TIMESTAMP, v DOUBLE, s NCHAR(20)) TAGS (site VARCHAR(20), n INT)")
+	query(t, c, "CREATE TABLE d.plain (ts TIMESTAMP, b BOOL, i BIGINT UNSIGNED, f FLOAT, s VARCHAR(6000))")
+	query(t, c, "INSERT INTO d.plain VALUES (1700000000000, TRUE, 18446744073709551615, 0.25, '"+strings.Repeat("long ", 1000)+"') (1700000000001, NULL, NULL, NULL, NULL)")
+	insert := func(first int) {
+		for table := range 4 {
+			s := fmt.Appendf(nil, "INSERT INTO d.p%d USING d.pumps TAGS ('K', %[1]d) VALUES", table)
+			for hour := first; hour < first+40; hour++ {
+				s = fmt.Appendf(s, "(%d, %d.5, 'Köln %d')", 1_700_000_000_000+int64(hour)*3_600_000, hour, first)
+			}
+			query(t, c, string(s))
+		}
+	}
+	insert(0)
+	for _, p := range []*process{b, a} { // so far the rows are in the store's files, the next ones in the log
+		whole(t, c)
+		p.Stop()
+		serving(t, p.Start())
+	}
+	whole(t, c)
+	insert(30)
+	query(t, c, "DROP TABLE d.p3")
+	dir := t.TempDir()
+	must(t, "backup", "-h", a.HTTP, filepath.Join(dir, "backup"))
+	if err := os.WriteFile(filepath.Join(dir, "rows"), fmt.Append(nil, contents(t, c, "d")), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	machines := map[string]*process{"arbitrator": arb, "a": a, "b": b}
+	for _, p := range machines {
+		p.End(syscall.SIGKILL)
+	}
+	for name, p := range machines { // logs are mostly zeros
+		system(t, "cp", "-a", "--sparse=always", filepath.Join(p.Dir, "data"), filepath.Join(dir, name))
+	}
+	system(t, "tar", "--sparse", "--numeric-owner", "-czf", archive, "-C", dir, ".")
+}
