@@ -23,26 +23,18 @@ const frameTables = 512
 type Writer struct {
 	to   io.Writer
 	sum  hash.Hash
-	pack *flate.Writer
+	next *packer
 
-	raw          []byte // tables of the next frame
-	frame        []byte // memory of the last
-	tables, rows uint64 // in raw
-	allTables    uint64 // written before
-	allRows      uint64
+	tables, rows uint64 // in the frames of the part so far
 }
 
 // NewWriter begins a part.
 func NewWriter(to io.Writer, s Shard) (*Writer, error) {
-	pack, err := flate.NewWriter(nil, flate.BestSpeed)
-	if err != nil {
-		return nil, fmt.Errorf("begin a backup: %w", err)
-	}
 	payload, err := json.Marshal(s)
 	if err != nil {
 		return nil, fmt.Errorf("begin a backup: %w", err)
 	}
-	w := &Writer{to: to, sum: sha256.New(), pack: pack}
+	w := &Writer{to: to, sum: sha256.New(), next: newPacker()}
 	return w, w.write(Frame{KindShard, payload}.Append([]byte(magic)))
 }
 
@@ -65,17 +57,12 @@ func (w *Writer) Table(t *Table) (int, error) {
 	written, more := 0, t.More
 	for lo := 0; lo == 0 || lo < t.Rows.Len(); {
 		hi, size := t.portion(lo)
-		if len(w.raw) > 0 && len(w.raw)+size > frameBytes || w.tables == frameTables {
+		if w.next.rawBytes > 0 && w.next.rawBytes+size > frameBytes || w.next.tables == frameTables {
 			if err := w.Flush(); err != nil {
 				return written, err
 			}
 		}
-		before := len(w.raw)
-		w.raw = t.append(w.raw, lo, hi, more)
-		written += len(w.raw) - before
-		if w.rows += uint64(hi - lo); !more {
-			w.tables++
-		}
+		written += w.next.add(t, lo, hi, more)
 		if lo, more = hi, true; hi == 0 {
 			break
 		}
@@ -104,58 +91,73 @@ func (t *Table) portion(lo int) (hi, size int) {
 
 // Flush writes the tables at hand as a frame, also if there are none.
 func (w *Writer) Flush() error {
-	var err error
-	if w.frame, err = packTables(w.frame[:0], w.pack, w.raw, w.tables, w.rows); err != nil {
+	w.tables, w.rows = w.tables+w.next.tables, w.rows+w.next.rows
+	f, err := w.next.frame()
+	if err != nil {
 		return err
 	}
-	w.allTables, w.allRows = w.allTables+w.tables, w.allRows+w.rows
-	w.raw, w.tables, w.rows = w.raw[:0], 0, 0
-	return w.write(Frame{KindTables, w.frame}.Append(nil))
+	return w.write(f.Append(nil))
 }
 
-// packTables appends the payload of a frame with tables.
-func packTables(dst []byte, pack *flate.Writer, raw []byte, tables, rows uint64) ([]byte, error) {
-	packed := bytes.NewBuffer(binary.AppendUvarint(binary.AppendUvarint(dst, tables), rows))
-	pack.Reset(packed)
-	if _, err := pack.Write(raw); err != nil {
-		return nil, fmt.Errorf("pack a backup: %w", err)
+// packer makes frames with tables. It packs them as they come: a whole frame at once would
+// keep a processor from writes for milliseconds.
+type packer struct {
+	flate        *flate.Writer
+	packed       bytes.Buffer
+	raw          []byte // memory of the last table
+	rawBytes     int
+	tables, rows uint64
+}
+
+func newPacker() *packer {
+	p := &packer{}
+	p.flate, _ = flate.NewWriter(&p.packed, flate.BestSpeed) // fails for a wrong level only
+	return p
+}
+
+// add adds rows [lo, hi) of a table, and returns their bytes before they are packed.
+func (p *packer) add(t *Table, lo, hi int, more bool) int {
+	p.raw = t.append(p.raw[:0], lo, hi, more)
+	_, _ = p.flate.Write(p.raw) // an error sticks, and Close says it
+	if p.rows += uint64(hi - lo); !more {
+		p.tables++
 	}
-	if err := pack.Close(); err != nil {
-		return nil, fmt.Errorf("pack a backup: %w", err)
+	p.rawBytes += len(p.raw)
+	return len(p.raw)
+}
+
+// frame is what was added since the last one.
+func (p *packer) frame() (Frame, error) {
+	if err := p.flate.Close(); err != nil {
+		return Frame{}, fmt.Errorf("pack a backup: %w", err)
 	}
-	return packed.Bytes(), nil
+	payload := append(binary.AppendUvarint(binary.AppendUvarint(nil, p.tables), p.rows), p.packed.Bytes()...)
+	p.packed.Reset()
+	p.flate.Reset(&p.packed)
+	p.rawBytes, p.tables, p.rows = 0, 0, 0
+	return Frame{KindTables, payload}, nil
 }
 
 // Pack makes a frame of tables, as they were read from one or from several.
 func Pack(list []Table) (Frame, error) {
-	pack, err := flate.NewWriter(nil, flate.BestSpeed)
-	if err != nil {
-		return Frame{}, fmt.Errorf("pack a backup: %w", err)
-	}
-	var raw []byte
-	var tables, rows uint64
+	p := newPacker()
 	for i := range list {
-		t := &list[i]
-		raw = t.append(raw, 0, t.Rows.Len(), t.More)
-		if rows += uint64(t.Rows.Len()); !t.More {
-			tables++
-		}
+		p.add(&list[i], 0, list[i].Rows.Len(), list[i].More)
 	}
-	payload, err := packTables(nil, pack, raw, tables, rows)
-	return Frame{KindTables, payload}, err
+	return p.frame()
 }
 
 // BeginDay begins the part of a day, after End.
 func (w *Writer) BeginDay(d Day) error {
 	w.sum.Reset()
-	w.allTables, w.allRows = 0, 0
+	w.tables, w.rows = 0, 0
 	return w.write(d.frame().Append([]byte(magic)))
 }
 
 // End ends a part, that of a vgroup with the days that follow it. Without it nobody takes it
 // for one.
 func (w *Writer) End(days ...Day) error {
-	if len(w.raw) > 0 {
+	if w.next.rawBytes > 0 {
 		if err := w.Flush(); err != nil {
 			return err
 		}
@@ -165,6 +167,6 @@ func (w *Writer) End(days ...Day) error {
 			return err
 		}
 	}
-	payload := binary.AppendUvarint(binary.AppendUvarint(nil, w.allTables), w.allRows)
+	payload := binary.AppendUvarint(binary.AppendUvarint(nil, w.tables), w.rows)
 	return w.write(Frame{KindEnd, w.sum.Sum(payload)}.Append(nil))
 }
