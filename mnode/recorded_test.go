@@ -64,6 +64,13 @@ func applyRecorded(t *testing.T, name string) {
 	}
 }
 
+// The file of a checkpoint, here that of a pair with a database, is read for ever.
+func TestRecordedCheckpoint(t *testing.T) {
+	if v, err := load("testdata/checkpoint"); err != nil || len(v.Databases) == 0 {
+		t.Errorf("got %+v, %v", v, err)
+	}
+}
+
 // compareSnapshot reads a recorded snapshot and writes it again.
 func compareSnapshot(t *testing.T, want *View, snapshot []byte) {
 	t.Helper()
