@@ -66,7 +66,7 @@ func (a *applier) undropStable(old *Trashed) (outcome, error) {
 	c := a.state.catalog
 	live := c.stable(old.Name)
 	switch {
-	case c.table(old.Name) != nil, live != nil && !(live.Schema().equal(old.Stable.Schema()) && slices.Equal(live.Tags, old.Stable.Tags)):
+	case c.table(old.Name) != nil, live != nil && (!live.Schema().equal(old.Stable.Schema()) || !slices.Equal(live.Tags, old.Stable.Tags)):
 		return outcome{fault: faultNameTaken}, nil
 	case live == nil:
 		live = &Stable{Name: old.Name, Tags: old.Stable.Tags, Created: old.Stable.Created, id: a.pos}
