@@ -50,7 +50,9 @@ func (e *Engine) audit(s Session, q sql.Statement, err error) {
 	}
 	var refusal *sql.Error
 	denied := errors.As(err, &refusal) && refusal.Code == CodeDenied
-	if err != nil && !denied && !outcome.MayBeDone(err) {
+	drop, _ := q.(*sql.DropTable)
+	several := drop != nil && len(drop.Tables) > 1 // some may be dropped though one is refused
+	if err != nil && !denied && !several && !outcome.MayBeDone(err) {
 		return // nothing was changed, and the client knows why
 	}
 	statement := shorten(q.String(), auditStatement) // without its password

@@ -22,6 +22,9 @@ func (e *Engine) tables(ctx context.Context, s Session, parsed sql.Statement, m 
 	if err != nil {
 		return nil, err
 	}
+	if len(byDatabase) > 1 {
+		text = qualify(s, parsed)
+	}
 	for i, t := range byDatabase {
 		r := &request{database: t.db.Name, moment: m, text: text, parsed: parsed, id: e.next(t.ids)}
 		answers, err := e.parts(ctx, r, t.groups)
@@ -33,6 +36,22 @@ func (e *Engine) tables(ctx context.Context, s Session, parsed sql.Statement, m 
 		}
 	}
 	return &Result{}, nil
+}
+
+// qualify gives every table of a statement its database, and returns the new text. A group
+// takes a name without one for that of its own database.
+func qualify(s Session, parsed sql.Statement) string {
+	switch q := parsed.(type) {
+	case *sql.CreateChildTables:
+		for i := range q.Tables {
+			q.Tables[i].Table.Database = inDatabase(s, q.Tables[i].Table)
+		}
+	case *sql.DropTable:
+		for i := range q.Tables {
+			q.Tables[i].Table.Database = inDatabase(s, q.Tables[i].Table)
+		}
+	}
+	return parsed.String()
 }
 
 // dropped ends a DROP TABLE in one database: the groups have dropped the tables, and

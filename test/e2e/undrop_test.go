@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/test/programs"
 )
 
 const createPumps = "CREATE STABLE d.pumps (ts TIMESTAMP, n BIGINT) TAGS (site INT)"
@@ -96,4 +97,26 @@ func TestDropGraceEnds(t *testing.T) {
 		left, err := os.ReadDir(filepath.Join(h.Dir, "data", "vnode"))
 		return err == nil && len(left) == 0
 	})
+}
+
+// TestDropInTwoDatabases: a name without a database means that of the session, and no other.
+func TestDropInTwoDatabases(t *testing.T) {
+	t.Parallel()
+	h, c := single(t)
+	for _, db := range []string{"a", "b"} {
+		query(t, c, "CREATE DATABASE "+db+" VGROUPS 1")
+		query(t, c, "CREATE TABLE "+db+".x (ts TIMESTAMP, n INT)")
+		query(t, c, "CREATE TABLE "+db+".y (ts TIMESTAMP, n INT)")
+	}
+	config := client.DefaultConfig()
+	config.Database = "b"
+	refusedWith(t, programs.DialWith(t, config, h), "DROP TABLE a.x, y, b.nosuch", 0x2603, "nosuch")
+	for db, want := range map[string]string{"a": "y", "b": "x"} {
+		if got := column(t, query(t, c, "SHOW "+db+".TABLES"), "table_name"); !slices.Equal(got, []string{want}) {
+			t.Errorf("database %s has %q left, want %s", db, got, want)
+		}
+	}
+	if h.Says("DROP TABLE a.x") != 1 {
+		t.Error("the log lacks a statement that has dropped two of its three tables")
+	}
 }
