@@ -13,14 +13,15 @@ import (
 // interval and at once when something about its replicas changes. Reports are
 // kept in the master's memory only.
 type Report struct {
-	Dnode    id.Host
-	UUID     id.UUID
-	EndPoint string
-	Boot     uint64 // counts the starts of this host
-	Version  string
-	Level    level.Level `json:",omitzero"` // what its program can read
-	Cores    int
-	Started  time.Time
+	Dnode     id.Host
+	UUID      id.UUID
+	EndPoint  string
+	Boot      uint64 // counts the starts of this host
+	Version   string
+	Level     level.Level `json:",omitzero"` // what its program can read
+	Cores     int
+	FreeBytes uint64 `json:",omitzero"` // on the disk of dataDir; zero: not known
+	Started   time.Time
 	// Settings are the configuration keys that must be equal on all hosts (A38).
 	Settings map[string]string
 	// Done is the View that the host's replicas are equal to.

@@ -265,7 +265,7 @@ func (n *Node) newHost() (err error) {
 		NumOfMnodes: c.NumOfMnodes, Interval: c.StatusInterval, OfflineThreshold: c.OfflineThreshold, NewCluster: c.NewCluster,
 		JoinKey: n.config.Secrets.Join, EnrolKey: n.config.Secrets.Enrol, Version: version.Build(),
 		Cores: runtime.NumCPU(), Settings: shared, Copy: n.lineages.Copy, Hints: n.gossip,
-		Findings: n.ownFindings, Told: n.teller.Told,
+		Findings: n.ownFindings, FreeBytes: n.space.freeBytes, Told: n.teller.Told,
 	}, n.record, n.net, n.groups, n.openShard, n.log)
 	n.net.Handle(callGossip, n.gossip.answer)
 	return err

@@ -14,12 +14,14 @@ import (
 )
 
 const (
-	// purgeEvery is how often the trash is looked at. A database that is purged has left
-	// the disk by the next look.
+	// purgeEvery is how often the trash is looked at.
 	purgeEvery = time.Second
 	// longestDoubt bounds for how long the wall clock must say that a grace is over. A host
 	// that starts years ahead and is set right a minute later purges nothing.
 	longestDoubt = 10 * time.Minute
+	// tightFor is how long a disk must need room before one thing is purged for it. By then a
+	// temporary file is gone, and so is the database that was purged before.
+	tightFor = 5 * time.Second
 )
 
 // purger ends the grace of dropped databases and tables: when it is over, or when this
@@ -32,7 +34,8 @@ type purger struct {
 
 	// ---- owned by run ----
 	overdue map[sql.Dropped]time.Duration // for how long each has been seen to be
-	failing bool
+	needy   time.Duration                 // for how long the disk has needed room
+	failing map[string]bool               // databases in which a purge has failed at the last look
 }
 
 // kept is something in the trash, as one host sees it.
@@ -41,37 +44,66 @@ type kept struct {
 	until int64 // milliseconds since 1970
 	led   bool  // this host leads the group that records it, so its clock counts
 	here  bool  // it takes room on this host
+	// doubted: it may have been undropped in entries that tnode recover has given up. An
+	// operator gets another whole grace to notice.
+	doubted bool
+}
+
+// doubt is for how long k has to be overdue.
+func (k kept) doubt() time.Duration {
+	grace := time.Duration(k.until-k.ID) * time.Millisecond
+	if k.doubted {
+		return grace
+	}
+	return min(grace/10, longestDoubt)
 }
 
 func (p *purger) run(ctx context.Context) error {
-	for loop.Pause(ctx, purgeEvery) == nil {
-		p.look(ctx, time.Now())
+	for last := time.Now(); loop.Pause(ctx, purgeEvery) == nil; {
+		now := time.Now()
+		p.look(ctx, now, now.Sub(last))
+		last = now
 	}
 	return nil
 }
 
-// look purges what is due. For room it purges no more than one database: that may be enough.
-func (p *purger) look(ctx context.Context, now time.Time) {
-	overdue, tight, failed := map[sql.Dropped]time.Duration{}, p.tight(), false
-	for _, k := range p.trash() {
-		if now.UnixMilli() >= k.until {
-			overdue[k.Dropped] = p.overdue[k.Dropped] + purgeEvery
-		}
-		level, why := slog.LevelInfo, "dropGrace is over"
-		switch grace := time.Duration(k.until-k.ID) * time.Millisecond; {
-		case k.led && overdue[k.Dropped] > min(grace/10, longestDoubt):
-		case k.here && tight:
-			level, why, tight = slog.LevelWarn, "the disk needs the room", k.Of.Name != ""
-		default:
-			continue
+// look purges what is due. now is the wall clock; elapsed, since the last look, does not leap.
+func (p *purger) look(ctx context.Context, now time.Time, elapsed time.Duration) {
+	failed := map[string]bool{}
+	purge := func(k kept, level slog.Level, why string) bool {
+		if failed[k.Of.Database] { // each try may wait for a master
+			return false
 		}
 		err := p.purge(ctx, k.Dropped)
-		if err == nil {
+		if failed[k.Of.Database] = err != nil; err == nil {
 			p.log.Log(ctx, level, "dropped data is removed for good", "what", k.Dropped, "reason", why)
-		} else if !p.failing && !failed && ctx.Err() == nil {
+		} else if !p.failing[k.Of.Database] && ctx.Err() == nil {
 			p.log.Warn("dropped data can't be removed now", "what", k.Dropped, "err", err)
 		}
-		failed = failed || err != nil
+		return err == nil
+	}
+	var databases, tables []kept // that stay, and take room here
+	overdue := map[sql.Dropped]time.Duration{}
+	for _, k := range p.trash() {
+		if now.UnixMilli() >= k.until {
+			overdue[k.Dropped] = p.overdue[k.Dropped] + elapsed
+		}
+		switch {
+		case k.led && overdue[k.Dropped] > k.doubt():
+			purge(k, slog.LevelInfo, "dropGrace is over")
+		case k.here && k.Of.Name == "":
+			databases = append(databases, k)
+		case k.here:
+			tables = append(tables, k)
+		}
+	}
+	if p.needy += elapsed; !p.tight() {
+		p.needy = 0
+	}
+	for _, k := range append(databases, tables...) { // only databases free their room at once
+		if p.needy >= tightFor && purge(k, slog.LevelWarn, "the disk needs the room") {
+			p.needy = 0
+		}
 	}
 	p.overdue, p.failing = overdue, failed
 }
@@ -89,7 +121,8 @@ func (n *Node) trash() []kept {
 	var list []kept
 	view := n.host.View()
 	for _, t := range view.Trash {
-		list = append(list, kept{sql.Dropped{Of: sql.TableName{Database: t.Name}, ID: t.Dropped}, t.Until, leads(id.Mnode), slices.ContainsFunc(t.Groups, has)})
+		d := sql.Dropped{Of: sql.TableName{Database: t.Name}, ID: t.Dropped}
+		list = append(list, kept{Dropped: d, until: t.Until, led: leads(id.Mnode), here: slices.ContainsFunc(t.Groups, has)})
 	}
 	places := map[sql.Dropped]int{} // a super table is in every vgroup
 	for _, g := range view.Vgroups("") {
@@ -105,8 +138,12 @@ func (n *Node) trash() []kept {
 				continue
 			}
 			places[d] = len(list)
-			list = append(list, kept{d, t.Until, led, true})
+			list = append(list, kept{Dropped: d, until: t.Until, led: led, here: true})
 		}
+	}
+	_, survived := n.record.Recovery()
+	for i := range list {
+		list[i].doubted = survived && list[i].ID < n.began.UnixMilli()
 	}
 	slices.SortStableFunc(list, func(a, b kept) int { return cmp.Compare(a.ID, b.ID) })
 	return list

@@ -44,8 +44,8 @@ type cluster struct {
 	*alarms
 }
 
-// Vnode is this host's replica of a group, if it has one that serves clients. A host that
-// has not heard of a DROP DATABASE must not write into the trash.
+// Vnode is this host's replica of a group, if it has one that serves clients. One in the
+// trash does not, whatever the host believes that forwards to it.
 func (c cluster) Vnode(g id.Group) (*vnode.Vnode, bool) {
 	s, ok := c.Shard(g)
 	if !ok || c.View().InTrash(g) {

@@ -110,6 +110,13 @@ func nearlyLow(free, size uint64, replicas int, was bool) bool {
 	return free < least
 }
 
+// freeBytes is what was free at the last look; zero before the first.
+func (s *space) freeBytes() uint64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.mu.free
+}
+
 // tight reports whether dropped data has to go now: with less room a copy is refused, and
 // with half of it rows are.
 func (s *space) tight() bool {

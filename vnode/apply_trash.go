@@ -119,7 +119,7 @@ func (a *applier) fits(t *Table) bool {
 }
 
 // undropTables brings tables back that fit, each with the rows of its namesake. These are
-// copied, and not the old ones, as they are those of one grace at most.
+// copied, and not the old ones, as they are usually few: see UndropBytes.
 func (a *applier) undropTables(tables []*Table) error {
 	for _, t := range tables {
 		if namesake := a.state.catalog.table(t.Name); namesake != nil {

@@ -1,11 +1,16 @@
 package vnode
 
 import (
+	"context"
 	"encoding/binary"
 	"fmt"
+	"time"
+
+	"github.com/dgraph-io/badger/v4"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
 // A replay may meet the effects of later entries. It copes because a table has its name
@@ -34,6 +39,8 @@ func holdsBarrier(e consensus.Entry) bool {
 
 // barrier applies the entry of a barrier.
 func (a *applier) barrier(e consensus.Entry) ([]outcome, error) {
+	a.state.barrierEdges.Add(1)
+	defer a.state.barrierEdges.Add(1)
 	if err := a.sync(); err != nil {
 		return nil, err
 	}
@@ -73,4 +80,28 @@ func (a *applier) sync() error {
 		return fmt.Errorf("apply to group %d: %w", a.state.cfg.Group, err)
 	}
 	return nil
+}
+
+// loadBarrier reads where a replay begins. A process that was killed may have left the record
+// in the page cache only: it is synced before later entries build on it.
+func (s *state) loadBarrier(txn *badger.Txn, checkpointed id.Index) (err error) {
+	if s.barrier, err = readIndex(txn, keyBarrier); err != nil || s.barrier <= checkpointed {
+		return err
+	}
+	return s.sync()
+}
+
+// view opens a view of the store that shows every barrier wholly or not at all.
+func (s *state) view(ctx context.Context) (*badger.Txn, error) {
+	for {
+		edges := s.barrierEdges.Load()
+		txn := s.db.NewTransaction(false)
+		if edges%2 == 0 && edges == s.barrierEdges.Load() {
+			return txn, nil
+		}
+		txn.Discard()
+		if err := loop.Pause(ctx, time.Millisecond); err != nil {
+			return nil, err
+		}
+	}
 }

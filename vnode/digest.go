@@ -39,7 +39,10 @@ func (v *Vnode) Digest(ctx context.Context) (Digest, error) {
 	}
 	ctx, done := s.during(ctx)
 	defer done()
-	txn := s.db.NewTransaction(false)
+	txn, err := s.view(ctx)
+	if err != nil {
+		return Digest{}, err
+	}
 	defer txn.Discard()
 	p, err := readPosition(txn)
 	if err != nil {

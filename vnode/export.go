@@ -49,7 +49,10 @@ func (v *Vnode) Export(ctx context.Context, read func(context.Context, *Export) 
 	}
 	ctx, done := on.during(ctx)
 	defer done()
-	txn := on.db.NewTransaction(false)
+	txn, err := on.view(ctx)
+	if err != nil {
+		return err
+	}
 	defer txn.Discard()
 	at, err := readPosition(txn)
 	if err != nil {

@@ -204,7 +204,9 @@ func (m *merger) replace(keys [][]byte, rows *sql.Rows, stamps *rowStamps) error
 		block := m.enc.appendBlock(nil, rows, from, to, m.schema.Version, &own)
 		first, last := rows.Timestamps[from], rows.Timestamps[to-1]
 		class := spanClass(first, last)
-		m.t.widen(class)
+		if err := m.widen(class); err != nil {
+			return err
+		}
 		h, err := parseHead(block)
 		if err != nil {
 			return err
@@ -232,6 +234,20 @@ func (m *merger) replace(keys [][]byte, rows *sql.Rows, stamps *rowStamps) error
 	if err := txn.Commit(); err != nil {
 		return fmt.Errorf("commit: %w", err)
 	}
+	return nil
+}
+
+// widen lets readers look for longer blocks. The store has the class first: inserts do not
+// write one that the table has, and this merge may yet be given up.
+func (m *merger) widen(class uint32) error {
+	if class <= m.t.span.Load() {
+		return nil
+	}
+	err := m.compactor.state.db.Update(func(txn *badger.Txn) error { return txn.Set(appendSpanKey(nil, m.t.id, class), nil) })
+	if err != nil {
+		return fmt.Errorf("note length of blocks: %w", err)
+	}
+	m.t.widen(class)
 	return nil
 }
 

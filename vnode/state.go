@@ -29,11 +29,12 @@ type state struct {
 	floor id.Index     // applied when the store was opened
 	whole bool         // the store was closed well, or is a copy: nothing below floor is missing
 
-	catalog   *catalog     // written by Apply
-	dedup     *dedupWindow // written by Apply
-	executed  []executed   // owned by Apply
-	barrier   id.Index     // owned by Apply: see barrier.go
-	compactor *compactor
+	catalog      *catalog      // written by Apply
+	dedup        *dedupWindow  // written by Apply
+	executed     []executed    // owned by Apply
+	barrier      id.Index      // owned by Apply: see barrier.go
+	barrierEdges atomic.Uint64 // counts begins and ends of barriers: odd while one is applied
+	compactor    *compactor
 
 	// applied is written by Apply, and read by everybody.
 	applied  atomic.Pointer[position]
@@ -102,7 +103,7 @@ func (s *state) load() error {
 		return err
 	}
 	s.whole = max(checkpointed, s.start) == p.index
-	if s.barrier, err = readIndex(txn, keyBarrier); err != nil {
+	if err := s.loadBarrier(txn, checkpointed); err != nil {
 		return err
 	}
 	var rest []objectID

@@ -1,11 +1,13 @@
 package vnode
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/golden"
@@ -281,4 +283,21 @@ func TestTrashFormats(t *testing.T) {
 	if err != nil || o.name != "t" || o.trashed != 9 || o.grace != grace {
 		t.Errorf("got %+v, %v", o, err)
 	}
+}
+
+// TestNoViewOfHalfABarrier asks for a digest at each sync of a barrier: it has to wait.
+func TestNoViewOfHalfABarrier(t *testing.T) {
+	v, _ := droppedAndMadeAnew(t)
+	s := v.current.Load()
+	sync := s.sync
+	s.sync = func() error {
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
+		defer cancel()
+		if d, err := v.Digest(ctx); err == nil {
+			t.Errorf("got %+v in the middle of an undrop", d)
+		}
+		return sync()
+	}
+	write(t, v, Undrop{Name: "s", Dropped: 1})
+	s.sync = sync
 }

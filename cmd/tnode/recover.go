@@ -171,6 +171,8 @@ func printLosses(out io.Writer, losses []recovery.Loss) {
 		name := l.Database
 		if name == "" {
 			name = "(metadata)"
+		} else if l.Dropped {
+			name += " (dropped: UNDROP it to keep it)"
 		}
 		lost := "nothing that was acknowledged"
 		switch {

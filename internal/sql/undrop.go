@@ -61,12 +61,13 @@ func (s *Undrop) String() string {
 
 func (s *Purge) String() string { return "PURGE " + s.Dropped.String() }
 
-// Needs implements Statement: an account may bring back what it may drop.
+// Needs implements Statement: an account may bring back what it may drop and read.
+// A grant on a namesake would open the old rows otherwise.
 func (s *Undrop) Needs() []Need {
 	if s.Of.Name == "" {
 		return super
 	}
-	return []Need{s.Of.whole(RightWrite)}
+	return []Need{s.Of.whole(RightWrite), s.Of.whole(RightRead)}
 }
 
 // Needs implements Statement: only a super user makes a drop final.

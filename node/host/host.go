@@ -43,6 +43,8 @@ type Config struct {
 	// Findings is what this host finds wrong with itself, for its reports; nil:
 	// nothing ever. It must not wait.
 	Findings func() []alarm.Finding
+	// FreeBytes is what is free on the disk of DataDir; nil: not known. It must not wait.
+	FreeBytes func() uint64
 	// Told is which alarms this host has told people of as the mnode master; nil: nobody
 	// is ever told.
 	Told  func() []alarm.Told

@@ -33,6 +33,7 @@ type DnodeRow struct {
 	EndPoint      string
 	Vnodes        int
 	Cores         int
+	FreeBytes     uint64 // on its disk at its last report; zero: not known
 	Status        DnodeStatus
 	Role          string // any, arb
 	Created       time.Time

@@ -141,6 +141,9 @@ func (h *Host) Report() mnode.Report {
 		Version: h.cfg.Version, Level: level.Newest, Cores: h.cfg.Cores, Settings: h.cfg.Settings, Secret: self.Number,
 		History: h.View().News(self.Dnode, h.groups.History()), Done: id.Index(h.done.Load()), Seen: h.View().Index, Clock: time.Now(),
 	}
+	if h.cfg.FreeBytes != nil {
+		r.FreeBytes = h.cfg.FreeBytes()
+	}
 	if h.cfg.Findings != nil {
 		r.Findings = h.cfg.Findings()
 	}

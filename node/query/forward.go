@@ -244,7 +244,7 @@ func (e *Engine) runPart(ctx context.Context, r *request) (*part, error) {
 	case *sql.CreateTable, *sql.CreateChildTables, *sql.DropTable:
 		return e.tablesPart(ctx, v, r)
 	case *sql.Undrop, *sql.Purge:
-		return untrashPart(ctx, v, r.id, untrashOf(q))
+		return e.untrashPart(ctx, v, r.id, untrashOf(q))
 	}
 	return nil, unsupported("forwarding of " + r.text)
 }

@@ -16,6 +16,7 @@ import (
 type Loss struct {
 	Group    id.Group
 	Database string
+	Dropped  bool     // the database is in the trash, as far as this host has heard
 	Kept     id.Index // entries that this host has
 	// Counted: the arbitrator has told how far it goes. Then Least and Most are
 	// the entries that are lost for certain and at worst.
@@ -99,7 +100,7 @@ func (r *StoppedHost) Losses(ctx context.Context) ([]Loss, error) {
 	var list []Loss
 	for _, g := range r.groups {
 		known, _ := r.view.Group(g.Group)
-		l := Loss{Group: g.Group, Database: known.Database, Kept: g.Last.Index}
+		l := Loss{Group: g.Group, Database: known.Database, Dropped: r.view.InTrash(g.Group), Kept: g.Last.Index}
 		l.count(g, positions)
 		list = append(list, l)
 	}
