@@ -20,6 +20,9 @@ import (
 )
 
 func TestMain(m *testing.M) {
+	if os.Getenv("LISTEN_FDS") != "" { // started by a test, which needs no programs here
+		os.Exit(m.Run())
+	}
 	os.Exit(programs.Main(m, "../.."))
 }
 

@@ -187,6 +187,9 @@ func watch(ctx, life context.Context, server *arbitrator.Server, log *slog.Logge
 // activity is a line for whoever asks systemd.
 func activity(s arbitrator.Status) string {
 	line := fmt.Sprintf("votes for %d clusters", len(s.Clusters))
+	if len(s.Clusters) == 1 {
+		line = "votes for 1 cluster"
+	}
 	if s.Disk.State != arbitrator.DiskOK {
 		line += "; disk " + s.Disk.String()
 	}
@@ -196,9 +199,13 @@ func activity(s arbitrator.Status) string {
 	return line
 }
 
+// activated are the sockets that systemd has opened. They are kept for the life of the process:
+// the garbage collector closes a file that nobody holds.
+var activated = sync.OnceValue(func() []*os.File { return activation.Files(false) })
+
 // listen opens the port, or takes the one that systemd has opened (tarbitratord.socket).
 func listen(addr string) (net.Listener, error) {
-	if given := activation.Files(false); len(given) > 0 {
+	if given := activated(); len(given) > 0 {
 		return net.FileListener(given[0]) // a copy: the directory may begin anew
 	}
 	l, err := net.Listen("tcp", addr)
