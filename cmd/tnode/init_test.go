@@ -2,11 +2,13 @@ package main
 
 import (
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/test/tty"
 )
 
 // The same line is typed on both hosts. Each finds out who it is, and what stood in its file
@@ -42,6 +44,24 @@ func TestInit(t *testing.T) {
 	}
 	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("mode %v, error %v: want as before", info.Mode(), err)
+	}
+}
+
+// On a terminal it asks for what the command line does not say.
+func TestInitAsks(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "tnode.cfg")
+	user, program := tty.Open(t)
+	if _, err := user.WriteString("203.0.113.1 127.0.0.1\n203.0.113.3\n"); err != nil {
+		t.Fatal(err)
+	}
+	tool := exec.Command(os.Args[0], "init", "-c", path)
+	tool.Env, tool.Stdin = append(os.Environ(), "RUN_AS_TNODE=1"), program
+	if out, err := tool.CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	got, _, err := readConfig(path)
+	if err != nil || got.FirstEp != "203.0.113.1:6030" || got.FQDN != "127.0.0.1" || got.Arbitrator != "203.0.113.3:6042" {
+		t.Errorf("error %v, configuration\n%v", err, got)
 	}
 }
 
