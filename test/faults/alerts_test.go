@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/test/rig"
 )
@@ -39,17 +40,22 @@ func TestFaultsFireTheirAlerts(t *testing.T) {
 		{"both data hosts die", func() { cl.kill(rig.A, rig.B) }, func() { cl.start(rig.A, rig.B) }, []string{"NobodyAnswers"}},
 	} {
 		t.Log(fault.name)
+		cl.whole()
+		began := time.Now()
 		fault.begin()
 		p.awaitFiring(fault.alerts...)
 		if i == 0 { // the panel of alarms has something to show
 			p.draws("../../packaging/grafana/dashboard.json")
+		}
+		if got := p.fired(time.Since(began)); !slices.Equal(got, fault.alerts) {
+			t.Errorf("%s: %v have fired, want %v", fault.name, got, fault.alerts)
 		}
 		fault.end()
 		p.awaitFiring()
 		all = append(all, fault.alerts...)
 	}
 	slices.Sort(all)
-	if ever := p.names(`count by (alertname) (count_over_time(ALERTS{alertstate="firing"}[1h]))`); !slices.Equal(ever, slices.Compact(all)) {
+	if ever := p.fired(time.Hour); !slices.Equal(ever, slices.Compact(all)) {
 		t.Errorf("alerts in all the time: %v, want %v", ever, slices.Compact(all))
 	}
 }
@@ -108,6 +114,11 @@ func (p *prometheus) awaitFiring(want ...string) {
 		got = p.names(`count by (alertname) (ALERTS{alertstate="firing"})`)
 		return slices.Equal(got, want) && got != nil
 	})
+}
+
+// fired are the alerts that have fired lately, if only for a moment.
+func (p *prometheus) fired(within time.Duration) []string {
+	return p.names(fmt.Sprintf(`count by (alertname) (count_over_time(ALERTS{alertstate="firing"}[%dms]))`, within.Milliseconds()))
 }
 
 // draws waits until every panel of a dashboard shows something.
