@@ -43,7 +43,8 @@ func keyCommand(usage cli.OnUsageErrorFunc) *cli.Command {
 
   --enrol-key %[1]s
 
-and type this on each data host, as the user that runs tnode, before you start that:
+(for the service: TARBITRATOR_ENROL_KEY in /etc/default/tarbitrator) and type this on each
+data host, as root or as the user that runs tnode, before you start that:
 
   (umask 077; echo '%[2]s' > %[3]s)
   echo 'enrolKey %[3]s' >> %[4]s
