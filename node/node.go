@@ -18,6 +18,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/keyfile"
 	"github.com/tarbitrator/tarbitrator/internal/membership"
+	"github.com/tarbitrator/tarbitrator/internal/probe"
 	"github.com/tarbitrator/tarbitrator/internal/version"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 	"github.com/tarbitrator/tarbitrator/node/api"
@@ -268,6 +269,8 @@ func (n *Node) newHost() (err error) {
 		Findings: n.ownFindings, FreeBytes: n.space.freeBytes, Told: n.teller.Told,
 	}, n.record, n.net, n.groups, n.openShard, n.log)
 	n.net.Handle(callGossip, n.gossip.answer)
+	cluster := func() id.Cluster { return n.record.Identity().Cluster }
+	n.net.HandleAll(probe.Method, probe.Host{Config: c.Config, Cluster: cluster, Now: time.Now}.Answer)
 	return err
 }
 

@@ -2,16 +2,22 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"io"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/tarbitrator/tarbitrator/arbitrator"
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/cli/doctor"
 )
 
 // leastRoom is what the votes of many clusters take.
 const leastRoom = 64 << 20
+
+// resolveWithin bounds the questions to the name server, for all hosts together.
+const resolveWithin = 5 * time.Second
 
 // doctorCommand looks at this machine before, or while, it is an arbitrator.
 func doctorCommand(onUsageError cli.OnUsageErrorFunc, flags ...cli.Flag) *cli.Command {
@@ -25,7 +31,7 @@ func doctorCommand(onUsageError cli.OnUsageErrorFunc, flags ...cli.Flag) *cli.Co
 			if c.Args().Present() {
 				return usageError("doctor takes no argument, got %q", c.Args().First())
 			}
-			conf, err := parse(c)
+			conf, err := target(c)
 			if err != nil {
 				return err
 			}
@@ -44,14 +50,13 @@ func examine(ctx context.Context, w io.Writer, conf config, json bool) (int, err
 	var list []doctor.Finding
 	switch st, err := fetch(ctx, conf.http); {
 	case err != nil: // it does not run, or is another program
-		f, _ := doctor.Listen(conf.listen, "--port or --bind")
-		list = append(list, f, doctor.Finding{Check: "service", Level: doctor.Warning, What: "tarbitrator does not run here", Next: "systemctl enable --now tarbitratord"})
+		list = append(list, doctor.Listen(conf.listen, "--port or --bind"), doctor.Finding{Check: "service", Level: doctor.Warning, What: "tarbitrator does not run here", Next: "systemctl enable --now tarbitratord"})
 	default:
 		list = append(list, doctor.Finding{Check: "service", What: activity(st)})
 		if st.Open {
 			list = append(list, doctor.Finding{Check: "enrolment", Level: doctor.Warning, What: "anybody who reaches " + conf.listen + " may enrol a cluster", Next: "tarbitrator key says how to close it"})
 		}
-		list = append(list, away(st)...)
+		list = append(list, troubles(ctx, st)...)
 	}
 	list = append(list, doctor.Disk(conf.dataDir, leastRoom)...)
 	show := doctor.Print
@@ -61,12 +66,21 @@ func examine(ctx context.Context, w io.Writer, conf config, json bool) (int, err
 	return int(doctor.Worst(list)), show(w, list)
 }
 
-// away names the hosts that should be connected and are not.
-func away(st arbitrator.Status) (list []doctor.Finding) {
+// troubles are the alarms of an arbitrator that runs, and the data hosts on its own machine.
+func troubles(ctx context.Context, st arbitrator.Status) (list []doctor.Finding) {
+	for _, f := range st.Findings() {
+		level := doctor.Warning
+		if f.Code.Level() == alarm.Critical {
+			level = doctor.Critical
+		}
+		list = append(list, doctor.Finding{Check: "clusters", Level: level, What: fmt.Sprintf("%s %s: %s", f.Code, f.Object, f.What), Next: f.Next})
+	}
+	ctx, cancel := context.WithTimeout(ctx, resolveWithin)
+	defer cancel()
 	for _, c := range st.Clusters {
 		for _, h := range c.Hosts {
-			if !h.Connected && !h.Awaited {
-				list = append(list, doctor.Finding{Check: "hosts", Level: doctor.Warning, What: h.EndPoint + " is not connected", Next: "is it up? tnode doctor there says more"})
+			if h.Connected && doctor.OnThisMachine(ctx, h.EndPoint) {
+				list = append(list, doctor.SharedMachine(h.EndPoint))
 			}
 		}
 	}

@@ -14,7 +14,6 @@ import (
 	"os"
 	"os/signal"
 	"runtime"
-	"slices"
 	"strconv"
 	"syscall"
 
@@ -108,7 +107,7 @@ func app() *cli.App {
 				if c.Args().Present() {
 					return usageError("status takes no argument, got %q", c.Args().First())
 				}
-				conf, err := parse(c)
+				conf, err := target(c)
 				if err != nil {
 					return err
 				}
@@ -137,7 +136,7 @@ type config struct {
 // parse reads the flags, given before or after a subcommand's name.
 func parse(c *cli.Context) (config, error) {
 	for _, outer := range c.Lineage() {
-		if slices.ContainsFunc(outer.LocalFlagNames(), func(name string) bool { return slices.Contains([]string{"port", "http", "bind", "data-dir"}, name) }) {
+		if namesPlace(outer) {
 			c = outer
 			break
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net"
 
 	"github.com/urfave/cli/v2"
@@ -13,6 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/cli/doctor"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/node/api"
+	"github.com/tarbitrator/tarbitrator/node/host"
 )
 
 // doctorCommand looks at this machine before, or while, it is a data host.
@@ -37,7 +39,14 @@ func doctorCommand() *cli.Command {
 			if err != nil {
 				return err
 			}
-			list := doctor.Host(c.Context, config, pid, func(ctx context.Context) (*client.Status, error) { return ownStatus(ctx, config) })
+			who, err := host.ReadIdentity(config.DataDir)
+			list := doctor.Host{
+				Config: config, Cluster: who.Cluster, PID: pid,
+				Status: func(ctx context.Context) (*client.Status, error) { return ownStatus(ctx, config) },
+			}.Examine(c.Context)
+			if err != nil && !errors.Is(err, fs.ErrNotExist) {
+				list = append(list, doctor.Finding{Check: "disk", Level: doctor.Critical, What: err.Error(), Next: "tnode start says what to do"})
+			}
 			show := doctor.Print
 			if c.Bool("json") {
 				show = doctor.JSON

@@ -123,6 +123,9 @@ func (c Code) kind() kind {
 	return kind{}
 }
 
+// Level is that of all alarms with this code.
+func (c Code) Level() Level { return c.kind().level }
+
 // Finding is something wrong, seen at one look. Texts carry no number that
 // changes by itself: an alarm that lasts reads the same all the time.
 type Finding struct {

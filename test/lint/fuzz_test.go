@@ -33,6 +33,7 @@ var notFuzzed = map[string]string{
 	"internal/owner.known":                  fromSystem,
 	"node.usableMemory":                     fromSystem,
 	"node.memTotal":                         fromSystem,
+	"internal/cli/doctor.call":              plainJSON,
 	"cmd/tarbitrator.fetch":                 plainJSON,
 	"internal/cli/backups.Tool.shards":      plainJSON,
 	"internal/cli/backups.load.send":        plainJSON,

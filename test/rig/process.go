@@ -22,7 +22,7 @@ type process struct {
 
 // Start starts one program in its namespace.
 func (r *Rig) Start(name string) error {
-	words := []string{filepath.Join(r.bin, "tnode"), "start", "-c", r.conf(name)}
+	words := []string{filepath.Join(r.bin, "tnode"), "start", "-c", r.ConfigFile(name)}
 	if name == Arbitrator {
 		words = append([]string{filepath.Join(r.bin, "tarbitrator"), "--data-dir", filepath.Join(r.data(name), dataName)}, r.flags...)
 	}
@@ -46,6 +46,12 @@ func (r *Rig) Start(name string) error {
 	}()
 	r.procs[name] = p
 	return nil
+}
+
+// Command is any other program in the network of a machine.
+func (r *Rig) Command(name string, words ...string) *exec.Cmd {
+	words = r.net.in(name, words...)
+	return exec.Command(words[0], words[1:]...)
 }
 
 // Running reports whether a machine's program was started and has not ended.

@@ -106,7 +106,7 @@ func (r *Rig) layOut(name string, ownDisk bool) error {
 		"dataDir " + filepath.Join(r.data(name), dataName), "logDir " + r.LogDir(name),
 		"arbitrator " + r.net.address(Arbitrator) + ":6042",
 	}, r.config...)
-	if err := os.WriteFile(r.conf(name), []byte(strings.Join(lines, "\n")+"\n"), 0o600); err != nil {
+	if err := os.WriteFile(r.ConfigFile(name), []byte(strings.Join(lines, "\n")+"\n"), 0o600); err != nil {
 		return fmt.Errorf("write configuration: %w", err)
 	}
 	return nil
@@ -126,7 +126,8 @@ func (r *Rig) LogDir(name string) string {
 	return filepath.Join(r.dir, "log-"+name)
 }
 
-func (r *Rig) conf(name string) string { return filepath.Join(r.dir, name+".cfg") }
+// ConfigFile is the configuration of a data host.
+func (r *Rig) ConfigFile(name string) string { return filepath.Join(r.dir, name+".cfg") }
 
 // Up starts everything, makes a cluster of it, and waits until its metadata is on
 // both hosts.

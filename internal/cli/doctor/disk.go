@@ -51,7 +51,7 @@ func Disk(dir string, least uint64) []Finding {
 			"a write to %s is safe after %v, and every statement waits for that", there, took.Round(time.Millisecond)))
 	}
 	if len(list) == 0 {
-		list = append(list, fine("disk", "%s has %d GB free, and a write is safe after %v", dir, free>>30, took.Round(10*time.Microsecond)))
+		list = append(list, fine("disk", "%s has %.1f GB free, and a write is safe after %v", dir, float64(free)/(1<<30), took.Round(10*time.Microsecond)))
 	}
 	return list
 }

@@ -3,18 +3,21 @@ package doctor
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"net"
-	"net/http"
-	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/probe"
 )
 
 // TestFaults has each fault really there, and looks for what the operator is told.
@@ -22,6 +25,7 @@ func TestFaults(t *testing.T) {
 	here := conf.Default()
 	here.FQDN, here.DataDir = "127.0.0.1", t.TempDir()
 	here.FirstEp, here.SecondEp = here.EndPoint(), "127.0.0.2:6030"
+	here = here.Resolve("")
 	for _, c := range []struct {
 		name  string
 		look  func(t *testing.T, c conf.Config) []Finding
@@ -44,35 +48,34 @@ func TestFaults(t *testing.T) {
 		{"a port is taken", func(t *testing.T, c conf.Config) []Finding {
 			c.HTTPPort = listen(t, "127.0.0.1")
 			c.Bind = "127.0.0.1"
-			return ports(c, false)
+			list, release := ports(c, false)
+			release()
+			return list
 		}, Critical, "address already in use"},
-		{"nothing runs on the other host", func(_ *testing.T, c conf.Config) []Finding { return peers(t.Context(), c) }, Critical, "nothing listens on 127.0.0.2:6030"},
+		{"nothing runs on the other host", func(_ *testing.T, c conf.Config) []Finding {
+			return Host{Config: c}.otherHost(t.Context(), c.SecondEp, peer.Secret{})
+		}, Critical, "nothing listens on 127.0.0.2:6030"},
 		{"the other host's clock is wrong", func(t *testing.T, c conf.Config) []Finding {
-			wrong := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-				w.Header().Set("Date", time.Now().Add(-time.Hour).UTC().Format(http.TimeFormat))
-			}))
-			t.Cleanup(wrong.Close)
-			return []Finding{clock(t.Context(), wrong.Listener.Addr().String())}
-		}, Warning, "is -1h0m0s off"},
-		{"two hosts and no arbitrator", func(_ *testing.T, c conf.Config) []Finding { return arbitrator(t.Context(), c) }, Critical, "the other stops serving"},
+			other := answering(t, probe.Host{Config: c, Cluster: func() id.Cluster { return 0 }, Now: func() time.Time { return time.Now().Add(-time.Hour) }})
+			return Host{Config: c, Cluster: 1}.otherHost(t.Context(), other, peer.Secret{})[1:2]
+		}, Warning, "is -1h0m"},
+		{"two hosts and no arbitrator", func(_ *testing.T, c conf.Config) []Finding {
+			return Host{Config: c}.arbitrator(t.Context(), peer.Secret{})
+		}, Critical, "the other stops serving"},
 		{"an arbitrator that does not run", func(_ *testing.T, c conf.Config) []Finding {
 			c.Arbitrator = "127.0.0.3:6042"
-			return arbitrator(t.Context(), c)
+			return Host{Config: c}.arbitrator(t.Context(), peer.Secret{})
 		}, Critical, "nothing listens on 127.0.0.3:6042"},
 		{"an arbitrator on a data host", func(_ *testing.T, c conf.Config) []Finding {
 			c.SecondEp, c.Arbitrator = "203.0.113.1:6030", "203.0.113.1:6042"
-			return arbitrator(t.Context(), c)
+			return Host{Config: c}.arbitrator(t.Context(), peer.Secret{})
 		}, Critical, "two of three are gone"},
 		{"a full disk", func(_ *testing.T, c conf.Config) []Finding { return Disk(c.DataDir, 1<<62) }, Critical, "MB free"},
 		{"a directory that takes nothing", func(_ *testing.T, _ conf.Config) []Finding { return Disk("/proc/self", 0) }, Critical, "takes no file"},
 		{"a directory that is not there yet", func(_ *testing.T, c conf.Config) []Finding { return Disk(filepath.Join(c.DataDir, "a/b"), 0) }, Fine, "a write is safe after"},
-		{"a host with an alarm", func(_ *testing.T, c conf.Config) []Finding {
-			return Host(t.Context(), c, os.Getpid(), func(context.Context) (*client.Status, error) {
-				return &client.Status{Service: "full", Alarms: []client.Alarm{{Code: "DEFAULT_PASSWORD", Level: "warning", Object: "user root", Next: "type ALTER USER"}}}, nil
-			})
-		}, Critical, "DEFAULT_PASSWORD"},
 		{"a host that is in no cluster", func(_ *testing.T, c conf.Config) []Finding {
-			return Host(t.Context(), c, os.Getpid(), func(context.Context) (*client.Status, error) { return nil, errors.New("type CREATE DNODE") })
+			refuses := func(context.Context) (*client.Status, error) { return nil, errors.New("type CREATE DNODE") }
+			return Host{Config: c, PID: os.Getpid(), Status: refuses}.Examine(t.Context())
 		}, Critical, "type CREATE DNODE"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -102,4 +105,19 @@ func listen(t *testing.T, address string) uint16 {
 		t.Fatal(err)
 	}
 	return uint16(n)
+}
+
+// answering runs the port of another host, and returns its end point. It is no process of its
+// own, because all processes of a machine have one clock.
+func answering(t *testing.T, h probe.Host) string {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	n := peer.NewNet(peer.Config{Key: peer.NewKey()}, peer.Identity{}, slog.New(slog.DiscardHandler))
+	n.HandleAll(probe.Method, h.Answer)
+	var running sync.WaitGroup
+	running.Go(func() { _ = n.Run(t.Context(), l) })
+	t.Cleanup(running.Wait)
+	return l.Addr().String()
 }

@@ -2,11 +2,16 @@ package doctor
 
 import (
 	"context"
+	"errors"
+	"io/fs"
+	"slices"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/keyfile"
 )
 
 // leastRoom is what a host with a few vgroups takes before the first row, and keeps free.
@@ -15,23 +20,48 @@ const leastRoom = 1 << 30
 // leastFiles is what a host needs for its connections, its log and its stores.
 const leastFiles = 4096
 
-// Host looks at a data host. pid is its process, if it runs; ask then returns what it says of
-// its cluster.
-func Host(ctx context.Context, c conf.Config, pid int, ask func(context.Context) (*client.Status, error)) []Finding {
-	list := names(ctx, c)
-	list = append(list, ports(c, pid != 0)...)
-	list = append(list, peers(ctx, c)...)
-	list = append(list, arbitrator(ctx, c)...)
-	list = append(list, Disk(c.DataDir, leastRoom)...)
-	list = append(list, files(pid))
-	if pid == 0 {
-		return append(list, warning("cluster", "systemctl enable --now tnoded, or tnode start", "tnode does not run here"))
+// Host is the data host on this machine.
+type Host struct {
+	Config  conf.Config
+	Cluster id.Cluster // that its data directory belongs to; zero: none
+	PID     int        // zero: it does not run
+	// Status asks the host what it knows of its cluster, if it runs.
+	Status func(context.Context) (*client.Status, error)
+}
+
+// Examine runs all checks of a data host.
+func (h Host) Examine(ctx context.Context) []Finding {
+	var service []Finding
+	if h.PID == 0 {
+		service = []Finding{warning("cluster", "systemctl enable --now tnoded, or tnode start", "tnode does not run here")}
+	} else if s, err := h.Status(ctx); err != nil {
+		service = []Finding{critical("cluster", "", "%v", err)}
+	} else {
+		service = cluster(s)
+		for _, m := range s.Machines {
+			if m.Name == "arbitrator" { // ALTER CLUSTER may have named another than the file
+				h.Config.Arbitrator = m.EndPoint
+			}
+		}
 	}
-	s, err := ask(ctx)
+	return slices.Concat(names(ctx, h.Config), h.network(ctx), Disk(h.Config.DataDir, leastRoom), []Finding{files(h.PID)}, service)
+}
+
+// network looks at the ports of this host and at the other machines.
+func (h Host) network(ctx context.Context) []Finding {
+	list, release := ports(h.Config, h.PID != 0)
+	defer release()
+	keys, err := keyfile.Configured(h.Config)
+	if errors.Is(err, fs.ErrPermission) { // the service gets them from systemd
+		return append(list, warning("keys", "run this as root", "the other machines are not asked: %v", err))
+	}
 	if err != nil {
-		return append(list, critical("cluster", "", "%v", err))
+		return append(list, critical("keys", "correct the file, or the line that names it", "tnode does not start with this: %v", err))
 	}
-	return append(list, cluster(s)...)
+	for _, endPoint := range others(h.Config) {
+		list = append(list, h.otherHost(ctx, endPoint, keys.Join)...)
+	}
+	return append(list, h.arbitrator(ctx, keys.Enrol)...)
 }
 
 // cluster takes over what a host that runs knows itself: its alarms say what to do.

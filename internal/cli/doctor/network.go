@@ -2,16 +2,18 @@ package doctor
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
-	"net/http"
 	"slices"
 	"strconv"
 	"strings"
 	"syscall"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 )
 
@@ -44,114 +46,47 @@ func names(ctx context.Context, c conf.Config) (list []Finding) {
 	return list
 }
 
-// ports looks whether this host can listen where it is to, unless it does already.
-func ports(c conf.Config, runs bool) (list []Finding) {
+// ports looks whether this host can listen where it is to, unless it does already. It keeps
+// the ports until release, so that the other host can try the way back.
+func ports(c conf.Config, runs bool) (list []Finding, release func()) {
 	if runs {
-		return []Finding{fine("ports", "tnode runs here and has its ports")}
+		return []Finding{fine("ports", "tnode runs here and has its ports")}, func() {}
 	}
+	var held []net.Listener
 	for _, p := range []struct {
 		key  string
 		port uint16
 	}{{"serverPort", c.ServerPort}, {"gossipPort", c.GossipPort}, {"httpPort", c.HTTPPort}} {
-		if f, taken := Listen(c.Listen(p.port), p.key); taken {
-			list = append(list, f)
+		l, err := net.Listen("tcp", c.Listen(p.port))
+		if err != nil {
+			list = append(list, taken(c.Listen(p.port), p.key, err))
+			continue
 		}
+		held = append(held, l)
 	}
 	if len(list) == 0 {
 		list = append(list, fine("ports", "%d, %d and %d are free", c.ServerPort, c.GossipPort, c.HTTPPort))
 	}
-	return list
+	return list, func() {
+		for _, l := range held {
+			_ = l.Close() // it has served
+		}
+	}
 }
 
 // Listen tries an address that a program is to listen on; key is what sets it.
-func Listen(address, key string) (f Finding, taken bool) {
+func Listen(address, key string) Finding {
 	l, err := net.Listen("tcp", address)
-	if err == nil {
-		_ = l.Close() // it has served
-		return fine("ports", "%s is free", address), false
+	if err != nil {
+		return taken(address, key, err)
 	}
+	_ = l.Close() // it has served
+	return fine("ports", "%s is free", address)
+}
+
+func taken(address, key string, err error) Finding {
 	_, port, _ := net.SplitHostPort(address)
-	return critical("ports", fmt.Sprintf("stop what has it (ss -ltnp 'sport = :%s'), or set %s", port, key), "nothing can listen on %s: %v", address, cause(err)), true
-}
-
-// peers tries the ports of the other data host, and compares clocks.
-func peers(ctx context.Context, c conf.Config) (list []Finding) {
-	for _, endPoint := range others(c) {
-		name := hostOf(endPoint)
-		closed := false
-		for _, there := range []string{endPoint, onPort(name, c.GossipPort), onPort(name, c.HTTPPort)} {
-			if _, err := reach(ctx, there); err != nil {
-				closed = true
-				list = append(list, unreachable("other host", there, "tnode", err))
-			}
-		}
-		if !closed {
-			list = append(list, fine("other host", "%s answers on all its ports; type tnode doctor there, too, for the way back", name))
-			list = append(list, clock(ctx, onPort(name, c.HTTPPort)))
-		}
-	}
-	return list
-}
-
-// maxSkew is where NOW begins to differ so much that users see it. Nothing breaks beyond.
-const maxSkew = 2 * time.Second
-
-// clock compares this machine's with that of another, which tells the time in every answer.
-func clock(ctx context.Context, endPoint string) Finding {
-	ctx, cancel := context.WithTimeout(ctx, within)
-	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+endPoint+"/-/ping", nil)
-	if err != nil {
-		return warning("clock", "", "that of %s can't be asked for: %v", endPoint, err)
-	}
-	began := time.Now()
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		return warning("clock", "", "%s did not say its time: %v", endPoint, cause(err))
-	}
-	_ = resp.Body.Close() // only its head is of use
-	said, err := http.ParseTime(resp.Header.Get("Date"))
-	if err != nil {
-		return warning("clock", "", "%s did not say its time: %v", endPoint, err)
-	}
-	// It says whole seconds, cut off: half a second more is the best guess.
-	skew := said.Add(time.Second / 2).Sub(began.Add(time.Since(began) / 2))
-	if skew.Abs() > maxSkew {
-		return warning("clock", "run a time service on all machines, chrony for example",
-			"%s is %v off: NOW depends on the host that takes a statement", hostOf(endPoint), skew.Round(time.Second))
-	}
-	return fine("clock", "within %v of that of %s", maxSkew, hostOf(endPoint))
-}
-
-// slowArbitrator is a round trip from which a change of master takes longer than it should.
-const slowArbitrator = 250 * time.Millisecond
-
-// arbitrator looks whether there is one that can help.
-func arbitrator(ctx context.Context, c conf.Config) []Finding {
-	others := others(c)
-	if c.Arbitrator == "" {
-		if len(others) == 1 {
-			return []Finding{critical("arbitrator", "install tarbitrator on a third machine: tnode init --arbitrator HOST ... on both hosts",
-				"none is configured: when one of two hosts dies the other stops serving")}
-		}
-		return nil
-	}
-	at := lookupFirst(ctx, hostOf(c.Arbitrator))
-	for _, endPoint := range append(others, c.EndPoint()) {
-		if at != nil && at.Equal(lookupFirst(ctx, hostOf(endPoint))) && !loopback(at) {
-			return []Finding{critical("arbitrator", "move it to a third machine: docs/operate/replace-the-arbitrator.md",
-				"it runs on the machine of data host %s: when that one dies two of three are gone, and nothing serves", hostOf(endPoint))}
-		}
-	}
-	took, err := reach(ctx, c.Arbitrator)
-	switch {
-	case err != nil:
-		return []Finding{unreachable("arbitrator", c.Arbitrator, "tarbitrator", err)}
-	case took > slowArbitrator:
-		return []Finding{warning("arbitrator", "put it nearer, if there is a choice",
-			"%s is %v away, there and back: a change of master takes four times that on top of the usual", c.Arbitrator, took.Round(time.Millisecond))}
-	}
-	return []Finding{fine("arbitrator", "%s answers, %v away", c.Arbitrator, took.Round(100*time.Microsecond))}
+	return critical("ports", fmt.Sprintf("stop what has it (ss -ltnp 'sport = :%s'), or set %s", port, key), "nothing can listen on %s: %v", address, cause(err))
 }
 
 // unreachable says what a failure to connect means: refused and silent have other causes.
@@ -163,19 +98,42 @@ func unreachable(check, endPoint, program string, err error) Finding {
 	return critical(check, "is that machine up? Then let port "+port+" through its firewall, and through those on the way", "%s does not answer: %v", endPoint, cause(err))
 }
 
-// reach connects, and returns how long the way there and back is.
-func reach(ctx context.Context, endPoint string) (time.Duration, error) {
-	ctx, cancel := context.WithTimeout(ctx, within)
-	defer cancel()
-	if _, err := lookup(ctx, hostOf(endPoint)); err != nil {
-		return 0, err // and the time that takes is not the way
-	}
-	began := time.Now()
-	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", endPoint)
+// reach connects, and returns the address that the name has led to.
+func reach(ctx context.Context, endPoint string) (address string, err error) {
+	conn, err := (&net.Dialer{Timeout: within}).DialContext(ctx, "tcp", endPoint)
 	if err != nil {
-		return 0, err
+		return "", err
 	}
-	return time.Since(began), conn.Close()
+	return conn.RemoteAddr().String(), conn.Close()
+}
+
+// roundTrip is how long the way to an end point and back is: the best of three, as a slow name
+// server or a busy moment is no distance.
+func roundTrip(ctx context.Context, endPoint string) (best time.Duration, err error) {
+	best = within
+	for range 3 {
+		began := time.Now()
+		if endPoint, err = reach(ctx, endPoint); err != nil {
+			return 0, err
+		}
+		best = min(best, time.Since(began))
+	}
+	return best, nil
+}
+
+// call asks a host or an arbitrator as a guest. Both sides prove key, unless it is zero.
+func call(ctx context.Context, endPoint string, key peer.Secret, method string, request, answer any) error {
+	ctx, cancel := context.WithTimeout(ctx, 3*within) // a handshake takes several round trips
+	defer cancel()
+	body, err := json.Marshal(request)
+	if err != nil {
+		return err
+	}
+	guest := peer.NewNet(peer.Config{Key: peer.NewKey()}, peer.Identity{}, slog.New(slog.DiscardHandler))
+	if body, err = guest.CallAddr(ctx, endPoint, key, method, body); err != nil {
+		return err
+	}
+	return json.Unmarshal(body, answer)
 }
 
 // others are the data hosts of the configuration but this one.

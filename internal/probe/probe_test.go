@@ -1,0 +1,41 @@
+package probe
+
+import (
+	"context"
+	"encoding/json"
+	"testing"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+)
+
+// Whatever is asked, a host dials only what its own configuration names.
+func FuzzAnswer(f *testing.F) {
+	f.Add(`{"end_point":"127.0.0.2:6030","gossip_port":6031}`)
+	f.Add(`{"end_point":"127.0.0.2:6030","gossip_port":22}`)
+	f.Add(`{"end_point":"127.0.0.2:22","gossip_port":6031}`)
+	f.Add(`{"end_point":"127.0.0.9:6030","settings":{"timezone":"UTC"}}`)
+	f.Add(`{}`)
+	c := conf.Default()
+	c.FirstEp = "127.0.0.2:6030"
+	h := Host{Config: c.Resolve("127.0.0.1"), Cluster: func() id.Cluster { return 1 }, Now: time.Now}
+	f.Fuzz(func(t *testing.T, request string) {
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel() // no packet leaves
+		body, err := h.Answer(ctx, peer.Remote{}, []byte(request))
+		if err != nil {
+			return
+		}
+		var a Answer
+		if err := json.Unmarshal(body, &a); err != nil {
+			t.Fatal(err)
+		}
+		for _, d := range a.Back {
+			if d.Address != "127.0.0.2:6030" && d.Address != "127.0.0.2:6031" {
+				t.Errorf("%s made it dial %s", request, d.Address)
+			}
+		}
+	})
+}

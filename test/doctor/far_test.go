@@ -1,0 +1,62 @@
+package doctor
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// farAddress is a machine's own ports, seen over a long line.
+const farAddress = "10.79.0.2"
+
+func TestFarHost(t *testing.T) {
+	s := newSite(t)
+	s.set(a, "electionTimeout", "200ms")
+	s.start(a)
+	s.longLine(a, 120*time.Millisecond)
+	s.set(a, "secondEp", farAddress)
+	s.finds(a, "critical", "after 100ms of silence")
+	s.set(a, "electionTimeout", "500ms")
+	s.set(a, "waitReplicaTimeout", "400ms")
+	s.finds(a, "ok", farAddress+" answers")
+}
+
+func TestFarArbitrator(t *testing.T) {
+	s := newSite(t)
+	s.start(a) // it only has to take connections
+	s.longLine(a, 1100*time.Millisecond)
+	s.set(a, "arbitrator", farAddress+":6030")
+	s.finds(a, "critical", "elections wait 1s")
+}
+
+// longLine gives a machine a TUN device that returns each packet late, with its addresses
+// swapped, which leaves the checksums right. Not every kernel has netem.
+func (s site) longLine(name string, roundTrip time.Duration) {
+	device := fmt.Sprint("far", roundTrip.Milliseconds())
+	fd, err := unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
+	s.must(err)
+	request, err := unix.NewIfreq(device)
+	s.must(err)
+	request.SetUint16(unix.IFF_TUN | unix.IFF_NO_PI)
+	s.must(unix.IoctlIfreq(fd, unix.TUNSETIFF, request))
+	line := os.NewFile(uintptr(fd), device)
+	s.t.Cleanup(func() { line.Close() })
+	s.must(exec.Command("ip", "link", "set", device, "netns", s.Namespace(name)).Run())
+	s.sh(name, "ip address add 10.79.0.1/24 dev "+device+"; ip link set "+device+" up")
+	go func() {
+		for {
+			packet := make([]byte, 1500)
+			n, err := line.Read(packet)
+			if err != nil {
+				return
+			}
+			from, to := (*[4]byte)(packet[12:]), (*[4]byte)(packet[16:])
+			*from, *to = *to, *from
+			time.AfterFunc(roundTrip/2, func() { _, _ = line.Write(packet[:n]) })
+		}
+	}()
+}
