@@ -3,7 +3,8 @@
 # rpm has no such step.
 set -e
 if [ "$1" = purge ]; then
-	rm -rf /var/lib/tarbitrator
+	dir=/var/lib/tarbitrator
+	if mountpoint -q $dir; then find $dir -mindepth 1 -delete; else rm -rf $dir; fi
 	rm -f /etc/systemd/system/*.wants/tarbitratord.*
 fi
 if [ -d /run/systemd/system ]; then

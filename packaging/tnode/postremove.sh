@@ -3,7 +3,9 @@
 # rpm has no such step.
 set -e
 if [ "$1" = purge ]; then
-	rm -rf /var/lib/tnode /var/log/tnode
+	for dir in /var/lib/tnode /var/log/tnode; do
+		if mountpoint -q $dir; then find $dir -mindepth 1 -delete; else rm -rf $dir; fi
+	done
 	rm -f /etc/systemd/system/*.wants/tnoded.*
 fi
 if [ -d /run/systemd/system ]; then
