@@ -16,7 +16,7 @@ demo: build ## a whole pair on this machine, with real failovers, under a minute
 test: ## fast tests: no root, no network, under three minutes
 	$(GO) test -skip PowerCut ./...
 
-check: build lint test race demo sim powercut faults replace upgrade test-packages chaos stale ## what CI runs, under twenty minutes
+check: build lint test race demo sim powercut faults doctors replace upgrade test-packages chaos stale ## what CI runs, under twenty minutes
 
 # Those below test/ are left out: they run the programs as users have them, or one thread.
 race: ## the same tests under the race detector
@@ -54,6 +54,9 @@ stale: build ## plant stale reads into a copy of the programs: chaos must find t
 faults: ## every row of docs/operate/faults.md on real programs (root)
 	$(GO) test -count=1 ./test/faults -rig -parallel 3
 
+doctors: ## each mistake of a set-up is made, and has to be found (root, strace)
+	$(GO) test -count=1 ./test/doctor -rig -parallel 4
+
 replace: ## hosts, disks, arbitrators and replicas replaced, on real programs
 	$(GO) test -count=1 ./test/e2e -run "Restore|Recover|ThreeLost|Replace|Replica|Threshold|Wiped|Fire|(Three|Four)Hosts|Absence|HalfOpen|FarArbitrator|ElectionTimeouts" -long -parallel 3
 
@@ -66,14 +69,15 @@ record-version: ## keep a version for "make upgrade" to begin with: REV= (else t
 deb rpm: ## packages of both programs for amd64 and arm64, in bin/packages
 	packaging/build bin/packages $@
 
-install: build ## the files of both packages: DESTDIR=
-	packaging/stage tnode bin "$(DESTDIR)"
-	packaging/stage tarbitrator bin "$(DESTDIR)"
-	install -D -m 644 packaging/tnode/tnode.cfg "$(DESTDIR)/usr/share/doc/tnode/tnode.cfg"
+install: PROGRAMS = bin
+install: build ## the files of both packages; a configuration that is there stays: DESTDIR=
+	packaging/stage tnode "$(PROGRAMS)" "$(DESTDIR)"
+	packaging/stage tarbitrator "$(PROGRAMS)" "$(DESTDIR)"
+	@echo "next, for the users and the services: systemd-sysusers && systemctl daemon-reload"
 
 test-packages: ## install, crash, upgrade and remove the packages on three machines with systemd (root, Debian)
-	@if [ "$$(id -u)" = 0 ] && command -v systemd-nspawn mmdebstrap lintian rpm >/dev/null; then packaging/test; \
-	else echo "test-packages: skipped, it needs root and apt-get install systemd-container mmdebstrap lintian rpm"; fi
+	@if [ "$$(id -u)" = 0 ]; then packaging/test; \
+	else echo "test-packages: skipped, it needs root (containers)"; fi
 
 bench: build ## every figure of docs/benchmarks: hot paths, consensus, faults, copies, a backup, the arbitrator's cost, 300 power cuts, planted bugs (root, an idle machine)
 	$(GO) test -run xxx -bench . -benchtime 1s ./internal/sql ./internal/wal ./consensus ./vnode ./node/api/rest
@@ -95,4 +99,4 @@ $(LINTER): tools/go.mod
 	cd tools && $(GO) build -trimpath -o bin/ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 	touch $@
 
-.PHONY: help build demo test check race lint sim fuzz powercut faults replace upgrade record-version failovers chaos stale bench deb rpm install test-packages
+.PHONY: help build demo test check race lint sim fuzz powercut faults doctors replace upgrade record-version failovers chaos stale bench deb rpm install test-packages

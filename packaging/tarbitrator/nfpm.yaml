@@ -15,8 +15,10 @@ description: |
   clusters.
 contents:
   - {src: "${STAGE}/root/usr", expand: true, dst: /usr, type: tree}
-  - {src: packaging/tarbitrator/default, dst: /etc/default/tarbitrator, type: config|noreplace, file_info: {mode: 0644}}
+  - {src: "${STAGE}/root/etc/default/tarbitrator", expand: true, dst: /etc/default/tarbitrator, type: config|noreplace, file_info: {mode: 0644}}
   - {dst: /etc/tarbitrator, type: dir, file_info: {mode: 0755}}
+  - {src: "${STAGE}/root/tarbitrator.8.gz", expand: true, dst: /usr/share/man/man8/tarbitrator.8.gz, type: doc, packager: rpm, file_info: {mode: 0644}}
+  - {src: LICENSE, dst: /usr/share/licenses/tarbitrator/LICENSE, type: license, packager: rpm, file_info: {mode: 0644}}
 scripts:
   postinstall: packaging/tarbitrator/postinstall.sh
   preremove: packaging/tarbitrator/preremove.sh
@@ -25,4 +27,5 @@ deb:
   compression: xz
 rpm:
   compression: xz
+  group: Applications/Databases
   buildhost: reproducible

@@ -14,7 +14,9 @@ description: |
   any one of the three may die, and the rest serves on within a second.
 contents:
   - {src: "${STAGE}/root/usr", expand: true, dst: /usr, type: tree}
-  - {src: packaging/tnode/tnode.cfg, dst: /etc/tnode/tnode.cfg, type: config|noreplace, file_info: {mode: 0644}}
+  - {src: "${STAGE}/root/etc/tnode/tnode.cfg", expand: true, dst: /etc/tnode/tnode.cfg, type: config|noreplace, file_info: {mode: 0644}}
+  - {src: "${STAGE}/root/tnode.8.gz", expand: true, dst: /usr/share/man/man8/tnode.8.gz, type: doc, packager: rpm, file_info: {mode: 0644}}
+  - {src: LICENSE, dst: /usr/share/licenses/tnode/LICENSE, type: license, packager: rpm, file_info: {mode: 0644}}
 scripts:
   postinstall: packaging/tnode/postinstall.sh
   preremove: packaging/tnode/preremove.sh
@@ -23,4 +25,5 @@ deb:
   compression: xz
 rpm:
   compression: xz
+  group: Applications/Databases
   buildhost: reproducible

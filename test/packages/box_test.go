@@ -22,6 +22,8 @@ type boxes struct {
 	t        *testing.T
 	dir      string
 	leader   map[string]int // process 1 of each box that is up
+	version  string         // commands are typed among its packages: now or next
+	printed  string         // by all that was typed from the manual
 }
 
 // boot starts three machines with nothing on them but the packages.
@@ -31,7 +33,7 @@ func boot(t *testing.T) *boxes {
 		b.layOut(name)
 		if !b.up(name) { // nothing of ours is on it yet
 			said, _ := os.ReadFile(b.console(name))
-			t.Skipf("this machine runs no container with a systemd of its own: %s", said)
+			t.Fatalf("systemd-nspawn boots no container on this machine: %s", said)
 		}
 	}
 	return b
@@ -46,7 +48,7 @@ func lay(t *testing.T) *boxes {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = cables.Close() })
-	return &boxes{Rig: cables, t: t, dir: dir, leader: map[string]int{}}
+	return &boxes{Rig: cables, t: t, dir: dir, leader: map[string]int{}, version: "now"}
 }
 
 // outside is the start of a command line that acts on the mounts of who has started this
@@ -69,8 +71,8 @@ func (b *boxes) root(name string) string { return filepath.Join(b.dir, name, "ro
 // version are in /root/now, those of a later one in /root/next.
 func (b *boxes) layOut(name string) {
 	b.t.Helper()
-	upper, work, root := filepath.Join(b.dir, name, "upper"), filepath.Join(b.dir, name, "work"), b.root(name)
-	for _, dir := range []string{upper, work, root, filepath.Join(upper, "root/now"), filepath.Join(upper, "root/next"), filepath.Join(upper, "etc")} {
+	upper, disk, root := filepath.Join(b.dir, name, "upper"), filepath.Join(b.dir, name, "disk"), b.root(name)
+	for _, dir := range []string{disk, root, filepath.Join(upper, "root/now"), filepath.Join(upper, "root/next"), filepath.Join(upper, "etc")} {
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			b.t.Fatal(err)
 		}
@@ -85,21 +87,22 @@ func (b *boxes) layOut(name string) {
 		}
 	}
 	for _, from := range []string{"now", "next"} {
-		packages, err := filepath.Glob(b.built("packages/" + from + "/*"))
+		packages, err := filepath.Glob(b.built("packages/" + from + "/*.deb"))
 		if err != nil || len(packages) == 0 {
 			b.t.Fatalf("no packages (make test-packages makes them): %v", err)
 		}
 		b.do(append(append([]string{"cp", "-t"}, filepath.Join(upper, "root", from)), packages...)...)
 	}
-	b.do(append(outside, "mount", "-t", "overlay", "overlay", "-o",
-		fmt.Sprintf("lowerdir=%s,upperdir=%s,workdir=%s", b.built("debian"), upper, work), root)...)
+	// In memory: on one disk, dpkg on one machine would stall the syncs of all others.
+	b.do(append(outside, "sh", "-ec", `mount -t tmpfs -o size=4G disk "$1"; cp -a "$2" "$1/upper"; mkdir "$1/work"
+		mount -t overlay overlay -o "lowerdir=$3,upperdir=$1/upper,workdir=$1/work" "$4"`, "sh", disk, upper, b.built("debian"), root)...)
 	b.t.Cleanup(func() {
 		if b.t.Failed() {
 			console, err := os.ReadFile(b.console(name))
 			b.t.Logf("console of %s: %s %v", name, console, err)
 		}
 		b.crash(name)
-		b.do(append(outside, "umount", root)...)
+		b.do(append(outside, "umount", root, disk)...)
 	})
 }
 
@@ -175,7 +178,7 @@ func alive(pid int) bool {
 func (b *boxes) try(name, line string) (string, error) {
 	ctx, cancel := context.WithTimeout(b.t.Context(), time.Minute)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, "nsenter", "-t", fmt.Sprint(b.leader[name]), "-a", "sh", "-ec", "cd /root/now; "+line)
+	cmd := exec.CommandContext(ctx, "nsenter", "-t", fmt.Sprint(b.leader[name]), "-a", "bash", "-o", "pipefail", "-ec", "cd /root/"+b.version+"; "+line)
 	cmd.Env = []string{"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "LANG=C.UTF-8", "DEBIAN_FRONTEND=noninteractive"}
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out

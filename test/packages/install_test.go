@@ -1,106 +1,151 @@
 package packages
 
 import (
-	"fmt"
 	"os"
 	"regexp"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/test/rig"
 )
 
 func TestMain(m *testing.M) { os.Exit(rig.Tests(m)) }
 
-// page finds who types what on a page of the manual: "On `a`:" and a block of shell.
-var page = regexp.MustCompile("(?s)On `([abw])`[^`]*?:\n\n```sh\n(.*?)```")
+// What an installation may take.
+const (
+	maxCommands = 5               // on each machine
+	firstWrite  = 3 * time.Minute // from bare machines to a row on both hosts
+)
 
-// admission is the statement that lets the second host in.
-var admission = regexp.MustCompile(`CREATE DNODE '[^']*' PROOF '[0-9a-f-]*'`)
-
-// install does what the page says.
-func install(b *boxes) {
-	b.t.Helper()
-	follow(b, "install.md", 4)
-}
-
-// follow does what a page says on each machine, word for word, but for the proof, which nobody
-// can know before, and the password, which is asked for.
-func follow(b *boxes, name string, blocks int) {
-	b.t.Helper()
-	text, err := os.ReadFile("../../docs/operate/" + name)
-	if err != nil {
-		b.t.Fatal(err)
-	}
-	found := page.FindAllStringSubmatch(string(text), -1)
-	if len(found) != blocks {
-		b.t.Fatalf("found %d blocks of shell for a machine in %s, want %d", len(found), name, blocks)
-	}
-	statement := ""
-	for _, block := range found {
-		for line := range strings.Lines(block[2]) {
-			line = strings.TrimSpace(line)
-			switch {
-			case line == "tnode password":
-				line = "echo '" + rig.Password + "' | " + line
-			case strings.Contains(line, "PROOF"):
-				line = admission.ReplaceAllLiteralString(line, statement)
-			}
-			out, err := b.try(block[1], line)
-			b.t.Logf("%s# %s\n%s", block[1], line, out)
-			if err != nil && line != "tnode status" { // which fails while a host is in no cluster
-				b.t.Fatalf("%s# %s\n%s%v", block[1], line, out, err)
-			}
-			if found := admission.FindString(out); found != "" {
-				statement = found
-			}
+// installed boots three machines and follows the page. The database plant has one row then,
+// in the table p1.
+func installed(t *testing.T) (*boxes, *client.Client) {
+	t.Helper()
+	b := boot(t)
+	began, typed := time.Now(), map[string]int{}
+	for _, k := range b.page("install.md") {
+		b.follow(k)
+		if typed[k.machine] += len(k.lines); k.heading == "Install" && typed[k.machine] > maxCommands {
+			t.Errorf("%d commands on %s, want %d at most", typed[k.machine], k.machine, maxCommands)
 		}
 	}
+	clients := b.clients()
+	for _, name := range []string{rig.A, rig.B} {
+		b.wait("the first row on "+name, func() bool { return b.rows(clients, name) == 1 })
+	}
+	took := time.Since(began)
+	t.Logf("from bare machines to the first replicated write: %v", took)
+	if took > firstWrite {
+		t.Errorf("want less than %v", firstWrite)
+	}
+	b.whole(clients)
+	return b, clients
 }
 
-func TestInstall(t *testing.T) {
-	b := boot(t)
-	began := time.Now()
-	install(b)
-	t.Logf("from bare machines to the first database: %v", time.Since(began))
-	for _, name := range rig.Everybody { // what a service may do beyond its work: 0 to 10
-		b.sh(name, "systemd-analyze verify --man=no "+program(name)+"d.service && systemd-analyze security --threshold=15 "+program(name)+"d")
+// rows counts those on a host's own disk.
+func (b *boxes) rows(c *client.Client, name string) (sum uint64) {
+	replicas, _ := c.Vnodes(b.t.Context(), b.EndPoint(name)) // none while it does not answer
+	for _, r := range replicas {
+		sum += r.Rows
 	}
-	b.whole(b.clients())
+	return sum
+}
+
+// TestManual follows the pages for a cluster that is well, one after the other.
+func TestManual(t *testing.T) {
+	b, clients := installed(t)
+	b.checkServices()
+	b.followArbitrator(clients)
+	b.followBackup(clients)
 	for _, name := range rig.Everybody {
-		b.wait("a doctor to find nothing on "+name, func() bool {
-			out, err := b.try(name, program(name)+" doctor")
-			return err == nil || strings.Count(out, "warning") == 1 && strings.Contains(out, "anybody who reaches") // w has no key
-		})
+		b.says(name, program(name)+" doctor && echo nothing found", "nothing found")
 	}
-	for name, says := range map[string]string{"a": "serves: master of", "b": "serves: master of 0", "w": "votes for 1 clusters"} {
-		b.wait("the status of "+name, func() bool {
-			return strings.Contains(b.sh(name, "systemctl show -p StatusText "+program(name)+"d"), says)
-		})
-	}
+	b.follow(b.page("monday.md")...)
 
-	// The same host under another name.
-	clients := b.clients()
-	follow(b, "move.md", 2)
+	b.follow(b.page("move.md")...)
 	b.whole(clients)
-	if hosts := must(t, clients, "SHOW DNODES"); !strings.Contains(fmt.Sprint(hosts.Data), "b2.example.com:6030") {
-		t.Errorf("b has moved, and is shown as %v", hosts.Data)
-	}
+	b.says(rig.A, "tnode sql -s 'SHOW DNODES'", "b2.example.com:6030")
+	b.checkAlertCommand(clients)
+}
 
-	// A program of the operator's is run by the service, shut in as that is.
+// checkServices looks at the units as systemd sees them.
+func (b *boxes) checkServices() {
+	for name, status := range map[string]string{rig.A: "serves: master of", rig.Arbitrator: "votes for 1 cluster;"} {
+		unit := program(name) + "d"
+		if out := b.sh(name, "systemd-analyze verify --man=no /usr/lib/systemd/system/"+unit+".*"); strings.Contains(out, unit) {
+			b.t.Errorf("systemd-analyze verify: %s", out) // an unknown key leaves its exit code 0
+		}
+		b.sh(name, "systemd-analyze security --threshold=15 "+unit) // an exposure of 1.5, of 10
+		b.says(name, "systemctl show -p StatusText "+unit, status)
+	}
+	b.says(rig.B, "journalctl -u tnoded PRIORITY=6 DNODE=2", "member of a cluster")
+	b.says(rig.B, "journalctl -u tnoded PRIORITY=4", "not in the cluster yet")
+	b.says(rig.Arbitrator, "journalctl DATA_DIR=/var/lib/tarbitrator", "arbitrator started")
+}
+
+func (b *boxes) followArbitrator(clients *client.Client) {
+	const w = rig.Arbitrator
+	whole := func() { b.whole(clients) }
+	b.followChecked("arbitrator.md",
+		func() { // the key is root's, and the service has it all the same
+			b.says(w, "stat -c '%U %a' /etc/tarbitrator/enrol.key", "root 600")
+			b.says(w, "tarbitrator status", "with the key")
+			b.whole(clients)
+		},
+		whole, whole,
+		func() {
+			if page, err := b.Get(rig.A, "http://"+b.MetricsEndPoint()+"/metrics"); !strings.Contains(page, "tarbitrator_") {
+				b.t.Errorf("metrics from another machine: %q, %v", page, err)
+			}
+		},
+		func() { // the hosts connect to the socket, and that starts the service
+			b.sh(w, "systemctl stop tarbitratord.service")
+			b.says(w, "tarbitrator status", "with the key")
+			b.whole(clients)
+		},
+		func() { must(b.t, clients, "INSERT INTO plant.p1 VALUES (NOW, 22.5)") },
+		whole,
+	)
+	// The tools find a service that is not where it is by default.
+	b.sh(w, "echo TARBITRATOR_HTTP=127.0.0.1:7043 >>/etc/default/tarbitrator; systemctl restart tarbitratord; tarbitrator status")
+	b.whole(clients)
+}
+
+// mistake is what the page of backups supposes before a block.
+var mistake = regexp.MustCompile("After `(DROP [^`]+)`[^`]*$")
+
+func (b *boxes) followBackup(clients *client.Client) {
+	// There is no fourth machine: what is sent to it stays here.
+	b.sh(rig.A, `printf '#!/bin/sh\nexec sh -c "$2"\n' >/usr/bin/ssh; chmod +x /usr/bin/ssh`)
+	mistakes := 0
+	for _, k := range b.page("backup.md") {
+		if m := mistake.FindStringSubmatch(k.intro); m != nil {
+			must(b.t, clients, m[1])
+			mistakes++
+		}
+		b.follow(k)
+		if rows := must(b.t, clients, "SELECT * FROM plant.p1"); len(rows.Data) != 2 {
+			b.t.Errorf("after %q: %d rows, want 2", k.lines, len(rows.Data))
+		}
+	}
+	if mistakes == 0 {
+		b.t.Error("the page names no DROP to recover from")
+	}
+	b.whole(clients)
+}
+
+// checkAlertCommand has the service, shut in as it is, run a program of the operator's.
+func (b *boxes) checkAlertCommand(clients *client.Client) {
 	for _, name := range []string{rig.A, rig.B} {
 		b.sh(name, `printf '#!/bin/sh\necho "$ALERT_CODE" >>/var/lib/tnode/told\n' >/etc/tnode/tell; chmod +x /etc/tnode/tell
 			tnode init --set alertCommand=/etc/tnode/tell --arbitrator w.example.com a.example.com b2.example.com; systemctl restart tnoded`)
 		b.whole(clients)
 	}
-	b.sh("w", "systemctl stop tarbitratord")
+	b.sh(rig.Arbitrator, "systemctl stop tarbitratord.socket tarbitratord")
 	b.wait("the operator to be told of the arbitrator", func() bool {
-		out := ""
-		for _, name := range []string{rig.A, rig.B} {
-			told, _ := b.try(name, "cat /var/lib/tnode/told")
-			out += told
-		}
-		return strings.Contains(out, "ARBITRATOR_UNREACHABLE")
+		told, _ := b.try(b.master(clients), "cat /var/lib/tnode/told")
+		return strings.Contains(told, "ARBITRATOR_UNREACHABLE")
 	})
 }

@@ -1,9 +1,8 @@
 package packages
 
 import (
-	"fmt"
-	"os/exec"
-	"path/filepath"
+	"flag"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
@@ -14,27 +13,30 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/rig"
 )
 
+var seed = flag.Uint64("seed", rand.Uint64(), "of the order in which machines boot after a power cut")
+
 // TestLife does to a cluster what happens to machines in a year, while somebody writes. The
 // services come back by themselves every time, and no acknowledged row is lost.
 func TestLife(t *testing.T) {
-	b := boot(t)
-	install(b)
-	clients := b.clients()
+	b, clients := installed(t)
 	must(t, clients, "CREATE TABLE plant.t (ts TIMESTAMP, n BIGINT)")
-	b.whole(clients)
+	const master = "" // whoever that is by then
 	l := load.Start(t, clients, "plant.t")
 	for _, step := range []struct {
 		what, name string
 		do         func(name string)
 	}{
-		{"the master's process is killed", "a", b.signal("KILL")},
+		{"the master's process is killed", master, b.signal("KILL")},
 		{"the arbitrator's process is killed", "w", b.signal("KILL")},
-		{"a host's process hangs, until the watchdog ends it", "b", b.signal("STOP")},
+		{"the master's process hangs, until the watchdog ends it", master, b.signal("STOP")},
 		{"the arbitrator's process hangs", "w", b.signal("STOP")},
-		{"a host loses power", "b", b.restart},
+		{"the master loses power", master, b.restart},
 		{"the arbitrator loses power", "w", b.restart},
-		{"a host is stopped and started", "a", func(name string) { b.sh(name, "systemctl restart tnoded") }},
+		{"the master is stopped and started", master, func(name string) { b.sh(name, "systemctl restart tnoded") }},
 	} {
+		if step.name == master {
+			step.name = b.master(clients)
+		}
 		began, before := time.Now(), b.process(step.name)
 		step.do(step.name)
 		b.wait("another process on "+step.name, func() bool { p := b.process(step.name); return p != before && p != "0" })
@@ -47,108 +49,29 @@ func TestLife(t *testing.T) {
 	for _, name := range rig.Everybody {
 		b.crash(name)
 	}
-	for _, name := range []string{"b", "w", "a"} {
+	order := slices.Clone(rig.Everybody)
+	rand.New(rand.NewPCG(*seed, 0)).Shuffle(len(order), func(i, j int) { order[i], order[j] = order[j], order[i] })
+	t.Logf("they come back in the order %v; again: packaging/test -run TestLife -seed %d", order, *seed)
+	for _, name := range order {
 		b.start(name)
 	}
 	b.whole(clients)
 	l.Check()
 }
 
-// TestUpgrade replaces the packages of one machine after the other while somebody writes. A
-// configuration that was changed stays.
-func TestUpgrade(t *testing.T) {
-	b := boot(t)
-	install(b)
-	clients := b.clients()
-	must(t, clients, "CREATE TABLE plant.t (ts TIMESTAMP, n BIGINT)")
-	b.sh("a", "echo '# ours' >> /etc/tnode/tnode.cfg")
-	b.whole(clients)
-	l := load.Start(t, clients, "plant.t")
-	for _, step := range []struct{ name, dir string }{{"w", "next"}, {"b", "next"}, {"a", "next"}, {"b", "now"}, {"b", "next"}} {
-		program := program(step.name)
-		before := b.process(step.name)
-		b.sh(step.name, fmt.Sprintf("dpkg -i --force-confold ../%s/%s_*.deb", step.dir, program))
-		b.whole(clients)
-		if b.process(step.name) == before {
-			t.Errorf("%s still runs the old program", step.name)
+// master is the data host that leads everything.
+func (b *boxes) master(c *client.Client) (name string) {
+	b.t.Helper()
+	b.wait("one host to lead everything", func() bool {
+		s, err := c.Status(b.t.Context(), b.EndPoint(rig.A))
+		for i := 0; err == nil && i < 2; i++ {
+			if m := s.Machines[i]; m.Leads == m.Groups {
+				name = rig.Everybody[i]
+			}
 		}
-		longest := l.Longest()
-		t.Logf("%s has the package in %s: clients waited %v at most", step.name, step.dir, longest.Round(time.Millisecond))
-		if longest > stall {
-			t.Errorf("clients waited %v for %s", longest, step.name)
-		}
-	}
-	l.Check()
-	if config := b.sh("a", "cat /etc/tnode/tnode.cfg"); !strings.HasSuffix(config, "# ours\n") || !strings.Contains(config, "\nfqdn ") {
-		t.Errorf("the configuration was replaced:\n%s", config)
-	}
-}
-
-// stall is longer than any hand-over, even on a busy machine.
-const stall = 5 * time.Second
-
-// TestUninstall: who removes a package keeps the data, and the host goes on when it is there
-// again. Who purges it means it.
-func TestUninstall(t *testing.T) {
-	b := boot(t)
-	install(b)
-	clients := b.clients()
-	must(t, clients, "CREATE TABLE plant.t (ts TIMESTAMP, n BIGINT)")
-	b.whole(clients)
-	b.sh("b", "dpkg -r tnode")
-	if out, err := b.try("b", "systemctl is-active tnoded"); err == nil {
-		t.Errorf("the service runs without its package: %s", out)
-	}
-	must(t, clients, "INSERT INTO plant.t VALUES (1700000000000, 1)")
-	b.sh("b", "dpkg -i tnode_*.deb && systemctl start tnoded")
-	b.whole(clients)
-	b.sh("b", "dpkg -P tnode")
-	if rows := must(t, clients, "SELECT n FROM plant.t"); len(rows.Data) != 1 {
-		t.Errorf("a alone has %d rows, want 1", len(rows.Data))
-	}
-	b.sh("w", "dpkg -P tarbitrator")
-	for name, dirs := range map[string]string{"b": "/var/lib/tnode /var/log/tnode /etc/tnode", "w": "/var/lib/tarbitrator /etc/default/tarbitrator"} {
-		if out, _ := b.try(name, "ls -d "+dirs+" 2>/dev/null"); out != "" {
-			t.Errorf("%s is purged, and still has %s", name, out)
-		}
-	}
-}
-
-// TestRPM installs, upgrades and removes the same with rpm. It finds no systemd that runs, and
-// has to leave that alone.
-func TestRPM(t *testing.T) {
-	if _, err := exec.LookPath("rpm"); err != nil {
-		t.Skip("needs rpm: apt-get install rpm")
-	}
-	b := lay(t)
-	b.layOut("a")
-	root := b.root("a")
-	rpm := func(words ...string) {
-		b.do(append(append(outside[:len(outside):len(outside)], "rpm", "--root", root), words...)...)
-	}
-	in := func(line string) string {
-		out, err := exec.Command(outside[0], append(outside[1:], "chroot", root, "sh", "-ec", line)...).CombinedOutput()
-		if err != nil {
-			t.Errorf("%s: %v\n%s", line, err, out)
-		}
-		return string(out)
-	}
-	rpm("--initdb")
-	packages := func(from string) []string {
-		found, err := filepath.Glob(b.built("packages/" + from + "/*.rpm"))
-		if err != nil || len(found) != 2 {
-			t.Fatalf("packages %q, error %v", found, err)
-		}
-		return found
-	}
-	rpm(append([]string{"-i", "--nodeps"}, packages("now")...)...)
-	in("id tnode; id tarbitrator; tnode --version; echo '# ours' >> /etc/tnode/tnode.cfg")
-	rpm(append([]string{"-U", "--nodeps"}, packages("next")...)...)
-	if out := in("tnode --version; tail -n1 /etc/tnode/tnode.cfg"); !strings.Contains(out, "next") || !strings.Contains(out, "# ours") {
-		t.Errorf("after the upgrade: %s", out)
-	}
-	rpm("-e", "tnode", "tarbitrator")
-	in("test ! -e /usr/bin/tnode; grep -q ours /etc/tnode/tnode.cfg.rpmsave")
+		return name != ""
+	})
+	return name
 }
 
 // program is what a machine runs. Its service has one letter more.

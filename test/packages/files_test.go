@@ -1,0 +1,66 @@
+package packages
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// here runs a line of shell on this machine, in the root of the source.
+func here(t *testing.T, line string) string {
+	t.Helper()
+	cmd := exec.Command("sh", "-ec", line)
+	cmd.Dir = "../.."
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		t.Fatalf("%s\n%s%v", line, out, err)
+	}
+	return string(out)
+}
+
+func TestTwoBuildsHaveTheSameBytes(t *testing.T) {
+	here(t, "diff -r bin/packages/now bin/packages/again")
+}
+
+// What they may find stands in packaging/lintian-overrides and packaging/rpmlint.toml.
+func TestLinters(t *testing.T) {
+	t.Parallel()
+	here(t, "lintian --fail-on error,warning --allow-root bin/packages/now/*.deb")
+	here(t, "packaging/rpmlint bin/packages/now/*.rpm")
+}
+
+func TestArbitratorIsSmallAndNeedsNothing(t *testing.T) {
+	const maxBytes = 8_000_000
+	files, err := filepath.Glob("../../bin/packages/now/tarbitrator*")
+	if err != nil || len(files) != 2 {
+		t.Fatalf("packages %q, error %v: want a deb and an rpm", files, err)
+	}
+	for _, file := range files {
+		info, err := os.Stat(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if info.Size() >= maxBytes {
+			t.Errorf("%s has %d bytes, want less than %d", file, info.Size(), maxBytes)
+		}
+	}
+	for need := range strings.Lines(here(t, "cd bin/packages/now; dpkg-deb -f tarbitrator*.deb Depends Pre-Depends; rpm -qpR tarbitrator*.rpm")) {
+		if !strings.HasPrefix(need, "rpmlib(") {
+			t.Errorf("it depends on %s", need)
+		}
+	}
+}
+
+// "make install" puts the files of the packages in place, and keeps a configuration that is there.
+func TestMakeInstall(t *testing.T) {
+	packaged, installed := t.TempDir(), t.TempDir()
+	here(t, "for p in bin/packages/now/*.deb; do dpkg-deb -x $p "+packaged+"; done")
+	install := "make --old-file=build install PROGRAMS=" + packaged + "/usr/bin DESTDIR=$(realpath --relative-to=. " + installed + ")"
+	here(t, install)
+	here(t, "diff -r -x lintian -x changelog.Debian.gz "+packaged+" "+installed)
+	for _, file := range []string{"/etc/tnode/tnode.cfg", "/etc/default/tarbitrator"} {
+		here(t, "echo '# ours' >>"+installed+file+"; "+install+"; grep -qx '# ours' "+installed+file)
+	}
+}

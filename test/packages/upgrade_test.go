@@ -1,0 +1,169 @@
+package packages
+
+import (
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/test/load"
+	"github.com/tarbitrator/tarbitrator/test/rig"
+)
+
+// TestUpgrade replaces the packages of one machine after the other while somebody writes. A
+// configuration that was changed stays, though the new package has another.
+func TestUpgrade(t *testing.T) {
+	b, clients := installed(t)
+	must(t, clients, "CREATE TABLE plant.t (ts TIMESTAMP, n BIGINT)")
+	configs := map[string]string{rig.A: "/etc/tnode/tnode.cfg", rig.Arbitrator: "/etc/default/tarbitrator"}
+	for name, file := range configs {
+		b.sh(name, "echo '# ours' >>"+file)
+	}
+	l := load.Start(t, clients, "plant.t")
+	page := b.page("upgrade.md")
+	if len(page) != 4 {
+		t.Fatalf("the page has %d blocks of shell, want one for each machine and the way back", len(page))
+	}
+	arbitrator, second, first, back := page[0], page[1], page[2], page[3]
+	b.replacePackage(clients, l, arbitrator, "next")
+	b.replacePackage(clients, l, second, "next")
+	b.replacePackage(clients, l, back, "now")
+	b.replacePackage(clients, l, second, "next")
+	b.replacePackage(clients, l, first, "next")
+	l.Check()
+	for name, file := range configs {
+		b.sh(name, "grep -x '# ours' "+file+"; test -e "+file+".dpkg-dist")
+	}
+}
+
+// stall is longer than any hand-over, even on a busy machine. It is for waits that no election
+// explains: those that one does are counted.
+const stall = 5 * time.Second
+
+// replacePackage follows a block among the packages of a version. The master hands each group
+// over once; any other machine causes no election.
+func (b *boxes) replacePackage(clients *client.Client, l *load.Load, k block, version string) {
+	b.t.Helper()
+	process, terms, want := b.process(k.machine), b.terms(), 0
+	if k.machine == b.master(clients) {
+		want = 1
+	}
+	b.version = version
+	b.follow(k)
+	b.whole(clients)
+	running := b.sh(k.machine, "/proc/$(systemctl show --value -p MainPID "+program(k.machine)+"d)/exe -V")
+	if b.process(k.machine) == process || strings.Contains(running, "next") != (version == "next") {
+		b.t.Errorf("%s runs %s, want the program of %s", k.machine, running, version)
+	}
+	for group, term := range b.terms() {
+		if got := term - terms[group]; got != want {
+			b.t.Errorf("%s: %d elections in %s, want %d: %v", k.machine, got, group, want, must(b.t, clients, "SHOW FAILOVERS").Data)
+		}
+	}
+	if want == 1 { // a hand-over, and no election after a silence
+		b.wait("a change of master with the cause stopped", func() bool {
+			s, err := clients.Status(b.t.Context(), b.EndPoint(k.machine))
+			return err == nil && len(s.Failovers) > 0 && s.Failovers[0].Cause == "stopped"
+		})
+	}
+	longest := l.Longest()
+	b.t.Logf("%s has the package of %s: %d hand-overs, clients waited %v at most", k.machine, version, want, longest.Round(time.Millisecond))
+	if longest > stall {
+		b.t.Errorf("clients waited %v for %s", longest, k.machine)
+	}
+}
+
+var termSample = regexp.MustCompile(`(?m)^tnode_group_term(\S+) (\d+)$`)
+
+// terms are those of the metadata and of both vgroups. Each election adds one.
+func (b *boxes) terms() map[string]int {
+	b.t.Helper()
+	terms := map[string]int{}
+	for _, name := range []string{rig.A, rig.B} {
+		page, err := b.Get(name, "http://"+b.EndPoint(name)+"/metrics")
+		for _, m := range termSample.FindAllStringSubmatch(page, -1) {
+			term, _ := strconv.Atoi(m[2]) // digits
+			terms[m[1]] = max(terms[m[1]], term)
+		}
+		if err != nil || len(terms) != 3 {
+			b.t.Fatalf("terms %v, error %v: want those of three groups", terms, err)
+		}
+	}
+	return terms
+}
+
+// TestUninstall: who removes a package keeps the data, and the host goes on when it is there
+// again. Who purges it means it.
+func TestUninstall(t *testing.T) {
+	b, clients := installed(t)
+	// Rows often have a disk of their own: a has it elsewhere, b at the usual place.
+	b.sh(rig.A, "systemctl stop tnoded; mv /var/lib/tnode /srv/rows; echo 'dataDir /srv/rows' >>/etc/tnode/tnode.cfg; systemctl start tnoded")
+	b.whole(clients)
+	b.sh(rig.B, "mount --bind /var/lib/tnode /var/lib/tnode")
+	gone := func(name, files string) {
+		if out, _ := b.try(name, "ls -d "+files+" 2>/dev/null"); out != "" {
+			t.Errorf("%s is purged, and still has %s", name, out)
+		}
+	}
+	b.followChecked("uninstall.md",
+		func() {
+			b.says(rig.B, "systemctl is-active tnoded", "inactive")
+			must(t, clients, "INSERT INTO plant.p1 VALUES (NOW, 22.5)")
+		},
+		func() {
+			b.whole(clients)
+			b.wait("both rows on b", func() bool { return b.rows(clients, rig.B) == 2 })
+		},
+		func() {
+			gone(rig.B, "/var/lib/tnode/* /var/log/tnode /etc/tnode")
+			if rows := must(t, clients, "SELECT * FROM plant.p1"); len(rows.Data) != 2 {
+				t.Errorf("a alone has %d rows, want 2", len(rows.Data))
+			}
+		},
+		func() { gone(rig.Arbitrator, "/var/lib/tarbitrator /etc/default/tarbitrator") },
+	)
+	b.sh(rig.A, "dpkg --purge tnode; test -e /srv/rows/host")
+}
+
+// TestRPM installs, upgrades, downgrades and removes the same with rpm. It finds no systemd that
+// runs, and has to leave that alone.
+func TestRPM(t *testing.T) {
+	b := lay(t)
+	b.layOut("a")
+	root := b.root("a")
+	rpm := func(words ...string) {
+		b.do(append(append(outside[:len(outside):len(outside)], "rpm", "--root", root), words...)...)
+	}
+	in := func(line string) string {
+		out, err := exec.Command(outside[0], append(outside[1:], "chroot", root, "sh", "-ec", line)...).CombinedOutput()
+		if err != nil {
+			t.Errorf("%s: %v\n%s", line, err, out)
+		}
+		return string(out)
+	}
+	rpm("--initdb")
+	packages := func(from string) []string {
+		found, err := filepath.Glob(b.built("packages/" + from + "/*.rpm"))
+		if err != nil || len(found) != 2 {
+			t.Fatalf("packages %q, error %v", found, err)
+		}
+		return found
+	}
+	rpm(append([]string{"-i", "--nodeps"}, packages("now")...)...)
+	in("id tnode; id tarbitrator; tnode --version; echo '# ours' >> /etc/tnode/tnode.cfg")
+	rpm(append([]string{"-U", "--nodeps"}, packages("next")...)...)
+	if out := in("tnode --version; tail -n1 /etc/tnode/tnode.cfg"); !strings.Contains(out, "next") || !strings.Contains(out, "# ours") {
+		t.Errorf("after the upgrade: %s", out)
+	}
+	in("test -e /etc/tnode/tnode.cfg.rpmnew; mkdir /var/lib/tnode; touch /var/lib/tnode/host")
+	rpm(append([]string{"-U", "--oldpackage", "--nodeps"}, packages("now")...)...)
+	if out := in("tnode --version; tarbitrator --version"); strings.Contains(out, "next") {
+		t.Errorf("after the downgrade: %s", out)
+	}
+	rpm("-e", "tnode", "tarbitrator")
+	in("test ! -e /usr/bin/tnode; test -e /var/lib/tnode/host; grep -qx '# ours' /etc/tnode/tnode.cfg.rpmsave")
+}
