@@ -101,7 +101,7 @@ func TestNewerBytesAreNamed(t *testing.T) {
 	unknown := decoder{}
 	unknown.op(99)
 	_, block := parseHead([]byte{blockVersion + 1, 1})
-	_, table := parseObject([]byte{objectVersion + 1, objectPlain})
+	_, table := parseObject([]byte{trashedVersion + 1, objectPlain})
 	_, dropped := parseTombstone(1, []byte{tombstoneVersion + 1})
 	for what, err := range map[string]error{
 		"entry": d.err, "statement": unknown.err, "block": block, "table": table, "dropped table": dropped,
