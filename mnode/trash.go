@@ -27,9 +27,17 @@ type Trashed struct {
 	Definitions []Definition `json:",omitempty"` // that were unfinished: they go on if it comes back
 }
 
-// maxTrashed bounds the databases in the trash, as each costs its hosts memory and files.
-// When full, the one goes that lived shortest: scratch databases push out no real one.
-const maxTrashed = 16
+// The bounds of the trash: a vgroup in it costs its hosts as much memory as a live one. When
+// full, the database goes that lived shortest, so scratch ones push out no real one.
+const (
+	maxTrashed = 16
+	maxScratch = 3 // of those: a script may make and drop one every second
+)
+
+// lived is for how long the database was in use.
+func (t Trashed) lived() time.Duration { return time.UnixMilli(t.Dropped).Sub(t.Created) }
+
+func (t Trashed) scratch() bool { return t.lived() < time.Hour }
 
 type (
 	// UndropDatabase brings back what was dropped under a name at a time, under the name As.
@@ -51,15 +59,15 @@ func (PurgeDatabase) kind() kind  { return kindPurgeDatabase }
 
 // trash keeps a database that is being dropped.
 func (v *View) trash(db Database, g Grace) {
-	if len(v.Trash) >= maxTrashed {
-		lived := func(t Trashed) int64 { return t.Dropped - t.Created.UnixMilli() }
-		t := slices.MinFunc(v.Trash, func(a, b Trashed) int { return cmp.Compare(lived(a), lived(b)) })
-		v.purge(v.trashed(t.Name, t.Dropped))
-	}
 	for v.trashed(db.Name, g.Dropped) >= 0 { // the clocks of hosts differ
 		g.Dropped++
 	}
 	t := Trashed{Database: db, Grace: g}
+	scratch := len(v.Trash) - len(slices.DeleteFunc(slices.Clone(v.Trash), Trashed.scratch))
+	if len(v.Trash) >= maxTrashed || t.scratch() && scratch >= maxScratch {
+		shortest := slices.MinFunc(v.Trash, func(a, b Trashed) int { return cmp.Compare(a.lived(), b.lived()) })
+		v.purge(v.trashed(shortest.Name, shortest.Dropped))
+	}
 	for _, d := range v.Definitions {
 		if d.Database == db.Name {
 			t.Definitions = append(t.Definitions, d)

@@ -30,12 +30,17 @@ func TestScratchDatabasesPushOutNoRealOne(t *testing.T) {
 		w.now = w.now.Add(span)
 		w.commit(DropDatabase{Name: name, Grace: Grace{Dropped: w.now.UnixMilli()}})
 	}
-	live("plant", time.Hour)
-	for i := range 2 * maxTrashed {
-		live(fmt.Sprint("scratch", i), time.Second)
-	}
-	w.settle(nil)
-	if len(w.v.Trash) != maxTrashed || w.v.Trash[0].Name != "plant" || len(w.v.Groups) != 1+2*maxTrashed {
-		t.Errorf("got %d groups and the trash %+v, want plant and %d others", len(w.v.Groups), w.v.Trash, maxTrashed-1)
+	live("plant", 24*time.Hour)
+	for _, step := range []struct {
+		span time.Duration
+		kept int
+	}{{time.Second, 1 + maxScratch}, {2 * time.Hour, maxTrashed}} {
+		for i := range maxTrashed + 1 {
+			live(fmt.Sprint("other", i), step.span)
+		}
+		w.settle(nil)
+		if len(w.v.Trash) != step.kept || w.v.Trash[0].Name != "plant" || len(w.v.Groups) != 1+2*step.kept {
+			t.Errorf("got %d groups and the trash %+v, want plant and %d others", len(w.v.Groups), w.v.Trash, step.kept-1)
+		}
 	}
 }
