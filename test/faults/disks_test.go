@@ -159,6 +159,9 @@ func TestDiskHangs(t *testing.T) {
 // not write down it writes when the disk works again.
 func TestLogsOnHungDisk(t *testing.T) {
 	cl := newCluster(t, rig.Options{Disks: true, LogsOnDisk: true})
+	// The stores are to be idle, so their checkpoint, due within 5 s, has to be over. They write
+	// to mapped files: caught at that, the whole process stands still, whatever its log does.
+	time.Sleep(7 * time.Second)
 	master, other := cl.roles()
 	cl.must(cl.HangDisk(master))
 	cl.write(other, master)
@@ -234,9 +237,10 @@ func TestTrashMakesRoom(t *testing.T) {
 	cl.write(rig.A)
 	master, other := cl.roles()
 	cl.must(cl.SQL(t.Context(), master, "CREATE DATABASE old REPLICA 2 VGROUPS 1"), cl.SQL(t.Context(), master, "DROP DATABASE old"))
-	cl.says(master, "SHOW DROPPED DATABASES", `"old"`)
-	cl.must(cl.FillDisk(other, 300<<20))
-	cl.says(master, "SHOW DROPPED DATABASES", `"rows":0`)
+	kept := func() bool { return !strings.Contains(cl.answer(master, "SHOW DROPPED DATABASES"), `"rows":0`) }
+	cl.await("the database is kept", kept)
+	cl.must(cl.FillDisk(other, 340<<20)) // it needs 192 MiB to take rows
+	cl.await("the database is purged", func() bool { return !kept() })
 	cl.await("the log says why", func() bool { return cl.Logged(other, "the disk needs the room") })
 	cl.write(master, other)
 	cl.must(cl.EmptyDisk(other))
