@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 )
 
@@ -14,9 +15,6 @@ const (
 	historyWrong = "no order of its operations explains what was read"
 	countWrong   = "fewer or more rows than were acknowledged"
 )
-
-// programParts are the parts of the tree that the programs are built from.
-var programParts = []string{"go.mod", "go.sum", "arbitrator", "client", "cmd", "consensus", "internal", "mnode", "node", "vnode"}
 
 // plant builds the programs with the bug of a patch, and runs this program
 // against them: it must end because a client was told the past, which either the
@@ -67,10 +65,17 @@ func buildPlanted(patch, workDir string) error {
 	if err := os.MkdirAll(tree, 0o700); err != nil {
 		return fmt.Errorf("make a copy: %w", err)
 	}
+	sources, err := filepath.Glob("[^.]*")
+	if err != nil {
+		return fmt.Errorf("make a copy: %w", err)
+	}
+	sources = slices.DeleteFunc(sources, func(name string) bool { // the programs need none of these, which are large
+		return slices.Contains([]string{"bin", "packaging", "test", "tools"}, name)
+	})
 	for _, args := range [][]string{
-		append(append([]string{"cp", "-r"}, programParts...), tree),
+		append(append([]string{"cp", "-r"}, sources...), tree),
 		{"git", "-C", tree, "apply", "-C1", "--whitespace=nowarn", patch},
-		{"go", "build", "-C", tree, "-o", filepath.Join(workDir, "bin") + "/", "./cmd/..."},
+		{"go", "build", "-C", tree, "-trimpath", "-o", filepath.Join(workDir, "bin") + "/", "./cmd/..."},
 	} {
 		if out, err := exec.Command(args[0], args[1:]...).CombinedOutput(); err != nil {
 			return fmt.Errorf("%s: %w: %s", strings.Join(args, " "), err, out)
