@@ -13,10 +13,10 @@ build: ## bin/tnode and bin/tarbitrator
 demo: build ## a whole pair on this machine, with real failovers, under a minute
 	bin/tnode demo
 
-test: ## fast tests: no root, no network, under three minutes
+test: ## fast tests: no root, no network, up to seven minutes on two slow cores
 	$(GO) test -skip PowerCut ./...
 
-check: build lint test race demo sim powercut faults doctors replace upgrade test-packages chaos stale ## what CI runs, under twenty minutes
+check: build lint test race demo sim powercut faults doctors replace upgrade test-packages chaos stale ## what CI runs, up to forty minutes on two slow cores
 
 # Those below test/ are left out: they run the programs as users have them, or one thread.
 race: ## the same tests under the race detector

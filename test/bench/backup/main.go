@@ -24,7 +24,7 @@ import (
 var (
 	bin     = flag.String("bin", "bin", "directory of tnode and tarbitrator")
 	million = flag.Int("million", 100, "millions of rows that are there before the load")
-	window  = flag.Duration("window", 20*time.Second, "how long to measure before and after")
+	window  = flag.Duration("window", 80*time.Second, "how long to measure before and after")
 	rate    = flag.Int("rate", 200, "statements per second")
 	rows    = flag.Int("rows", 100, "rows of one statement")
 	from    = flag.String("from", rig.A, "host that is asked for the backup: a leads, b does not")
