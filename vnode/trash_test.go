@@ -301,3 +301,39 @@ func TestNoViewOfHalfABarrier(t *testing.T) {
 	write(t, v, Undrop{Name: "s", Dropped: 1})
 	s.sync = sync
 }
+
+// meanwhile is a context that does something whenever it is asked whether it has ended.
+type meanwhile struct {
+	context.Context //nolint:containedctx // it is one
+	do              func()
+}
+
+func (m meanwhile) Err() error {
+	m.do()
+	return m.Context.Err()
+}
+
+// TestDropDuringAMerge: the merge is given up, and the table comes back. After a restart
+// readers must look for blocks as long as inserts have taken for granted.
+func TestDropDuringAMerge(t *testing.T) {
+	v, _ := leader(t, testConfig(t.TempDir()))
+	write(t, v, CreateTable{Name: "t", Columns: tableColumns(sensorColumns...)})
+	for i := range int64(mergeBlocks) {
+		write(t, v, Insert{Tables: []TableRows{{Table: "t", Rows: sensorRows(1, testNow.UnixMilli()+i*60_000, 0)}}})
+	}
+	s, table := v.current.Load(), v.Table("t")
+	drop := func() { write(t, v, Trash{Name: "t", IfExists: true}) }
+	if err := s.compactor.merge(meanwhile{t.Context(), drop}, table.id); err != nil {
+		t.Fatal(err)
+	}
+	write(t, v, Undrop{Name: "t"})
+	txn := s.db.NewTransaction(false)
+	defer txn.Discard()
+	stored, _, err := loadCatalog(txn)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, want := stored.table("t").span.Load(), table.span.Load(); got != want {
+		t.Errorf("the store has span class %d, inserts rely on %d", got, want)
+	}
+}
