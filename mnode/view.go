@@ -41,6 +41,8 @@ type View struct {
 	Level level.Level `json:",omitzero" level:"1"`
 	// Trash holds the dropped databases that are kept, in the order of their drops.
 	Trash []Trashed `json:",omitempty" level:"4"`
+	// Drain names the one machine that is taken out for maintenance.
+	Drain Drain `json:",omitzero" level:"5"`
 }
 
 // Cluster is what its hosts have in common.

@@ -22,10 +22,11 @@ const (
 	Placed   Level = 2 // commands name the hosts of vgroups
 	Restored Level = 3 // blocks that brought their version have their place in the log in their key
 	Trash    Level = 4 // dropped databases and tables are kept for a while
+	Balanced Level = 5 // moves of vgroups, labels of dnodes, a drained machine
 )
 
 // Newest is what this program has.
-const Newest = Trash
+const Newest = Balanced
 
 // Most is the highest level that fits into a hello of the wire format.
 const Most Level = 127
