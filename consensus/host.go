@@ -110,6 +110,9 @@ func (h *Host) Durable(seq uint64) { h.inbox.put(core.Written{Seq: seq}) }
 // DiskSpace says whether the log has room for entries. It never waits.
 func (h *Host) DiskSpace(full bool) { h.inbox.put(core.DiskSpace{Full: full}) }
 
+// DataHosts says how many the cluster has: of two, one leads everything (R44). It never waits.
+func (h *Host) DataHosts(n int) { h.inbox.put(core.DataHosts{Count: n}) }
+
 // Receive takes one frame from a directory whose identity the transport has
 // checked. It waits while too many frames are unread, so that the sender's
 // connection fills up instead of this host's memory.

@@ -113,6 +113,10 @@ type (
 	// reserve.
 	DiskSpace struct{ Full bool }
 
+	// DataHosts says how many the cluster has. With more than two, groups stay where
+	// they are led (R44). Until it is said there are two.
+	DataHosts struct{ Count int }
+
 	// AskCopy says that directory For wants a copy of the group's state that goes
 	// beyond entry Above. The ticket gets exactly one Capture or Refused.
 	AskCopy struct {
@@ -179,6 +183,7 @@ func (Transfer) event()      {}
 func (EnrollWitness) event() {}
 func (Forget) event()        {}
 func (DiskSpace) event()     {}
+func (DataHosts) event()     {}
 func (AskCopy) event()       {}
 func (Release) event()       {}
 func (Opened) event()        {}

@@ -34,7 +34,7 @@ func (m *Machine) collocate(g *group) {
 	host := mn.conf.members[mn.leader].UUID
 	voters := g.conf.dataVoters()
 	at := slices.IndexFunc(voters, func(r id.Replica) bool { return g.conf.members[r].UUID == host })
-	if len(voters) != 2 || at < 0 || m.moves >= movesPerSecond {
+	if m.spread || len(voters) != 2 || at < 0 || m.moves >= movesPerSecond {
 		return
 	}
 	to, calm := voters[at], max(g.election.moved.calm, m.conf.CalmFor)

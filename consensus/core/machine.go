@@ -39,7 +39,8 @@ type Machine struct {
 	pulseAt     time.Duration
 	secondAt    time.Duration // next once-a-second work
 	stopping    bool
-	moves       int // transfers of R44 in this second
+	moves       int  // transfers of R44 in this second
+	spread      bool // there are more than two data hosts: R44 does not hold
 	enrolments  []enrolment
 	attempts    uint64 // Fetches handed out
 	pins        []pin  // of the logs of all groups
@@ -154,6 +155,8 @@ func (m *Machine) take(e Event) {
 		m.forget(e.Ticket)
 	case DiskSpace:
 		m.diskSpace(e.Full)
+	case DataHosts:
+		m.spread = e.Count > 2
 	case AskCopy:
 		m.askCopy(e)
 	case Release:

@@ -70,6 +70,22 @@ func members() []scenario {
 				}
 			}
 		}},
+		{"spread", spread},
+	}
+}
+
+// spread is the other half of R44: with a third data host a group stays where it was handed.
+func spread(cl *cluster) {
+	cl.cell(2, 3)
+	cl.load.every = 100 * ms
+	f, g := cl.follow(), cl.groups[1]
+	cl.lead().post(core.DataHosts{Count: 3})
+	f.post(core.DataHosts{Count: 3})
+	cl.run(2 * sec)
+	g.leader().post(core.Transfer{Group: g.id, To: f.replicas[g.id].id})
+	cl.run(20 * sec)
+	if g.leader() != f {
+		cl.fail("R44", "group %d was handed to %v, and 20 s later is led by %v", g.id, f, g.leader())
 	}
 }
 
