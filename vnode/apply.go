@@ -43,6 +43,7 @@ func (v *Vnode) Apply(entries []consensus.Entry) ([]any, error) {
 			return nil, fmt.Errorf("apply entry %d of group %d: %w", e.Index, s.cfg.Group, err)
 		}
 		results[i] = outcomes
+		v.appliedBytes.Add(uint64(len(e.Data)))
 	}
 	if err := a.forgetIDs(); err != nil {
 		return nil, err

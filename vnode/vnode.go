@@ -86,7 +86,8 @@ type Vnode struct {
 	batcher *batcher
 	dirs    *stateDirs
 
-	current atomic.Pointer[state] // replaced by Install
+	current      atomic.Pointer[state] // replaced by Install
+	appliedBytes atomic.Uint64         // written by Apply
 
 	stop    context.CancelFunc // ends what runs for this replica
 	stopped context.Context
