@@ -8,64 +8,71 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+const gib = 1 << 30
+
+func everyHost(c Cluster) (list []Candidate) {
+	for _, h := range c.Hosts {
+		list = append(list, Candidate{ID: h.ID})
+	}
+	return list
+}
+
 func TestPlace(t *testing.T) {
 	type places = [][]id.Host
+	two, three := []Host{{ID: 1}, {ID: 2}}, []Host{{ID: 1}, {ID: 2}, {ID: 3}}
+	on := func(bytes uint64, hosts ...id.Host) Group { return Group{Hosts: hosts, Size: Size{Bytes: bytes}} }
+	uneven := []Group{on(9*gib, 1), on(gib, 2), on(gib, 2)}
 	for _, rule := range []struct {
-		name             string
-		hosts            []Host
-		groups, replicas int
-		want             places
+		name     string
+		c        Cluster
+		among    []Candidate // nil: all
+		g        Group
+		replicas int
+		want     places // for one group after the other
 	}{
-		{"two hosts, two replicas: each group is on both", []Host{{ID: 1}, {ID: 2}}, 2, 2, places{{1, 2}, {1, 2}}},
-		{"one of them is away: groups begin on the other", []Host{{ID: 1}}, 2, 2, places{{1}, {1}}},
-		{"single replicas are spread evenly", []Host{{ID: 1}, {ID: 2}}, 4, 1, places{{1}, {2}, {1}, {2}}},
-		{"so are pairs, over an odd number of hosts", []Host{{ID: 1}, {ID: 2}, {ID: 3}}, 3, 2, places{{1, 2}, {3, 1}, {2, 3}}},
-		{"a new host is filled first", []Host{{ID: 1, Replicas: 2}, {ID: 2, Replicas: 2}, {ID: 3}}, 3, 1, places{{3}, {3}, {1}}},
-		{"equal hosts are taken in the order given", []Host{{ID: 2}, {ID: 1}}, 1, 1, places{{2}}},
-		{"a full host of a low rank goes before an empty one of a high rank", []Host{{ID: 1, Rank: 1}, {ID: 2, Replicas: 9}}, 1, 1, places{{2}}},
-		{"a higher rank is taken where no other is left", []Host{{ID: 1, Rank: 1}, {ID: 2}}, 1, 2, places{{2, 1}}},
-		{"without hosts there is no place", nil, 1, 1, places{nil}},
+		{"two hosts, two replicas: each group is on both", Cluster{Hosts: two}, nil, on(0), 2, places{{1, 2}, {1, 2}}},
+		{"one of them is away: groups begin on the other", Cluster{Hosts: two}, []Candidate{{ID: 1}}, on(0), 2, places{{1}, {1}}},
+		{"single replicas are spread evenly", Cluster{Hosts: two}, nil, on(0), 1, places{{1}, {2}, {1}, {2}}},
+		{"so are pairs, over an odd number of hosts", Cluster{Hosts: three}, nil, on(0), 2, places{{1, 2}, {3, 1}, {2, 3}}},
+		{"a new host is filled first", Cluster{three, []Group{on(0, 1, 2), on(0, 1, 2)}}, nil, on(0), 1, places{{3}, {3}, {1}}},
+		{"equal hosts are taken in the order given", Cluster{Hosts: two}, []Candidate{{ID: 2}, {ID: 1}}, on(0), 1, places{{2}}},
+		{"a low rank goes before an empty host", Cluster{two, []Group{on(0, 2)}}, []Candidate{{1, 1}, {2, 0}}, on(0), 2, places{{2, 1}}},
+		{"without hosts there is no place", Cluster{}, nil, on(0), 1, places{nil}},
+		{"a replacement goes where the load is least", Cluster{two, uneven}, nil, on(gib), 1, places{{2}, {2}}},
+		{"new groups go by number", Cluster{two, uneven}, nil, on(0), 1, places{{1}, {1}, {2}}},
+		{"another rack goes before an empty host", Cluster{[]Host{{ID: 1, Rack: "7"}, {ID: 2, Rack: "7"}, {ID: 3, Rack: "8"}}, []Group{on(gib, 3)}}, nil, on(gib, 1), 1, places{{3}}},
+		{"another site goes before another rack", Cluster{Hosts: []Host{{ID: 1, Site: "a", Rack: "7"}, {ID: 2, Site: "a", Rack: "8"}, {ID: 3, Site: "b", Rack: "7"}}}, nil, on(0), 2, places{{1, 3}, {2, 3}}},
+		{"drained hosts and full disks come last", Cluster{Hosts: []Host{{ID: 1, Drained: true}, {ID: 2, Disk: Disk{100, 19}}, {ID: 3}}}, nil, on(0), 2, places{{3, 1}, {3, 2}}},
 	} {
-		if got := Place(rule.hosts, rule.groups, rule.replicas); !reflect.DeepEqual(got, rule.want) {
+		if rule.among == nil {
+			rule.among = everyHost(rule.c)
+		}
+		l := NewLayout(rule.c)
+		var got places
+		for range rule.want {
+			got = append(got, l.Place(rule.g, rule.replicas, rule.among))
+		}
+		if !reflect.DeepEqual(got, rule.want) {
 			t.Errorf("%s: got %v, want %v", rule.name, got, rule.want)
 		}
 	}
 }
 
-// FuzzPlace: a group has as many different hosts as it can have, no host was passed over
-// for one of a higher rank or a fuller one, and the same question has the same answer.
+// FuzzPlace: a group gets as many different hosts as it can have, and no other host would
+// set its replicas further apart (M1).
 func FuzzPlace(f *testing.F) {
-	f.Add([]byte{0, 0, 0}, uint8(3), uint8(2))
-	f.Add([]byte{9, 1, 0x43, 0x80}, uint8(7), uint8(3))
-	f.Fuzz(func(t *testing.T, hosts []byte, groups, replicas uint8) {
-		var list []Host
-		for i, b := range hosts[:min(len(hosts), 50)] {
-			list = append(list, Host{ID: id.Host(i + 1), Rank: int(b >> 6), Replicas: int(b & 0x3f)})
+	for seed := range uint64(100) {
+		f.Add(seed, uint8(seed%5))
+	}
+	f.Fuzz(func(t *testing.T, seed uint64, replicas uint8) {
+		c := randomCluster(seed)
+		place := NewLayout(c).Place(Group{}, int(replicas), everyHost(c))
+		if different := slices.Compact(slices.Sorted(slices.Values(place))); len(place) != min(int(replicas), len(c.Hosts)) || len(different) != len(place) {
+			t.Fatalf("%d replicas on %d hosts: got %v", replicas, len(c.Hosts), place)
 		}
-		asked := slices.Clone(list)
-		places := Place(list, int(groups), int(replicas))
-		if !slices.Equal(list, asked) || !reflect.DeepEqual(places, Place(list, int(groups), int(replicas))) {
-			t.Fatal("the question was changed, or has two answers")
-		}
-		if len(places) != int(groups) {
-			t.Fatalf("got %d groups, want %d", len(places), groups)
-		}
-		for _, place := range places {
-			if different := slices.Compact(slices.Sorted(slices.Values(place))); len(place) != min(int(replicas), len(list)) || len(different) != len(place) {
-				t.Fatalf("%d replicas of %d hosts: got %v", replicas, len(list), place)
-			}
-			for _, has := range list {
-				for _, lacks := range list {
-					passedOver := slices.Contains(place, has.ID) && !slices.Contains(place, lacks.ID)
-					if passedOver && (lacks.Rank < has.Rank || lacks.Rank == has.Rank && lacks.Replicas < has.Replicas) {
-						t.Fatalf("%+v was passed over for %+v: %v", lacks, has, place)
-					}
-				}
-			}
-			for i := range list {
-				if slices.Contains(place, list[i].ID) {
-					list[i].Replicas++
-				}
+		for _, h := range c.Hosts {
+			if better := furtherApart(c, place, h.ID); better != nil {
+				t.Fatalf("got %v, but %v share less: %+v", place, better, c.Hosts)
 			}
 		}
 	})

@@ -41,6 +41,13 @@ type (
 		To     id.Replica
 	}
 
+	// Shift is a Transfer for the sake of balance. The master remembers it: one that is not
+	// followed costs the group's writers a moment, and is not worth a second try.
+	Shift struct {
+		Transfer
+		Term id.Term // that is to end
+	}
+
 	// Spread has the master of a vgroup carry out a definition.
 	Spread struct {
 		Group id.Group
@@ -146,6 +153,11 @@ func (s *Master) act(ctx context.Context, a Action) (after func(), err error) {
 		return nil, s.executor.ChangeMembers(ctx, a.Leader, a.Group, a.Change)
 	case Transfer:
 		return nil, s.executor.Transfer(ctx, a.Leader, a.Group, a.To)
+	case Shift:
+		s.mu.Lock()
+		s.mu.facts.Balance.shift(time.Now(), a)
+		s.mu.Unlock()
+		return s.act(ctx, a.Transfer)
 	case Spread:
 		refusal, err := s.executor.Define(ctx, a.Group, a.Order)
 		return func() { s.defined(Step{a.Order.Number, a.Group}, refusal) }, err
@@ -165,6 +177,16 @@ func (s *Master) logDecided(c Command) {
 		s.logFailover(c.Failover)
 	case SetLevel:
 		s.log.Info("the cluster's level has risen: programs of an older version are not let in any more", "level", c.Level)
+	case BeginRound:
+		s.log.Info("balancing begins", "reason", c.Reason, "leaders_only", c.Leaders)
+	case EndRound:
+		s.log.Info("balancing ends")
+	case MoveGroup:
+		s.log.Info("vgroup moves", "group", c.Group, "to", c.Hosts, "reason", c.Reason)
+	case EndMove:
+		if c.Failure != "" {
+			s.log.Warn("move called off: the vgroup stays where it is", "group", c.Group, "reason", c.Failure)
+		}
 	case DropDnode:
 		s.log.Error("dnode removed: it was away for longer than offlineThreshold; its replicas are made again elsewhere", "host", c.Dnode)
 	}

@@ -47,6 +47,11 @@ func (e Envelope) apply(v *View, index id.Index, term id.Term) Result {
 	return result
 }
 
+// answered reports whether a request is a repetition, which gets its first answer (R46).
+func (v *View) answered(request Request) bool {
+	return slices.ContainsFunc(v.Recent, func(r Recent) bool { return r.Request == request })
+}
+
 func refuse(code uint16, format string, args ...any) Result {
 	return Result{Err: fail(code, format, args...)}
 }

@@ -38,7 +38,7 @@ func (c *chaos) member() (Dnode, *testHost) {
 
 // step does one thing.
 func (c *chaos) step() {
-	switch c.rng.IntN(14) {
+	switch c.rng.IntN(18) {
 	case 0:
 		if len(c.v.Live()) < 5 {
 			c.join()
@@ -98,6 +98,8 @@ func (c *chaos) step() {
 	case 13:
 		c.rounds(1+c.rng.IntN(20), nil)
 		return
+	default:
+		c.move()
 	}
 	c.rounds(c.rng.IntN(4), nil)
 }

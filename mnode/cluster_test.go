@@ -32,6 +32,7 @@ type testCluster struct {
 	vgroups map[id.Group]*testVgroup
 	leader  id.Host // of all groups that it can lead, as with two hosts (R44)
 	log     *strings.Builder
+	load    testLoad
 
 	commands []Envelope // all that were committed
 }
@@ -66,8 +67,8 @@ type testRaft struct {
 func newTestCluster(t *testing.T, arbitrator bool) *testCluster {
 	w := &testCluster{
 		t: t, now: t0, v: &View{}, index: 1, hosts: map[id.Host]*testHost{}, rafts: map[id.Group]*testRaft{},
-		vgroups: map[id.Group]*testVgroup{},
-		arbs:    map[string]*testArbitrator{}, leader: 1, log: &strings.Builder{},
+		vgroups: map[id.Group]*testVgroup{}, load: testLoad{usage: map[id.Group]Usage{}},
+		arbs: map[string]*testArbitrator{}, leader: 1, log: &strings.Builder{},
 	}
 	bootstrap := BootstrapCluster{Cluster: 7, Name: "plant", Secret: peer.Secret{1}, EndPoint: "a:6030", UUID: uuidA, RootHash: testHash, Level: level.Newest}
 	if arbitrator {
@@ -90,7 +91,7 @@ func (w *testCluster) newMaster() {
 		NumOfMnodes: 3, Interval: time.Second, OfflineThreshold: 10 * 24 * time.Hour, Began: w.now,
 		Hosts: map[id.Host]Heard{}, Enrolled: map[Enrolment]bool{}, Retired: map[Enrolment]bool{},
 		Asked: map[string]Answered{}, Linked: map[id.UUID]bool{}, Changing: map[id.Group]time.Time{},
-		Defined: map[Step]*Error{},
+		Defined: map[Step]*Error{}, Balance: BalanceFacts{Interval: 5 * time.Minute},
 	}
 }
 
@@ -109,7 +110,7 @@ func (w *testCluster) commit(c Command) Result {
 
 // create makes a database on some hosts, as Master.proposeDatabase does.
 func (w *testCluster) create(name string, o Options, hosts []id.Host) Result {
-	return w.commit(CreateDatabase{Name: name, Options: o, Hosts: place(hosts, w.v.load(), o.Vgroups, o.Replica)})
+	return w.commit(CreateDatabase{Name: name, Options: o, Hosts: place(hosts, w.facts.layout(w.v), o.Vgroups, o.Replica)})
 }
 
 // reconcile makes every host that is up equal to the View, and lets it report.
@@ -121,6 +122,7 @@ func (w *testCluster) reconcile() {
 		}
 	}
 	w.elect()
+	w.copies()
 	for n, h := range w.hosts {
 		if h.up {
 			w.facts.Hosts[n] = Heard{Report: w.report(n, h), At: w.now}
@@ -132,6 +134,7 @@ func (w *testCluster) reconcile() {
 		}
 	}
 	w.facts.notice(w.now, w.v)
+	w.facts.noticeLoad(w.now, w.v)
 	for _, d := range w.v.Dnodes {
 		w.facts.Linked[d.UUID] = w.alive(d.UUID)
 	}
@@ -226,6 +229,7 @@ func (w *testCluster) report(n id.Host, h *testHost) Report {
 		r.Groups = append(r.Groups, line)
 	}
 	slices.SortFunc(r.Groups, func(a, b GroupReport) int { return cmp.Compare(a.Group, b.Group) })
+	w.load.tell(&r)
 	return r
 }
 
@@ -342,6 +346,8 @@ func (w *testCluster) act(a Action) {
 		w.change(a)
 	case Spread:
 		w.spread(a)
+	case Shift:
+		w.shift(a)
 	case Transfer:
 		raft := w.rafts[a.Group]
 		i := slices.IndexFunc(raft.members, func(m consensus.MemberStatus) bool { return m.Replica == a.To })
@@ -367,6 +373,14 @@ func describe(c Command, r Result) string {
 		out = fmt.Sprintf(" group %d dnode %d: replica %d", c.Group, c.Dnode, r.Number)
 	case SetVoters:
 		out = fmt.Sprintf(" group %d: %v", c.Group, c.Voters)
+	case BeginRound:
+		out = ": " + c.Reason
+	case MoveGroup:
+		out = fmt.Sprintf(" %d to %v: %s", c.Group, c.Hosts, c.Reason)
+	case EndMove:
+		if out = fmt.Sprint(" ", c.Group); c.Failure != "" {
+			out += ", called off: " + c.Failure
+		}
 	case FormGroup:
 		out = fmt.Sprintf(" %d", c.Group)
 	case PlaceGroup:
@@ -429,6 +443,9 @@ func (w *testCluster) change(a Change) {
 	fmt.Fprintln(w.log)
 	if !w.quorum(raft) {
 		w.t.Fatalf("group %d stops: too few of its new voters are there", a.Group)
+	}
+	if slices.ContainsFunc(w.v.group(a.Group).Data(), func(m Member) bool { return !m.Joining && slices.Contains(a.Change.Remove, m.Replica) }) {
+		w.checkMove(raft)
 	}
 	data, witnesses := 0, 0
 	for _, m := range raft.members {

@@ -44,7 +44,8 @@ func (s *Master) proposeDatabase(ctx context.Context, request Request, c CreateD
 			return Result{}, err
 		}
 		if v := s.mnode.View(); v.Level.Has(level.Placed) {
-			c.Hosts = place(hosts, v.load(), c.Options.Vgroups, c.Options.Replica)
+			f := s.Facts()
+			c.Hosts = place(hosts, f.layout(v), c.Options.Vgroups, c.Options.Replica)
 		} else {
 			c.Candidates = hosts
 		}

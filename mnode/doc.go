@@ -17,5 +17,6 @@
 // the last one died: what is unfinished is written in the View (a group that is
 // creating, a member that joins or leaves, a database that wants another number
 // of replicas, a dnode that is to be dropped or has another directory, an
-// arbitrator that has been replaced, a statement about a super table), everything else is asked again.
+// arbitrator that has been replaced, a statement about a super table, a move, a round of
+// balancing), everything else is asked again.
 package mnode

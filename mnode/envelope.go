@@ -65,6 +65,13 @@ const (
 	kindSetLevel         kind = 43 // level.Recorded
 	kindUndropDatabase   kind = 44 // level.Trash
 	kindPurgeDatabase    kind = 45 // level.Trash
+	kindSetLabels        kind = 46 // level.Balanced
+	kindMoveGroup        kind = 47 // level.Balanced
+	kindEndMove          kind = 48 // level.Balanced
+	kindSetBalance       kind = 49 // level.Balanced
+	kindBeginRound       kind = 50 // level.Balanced
+	kindEndRound         kind = 51 // level.Balanced
+	kindKill             kind = 52 // level.Balanced
 )
 
 // kinds makes an empty command of each kind.
@@ -103,6 +110,13 @@ var kinds = map[kind]func() Command{
 	kindSetLevel:         func() Command { return new(SetLevel) },
 	kindUndropDatabase:   func() Command { return new(UndropDatabase) },
 	kindPurgeDatabase:    func() Command { return new(PurgeDatabase) },
+	kindSetLabels:        func() Command { return new(SetLabels) },
+	kindMoveGroup:        func() Command { return new(MoveGroup) },
+	kindEndMove:          func() Command { return new(EndMove) },
+	kindSetBalance:       func() Command { return new(SetBalance) },
+	kindBeginRound:       func() Command { return new(BeginRound) },
+	kindEndRound:         func() Command { return new(EndRound) },
+	kindKill:             func() Command { return new(Kill) },
 }
 
 const (

@@ -19,6 +19,7 @@ const (
 	CodeNoDatabase     = 0x0388
 	CodeCreating       = 0x0396
 	CodeReplica        = 0x03B7
+	CodeNoTransaction  = 0x03D1
 	CodeConflict       = 0x03D3
 	CodeRefused        = 0x0408 // this host is not let in
 )

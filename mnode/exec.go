@@ -3,6 +3,7 @@ package mnode
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -51,9 +52,15 @@ func (s *Master) Exec(ctx context.Context, request Request, c Command) (Result, 
 		if err := s.mnode.View().restorable(x.Dnode); err != nil {
 			return Result{Err: err}, nil
 		}
+	case MoveGroup:
+		if f := s.Facts(); !s.mnode.View().answered(request) {
+			if err := x.advisable(time.Now(), s.mnode.View(), &f); err != nil {
+				return refuseWith(err), nil
+			}
+		}
 	case SetArbitrator:
 		return s.setArbitrator(ctx, request, x.EndPoint)
-	case BootstrapCluster, AddMember, SetVoters, ForgetMember, FormGroup, PlaceGroup, EndDefinition, RemoveGroup, RemoveDnode, KeepDnode, MarkOffline, NoteFailover, Recover, EndSecret, SetLevel:
+	case BootstrapCluster, AddMember, SetVoters, ForgetMember, FormGroup, PlaceGroup, EndDefinition, RemoveGroup, RemoveDnode, KeepDnode, MarkOffline, NoteFailover, Recover, EndSecret, SetLevel, EndMove, EndRound:
 		return refuse(CodeParameter, "Invalid parameters: %T is the master's own", c), nil
 	}
 	return s.propose(ctx, request, c)

@@ -51,6 +51,7 @@ type Facts struct {
 	// Defined holds what vgroups have done of definitions, with their refusal if
 	// they did not. Another master asks again: each number is carried out once.
 	Defined map[Step]*Error
+	Balance BalanceFacts
 }
 
 // notice keeps Known, and forgets what is about groups and dnodes that are no

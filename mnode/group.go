@@ -33,6 +33,7 @@ type Group struct {
 	// starts, also one that joins later.
 	Founders    []Member
 	NextReplica id.Replica // never handed out yet (R38)
+	Move        Move       `json:",omitzero" level:"5"`
 }
 
 // Member binds a replica id to a directory for ever (R38).
@@ -55,6 +56,15 @@ func (g Group) Data() []Member {
 		}
 	}
 	return out
+}
+
+// hostsOf returns the dnodes of data members.
+func hostsOf(members []Member) []id.Host {
+	hosts := make([]id.Host, len(members))
+	for i, m := range members {
+		hosts[i] = m.Dnode
+	}
+	return hosts
 }
 
 // Witness returns the arbitrator's current membership, voting or joining.

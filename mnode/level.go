@@ -43,6 +43,13 @@ var since = map[kind]level.Level{
 	kindSetLevel:       level.Recorded,
 	kindUndropDatabase: level.Trash,
 	kindPurgeDatabase:  level.Trash,
+	kindSetLabels:      level.Balanced,
+	kindMoveGroup:      level.Balanced,
+	kindEndMove:        level.Balanced,
+	kindSetBalance:     level.Balanced,
+	kindBeginRound:     level.Balanced,
+	kindEndRound:       level.Balanced,
+	kindKill:           level.Balanced,
 }
 
 // needs is the level that a cluster must have before a command is written.

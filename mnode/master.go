@@ -48,7 +48,8 @@ type MasterConfig struct {
 	OfflineThreshold time.Duration
 	// Survivor: this host went on alone once, so the arbitrator has to see it, also
 	// one that was emptied and that no group needs (R35).
-	Survivor bool
+	Survivor        bool
+	BalanceInterval time.Duration // BalanceConfig.Interval
 }
 
 const (
@@ -110,7 +111,7 @@ func (s *Master) blankFacts() Facts {
 		NumOfMnodes: s.cfg.NumOfMnodes, Interval: s.cfg.Interval, OfflineThreshold: s.cfg.OfflineThreshold, Began: time.Now(),
 		Hosts: map[id.Host]Heard{}, Enrolled: map[Enrolment]bool{}, Retired: map[Enrolment]bool{},
 		RefusedJoins: map[id.Host]time.Time{}, Asked: map[string]Answered{}, Linked: map[id.UUID]bool{},
-		Changing: map[id.Group]time.Time{},
+		Changing: map[id.Group]time.Time{}, Balance: BalanceFacts{Interval: s.cfg.BalanceInterval},
 	}
 }
 
@@ -194,6 +195,7 @@ func (s *Master) look(ctx context.Context) time.Duration {
 			facts.Linked[d.UUID] = s.executor.Linked(d.UUID)
 		}
 	}
+	s.noticeLoad(now, v, &facts)
 	actions, tasks := Plan(now, v, &facts)
 	for _, a := range actions {
 		s.start(ctx, now, a.key(), func(ctx context.Context) (func(), error) { return s.act(ctx, a) })

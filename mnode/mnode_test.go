@@ -78,6 +78,13 @@ func everyCommand() []Command {
 		DropDatabase{Name: "placed", Grace: Grace{Dropped: 5, Until: 6}},
 		UndropDatabase{Name: "placed", Dropped: 5, As: "back"},
 		PurgeDatabase{Name: "placed", Dropped: 5},
+		SetLabels{Dnode: 1, Labels: Labels{Site: "b", Rack: "7"}},
+		SetBalance{Switch: BalanceOff},
+		BeginRound{Scope: Scope{Leaders: true, Database: "demo", Group: 2}, Reason: "dnode 3 is empty"},
+		MoveGroup{Group: 2, Hosts: []id.Host{1, 3}, Reason: "dnode 3 is empty", Round: 9, As: 4},
+		EndMove{Group: 2, Number: 10, Failure: "dnode 3 is silent"},
+		EndRound{Number: 9},
+		Kill{Number: 9},
 	}
 }
 

@@ -33,3 +33,17 @@ func (v *View) dealt(candidates []id.Host, groups, replicas int) [][]id.Host {
 	}
 	return places
 }
+
+// load counts the replicas of vgroups on every dnode.
+func (v *View) load() map[id.Host]int {
+	load := map[id.Host]int{}
+	for _, g := range v.Groups {
+		if g.State == Dropping || g.ID == id.Mnode {
+			continue
+		}
+		for _, m := range g.Data() {
+			load[m.Dnode]++
+		}
+	}
+	return load
+}

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/balance"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 )
@@ -17,7 +18,7 @@ type planner struct {
 	now     time.Time
 	v       *View
 	f       *Facts
-	load    map[id.Host]int // replicas on each dnode once this plan is carried out
+	placed  *balance.Layout // see layout
 	actions []Action
 	tasks   []Task
 }
@@ -29,7 +30,7 @@ func Plan(now time.Time, v *View, f *Facts) ([]Action, []Task) {
 	if v.Cluster.ID == 0 {
 		return nil, nil
 	}
-	p := &planner{now: now, v: v, f: f, load: v.load()}
+	p := &planner{now: now, v: v, f: f}
 	p.arbitrator()
 	p.moveDnodes()
 	p.restoreDnodes()
@@ -40,7 +41,11 @@ func Plan(now time.Time, v *View, f *Facts) ([]Action, []Task) {
 		case Dropping:
 			p.drop(g)
 		case Formed:
-			p.members(g)
+			if g.Moves() {
+				p.move(g)
+			} else {
+				p.members(g)
+			}
 		}
 	}
 	p.definitions()
@@ -49,6 +54,7 @@ func Plan(now time.Time, v *View, f *Facts) ([]Action, []Task) {
 	p.watchDnodes()
 	p.secret()
 	p.level()
+	p.balance()
 	return p.actions, p.tasks
 }
 
@@ -96,10 +102,8 @@ func (p *planner) placeAgain(g Group, hosts []id.Host) {
 	if !p.v.Level.Has(level.Placed) {
 		c.Candidates = hosts
 	} else {
-		for _, m := range g.Data() {
-			p.load[m.Dnode]--
-		}
-		c.Hosts = place(hosts, p.load, 1, p.v.wanted(g))[0]
+		p.layout().Remove(p.f.weigh(p.v, g))
+		c.Hosts = place(hosts, p.layout(), 1, p.v.wanted(g))[0]
 	}
 	p.do(Decide{c})
 }

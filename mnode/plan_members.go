@@ -121,7 +121,8 @@ func (p *planner) record(g Group, line GroupReport) bool {
 
 // takeBack strikes out a member that was to join and is not wanted any more:
 // its dnode is being dropped or has lost its directory again, the arbitrator is
-// another one, or the database has been given fewer replicas. It waits until no
+// another one, the database has been given fewer replicas, its move was called off,
+// or its host has fallen silent and another one is there. It waits until no
 // change can be under way any more, asked for by this master or the last one,
 // that makes it a voter.
 func (p *planner) takeBack(g Group, line GroupReport, leader Dnode, t int) bool {
@@ -132,7 +133,9 @@ func (p *planner) takeBack(g Group, line GroupReport, leader Dnode, t int) bool 
 		case !m.Joining:
 			continue
 		case m.Witness && m.UUID != p.v.Arbitrator.UUID, p.v.departs(m):
-		case !m.Witness && extra > 0 && g.ID != id.Mnode:
+		case m.Witness, g.Move.to(m):
+			continue
+		case extra > 0, p.replaceable(g, m):
 		default:
 			continue
 		}
@@ -148,6 +151,14 @@ func (p *planner) takeBack(g Group, line GroupReport, leader Dnode, t int) bool 
 		return true
 	}
 	return false
+}
+
+// replaceable reports whether a group has waited long enough for the host of a member that
+// joins, and has another choice.
+func (p *planner) replaceable(g Group, m Member) bool {
+	d, _ := p.v.Dnode(m.Dnode)
+	restored := slices.ContainsFunc(g.Data(), func(x Member) bool { return x.Dnode == d.ID && p.v.gone(x) })
+	return !restored && p.f.silent(p.now, d) > giveUpAfter && slices.ContainsFunc(p.v.Live(), func(x Dnode) bool { return p.free(g, x) })
 }
 
 // clear strikes out former members, once every data replica that stays has

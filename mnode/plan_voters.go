@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/tarbitrator/tarbitrator/balance"
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -22,13 +21,17 @@ func (p *planner) target(g Group) int {
 	if g.ID != id.Mnode {
 		return p.v.wanted(g)
 	}
+	if g.Moves() {
+		return len(g.Move.Hosts)
+	}
 	room := len(p.staying(g))
 	for _, d := range p.v.Live() {
 		if p.free(g, d) || p.again(g, d) {
 			room++
 		}
 	}
-	return min(max(p.f.NumOfMnodes, len(p.staying(g))), room)
+	voting := slices.DeleteFunc(p.staying(g), func(m Member) bool { return m.Joining })
+	return min(max(p.f.NumOfMnodes, len(voting)), room)
 }
 
 // free reports whether a dnode may be given a replica of g now.
@@ -60,7 +63,7 @@ func (p *planner) again(g Group, d Dnode) bool {
 }
 
 // fill gives a group that has too few replicas another member, one at a time:
-// on the dnode that has lost one, or else on the one that holds least.
+// on the dnode that has lost one, or else where package balance says.
 func (p *planner) fill(g Group, t int) bool {
 	if len(p.staying(g)) >= t {
 		return false
@@ -89,7 +92,9 @@ func (p *planner) fill(g Group, t int) bool {
 		p.task(g, "add replica", "no other dnode is there for a replica of group %d: bring one back, or CREATE DNODE another; RESTORE DNODE is for one whose directory is lost for good", g.ID)
 		return false
 	}
-	d, _ := p.v.Dnode(place(hosts, p.load, 1, 1)[0][0])
+	beside := p.f.weigh(p.v, g)
+	beside.Hosts = hostsOf(p.staying(g))
+	d, _ := p.v.Dnode(p.layout().Place(beside, 1, candidates(hosts))[0])
 	p.do(Decide{AddMember{Group: g.ID, Dnode: d.ID, UUID: d.UUID, As: g.NextReplica}})
 	return true
 }
@@ -102,6 +107,9 @@ func (p *planner) voters(g Group, line GroupReport, leader Dnode, t int) (want [
 	// Whoever leaves stays until as many as are wanted have taken over (R23).
 	n := min(max(t-len(keep), 0), len(leave))
 	keep, leave = append(keep, leave[:n]...), leave[n:]
+	if g.Moves() && len(leave) > 0 && !p.sound(g, line, keep) {
+		return nil, false
+	}
 	led := func(m Member) bool { return m.UUID == leader.UUID }
 	if i := slices.IndexFunc(leave, led); i >= 0 { // R21: never remove the leader
 		if to, ok := p.successor(keep, line); ok {
@@ -143,39 +151,36 @@ func (p *planner) sort(g Group, line GroupReport, leader Dnode, t int) (keep, le
 	slices.SortStableFunc(leave, func(a, b Member) int {
 		return cmp.Or(-compare(a.UUID == leader.UUID, b.UUID == leader.UUID), -compare(p.answers(a), p.answers(b)))
 	})
-	if n := max(t-len(joined), 1); g.ID != id.Mnode && len(keep) > n {
+	if n := max(t-len(joined), 1); len(keep) > n {
 		var others []Member
-		keep, others = p.surplus(keep, n, line, leader)
+		keep, others = p.surplus(g, keep, n, line, leader)
 		leave = append(leave, others...)
 	}
 	return append(keep, joined...), leave
 }
 
-// surplus parts the voters of a group into as many as it keeps, and the others. It
-// keeps those that answer and have everything, then those on the emptiest dnodes, and
-// of equal ones the leader.
-func (p *planner) surplus(list []Member, n int, line GroupReport, leader Dnode) (keep, others []Member) {
+// surplus parts the voters of a group into as many as it keeps, and the others. It keeps
+// those where it is moved to, then those that answer and have everything, then those that
+// package balance would choose, and of equal ones the leader.
+func (p *planner) surplus(g Group, list []Member, n int, line GroupReport, leader Dnode) (keep, others []Member) {
 	order := slices.SortedFunc(slices.Values(list), func(a, b Member) int {
 		return cmp.Or(-compare(a.UUID == leader.UUID, b.UUID == leader.UUID), cmp.Compare(a.Replica, b.Replica))
 	})
-	var hosts []balance.Host
-	for _, m := range order {
-		h := balance.Host{ID: m.Dnode, Replicas: p.load[m.Dnode]}
-		if !p.answers(m) {
-			h.Rank += 2
+	among := candidates(hostsOf(order))
+	for i, m := range order {
+		for _, flaw := range []bool{!g.Move.to(m), !p.answers(m), !inSync(line, m)} { // the worst first
+			among[i].Rank = 2*among[i].Rank + compare(flaw, false)
 		}
-		if !inSync(line, m) {
-			h.Rank++
-		}
-		hosts = append(hosts, h)
 	}
-	stay := balance.Place(hosts, 1, n)[0]
+	anew := p.f.weigh(p.v, g)
+	p.layout().Remove(anew)
+	anew.Hosts = nil
+	stay := p.layout().Place(anew, n, among)
 	for _, m := range list {
 		if slices.Contains(stay, m.Dnode) {
 			keep = append(keep, m)
 		} else {
 			others = append(others, m)
-			p.load[m.Dnode]--
 		}
 	}
 	return keep, others
@@ -205,7 +210,7 @@ func inSync(line GroupReport, m Member) bool {
 
 // successor picks the voter that may take a group over.
 func (p *planner) successor(keep []Member, line GroupReport) (Member, bool) {
-	i := slices.IndexFunc(keep, func(m Member) bool { return inSync(line, m) && p.answers(m) })
+	i := slices.IndexFunc(keep, func(m Member) bool { return inSync(line, m) && p.answers(m) && !p.v.Drained(m.Dnode) })
 	if i < 0 {
 		return Member{}, false
 	}
@@ -222,6 +227,8 @@ func (p *planner) caughtUp(g Group, line GroupReport, leader Dnode, m Member) bo
 		learner := consensus.Member{Replica: m.Replica, UUID: m.UUID, Learner: true}
 		p.task(g, "add replica", "dnode %d is to become a learner", m.Dnode)
 		p.do(Change{Group: g.ID, Leader: leader.UUID, Change: consensus.Change{AddLearner: []consensus.Member{learner}}})
+	case status.CopyBytes > 0 && status.Match == 0:
+		p.task(g, "add replica", "dnode %d has %d%% of %d MB", m.Dnode, 100*status.CopyDone/status.CopyBytes, (status.CopyBytes+999_999)/1_000_000)
 	case status.Match+caughtUpEntries < line.Last || status.Match == 0:
 		p.task(g, "add replica", "dnode %d has %d of %d entries", m.Dnode, status.Match, line.Last)
 	default:

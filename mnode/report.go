@@ -1,6 +1,8 @@
 package mnode
 
 import (
+	"cmp"
+	"sort"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
@@ -21,6 +23,8 @@ type Report struct {
 	Level     level.Level `json:",omitzero"` // what its program can read
 	Cores     int
 	FreeBytes uint64 `json:",omitzero"` // on the disk of dataDir; zero: not known
+	DiskBytes uint64 `json:",omitzero"` // of that disk, used and free
+	Balance   bool   `json:",omitzero"` // its key balance
 	Started   time.Time
 	// Settings are the configuration keys that must be equal on all hosts (A38).
 	Settings map[string]string
@@ -51,16 +55,23 @@ type GroupReport struct {
 	Epoch  uint64
 	Tables int64
 	Fault  string // not empty: the replica is stopped, with the reason
+	Usage
+}
+
+// Usage is what a replica of a vgroup costs its host.
+type Usage struct {
+	Bytes            uint64        `json:",omitzero"` // on the disk
+	WrittenPerSecond uint64        `json:",omitzero"` // bytes of entries: the mean of BalanceConfig.Window
+	Watched          time.Duration `json:",omitzero"` // for how long that was measured
 }
 
 // Group returns the report's line about a group.
 func (r *Report) Group(g id.Group) (GroupReport, bool) {
-	for _, x := range r.Groups {
-		if x.Group == g {
-			return x, true
-		}
+	i, ok := sort.Find(len(r.Groups), func(i int) int { return cmp.Compare(g, r.Groups[i].Group) })
+	if !ok {
+		return GroupReport{}, false
 	}
-	return GroupReport{}, false
+	return r.Groups[i], true
 }
 
 // voters returns the replicas that vote in the configuration that the replica

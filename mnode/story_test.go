@@ -133,7 +133,7 @@ func (w *testCluster) run(d *datadriven.TestData) string {
 		w.rounds(n, nil)
 		return w.log.String() + w.String()
 	default:
-		w.t.Fatalf("unknown command %s", d.Cmd)
+		return w.balancing(d)
 	}
 	return ""
 }

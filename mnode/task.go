@@ -2,6 +2,7 @@ package mnode
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -9,6 +10,7 @@ import (
 
 // Task is something unfinished, with what it waits for.
 type Task struct {
+	ID      uint64   `json:",omitzero"` // for KILL TRANSACTION; zero: it can't be called off
 	Group   id.Group // zero: not about a group
 	Dnode   id.Host  // zero: not about a dnode
 	What    string   // "create vgroup", "drop vgroup", "add replica", ...
@@ -30,6 +32,24 @@ func (s *Master) Tasks() []Task {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.mu.tasks
+}
+
+// WithRecorded adds the moves and the round that v holds to the tasks that the master has told
+// of, which lag by a report: whoever has just begun one must not take it for done.
+func (v *View) WithRecorded(now time.Time, told []Task) []Task {
+	tasks := slices.Clip(told)
+	add := func(t Task) {
+		if t.ID != 0 && !slices.ContainsFunc(told, func(x Task) bool { return x.ID == t.ID }) {
+			tasks = append(tasks, t)
+		}
+	}
+	for _, g := range v.Groups {
+		if g.State == Formed {
+			add(Task{ID: g.Move.Number, Group: g.ID, What: taskMove, Since: now})
+		}
+	}
+	add(Task{ID: v.Balance.Round.Number, What: taskBalance, Since: now})
+	return tasks
 }
 
 // logEvery is how often a task that makes progress is logged.

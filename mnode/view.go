@@ -42,7 +42,8 @@ type View struct {
 	// Trash holds the dropped databases that are kept, in the order of their drops.
 	Trash []Trashed `json:",omitempty" level:"4"`
 	// Drain names the one machine that is taken out for maintenance.
-	Drain Drain `json:",omitzero" level:"5"`
+	Drain   Drain   `json:",omitzero" level:"5"`
+	Balance Balance `json:",omitzero" level:"5"`
 }
 
 // Cluster is what its hosts have in common.
@@ -84,6 +85,7 @@ type Dnode struct {
 	// OfflineSince is when it was last heard of; zero while it reports, or has been
 	// silent for a moment only.
 	OfflineSince time.Time `json:",omitzero"`
+	Labels       Labels    `json:",omitzero" level:"5"`
 }
 
 // User is an account.
@@ -146,6 +148,11 @@ func (v *View) DnodeOf(u id.UUID) (Dnode, bool) {
 // Live returns the members that have not been dropped.
 func (v *View) Live() []Dnode {
 	return slices.DeleteFunc(slices.Clone(v.Dnodes), func(d Dnode) bool { return d.Dropped })
+}
+
+// DataHosts counts the members that have come in.
+func (v *View) DataHosts() int {
+	return len(slices.DeleteFunc(v.Live(), func(d Dnode) bool { return d.UUID.IsZero() }))
 }
 
 // User returns the user of this name.

@@ -76,7 +76,5 @@ func (n *Node) well() []id.UUID {
 }
 
 func ails(d host.DnodeRow) bool {
-	return slices.ContainsFunc(d.Findings, func(f alarm.Finding) bool {
-		return f.Code == alarm.DiskDamaged || f.Code == alarm.DiskFull || f.Code == alarm.DiskHung
-	})
+	return slices.ContainsFunc(d.Findings, alarm.Finding.DiskFails)
 }

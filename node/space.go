@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/tarbitrator/tarbitrator/balance"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/node/api"
 )
@@ -46,7 +47,7 @@ type space struct {
 		sync.Mutex
 		logFull, diskLow bool
 		nearly           bool
-		free, size       uint64 // bytes; zero until the disk has been asked
+		free, used, size uint64 // bytes; zero until the disk has been asked
 	}
 }
 
@@ -74,9 +75,9 @@ func (s *space) run(ctx context.Context) error {
 		if err := unix.Statfs(s.dir, &fs); err == nil {
 			was, free := low, fs.Bavail*uint64(fs.Bsize)
 			low = tooLow(free, s.replicas(), was)
-			size := fs.Blocks * uint64(fs.Bsize)
+			size, used := fs.Blocks*uint64(fs.Bsize), (fs.Blocks-fs.Bfree)*uint64(fs.Bsize)
 			nearly = nearlyLow(free, size, s.replicas(), nearly)
-			s.note(func() { s.mu.diskLow, s.mu.nearly, s.mu.free, s.mu.size = low, nearly, free, size })
+			s.note(func() { s.mu.diskLow, s.mu.nearly, s.mu.free, s.mu.used, s.mu.size = low, nearly, free, used, size })
 			if low != was {
 				s.say(low, free)
 			}
@@ -110,11 +111,12 @@ func nearlyLow(free, size uint64, replicas int, was bool) bool {
 	return free < least
 }
 
-// freeBytes is what was free at the last look; zero before the first.
-func (s *space) freeBytes() uint64 {
+// disk is the room at the last look; zero before the first. As for df, what is reserved
+// for others is not part of it.
+func (s *space) disk() balance.Disk {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.mu.free
+	return balance.Disk{DiskBytes: s.mu.used + s.mu.free, FreeBytes: s.mu.free}
 }
 
 // tight reports whether dropped data has to go now: with less room a copy is refused, and

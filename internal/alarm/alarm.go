@@ -141,3 +141,8 @@ type Alarm struct {
 	Level Level
 	Since time.Time // when it was first seen
 }
+
+// DiskFails reports whether the finding is a disk that is full, hangs or is damaged.
+func (f Finding) DiskFails() bool {
+	return f.Code == DiskFull || f.Code == DiskHung || f.Code == DiskDamaged
+}

@@ -40,6 +40,8 @@ type Config struct {
 	NumOfMnodes      int           // replicas of the metadata, up to; default 3
 	OfflineThreshold time.Duration // a host that is offline longer is dropped; default 10 days
 	StatusInterval   time.Duration // how often a host reports; default 1 s
+	Balance          bool          // replicas and leaders are moved without being asked; default true
+	BalanceInterval  time.Duration // the unit of the patience with which they are; default 5 min
 
 	WaitReplicaTimeout time.Duration // silence of a replica until the arbitrator is fed; default 250 ms, or half of ElectionTimeout
 	ElectionTimeout    time.Duration // silence of a leader until an election; default 500 ms

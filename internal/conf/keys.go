@@ -84,6 +84,12 @@ var keys = []key{
 	{name: "offlineThreshold", preset: "864000", kind: kindDuration, unit: time.Second, min: 5, max: maxOffline, scope: "server", shared: true,
 		field: func(c *Config) any { return &c.OfflineThreshold },
 		doc:   "a host that is offline longer is dropped and its data made anew elsewhere"},
+	{name: "balance", preset: "1", kind: kindSwitch, max: 1, scope: "server",
+		field: func(c *Config) any { return &c.Balance },
+		doc:   "1: with three or more data hosts, replicas and leaders move by themselves; 0 on any host stops that, and ALTER CLUSTER BALANCE overrules both"},
+	{name: "balanceInterval", preset: "300", kind: kindDuration, unit: time.Second, min: 1, max: 30_000, scope: "server",
+		field: func(c *Config) any { return &c.BalanceInterval },
+		doc:   "unit of the patience of balancing: hosts are uneven for 2 of them before it begins, writes are averaged over 6, a replica that has moved stays for 12"},
 	{name: "statusInterval", preset: "1", kind: kindDuration, unit: time.Second, min: 1, max: 30, scope: "server", shared: true,
 		field: func(c *Config) any { return &c.StatusInterval },
 		doc:   "how often a host reports to the mnode"},
@@ -131,7 +137,7 @@ var later = words(`smlAutoCreateDB`)
 // known are keys of TDengine 2.x and 3.x without a meaning here. They are
 // accepted, so that an old file can be used as it is.
 var known = words(`
-	role supportVnodes balance balanceInterval mnodeEqualVnodeNum replica quorum walLevel fsync days keep comp cache
+	role supportVnodes mnodeEqualVnodeNum replica quorum walLevel fsync days keep comp cache
 	blocks minRows maxRows maxVgroupsPerDb maxTablesPerVnode minTablesPerVnode tableIncStepPerVnode vnodeBak
 	locale charset http maxSQLLength minimalDataDirGB minimalLogDirGB minimalTmpDirGB minimalTempDirGB monitor
 	shellActivityTimer rpcTimer rpcMaxTime rpcForceTcp rpcRetryLimit rpcRetryInterval

@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/tarbitrator/tarbitrator/balance"
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
@@ -43,8 +44,10 @@ type Config struct {
 	// Findings is what this host finds wrong with itself, for its reports; nil:
 	// nothing ever. It must not wait.
 	Findings func() []alarm.Finding
-	// FreeBytes is what is free on the disk of DataDir; nil: not known. It must not wait.
-	FreeBytes func() uint64
+	// Disk is the room on the disk of DataDir; nil: not known. It must not wait.
+	Disk func() balance.Disk
+	// Balance is what this host's configuration says of balancing.
+	Balance mnode.BalanceConfig
 	// Told is which alarms this host has told people of as the mnode master; nil: nobody
 	// is ever told.
 	Told  func() []alarm.Told
@@ -99,6 +102,7 @@ type Groups interface {
 	Statuses() []consensus.Status
 	Changed() <-chan struct{}
 	History() consensus.History
+	DataHosts(n int)
 }
 
 // Shard is the state machine of one replica of a database's shard. A
@@ -109,6 +113,8 @@ type Shard interface {
 	Run(ctx context.Context) error
 	// Counts returns how many tables and super tables it holds, cheaply.
 	Counts() (tables, stables int)
+	// Size returns the bytes that it stores, and those of all entries that it has applied.
+	Size() (stored, applied uint64)
 }
 
 // Spec says which shard to open.
@@ -136,7 +142,8 @@ type Host struct {
 	// What this host is.
 	readiness readiness
 	replicas  replicas
-	done      atomic.Uint64 // View.Index that the replicas are equal to
+	done      atomic.Uint64                      // View.Index that the replicas are equal to
+	meters    atomic.Pointer[map[id.Group]meter] // written by measure
 
 	// What it has heard last.
 	view         atomic.Pointer[mnode.View] // the newest that this host has
@@ -182,6 +189,7 @@ func New(cfg Config, record *Record, net Net, groups Groups, open func(Spec) (Sh
 	}
 	h.mu.changed = make(chan struct{})
 	h.view.Store(v)
+	h.meters.Store(new(map[id.Group]meter))
 	h.readiness.step(func(Readiness) Readiness { return h.firstReadiness() })
 	h.handlers.init()
 	h.flights.init()
@@ -227,6 +235,7 @@ func (h *Host) serve(ctx context.Context) error {
 	workers := []worker{
 		h.reconcileLoop,
 		h.reportLoop,
+		h.measure,
 		h.locateLostMembers,
 		h.watchUnknownHosts,
 		func(ctx context.Context) error { return h.flights.watch(ctx, h.groups) },

@@ -19,6 +19,7 @@ const (
 	methodExec     = "mnode.exec"     // [index of the caller's View][envelope] -> execAnswer
 	methodView     = "mnode.view"     // [index of the caller's View] -> View, empty if not newer
 	methodReport   = "mnode.report"   // mnode.Report -> mnode.Answer
+	methodPlan     = "mnode.plan"     // nothing -> list of mnode.PlanRow
 	methodChange   = "group.change"   // consensus.Change, to the leader of the group
 	methodTransfer = "group.transfer" // replica u64, to the leader of the group
 	callPush       = "host.view"      // View, to any host
@@ -41,6 +42,7 @@ func (h *Host) registerCalls() {
 	h.Handle(methodExec, h.serveExec)
 	h.Handle(methodView, h.serveView)
 	h.Handle(methodReport, h.serveReport)
+	h.Handle(methodPlan, h.servePlan)
 	h.Handle(methodChange, h.serveChange)
 	h.Handle(methodTransfer, h.serveTransfer)
 }

@@ -42,6 +42,7 @@ type DnodeRow struct {
 	// offlineThreshold is still a member; empty: it is not that long.
 	RemovalBlocked string
 	Version        string
+	Labels         mnode.Labels
 	Copy           bool            // its directory is refused as an old copy
 	Emptied        bool            // another directory answers there; of the arbitrator only
 	Refuses        error           // it answers, and does not serve this cluster: why; of the arbitrator only
@@ -130,7 +131,8 @@ func (h *Host) Overview() Overview {
 		}
 	}
 	o.Alive = alive(o)
-	_, o.Tasks = h.remarks()
+	_, told := h.remarks()
+	o.Tasks = v.WithRecorded(now, told)
 	return o
 }
 

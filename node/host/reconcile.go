@@ -116,6 +116,7 @@ func (h *Host) reconcileLoop(ctx context.Context) error {
 				saved = v.Index
 			}
 		}
+		h.groups.DataHosts(v.DataHosts())
 		h.applyPeers(v) // the hints may be all that has changed
 		whole := h.followSecret(v) && h.followLevel(v)
 		inForce = h.sayOverruled(v, inForce)

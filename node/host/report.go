@@ -140,9 +140,11 @@ func (h *Host) Report() mnode.Report {
 		Dnode: self.Dnode, UUID: self.UUID, EndPoint: h.cfg.EndPoint, Boot: h.record.Lineage().Boot,
 		Version: h.cfg.Version, Level: level.Newest, Cores: h.cfg.Cores, Settings: h.cfg.Settings, Secret: self.Number,
 		History: h.View().News(self.Dnode, h.groups.History()), Done: id.Index(h.done.Load()), Seen: h.View().Index, Clock: time.Now(),
+		Balance: h.cfg.Balance.On,
 	}
-	if h.cfg.FreeBytes != nil {
-		r.FreeBytes = h.cfg.FreeBytes()
+	if h.cfg.Disk != nil {
+		disk := h.cfg.Disk()
+		r.DiskBytes, r.FreeBytes = disk.DiskBytes, disk.FreeBytes
 	}
 	if h.cfg.Findings != nil {
 		r.Findings = h.cfg.Findings()
@@ -166,6 +168,7 @@ func (h *Host) Report() mnode.Report {
 		if x.state == stateRunning && x.open.shard != nil {
 			tables, _ := x.open.shard.Counts()
 			line.Tables = int64(tables)
+			line.Usage = (*h.meters.Load())[x.Group].usage()
 		}
 		r.Groups = append(r.Groups, line)
 	}

@@ -1,0 +1,159 @@
+package balance
+
+import (
+	"math/rand/v2"
+	"reflect"
+	"slices"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+)
+
+// randomCluster has hosts numbered from 1 and groups from 1, the metadata.
+func randomCluster(seed uint64) (c Cluster) {
+	r := rand.New(rand.NewPCG(seed, 17))
+	sites, racks := []string{"", "a", "b"}[:1+r.IntN(3)], []string{"", "7", "8", "9"}[:1+r.IntN(4)]
+	for i := range 1 + r.IntN(7) {
+		c.Hosts = append(c.Hosts, Host{ID: id.Host(i + 1), Site: sites[r.IntN(len(sites))], Rack: racks[r.IntN(len(racks))]})
+	}
+	c.Hosts[0].Drained = r.IntN(10) == 0
+	old, bytes, written := 1+r.IntN(len(c.Hosts)), r.IntN(40), r.IntN(26)
+	held := make([]uint64, len(c.Hosts))
+	for i := range 1 + r.IntN(1<<r.IntN(7)) {
+		g := Group{ID: id.Group(i + 1)}
+		if g.ID != id.Mnode {
+			g.Size = Size{r.Uint64N(1<<bytes) >> r.IntN(4), r.Uint64N(1<<written) >> r.IntN(8)}
+		}
+		for _, h := range r.Perm(old)[:1+r.IntN(min(old, 3))] {
+			g.Hosts = append(g.Hosts, id.Host(h+1))
+			held[h] += g.Bytes
+		}
+		if g.Leader, g.LeaderPinned = slices.Min(g.Hosts), r.IntN(20) == 0; r.IntN(20) == 0 {
+			g.Pinned = []id.Host{g.Hosts[0]}
+		}
+		c.Groups = append(c.Groups, g)
+	}
+	for i := range len(c.Hosts) * r.IntN(2) {
+		free := 1 + r.Uint64N(2*slices.Max(held)+1)
+		c.Hosts[i].Disk = Disk{held[i] + free, free}
+	}
+	return c
+}
+
+// shared counts the pairs of hosts that are in one site, and those in one rack.
+func shared(c Cluster, hosts []id.Host) []int {
+	n := []int{0, 0}
+	for i, a := range hosts {
+		for _, b := range hosts[:i] {
+			x, y := c.Hosts[a-1], c.Hosts[b-1]
+			if x.Site != "" && x.Site == y.Site {
+				n[0]++
+			}
+			if x.Rack != "" && x.Rack == y.Rack && x.Site == y.Site {
+				n[1]++
+			}
+		}
+	}
+	return n
+}
+
+// furtherApart returns hosts with one exchanged for another, if they share less then.
+func furtherApart(c Cluster, hosts []id.Host, another id.Host) []id.Host {
+	for i := range hosts {
+		with := slices.Clone(hosts)
+		with[i] = another
+		if !slices.Contains(hosts, another) && slices.Compare(shared(c, with), shared(c, hosts)) < 0 {
+			return with
+		}
+	}
+	return nil
+}
+
+func hasRoom(h Host, bytes uint64) bool {
+	return h.DiskBytes == 0 || 5*(h.DiskBytes-h.FreeBytes+bytes) <= 4*h.DiskBytes
+}
+
+// carryOut makes a move, which has to be possible and to do no harm.
+func carryOut(t *testing.T, c Cluster, m Move) {
+	g := &c.Groups[slices.IndexFunc(c.Groups, func(g Group) bool { return g.ID == m.Group })]
+	if m.Kind == Leader {
+		if g.Leader != m.From || g.LeaderPinned || !slices.Contains(g.Hosts, m.To) {
+			t.Fatalf("%+v can't be done to %+v", m, g)
+		}
+		g.Leader = m.To
+		return
+	}
+	from, to, was := &c.Hosts[m.From-1], &c.Hosts[m.To-1], shared(c, g.Hosts)
+	pinned := m.Reason <= EmptyHost && slices.Contains(g.Pinned, m.From)
+	if !slices.Contains(g.Hosts, m.From) || slices.Contains(g.Hosts, m.To) || m.Bytes != g.Bytes || pinned || to.Drained || !hasRoom(*to, g.Bytes) {
+		t.Fatalf("%+v can't be done to %+v and %+v", m, g, to)
+	}
+	g.Hosts = append(slices.DeleteFunc(g.Hosts, func(n id.Host) bool { return n == m.From }), m.To)
+	if slices.Compare(shared(c, g.Hosts), was) > 0 {
+		t.Fatalf("M1: %+v brings replicas together", m)
+	}
+	if g.Leader == m.From {
+		g.Leader = g.Hosts[0]
+	}
+	if to.DiskBytes > 0 {
+		from.FreeBytes, to.FreeBytes = from.FreeBytes+g.Bytes, to.FreeBytes-g.Bytes
+	}
+}
+
+// FuzzPlan: a plan can be carried out, copies no more replicas than there are, and keeps M1, M4 and M6.
+func FuzzPlan(f *testing.F) {
+	for seed := range uint64(1000) {
+		f.Add(seed)
+	}
+	f.Fuzz(func(t *testing.T, seed uint64) {
+		c := randomCluster(seed)
+		moves := Plan(c)
+		if !reflect.DeepEqual(c, randomCluster(seed)) || !slices.Equal(moves, Plan(c)) {
+			t.Fatal("the question was changed, or has two answers")
+		}
+		if _, due := Due(c); due && len(moves) == 0 || len(c.Hosts) <= 2 && len(moves) > 0 {
+			t.Fatalf("%d hosts, due: %v, and the plan is %+v", len(c.Hosts), due, moves)
+		}
+		copies, replicas := 0, 0
+		for _, m := range moves {
+			carryOut(t, c, m)
+			if m.Kind == Replica {
+				copies++
+			}
+		}
+		for _, g := range c.Groups {
+			replicas += len(g.Hosts)
+			for _, h := range c.Hosts {
+				if better := furtherApart(c, g.Hosts, h.ID); better != nil && hasRoom(h, g.Bytes) && len(c.Hosts) > 2 && !c.Hosts[0].Drained {
+					t.Fatalf("M1: group %d stays on %v, but %v share less", g.ID, g.Hosts, better)
+				}
+			}
+		}
+		if copies > replicas {
+			t.Fatalf("%d copies for %d replicas: %+v", copies, replicas, moves)
+		}
+		if again := Plan(c); len(again) > 0 {
+			t.Fatalf("M4: after the plan there is another: %+v", again)
+		}
+		for _, h := range c.Hosts {
+			staysAtRest(t, c, func(g Group) bool { return slices.Contains(g.Hosts, h.ID) })
+			staysAtRest(t, c, func(g Group) bool { return !slices.Contains(g.Hosts, h.ID) })
+			staysAtRest(t, c, func(g Group) bool { return g.Leader == h.ID })
+		}
+	})
+}
+
+// staysAtRest lets the writes to some groups grow by a fifth, and those to all others shrink.
+func staysAtRest(t *testing.T, c Cluster, grows func(Group) bool) {
+	c.Groups = slices.Clone(c.Groups)
+	for i, g := range c.Groups {
+		if grows(g) {
+			c.Groups[i].WrittenPerSecond += g.WrittenPerSecond / 5
+		} else {
+			c.Groups[i].WrittenPerSecond -= g.WrittenPerSecond / 5
+		}
+	}
+	if m, due := Due(c); due {
+		t.Fatalf("M4: writes vary by a fifth, and %+v is due", m)
+	}
+}

@@ -1,0 +1,178 @@
+package balance
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+)
+
+// LeastHosts is how many hosts it takes for a plan (M6). Of two, one leads everything (R44).
+const LeastHosts = 3
+
+// Plan returns the moves that make c even, in the order in which to make them: leaders, which
+// cost no bytes; replicas; and leaders again, as the new replicas can lead. While a host is
+// drained only its replicas move.
+//
+// It ends: a move or exchange for the sake of load leaves both hosts below where the busier one was,
+// and no move brings back what one for another reason has mended.
+func Plan(c Cluster) []Move {
+	p := newPlanner(c)
+	p.sweep(p.leader)
+	for again := true; again; again = p.once(p.exchange, option.useful) {
+		p.sweep(p.replica)
+	}
+	p.sweep(p.leader)
+	return p.moves
+}
+
+// PlanLeaders is the first part of Plan: what can be done without copying anything.
+func PlanLeaders(c Cluster) []Move {
+	p := newPlanner(c)
+	p.sweep(p.leader)
+	return p.moves
+}
+
+// Due returns a move that is needed beyond doubt, of a replica if there is one. The plan is
+// not empty then.
+func Due(c Cluster) (Move, bool) {
+	p := newPlanner(c)
+	for _, move := range []mover{p.replica, p.exchange, p.leader} {
+		if p.once(move, option.certain) {
+			return p.moves[0], true
+		}
+	}
+	return Move{}, false
+}
+
+// option is a move that is thought of, in loads.
+type option struct {
+	from, to float64 // of the two hosts, before
+	off, on  float64 // what it takes off the one, and puts on the other
+	fair     float64
+}
+
+// toll is the part of its weight that a move has to gain besides the margin: nobody copies
+// a giant to make another host nearly as busy.
+const toll = 0.1
+
+// useful is what Plan goes by: the target ends well below where the source was.
+func (o option) useful() bool { return o.to+o.on+toll*o.off+margin <= o.from }
+
+// direct moves bring both hosts nearer to their fair share. They are made first, so that
+// no host gives away what it has to be given again.
+func (o option) direct() bool {
+	return o.useful() && o.from-o.off/2 >= o.fair && o.to+o.on/2 <= o.fair
+}
+
+// swing is how far two loads drift apart if one grows by a fifth and the other shrinks by
+// one (M4).
+const swing = 1.2 / 0.8
+
+// certain is what Due goes by: the move would be useful even if the difference between the
+// hosts were due to such a swing. So none is certain after a plan was carried out.
+func (o option) certain() bool {
+	extra := o.on - o.off + margin
+	return swing*(o.to+toll*o.off)+max(extra, swing*extra) <= o.from-o.off
+}
+
+func (o option) loads() (from, to Change) {
+	return Change{o.from / o.fair, (o.from - o.off) / o.fair}, Change{o.to / o.fair, (o.to + o.on) / o.fair}
+}
+
+// mover makes the best move of a group that is worth it, and reports whether there was one.
+type mover func(g *group, worth func(option) bool) bool
+
+// planner is a cluster on which moves are tried.
+type planner struct {
+	*Layout
+	groups    []*group // that may move, the heaviest first: small ones fill the gaps
+	fairLeads float64
+	draining  bool
+	moves     []Move
+}
+
+// group is a Group where the moves so far have left it.
+type group struct {
+	*Group
+	on     []*host
+	leader *host   // nil: none
+	lead   float64 // what it weighs to lead it: its share of the groups, and of the writes
+	order  float64 // what a replica weighs on the first host
+}
+
+func newPlanner(c Cluster) *planner {
+	p := &planner{Layout: NewLayout(c), draining: slices.ContainsFunc(c.Hosts, func(h Host) bool { return h.Drained })}
+	if len(c.Hosts) < LeastHosts {
+		return p
+	}
+	n, written := float64(len(c.Hosts)), float64(trickle)
+	for _, g := range c.Groups {
+		written += float64(g.WrittenPerSecond)
+	}
+	for i := range c.Groups {
+		g := &group{Group: &c.Groups[i]}
+		g.on, g.order = p.lookUp(g.Hosts), p.weight(g.Group, p.hosts[0])
+		if g.ID != id.Mnode {
+			g.lead = n/float64(len(c.Groups)) + n*float64(g.WrittenPerSecond)/written
+			p.fairLeads += g.lead / n
+		}
+		g.handTo(p.byID[g.Leader])
+		p.groups = append(p.groups, g)
+	}
+	slices.SortFunc(p.groups, func(a, b *group) int { return cmp.Or(cmp.Compare(b.order, a.order), cmp.Compare(a.ID, b.ID)) })
+	return p
+}
+
+// once makes the first move that is worth it, and reports whether there was one.
+func (p *planner) once(move mover, worth func(option) bool) bool {
+	return slices.ContainsFunc(p.groups, func(g *group) bool { return move(g, worth) })
+}
+
+// sweep goes through the groups until no move is useful.
+func (p *planner) sweep(move mover) {
+	for _, worth := range []func(option) bool{option.direct, option.useful} {
+		for moved := true; moved; {
+			moved = false
+			for _, g := range p.groups {
+				for move(g, worth) {
+					moved = true
+				}
+			}
+		}
+	}
+}
+
+// leader hands g to the replica whose host leads least.
+func (p *planner) leader(g *group, worth func(option) bool) bool {
+	if g.leader == nil || g.LeaderPinned || g.ID == id.Mnode || p.draining {
+		return false
+	}
+	to := g.leader
+	for _, h := range g.on {
+		if less(h.leads, to.leads) {
+			to = h
+		}
+	}
+	o := option{from: g.leader.leads, to: to.leads, off: g.lead, on: g.lead, fair: p.fairLeads}
+	if !worth(o) {
+		return false
+	}
+	m := Move{Kind: Leader, Reason: LeadsMore, Group: g.ID, From: g.leader.ID, To: to.ID}
+	m.FromLoad, m.ToLoad = o.loads()
+	p.moves = append(p.moves, m)
+	g.handTo(to)
+	return true
+}
+
+// less compares loads, which are sums: the order of their terms decides nothing.
+func less(a, b float64) bool { return a < b-1e-9 }
+
+func (g *group) handTo(h *host) {
+	if g.leader != nil {
+		g.leader.leads -= g.lead
+	}
+	if g.leader = h; h != nil {
+		h.leads += g.lead
+	}
+}

@@ -1,0 +1,245 @@
+package mnode
+
+import (
+	"cmp"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/datadriven"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+)
+
+// testLoad is what a testCluster has to balance.
+type testLoad struct {
+	on      bool // the key balance of all hosts
+	usage   map[id.Group]Usage
+	full    id.Host     // whose disk is
+	slow    id.Host     // whose copies do not end
+	refuses id.Host     // that takes no group over
+	crash   func() bool // as in settle, while time passes
+}
+
+// tell adds the load to a report.
+func (l *testLoad) tell(r *Report) {
+	r.Balance, r.DiskBytes, r.FreeBytes = l.on, 1000<<30, 900<<30
+	if r.Dnode == l.full {
+		r.FreeBytes = 50 << 30
+	}
+	for i := range r.Groups {
+		r.Groups[i].Usage = l.usage[r.Groups[i].Group]
+	}
+}
+
+// copies lets learners catch up, but for those on the slow host.
+func (w *testCluster) copies() {
+	for _, raft := range w.rafts {
+		for i, m := range raft.members {
+			raft.members[i].Match = raft.last
+			if d, _ := w.v.DnodeOf(m.UUID); m.Learner && d.ID == w.load.slow {
+				raft.members[i].Match = 0
+			}
+		}
+	}
+}
+
+func (w *testCluster) shift(a Shift) {
+	w.facts.Balance.shift(w.now, a)
+	if m, _ := w.v.group(a.Group).at(w.load.refuses); m.Replica == a.To {
+		fmt.Fprintf(w.log, "transfer group %d: to %d, which does not take it\n", a.Group, a.To)
+		return
+	}
+	w.act(a.Transfer)
+}
+
+// checkMove is M2, after a change that has removed somebody.
+func (w *testCluster) checkMove(raft *testRaft) {
+	g, good := w.v.group(raft.group), 0
+	for _, m := range raft.members {
+		if !m.Witness && !m.Learner && w.holds(raft, m.UUID) {
+			good++
+		}
+	}
+	if g.Moves() && good < len(g.Move.Hosts) {
+		w.t.Fatalf("M2: a move leaves group %d with %d good replicas:\n%s", g.ID, good, w.log)
+	}
+}
+
+// pass lets the master work for a while.
+func (w *testCluster) pass(span time.Duration) {
+	for end := w.now.Add(span); w.now.Before(end); {
+		w.now = w.now.Add(min(span/4, time.Minute))
+		before := w.log.Len()
+		if w.rounds(1, w.load.crash); w.log.Len() > before {
+			w.settle(w.load.crash)
+		}
+	}
+}
+
+// balancing carries out the lines of a script that are about moves.
+func (w *testCluster) balancing(d *datadriven.TestData) string {
+	number := func(key string) (n uint64) {
+		d.MaybeScanArgs(w.t, key, &n)
+		return n
+	}
+	group, dnode := id.Group(number("group")), id.Host(number("dnode"))
+	switch d.Cmd {
+	case "hosts": // hosts n=N: as many join as it takes; all have balance 1, or with "off" 0
+		for n := w.v.NextDnode; uint64(n) <= number("n"); n++ {
+			at := fmt.Sprintf("h%d:6030", n)
+			w.commit(CreateDnode{EndPoint: at})
+			w.addHost(n, id.UUID{byte(n), 0xba}, at)
+		}
+		w.load.on = !d.HasArg("off")
+		w.settle(nil)
+	case "use": // use group=N [to=N] gib=N kibs=N: what groups hold, and what is written to them a second
+		for g := group; g <= max(group, id.Group(number("to"))); g++ {
+			w.load.usage[g] = Usage{Bytes: number("gib") << 30, WrittenPerSecond: number("kibs") << 10}
+		}
+	case "trouble": // trouble [full=N] [slow=N] [refuses=N]
+		w.load.full, w.load.slow, w.load.refuses = id.Host(number("full")), id.Host(number("slow")), id.Host(number("refuses"))
+	case "pass": // pass <time> [steps]: without steps, only what is decided about moves
+		span, err := time.ParseDuration(d.CmdArgs[0].Key)
+		if err != nil {
+			w.t.Fatal(err)
+		}
+		w.pass(span)
+		return w.told(d.HasArg("steps")) + w.places()
+	case "plan":
+		return w.planText()
+	case "labels": // labels dnode=N rack=N
+		return outcome1(w.commit(SetLabels{Dnode: dnode, Labels: Labels{Rack: strconv.FormatUint(number("rack"), 10)}}))
+	case "switch": // switch default|off|on
+		return outcome1(w.commit(SetBalance{Switch(slices.Index([]string{"default", "off", "on"}, d.CmdArgs[0].Key))}))
+	case "balance": // balance [leaders] [group=N]
+		return outcome1(w.commit(BeginRound{Scope: Scope{Leaders: d.HasArg("leaders"), Group: group}}))
+	case "redistribute": // redistribute group=N on=(N,N)
+		return w.redistribute(d, group)
+	case "kill": // kill [group=N]: its move, or else the round
+		g, _ := w.v.Group(group)
+		return outcome1(w.commit(Kill{cmp.Or(g.Move.Number, w.v.Balance.Round.Number)}))
+	default:
+		w.t.Fatalf("unknown command %s", d.Cmd)
+	}
+	return ""
+}
+
+func (w *testCluster) redistribute(d *datadriven.TestData, group id.Group) string {
+	var on []int
+	d.ScanArgs(w.t, "on", &on)
+	c := MoveGroup{Group: group, Reason: "REDISTRIBUTE VGROUP"}
+	for _, n := range on {
+		c.Hosts = append(c.Hosts, id.Host(n))
+	}
+	w.reconcile()
+	if err := c.advisable(w.now, w.v, &w.facts); err != nil { // as Master.Exec
+		return outcome1(refuseWith(err))
+	}
+	return outcome1(w.commit(c))
+}
+
+func (w *testCluster) told(steps bool) string {
+	lines := slices.DeleteFunc(slices.Collect(strings.Lines(w.log.String())), func(line string) bool {
+		return !steps && !slices.ContainsFunc([]string{"Round", "MoveGroup", "called off", "transfer", "refused"}, func(s string) bool { return strings.Contains(line, s) })
+	})
+	return strings.Join(lines, "")
+}
+
+// places shows the hosts of each group, a star for its leader, and the tasks.
+func (w *testCluster) places() string {
+	var b strings.Builder
+	for _, g := range w.v.Groups {
+		fmt.Fprintf(&b, "[%d:", g.ID)
+		for _, m := range g.Data() {
+			fmt.Fprint(&b, " ", m.Dnode)
+			if m.Joining {
+				b.WriteString(" joining")
+			} else if m.UUID == w.rafts[g.ID].leader {
+				b.WriteString("*")
+			}
+		}
+		b.WriteString("]")
+	}
+	_, tasks := Plan(w.now, w.v, &w.facts)
+	for _, t := range tasks {
+		fmt.Fprintf(&b, "\n%s: %s", t.What, cmp.Or(t.Waiting, "under way"))
+	}
+	return b.String()
+}
+
+func (w *testCluster) planText() string {
+	w.now = w.now.Add(time.Second)
+	w.reconcile()
+	var b strings.Builder
+	for _, r := range (&planner{now: w.now, v: w.v, f: &w.facts}).planRows() {
+		if r.Group != 0 {
+			fmt.Fprintf(&b, "%s of %d, %d to %d, %d GiB: ", r.Kind, r.Group, r.From, r.To, r.Bytes>>30)
+		}
+		fmt.Fprintf(&b, "%s (%s)\n", r.Reason, r.Status)
+	}
+	return b.String()
+}
+
+// The story of each trigger is told once for each of its steps, with a master that dies
+// before that step: the replicas end where they do without that.
+func TestMasterDiesBetweenAnyTwoSteps(t *testing.T) {
+	paths, _ := filepath.Glob("testdata/stories/trigger_*")
+	if len(paths) == 0 {
+		t.Fatal("no stories")
+	}
+	for _, path := range paths {
+		var script []datadriven.TestData
+		datadriven.RunTest(t, path, func(_ *testing.T, d *datadriven.TestData) string {
+			script = append(script, *d)
+			return d.Expected
+		})
+		tell := func(diesAt int) (end string, steps int) {
+			w := newTestCluster(t, true)
+			w.load.crash = func() bool { steps++; return steps == diesAt }
+			for _, d := range script[1:] {
+				w.run(&d)
+			}
+			_, tasks := Plan(w.now, w.v, &w.facts)
+			return fmt.Sprint(w.members(), tasks), steps
+		}
+		want, steps := tell(0)
+		for at := 1; at <= steps; at++ {
+			if got, _ := tell(at); got != want {
+				t.Fatalf("%s, the master dies before step %d of %d: got\n%s\nwant\n%s", path, at, steps, got, want)
+			}
+		}
+	}
+}
+
+// move is what an operator and the load do about balance in TestAnyOrderEnds.
+func (c *chaos) move() {
+	g, hosts := c.v.Groups[c.rng.IntN(len(c.v.Groups))], c.v.holders()
+	c.rng.Shuffle(len(hosts), func(i, j int) { hosts[i], hosts[j] = hosts[j], hosts[i] })
+	c.load.usage[g.ID] = Usage{Bytes: c.rng.Uint64N(1 << 32), WrittenPerSecond: c.rng.Uint64N(1 << 20)}
+	move := MoveGroup{Group: g.ID, Hosts: hosts[:min(len(hosts), len(g.Data()))]}
+	commands := []Command{move, move, BeginRound{}, Kill{cmp.Or(g.Move.Number, c.v.Balance.Round.Number)},
+		SetLabels{Dnode: hosts[0], Labels: Labels{Rack: strconv.Itoa(c.rng.IntN(3))}}}
+	command := commands[c.rng.IntN(len(commands))]
+	c.say("%T %+v: %v", command, command, c.commit(command).Error())
+}
+
+// FuzzParseLabels: what was read is printed so that it reads the same.
+func FuzzParseLabels(f *testing.F) {
+	for text, want := range map[string]string{"": "", " DC = b ,rack=7": "rack=7,dc=b", "rak=7": "refused", "rack=1,rack=2": "refused", "rack=": "refused"} {
+		if got, err := ParseLabels(text); (err != nil) != (want == "refused") || err == nil && got.String() != want {
+			f.Errorf("%q: got %q, %v; want %s", text, got, err, want)
+		}
+		f.Add(text)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		labels, _ := ParseLabels(text)
+		if again, err := ParseLabels(labels.String()); err != nil || again != labels {
+			t.Errorf("%q is %+v, and then %+v, %v", text, labels, again, err)
+		}
+	})
+}
