@@ -149,6 +149,7 @@ const (
 	ShowFailovers
 	ShowAlarms
 	ShowTransactions
+	ShowBalancePlan
 	ShowArbgroups
 	ShowCreateDatabase
 	ShowCreateTable

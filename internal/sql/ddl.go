@@ -84,6 +84,12 @@ func (p *parser) alter() Statement {
 		return &AlterSecret{}
 	case p.accept("cluster", "arbitrator"):
 		return p.alterArbitrator()
+	case p.accept("cluster", "balance"):
+		return p.alterBalance()
+	case p.accept("all", "dnodes"):
+		return p.alterAllDnodes()
+	case p.accept("dnode"):
+		return p.alterDnode()
 	case p.accept("user"):
 		return p.alterUser()
 	}

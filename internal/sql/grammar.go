@@ -162,6 +162,31 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Examples: []string{"DROP DNODE 2"},
 	Later:    []string{"DROP DNODE 2 UNSAFE", "DROP MNODE ON DNODE 2"},
 }, {
+	Name:     "ALTER DNODE LABELS",
+	Syntax:   "ALTER DNODE id LABELS 'rack=name,dc=name'",
+	Text:     "Says where a host stands. The replicas of a vgroup are kept in different sites (dc) and racks where that is possible. '' removes the labels.",
+	Examples: []string{"ALTER DNODE 1 LABELS 'rack=7,dc=b'"},
+}, {
+	Name:     "BALANCE VGROUP",
+	Syntax:   "BALANCE VGROUP [LEADER [ON vgroup | DATABASE db]]",
+	Text:     "Evens out three or more data hosts now, also with balance 0. With LEADER nothing is copied. Look at SHOW BALANCE PLAN first.",
+	Examples: []string{"BALANCE VGROUP", "BALANCE VGROUP LEADER DATABASE plant"},
+}, {
+	Name:     "REDISTRIBUTE VGROUP",
+	Syntax:   "REDISTRIBUTE VGROUP vgroup DNODE id [DNODE id ...]",
+	Text:     "Moves a vgroup to these hosts while it serves. Name one for each replica, also for those that stay.",
+	Examples: []string{"REDISTRIBUTE VGROUP 2 DNODE 1 DNODE 3"},
+}, {
+	Name:     "KILL TRANSACTION",
+	Syntax:   "KILL TRANSACTION id",
+	Text:     "Calls off what has an id in SHOW TRANSACTIONS. Replicas that have arrived stay, an unfinished copy is removed.",
+	Examples: []string{"KILL TRANSACTION 57"},
+}, {
+	Name:     "ALTER CLUSTER BALANCE",
+	Syntax:   "ALTER CLUSTER BALANCE {0 | 1 | DEFAULT}",
+	Text:     "Says whether replicas and leaders move by themselves. It outlasts restarts and overrules the key balance, until DEFAULT is typed.",
+	Examples: []string{"ALTER CLUSTER BALANCE 0", "ALTER ALL DNODES 'balance' '1'"},
+}, {
 	Name:     "ALTER CLUSTER",
 	Syntax:   "ALTER CLUSTER ARBITRATOR {'host:port' | ''}\nALTER CLUSTER SECRET",
 	Text:     "ARBITRATOR names another arbitrator, or none. SECRET draws a new secret by which the hosts know each other.",

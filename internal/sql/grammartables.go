@@ -91,6 +91,7 @@ var showTexts = map[ShowKind]struct{ rest, lists string }{
 	ShowFailovers:        {"", "changes of master, with their causes"},
 	ShowAlarms:           {"", "what is wrong now"},
 	ShowTransactions:     {"", "changes of the cluster under way"},
+	ShowBalancePlan:      {"", "what balancing moves next, why and when"},
 	ShowCreateDatabase:   {" db", "the options of a database"},
 }
 

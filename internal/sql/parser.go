@@ -186,6 +186,12 @@ func (p *parser) statement() Statement {
 		return s
 	case p.accept("restore", "dnode"):
 		return p.restoreDnode()
+	case p.accept("balance"):
+		return p.balance()
+	case p.accept("redistribute"):
+		return p.redistribute()
+	case p.accept("kill", "transaction"):
+		return p.killTransaction()
 	case p.accept("show"):
 		return p.show()
 	case p.accept("describe"), p.accept("desc"):
@@ -202,13 +208,13 @@ func (p *parser) statement() Statement {
 // whoever types one learns more than that its syntax is wrong.
 var (
 	later = []string{
-		"assign", "balance", "compact", "delete", "explain", "flush", "kill", "merge", "pause",
-		"redistribute", "reset", "restore", "resume", "split", "start", "stop", "sync", "trim",
+		"assign", "compact", "delete", "explain", "flush", "kill", "merge", "pause",
+		"reset", "restore", "resume", "split", "start", "stop", "sync", "trim",
 	}
 	laterCreate = []string{
 		"function", "index", "mount", "pipe", "qnode", "snode", "sma", "stream", "topic", "tsma", "view", "or",
 	}
-	laterAlter = []string{"all", "cluster", "dnode", "local", "stable", "table", "topic", "vnode"}
+	laterAlter = []string{"cluster", "local", "stable", "table", "topic", "vnode"}
 	laterShow  = []string{
 		"accounts", "apps", "bnodes", "connections", "consumers", "functions", "indexes", "licences",
 		"local", "pipes", "qnodes", "queries", "scores", "snodes", "streams", "subscriptions", "system", "table",

@@ -29,6 +29,7 @@ var shows = []struct {
 	{[]string{"failovers"}, ShowFailovers, RightSysinfo},
 	{[]string{"alarms"}, ShowAlarms, RightSysinfo},
 	{[]string{"transactions"}, ShowTransactions, RightSysinfo},
+	{[]string{"balance", "plan"}, ShowBalancePlan, RightSysinfo},
 	{[]string{"arbgroups"}, ShowArbgroups, RightSysinfo},
 	{[]string{"create", "database"}, ShowCreateDatabase, RightSee},
 	{[]string{"create", "stable"}, ShowCreateStable, RightSee},

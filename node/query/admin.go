@@ -22,6 +22,8 @@ func (e *Engine) administer(ctx context.Context, s Session, parsed sql.Statement
 		err = e.dropDnode(ctx, q)
 	case *sql.RestoreDnode:
 		err = e.cluster.RestoreDnode(ctx, id.Host(q.ID), q.Proof)
+	case *sql.Balance, *sql.Redistribute, *sql.KillTransaction, *sql.AlterLabels, *sql.AlterBalance:
+		err = e.balance(ctx, q)
 	case *sql.AlterSecret:
 		err = e.cluster.ChangeSecret(ctx)
 	case *sql.AlterArbitrator:

@@ -32,6 +32,8 @@ type Cluster interface {
 	Overview() host.Overview
 	// Failovers are the changes of master, the newest first. It never waits.
 	Failovers() []mnode.Failover
+	// BalancePlan is what the mnode's master is going to move.
+	BalancePlan(ctx context.Context) ([]mnode.PlanRow, error)
 	// Alarms are those that hold now, the most urgent first. It never waits.
 	Alarms() []alarm.Alarm
 	// Vnode is this host's replica of a group, if it has one.

@@ -38,6 +38,8 @@ func (e *Engine) show(ctx context.Context, s Session, q *sql.Show, text string) 
 		return e.showAlive(), nil
 	case sql.ShowTransactions:
 		return e.showTransactions(s), nil
+	case sql.ShowBalancePlan:
+		return e.showBalancePlan(ctx, s)
 	case sql.ShowCluster:
 		return e.showCluster(), nil
 	case sql.ShowFailovers:
@@ -49,7 +51,7 @@ func (e *Engine) show(ctx context.Context, s Session, q *sql.Show, text string) 
 	case sql.ShowGrants:
 		return e.showGrants(s), nil
 	case sql.ShowVariables:
-		return showVariables(e.config.Variables), nil
+		return showVariables(inForce(e.config.Variables, e.cluster.View().Balance.Switch)), nil
 	case sql.ShowClusterVariables:
 		return showVariables(e.config.Shared), nil
 	case sql.ShowCreateDatabase:

@@ -13,7 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host"
 )
 
-// The answers about the cluster end with a column that says how old they are:
+// The answers about the cluster have a column that says how old they are:
 // a host without a master shows what it knows.
 
 // seen is how old what a row says is.
@@ -33,10 +33,10 @@ func (e *Engine) showDnodes() *Result {
 	o := e.cluster.Overview()
 	t := newTable(column("id", sql.TypeSmallInt), varchar("end_point", 134), column("vnodes", sql.TypeSmallInt),
 		column("cores", sql.TypeSmallInt), varchar("status", 10), varchar("role", 5), column("create_time", sql.TypeTimestamp),
-		varchar("offline reason", 256), varchar("version", 64), seenColumn)
+		varchar("offline reason", 256), varchar("version", 64), seenColumn, varchar("labels", 80))
 	add := func(d *host.DnodeRow) {
 		t.add(integer(int64(d.ID)), text(d.EndPoint), integer(int64(d.Vnodes)), integer(int64(d.Cores)), text(d.Status.String()),
-			text(d.Role), milliseconds(d.Created), text(d.Reason), text(d.Version), seen(d.Seen))
+			text(d.Role), milliseconds(d.Created), text(d.Reason), text(d.Version), seen(d.Seen), text(d.Labels.String()))
 	}
 	for i := range o.Dnodes {
 		add(&o.Dnodes[i])
@@ -123,26 +123,20 @@ func (e *Engine) showTransactions(s Session) *Result {
 		varchar("db", 64), varchar("stable", 192), column("failed_times", sql.TypeInt), column("last_exec_time", sql.TypeTimestamp),
 		varchar("last_action_info", 256), column("vgId", sql.TypeInt), column("dnode", sql.TypeSmallInt))
 	o, u := e.cluster.Overview(), e.userOf(s)
-	for i, task := range o.Tasks {
+	for _, task := range o.Tasks {
 		stage := "running"
 		if task.Waiting != "" {
 			stage = "waiting"
 		}
-		var vgroup, dnode, database, stable sql.Value
+		var database, stable sql.Value
 		if g, ok := o.View.Group(task.Group); ok && g.Database != "" && u.MaySee(g.Database, "", "") {
 			database = text(g.Database)
 		}
 		if task.Table != "" {
 			database, stable = text(task.Database), text(task.Table)
 		}
-		if task.Group != 0 {
-			vgroup = integer(int64(task.Group))
-		}
-		if task.Dnode != 0 {
-			dnode = integer(int64(task.Dnode))
-		}
-		t.add(integer(int64(i+1)), milliseconds(task.Since), text(stage), text(task.What), database, stable, sql.Value{}, sql.Value{},
-			text(task.Waiting), vgroup, dnode)
+		t.add(numberOf(task.ID), milliseconds(task.Since), text(stage), text(task.What), database, stable, sql.Value{}, sql.Value{},
+			text(task.Waiting), numberOf(task.Group), numberOf(task.Dnode))
 	}
 	return t.result(sql.Millisecond)
 }

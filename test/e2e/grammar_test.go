@@ -19,7 +19,7 @@ func TestManualIsTrue(t *testing.T) {
 	config := client.DefaultConfig()
 	config.Database = "plant"
 	c := programs.DialWith(t, config, h)
-	machines := regexp.MustCompile(`DNODE|ARBITRATOR`)
+	machines := regexp.MustCompile(`DNODE|ARBITRATOR|BALANCE VGROUP|KILL`)
 	for _, topic := range sql.Grammar {
 		for _, s := range append(tableStatements(topic), topic.Examples...) {
 			if machines.MatchString(s) && topic.Name != "SHOW" {

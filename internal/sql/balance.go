@@ -1,0 +1,142 @@
+package sql
+
+import (
+	"fmt"
+	"math"
+	"strings"
+)
+
+// Balance is BALANCE VGROUP [LEADER [ON vgroup | DATABASE db]].
+type Balance struct {
+	Leader   bool
+	Vgroup   uint32 // zero: all
+	Database string // empty: all
+}
+
+// Redistribute is REDISTRIBUTE VGROUP vgroup DNODE id [DNODE id ...].
+type Redistribute struct {
+	Vgroup uint32
+	Dnodes []uint32
+}
+
+// KillTransaction is KILL TRANSACTION id.
+type KillTransaction struct{ ID uint64 }
+
+// AlterLabels is ALTER DNODE id LABELS 'text'.
+type AlterLabels struct {
+	Dnode  uint32
+	Labels string
+}
+
+// AlterBalance is ALTER CLUSTER BALANCE {0 | 1 | DEFAULT}, or as TDengine sets a key:
+// ALTER ALL DNODES 'balance' '0'.
+type AlterBalance struct{ On, Default bool }
+
+// balance reads what follows BALANCE.
+func (p *parser) balance() Statement {
+	p.expect("vgroup")
+	s := &Balance{Leader: p.accept("leader")}
+	switch {
+	case !s.Leader:
+	case p.accept("database"):
+		s.Database = p.ident(MaxDatabaseName)
+	case p.accept("on"):
+		if s.Vgroup = p.id(); s.Vgroup == 0 && p.err == nil {
+			p.fail(errorf(CodeOutOfRange, "Value out of range: there is no vgroup 0"))
+		}
+	}
+	return s
+}
+
+// redistribute reads what follows REDISTRIBUTE.
+func (p *parser) redistribute() Statement {
+	p.expect("vgroup")
+	s := &Redistribute{Vgroup: p.id()}
+	p.expect("dnode")
+	for more := true; more; more = p.accept("dnode") {
+		s.Dnodes = append(s.Dnodes, p.id())
+	}
+	return s
+}
+
+func (p *parser) killTransaction() Statement { return &KillTransaction{ID: p.uint(math.MaxInt64)} }
+
+// alterBalance reads what follows ALTER CLUSTER BALANCE.
+func (p *parser) alterBalance() Statement {
+	if p.accept("default") {
+		return &AlterBalance{Default: true}
+	}
+	return &AlterBalance{On: p.uint(1) == 1}
+}
+
+// alterAllDnodes reads 'key value' or 'key' 'value'.
+func (p *parser) alterAllDnodes() Statement {
+	setting := p.stringLit()
+	if p.tok.kind == text {
+		setting += " " + p.stringLit()
+	}
+	setting = strings.Join(strings.Fields(fold(setting)), " ")
+	if setting != "balance 0" && setting != "balance 1" && p.err == nil {
+		p.fail(errorf(CodeNotSupported, "ALTER ALL DNODES of anything but 'balance 0' and 'balance 1' is not supported in this version"))
+	}
+	return &AlterBalance{On: setting == "balance 1"}
+}
+
+// alterDnode reads what follows ALTER DNODE.
+func (p *parser) alterDnode() Statement {
+	n := p.id()
+	if p.accept("labels") {
+		return &AlterLabels{Dnode: n, Labels: p.stringLit()}
+	}
+	if p.err == nil {
+		p.fail(errorf(CodeNotSupported, "ALTER DNODE of anything but LABELS is not supported in this version"))
+	}
+	return nil
+}
+
+func (s *Balance) String() string {
+	text := "BALANCE VGROUP" + when(s.Leader, " LEADER") + when(s.Vgroup != 0, fmt.Sprint(" ON ", s.Vgroup))
+	if s.Database != "" {
+		text += " DATABASE " + quoteName(s.Database)
+	}
+	return text
+}
+
+func (s *Redistribute) String() string {
+	text := fmt.Append(nil, "REDISTRIBUTE VGROUP ", s.Vgroup)
+	for _, n := range s.Dnodes {
+		text = fmt.Append(text, " DNODE ", n)
+	}
+	return string(text)
+}
+
+func (s *KillTransaction) String() string { return fmt.Sprint("KILL TRANSACTION ", s.ID) }
+
+func (s *AlterLabels) String() string {
+	return fmt.Sprintf("ALTER DNODE %d LABELS %s", s.Dnode, quoteString(s.Labels))
+}
+
+func (s *AlterBalance) String() string {
+	switch {
+	case s.Default:
+		return "ALTER CLUSTER BALANCE DEFAULT"
+	case s.On:
+		return "ALTER CLUSTER BALANCE 1"
+	}
+	return "ALTER CLUSTER BALANCE 0"
+}
+
+// Needs implements Statement.
+func (*Balance) Needs() []Need { return super }
+
+// Needs implements Statement.
+func (*Redistribute) Needs() []Need { return super }
+
+// Needs implements Statement.
+func (*KillTransaction) Needs() []Need { return super }
+
+// Needs implements Statement.
+func (*AlterLabels) Needs() []Need { return super }
+
+// Needs implements Statement.
+func (*AlterBalance) Needs() []Need { return super }
