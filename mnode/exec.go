@@ -43,7 +43,7 @@ func (s *Master) Exec(ctx context.Context, request Request, c Command) (Result, 
 		return s.define(ctx, request, x)
 	case DropDnode:
 		if d, ok := s.mnode.View().Dnode(x.Dnode); ok && d.UUID == s.cfg.Self {
-			return refuse(CodeMnodeMaster, "Cannot drop mnode which is leader: dnode %d", d.ID), nil
+			return refuse(CodeMnodeMaster, "Cannot drop mnode which is leader: dnode %d; tnode drain %d hands that over, then type this again", d.ID, d.ID), nil
 		}
 	case RestoreDnode:
 		if d, there := s.stillThere(x.Dnode); there {
