@@ -1,7 +1,6 @@
 package balance
 
 import (
-	"cmp"
 	"math"
 	"slices"
 
@@ -21,17 +20,7 @@ type Candidate struct {
 func (l *Layout) Place(g Group, n int, among []Candidate) (chosen []id.Host) {
 	beside := l.lookUp(g.Hosts)
 	for range n {
-		var best *host
-		rank := 0
-		for _, c := range among {
-			h := l.byID[c.ID]
-			if h == nil || slices.Contains(beside, h) {
-				continue
-			}
-			if best == nil || cmp.Or(cmp.Compare(c.Rank, rank), l.compare(&g, beside, h, best)) < 0 {
-				best, rank = h, c.Rank
-			}
-		}
+		best := l.choose(&g, beside, among)
 		if best == nil {
 			break
 		}
@@ -48,23 +37,33 @@ func (l *Layout) Remove(g Group) {
 	}
 }
 
-// compare is negative if a is the better place for a replica of g.
-func (l *Layout) compare(g *Group, beside []*host, a, b *host) int {
-	if c := cmp.Compare(a.crowding(beside, nil), b.crowding(beside, nil)); c != 0 {
-		return c
+// choose narrows the candidates down, one criterion after the other. Their order decides
+// last: who is chosen would be chosen again if it came first.
+func (l *Layout) choose(g *Group, beside []*host, among []Candidate) *host {
+	among = slices.DeleteFunc(slices.Clone(among), func(c Candidate) bool { return l.byID[c.ID] == nil || slices.Contains(beside, l.byID[c.ID]) })
+	if len(among) == 0 {
+		return nil
 	}
-	if a.welcomes(g) != b.welcomes(g) {
-		if a.welcomes(g) {
-			return -1
+	least := func(within float64, cost func(rank int, h *host) float64) {
+		low := math.Inf(1)
+		for _, c := range among {
+			low = min(low, cost(c.Rank, l.byID[c.ID]))
 		}
-		return +1
+		among = slices.DeleteFunc(among, func(c Candidate) bool { return cost(c.Rank, l.byID[c.ID]) > low+within })
 	}
-	// The groups of a new database weigh nothing yet: by load all would go to one host.
-	more := a.load() + l.weight(g, a) - b.load() - l.weight(g, b)
-	if g.Size != (Size{}) && math.Abs(more) > margin {
-		return cmp.Compare(more, 0)
+	least(0, func(rank int, _ *host) float64 { return float64(rank) })
+	least(0, func(_ int, h *host) float64 { return float64(h.crowding(beside, nil)) })
+	least(0, func(_ int, h *host) float64 {
+		if h.welcomes(g) {
+			return 0
+		}
+		return 1
+	})
+	if g.Size != (Size{}) { // the groups of a new database weigh nothing yet: by load all would go to one host
+		least(margin, func(_ int, h *host) float64 { return h.load() + l.weight(g, h) })
 	}
-	return cmp.Compare(a.replicas, b.replicas)
+	least(0, func(_ int, h *host) float64 { return float64(h.replicas) })
+	return l.byID[among[0].ID]
 }
 
 // welcomes reports whether h should be given a replica of g.
