@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
 func TestTheOtherHostGoesOn(t *testing.T) {
@@ -228,6 +229,22 @@ func TestDropWithoutAttach(t *testing.T) {
 		}
 		if err := other.Drop(t.Context(), 2); err != nil {
 			t.Errorf("dropping it again: %v", err)
+		}
+	})
+}
+
+// A change that was planned for other voters than the group has is refused.
+func TestStaleChangeOfMembers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, master, other := newPair(t)
+		s, _ := other.Status(2)
+		c := Change{Remove: []id.Replica{s.Self}, Voters: []id.Replica{3, 2, 1, 4}}
+		if err := master.ChangeMembers(t.Context(), 2, c); !errors.Is(err, ErrChanging) {
+			t.Errorf("planned for four voters: got %v, want ErrChanging", err)
+		}
+		c.Voters = c.Voters[:3]
+		if err := master.ChangeMembers(t.Context(), 2, c); err != nil {
+			t.Errorf("planned for the three that there are: %v", err)
 		}
 	})
 }

@@ -144,7 +144,7 @@ func (p *planner) takeBack(g Group, line GroupReport, leader Dnode, t int) bool 
 			return true
 		}
 		if _, known := line.member(m.Replica); known {
-			p.do(Change{Group: g.ID, Leader: leader.UUID, Change: consensus.Change{Remove: []id.Replica{m.Replica}}})
+			p.do(Change{Group: g.ID, Leader: leader.UUID, Change: consensus.Change{Remove: []id.Replica{m.Replica}, Voters: line.voters()}})
 		} else if !m.Witness || p.retired(g, m) {
 			p.do(Decide{ForgetMember{Group: g.ID, Replica: m.Replica}})
 		}
@@ -201,8 +201,8 @@ func (p *planner) appliedRemoval(g Group, at, removed Member) bool {
 // difference returns the one joint change from the voters that Raft has to the
 // ones that are wanted.
 func difference(line GroupReport, want []Member) (consensus.Change, bool) {
-	var c consensus.Change
 	have := line.voters()
+	c := consensus.Change{Voters: have}
 	for _, m := range want {
 		if !slices.Contains(have, m.Replica) {
 			c.AddVoter = append(c.AddVoter, consensus.Member{Replica: m.Replica, UUID: m.UUID, Witness: m.Witness})

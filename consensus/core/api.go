@@ -171,4 +171,7 @@ type Change struct {
 	AddLearner []Member
 	AddVoter   []Member // promotes a learner, or adds a witness
 	Remove     []id.Replica
+	// Voters, if any, are those that the change was planned for. With others it is refused
+	// with ErrChanging: two changes that each remove one of two must not both be made.
+	Voters []id.Replica `json:",omitempty"`
 }

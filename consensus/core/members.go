@@ -43,6 +43,9 @@ func (m *Machine) proposeChange(g *group, e ChangeMembers) error {
 		m.out.answers = append(m.out.answers, Accepted{Group: g.id, Ticket: e.Ticket, Index: g.applied, Term: g.term})
 		return nil
 	}
+	if was := e.Change.Voters; len(was) > 0 && !slices.Equal(slices.Sorted(slices.Values(was)), slices.Sorted(slices.Values(g.conf.voters[0]))) {
+		return ErrChanging
+	}
 	cc := &raftpb.ConfChangeV2{Context: encodeMembers(nil, append(slices.Clone(e.Change.AddLearner), e.Change.AddVoter...))}
 	add := func(kind raftpb.ConfChangeType, r id.Replica) {
 		cc.Changes = append(cc.Changes, &raftpb.ConfChangeSingle{Type: kind.Enum(), NodeId: proto.Uint64(uint64(r))})
