@@ -80,12 +80,15 @@ func (h *Host) mayAsk(from id.UUID, method string) error {
 type flight struct {
 	group  id.Group
 	target id.UUID
+	began  time.Time
 	cancel context.CancelFunc
 }
 
 // flights lets one goroutine end every forwarded call whose host is seen to
 // lead no more (R46).
 type flights struct {
+	leaders leaders
+
 	mu  sync.Mutex
 	all map[*flight]struct{}
 }
@@ -104,6 +107,34 @@ func (f *flights) remove(x *flight) {
 	delete(f.all, x)
 }
 
+// abandon ends the flights to others than these leaders.
+func (f *flights) abandon(leaders map[id.Group]id.UUID) {
+	f.mu.Lock()
+	var stale []*flight
+	for x := range maps.Keys(f.all) {
+		if leader := leaders[x.group]; !leader.IsZero() && leader != x.target {
+			stale = append(stale, x)
+		}
+	}
+	f.mu.Unlock()
+	for _, x := range stale {
+		x.cancel()
+	}
+}
+
+// slow returns the groups that have a flight under way for longer than slowCall, with its target.
+func (f *flights) slow() map[id.Group]id.UUID {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	targets := map[id.Group]id.UUID{}
+	for x := range f.all {
+		if time.Since(x.began) >= slowCall {
+			targets[x.group] = x.target
+		}
+	}
+	return targets
+}
+
 // watch ends flights to former leaders until ctx ends.
 func (f *flights) watch(ctx context.Context, groups Groups) error {
 	for {
@@ -112,17 +143,7 @@ func (f *flights) watch(ctx context.Context, groups Groups) error {
 		for _, s := range groups.Statuses() {
 			leaders[s.Group] = s.Leader
 		}
-		f.mu.Lock()
-		var stale []*flight
-		for x := range maps.Keys(f.all) {
-			if leader := leaders[x.group]; !leader.IsZero() && leader != x.target {
-				stale = append(stale, x)
-			}
-		}
-		f.mu.Unlock()
-		for _, x := range stale {
-			x.cancel()
-		}
+		f.abandon(leaders)
 		select {
 		case <-ctx.Done():
 			return nil
@@ -150,6 +171,7 @@ func (h *Host) Forward(ctx context.Context, g id.Group, method string, body []by
 			}
 			reply, err := h.try(ctx, target, g, method, body)
 			if err == nil {
+				h.flights.leaders.set(g, target)
 				return reply, nil
 			}
 			if ctx.Err() != nil {
@@ -183,7 +205,7 @@ func (h *Host) try(ctx context.Context, target id.UUID, g id.Group, method strin
 		return fn(ctx, target, g, body)
 	}
 	tried, cancel := context.WithTimeout(ctx, tryTime)
-	x := &flight{group: g, target: target, cancel: cancel}
+	x := &flight{group: g, target: target, began: time.Now(), cancel: cancel}
 	h.flights.add(x)
 	defer func() {
 		h.flights.remove(x)
@@ -205,6 +227,7 @@ type leaderSearch struct {
 	h          *Host
 	group      id.Group
 	hint       id.UUID // whom the last refusal named
+	recalled   id.UUID // who was asked for having answered last
 	asked      int     // members asked in turn
 	mayHaveRun bool    // some try may have run
 	last       error
@@ -241,7 +264,7 @@ func (s *leaderSearch) droppedError() error {
 }
 
 // next picks whom to ask: the one that a refusal has just named, the leader
-// that this host sees, or one member after the other.
+// that this host sees, the one that has answered last, or one member after the other.
 func (s *leaderSearch) next() (id.UUID, bool) {
 	if !s.hint.IsZero() {
 		u := s.hint
@@ -250,6 +273,10 @@ func (s *leaderSearch) next() (id.UUID, bool) {
 	}
 	if s, ok := s.h.groups.Status(s.group); ok && !s.Leader.IsZero() {
 		return s.Leader, true
+	}
+	if u := s.h.flights.leaders.get(s.group); !u.IsZero() && u != s.recalled {
+		s.recalled = u
+		return u, true
 	}
 	members := s.members()
 	if len(members) == 0 {

@@ -236,6 +236,7 @@ func (h *Host) serve(ctx context.Context) error {
 		h.reconcileLoop,
 		h.reportLoop,
 		h.measure,
+		h.findLeaders,
 		h.locateLostMembers,
 		h.watchUnknownHosts,
 		func(ctx context.Context) error { return h.flights.watch(ctx, h.groups) },

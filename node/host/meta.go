@@ -22,6 +22,7 @@ const (
 	methodPlan     = "mnode.plan"     // nothing -> list of mnode.PlanRow
 	methodChange   = "group.change"   // consensus.Change, to the leader of the group
 	methodTransfer = "group.transfer" // replica u64, to the leader of the group
+	methodLeads    = "group.leads"    // nothing; refused by whoever does not lead the group
 	callPush       = "host.view"      // View, to any host
 )
 
@@ -45,6 +46,7 @@ func (h *Host) registerCalls() {
 	h.Handle(methodPlan, h.servePlan)
 	h.Handle(methodChange, h.serveChange)
 	h.Handle(methodTransfer, h.serveTransfer)
+	h.Handle(methodLeads, h.serveLeads)
 }
 
 // exec runs one command on the mnode master and returns once this host's own

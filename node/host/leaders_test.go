@@ -1,0 +1,47 @@
+package host
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+)
+
+// A host without a replica asks the leader first, and does not wait for one that has frozen.
+func TestForwardWithoutAReplica(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		tc, a, b := pair(t)
+		g := createDemo(t, a, 1).Groups[0]
+		c := tc.addHost("c:6030", 3)
+		c.start()
+		if _, err := a.CreateDnode(t.Context(), c.addr, ""); err != nil {
+			t.Fatal(err)
+		}
+		tc.until("the third host is in", func() bool { return len(c.View().Mnodes()) == 3 })
+		write(t, c, g, "warm")
+		var swallowed atomic.Int32
+		a.Host.Handle("toy.write", func(ctx context.Context, _ id.UUID, _ id.Group, _ []byte) ([]byte, error) {
+			swallowed.Add(1)
+			<-ctx.Done()
+			return nil, ctx.Err()
+		})
+		tc.mu.Lock()
+		tc.cut[[2]string{addrA, addrB}], tc.cut[[2]string{addrA, addrW}] = true, true
+		tc.mu.Unlock()
+		done := make(chan error, 1)
+		go func() {
+			_, err := c.Forward(t.Context(), g, "toy.write", []byte("moved"))
+			done <- err
+		}()
+		tc.until("the other replica leads", func() bool { s, _ := b.groups.Status(g); return s.Leader == b.Self() })
+		elected := time.Now()
+		if err := <-done; err != nil || time.Since(elected) > 2*slowCall {
+			t.Errorf("%v after the election the write ends with %v", time.Since(elected), err)
+		}
+		if write(t, c, g, "next"); swallowed.Load() != 1 {
+			t.Errorf("the former leader was asked %d times, want once", swallowed.Load())
+		}
+	})
+}
