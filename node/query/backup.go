@@ -98,7 +98,7 @@ func (e *Engine) Backup(ctx context.Context, s Session, g id.Group, known backup
 		return err
 	}
 	e.log.Info("backup of a vgroup begins", "group", g, "database", db.Name, "user", s.User, "from", s.Address)
-	if replica, ok := e.cluster.Vnode(g); !ok {
+	if replica, ok := e.filledReplica(g); !ok {
 		err = e.relay(ctx, g, known, to)
 	} else if err = e.catchUp(ctx, replica); err == nil {
 		x := &exporter{shard: e.shard(db, g), known: known, to: to, pace: e.config.Pace, cut: func(error) { cut() }}

@@ -92,6 +92,7 @@ type Engine struct {
 	asked   atomic.Int64 // when a refusal last asked for the newest rights
 	memory  *memory.Budget
 	relays  relays
+	shapes  shapeCache
 }
 
 // New makes an engine.

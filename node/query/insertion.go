@@ -136,7 +136,7 @@ func (e *Engine) learn(ctx context.Context, s Session, work *insertion, failed e
 		}
 		now, err := e.shapeNow(ctx, s, p, why)
 		switch {
-		case why == refused && err != nil:
+		case err != nil && (why == refused || outdated(err)):
 			return err
 		case why == misfit && (err != nil || now.id == p.shape.id):
 			return failed
@@ -160,7 +160,9 @@ func (e *Engine) shapeNow(ctx context.Context, s Session, p *mention, why doubt)
 	if err != nil {
 		return shape{}, err
 	}
-	return e.askColumns(ctx, db, shardOf(p.target.Table.Name, db.Groups), &p.target)
+	g := shardOf(p.target.Table.Name, db.Groups)
+	e.shapes.forget(shapeKeyOf(g, &p.target))
+	return e.askColumns(ctx, db, g, &p.target)
 }
 
 // outdated reports whether a master has refused rows, all of them, because the

@@ -90,7 +90,7 @@ func (e *Engine) relayHere(ctx context.Context, _ id.UUID, g id.Group, body []by
 	e.relays.mu.Unlock()
 	if x == nil {
 		if number > 0 {
-			return nil, errRelay
+			return nil, e.noRelay(ctx, g)
 		}
 		if x, err = e.openRelay(ctx, g, key, known); err != nil {
 			return nil, err
@@ -104,6 +104,18 @@ func (e *Engine) relayHere(ctx context.Context, _ id.UUID, g id.Group, body []by
 		return nil, outcome.Coded(err)
 	}
 	return nil, errRelay // to ask again would not help
+}
+
+// noRelay answers for a relay that this host does not know: the master may.
+func (e *Engine) noRelay(ctx context.Context, g id.Group) error {
+	v, ok := e.cluster.Vnode(g)
+	if !ok {
+		return consensus.ErrNoGroup
+	}
+	if err := v.Read(ctx); err != nil {
+		return err
+	}
+	return errRelay
 }
 
 // openRelay begins an export for another host. It ends when it was read, when nobody

@@ -20,12 +20,15 @@ type shape struct {
 
 // columnsOf finds the columns of the table of an INSERT: in this host's replica
 // if there is one, else, or if the replica does not know the table, at the
-// master of the group. What a replica knows may be old.
+// master of the group. What a replica or the cache knows may be old.
 func (e *Engine) columnsOf(ctx context.Context, db mnode.Database, g id.Group, target *sql.Target) (shape, error) {
 	if v, ok := e.cluster.Vnode(g); ok {
 		if s, ok := knownShape(v, target); ok {
 			return s, nil
 		}
+	}
+	if _, ok := e.filledReplica(g); !ok {
+		return e.cachedColumns(ctx, db, g, target)
 	}
 	return e.askColumns(ctx, db, g, target)
 }

@@ -1,0 +1,79 @@
+package query
+
+import (
+	"context"
+	"encoding/binary"
+	"log/slog"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/backup"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/vnode"
+)
+
+// bystander is a host without any replica.
+type bystander struct {
+	*laggard
+	questions int // calls other than rows
+}
+
+func (*bystander) Vnode(id.Group) (*vnode.Vnode, bool) { return nil, false }
+
+func (b *bystander) Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error) {
+	if method != MethodInsert {
+		b.questions++
+	}
+	return b.laggard.Forward(ctx, g, method, body)
+}
+
+func TestShapesAreAskedForOnce(t *testing.T) {
+	leader := newLaggard(t, nil)
+	b := &bystander{laggard: newLaggard(t, leader)}
+	b.engine = New(Config{Boot: 77}, b, slog.New(slog.DiscardHandler))
+	for _, step := range []struct {
+		on        *laggard
+		statement string
+		asks      bool
+		refusal   error
+	}{
+		{leader, "CREATE TABLE d.t (ts TIMESTAMP, n INT)", false, nil},
+		{leader, "CREATE STABLE d.s (ts TIMESTAMP, n INT) TAGS (k INT)", false, nil},
+		{b.laggard, "INSERT INTO d.t VALUES (NOW, 1) d.c USING d.s TAGS (1) VALUES (NOW, 1)", true, nil},
+		{b.laggard, "INSERT INTO d.t VALUES (NOW, 2) d.c USING d.s TAGS (1) VALUES (NOW, 2)", false, nil},
+		{leader, "DROP TABLE d.t", false, nil},
+		{leader, "CREATE TABLE d.t (ts TIMESTAMP, n DOUBLE)", false, nil},
+		{b.laggard, "INSERT INTO d.t VALUES (NOW, 3)", true, nil},
+		{b.laggard, "INSERT INTO d.t VALUES (NOW, 4)", true, nil},
+		{b.laggard, "INSERT INTO d.t VALUES (NOW, 5)", false, nil},
+		{leader, "DROP TABLE d.t", false, nil},
+		{b.laggard, "INSERT INTO d.t VALUES (NOW, 6, 7)", true, vnode.ErrNoTable},
+	} {
+		b.questions = 0
+		_, err := step.on.engine.Run(t.Context(), Session{User: "root"}, []byte(step.statement))
+		if (err == nil) != (step.refusal == nil) || err != nil && !outdated(err) || step.asks != (b.questions > 0) {
+			t.Errorf("%s: %d questions and %v; want any: %v, and %v", step.statement, b.questions, err, step.asks, step.refusal)
+		}
+	}
+}
+
+func TestShapeCacheIsBounded(t *testing.T) {
+	var c shapeCache
+	wide := shape{columns: make([]sql.Column, 4096)}
+	for g := range id.Group(1000) {
+		c.put(shapeKey{group: g / 2}, wide)
+	}
+	if got := len(c.shapes) * len(wide.columns); got != maxCachedColumns {
+		t.Errorf("%d columns are kept, want %d", got, maxCachedColumns)
+	}
+}
+
+// A follower that is asked for a later piece of a backup sends the caller on to the master.
+func TestRelayAtAFollower(t *testing.T) {
+	follower := newLaggard(t, newLaggard(t, nil))
+	second := backup.Known(nil).Append(binary.LittleEndian.AppendUint64(make([]byte, 8), 1))
+	if _, err := follower.engine.relayHere(t.Context(), id.UUID{}, 2, second); outcome.Of(err) != outcome.Elsewhere {
+		t.Errorf("got %v, want to be sent elsewhere", err)
+	}
+}
