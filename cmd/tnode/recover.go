@@ -176,6 +176,10 @@ func printLosses(out io.Writer, losses []recovery.Loss) {
 		}
 		lost := "nothing that was acknowledged"
 		switch {
+		case l.Absent:
+			lost = "ALL ITS ROWS: they are on other hosts only"
+		case l.Unfinished:
+			lost = "PERHAPS ALL ITS ROWS: they were still being copied to this host"
 		case !l.Counted:
 			uncounted = true
 			lost = "not known: " + l.Why

@@ -3,6 +3,7 @@ package recovery
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
@@ -18,6 +19,8 @@ type Loss struct {
 	Database string
 	Dropped  bool     // the database is in the trash, as far as this host has heard
 	Kept     id.Index // entries that this host has
+	// Absent: this host has no replica of it. Unfinished: it was just getting one.
+	Absent, Unfinished bool
 	// Counted: the arbitrator has told how far it goes. Then Least and Most are
 	// the entries that are lost for certain and at worst.
 	Counted     bool
@@ -104,7 +107,24 @@ func (r *StoppedHost) Losses(ctx context.Context) ([]Loss, error) {
 		l.count(g, positions)
 		list = append(list, l)
 	}
-	return list, err
+	return withElsewhere(list, r.view, r.record.Identity().UUID), err
+}
+
+// withElsewhere adds what a cluster of more than two hosts has kept on the others.
+func withElsewhere(list []Loss, v *mnode.View, self id.UUID) []Loss {
+	for _, g := range v.Groups {
+		m, mine := g.On(self)
+		i := slices.IndexFunc(list, func(l Loss) bool { return l.Group == g.ID })
+		if g.State != mnode.Formed {
+			continue
+		}
+		if i < 0 {
+			i, mine = len(list), false
+			list = append(list, Loss{Group: g.ID, Database: g.Database, Dropped: v.InTrash(g.ID)})
+		}
+		list[i].Absent, list[i].Unfinished = !mine || m.Leaving, m.Joining
+	}
+	return list
 }
 
 // count fills in what the arbitrator has told. While its replica is being

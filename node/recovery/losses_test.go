@@ -1,0 +1,21 @@
+package recovery
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode"
+)
+
+// Whoever gives up the other hosts is told of the vgroups that only they have.
+func TestLossesOnOtherHosts(t *testing.T) {
+	self, v := id.UUID{1}, &mnode.View{}
+	for i, m := range []mnode.Member{{UUID: self}, {UUID: self, Joining: true}, {UUID: id.UUID{2}}} {
+		v.Groups = append(v.Groups, mnode.Group{ID: id.Group(i + 2), Database: "d", State: mnode.Formed, Members: []mnode.Member{m}})
+	}
+	got := withElsewhere([]Loss{{Group: 2}, {Group: 3}}, v, self)
+	if want := []Loss{{Group: 2}, {Group: 3, Unfinished: true}, {Group: 4, Database: "d", Absent: true}}; !slices.Equal(got, want) {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+}
