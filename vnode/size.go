@@ -1,7 +1,7 @@
 package vnode
 
-// Size returns about how many bytes the rows take on the disk, without the newest ones,
-// which are in memory yet, and how many bytes of entries were applied since Open.
+// Size returns about how many bytes the rows take on the disk, give or take a memtable,
+// and how many bytes of entries were applied since Open.
 func (v *Vnode) Size() (stored, applied uint64) {
 	if s, err := v.enter(); err == nil { // a closed replica stores nothing
 		defer s.leave()
@@ -9,5 +9,6 @@ func (v *Vnode) Size() (stored, applied uint64) {
 			stored += uint64(l.Size)
 		}
 	}
-	return stored, v.appliedBytes.Load()
+	applied = v.appliedBytes.Load()
+	return max(stored, min(applied, memtableBytes)), applied // the first memtable is in no level yet
 }
