@@ -21,6 +21,7 @@ type testLoad struct {
 	usage   map[id.Group]Usage
 	full    id.Host     // whose disk is
 	slow    id.Host     // whose copies do not end
+	broken  id.Host     // that can make no replica
 	refuses id.Host     // that takes no group over
 	crash   func() bool // as in settle, while time passes
 }
@@ -30,6 +31,9 @@ func (l *testLoad) tell(r *Report) {
 	r.Balance, r.DiskBytes, r.FreeBytes = l.on, 1000<<30, 900<<30
 	if r.Dnode == l.full {
 		r.FreeBytes = 50 << 30
+	}
+	if r.Dnode == l.broken {
+		r.Groups = nil
 	}
 	for i := range r.Groups {
 		r.Groups[i].Usage = l.usage[r.Groups[i].Group]
@@ -101,7 +105,8 @@ func (w *testCluster) balancing(d *datadriven.TestData) string {
 		for g := group; g <= max(group, id.Group(number("to"))); g++ {
 			w.load.usage[g] = Usage{Bytes: number("gib") << 30, WrittenPerSecond: number("kibs") << 10}
 		}
-	case "trouble": // trouble [full=N] [slow=N] [refuses=N]
+	case "trouble": // trouble [full=N] [slow=N] [refuses=N] [broken=N]
+		w.load.broken = id.Host(number("broken"))
 		w.load.full, w.load.slow, w.load.refuses = id.Host(number("full")), id.Host(number("slow")), id.Host(number("refuses"))
 	case "pass": // pass <time> [steps]: without steps, only what is decided about moves
 		span, err := time.ParseDuration(d.CmdArgs[0].Key)

@@ -69,8 +69,8 @@ func (p *planner) hopeless(g Group) (failure string, lasting bool) {
 			return fmt.Sprintf("dnode %d has been silent for a minute", n), false
 		case m.Joining && p.f.disk(n).Full(0):
 			return fmt.Sprintf("the disk of dnode %d is more than %d%% full", n, balance.FullPercent), true
-		case m.Joining && line.Fault != "" && p.now.Sub(m.Created).Abs() > giveUpAfter:
-			return fmt.Sprintf("the new replica on dnode %d does not run: %s", n, line.Fault), true
+		case m.Joining && p.answers(m) && !p.confirmed(g, m) && p.now.Sub(m.Created).Abs() > giveUpAfter:
+			return fmt.Sprintf("the new replica on dnode %d does not run: %s", n, cmp.Or(line.Fault, "see the log there")), true
 		}
 	}
 	return "", false

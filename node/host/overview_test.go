@@ -54,3 +54,14 @@ func TestAgeOfATask(t *testing.T) {
 		t.Errorf("got %+v, want it to have begun 5 s ago", tasks)
 	}
 }
+
+// A replica that is being made for a move is no outage; one that a group lacks is.
+func TestAliveDuringAMove(t *testing.T) {
+	g := GroupRow{Members: []MemberRow{{Role: consensus.RoleMaster}, {Role: consensus.RoleSlave}, {Role: consensus.RoleUnsynced}}, Onlines: 2, Joining: 1}
+	for missing, want := range []int{1, 2} {
+		g.Missing = missing
+		if got := alive(Overview{Master: 1, Groups: []GroupRow{g}}); got != want {
+			t.Errorf("%d missing: SHOW CLUSTER ALIVE is %d, want %d", missing, got, want)
+		}
+	}
+}

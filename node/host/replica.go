@@ -135,7 +135,8 @@ func (a action) String() string {
 func (r replica) next(v *mnode.View, self id.UUID) action {
 	g, known := v.Group(r.Group)
 	m, mine := g.On(self)
-	dropping := known && g.State == mnode.Dropping
+	// A group that moved away while this host was down may have been removed without it.
+	dropping := known && g.State == mnode.Dropping || !known && r.Group < v.NextGroup && uint64(v.Index) > r.Epoch
 	// A View from before the replica was made says nothing about it.
 	replaced := known && uint64(v.Index) > r.Epoch && (!mine || m.Replica != r.Replica) && r.Replica < g.NextReplica
 	stays := mine && !m.Leaving
@@ -145,7 +146,7 @@ func (r replica) next(v *mnode.View, self id.UUID) action {
 		return doRemove
 	case stateAbsent, stateCreating:
 		switch {
-		case dropping && r.state == stateCreating:
+		case (dropping || replaced) && r.state == stateCreating:
 			return doRemove
 		case awaited:
 			return doCreate

@@ -25,6 +25,8 @@ func TestReplicaStories(t *testing.T) {
 			switch d.Cmd {
 			case "record": // record <state> [replica=N] [joining]: this host's, if it has one
 				v = &mnode.View{Index: v.Index + 1, Groups: []mnode.Group{groupOf(t, d, self)}}
+			case "no-record": // the group was there, and has been removed
+				v = &mnode.View{Index: v.Index + 1, NextGroup: 3}
 			case "failed": // failed <reason>
 				r = r.failed(strings.TrimSpace(d.Input))
 			case "restart": // restart [log]: the log holds the replica

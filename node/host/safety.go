@@ -179,7 +179,8 @@ func alive(o Overview) int {
 		if led {
 			masters++
 		}
-		if !led || g.Onlines < len(g.Members) {
+		extra := max(g.Joining-g.Missing, 0) // being made for a move: nobody misses them
+		if !led || g.Onlines < len(g.Members)-extra {
 			full = false
 		}
 	}
