@@ -155,10 +155,7 @@ func (m *Machine) Step(now time.Duration, events []Event) []Effect {
 func (m *Machine) receive(now time.Duration, r *Received, msg *peer.Message) {
 	switch msg.Kind {
 	case peer.KindPing:
-		if cl := m.clusters[r.Cluster]; cl != nil && msg.Ping.Election > 0 {
-			cl.election = min(msg.Ping.Election, longestElection)
-		}
-		m.send(r.Cluster, r.From, peer.Message{Kind: peer.KindPong, Ping: msg.Ping})
+		m.ping(r, msg)
 	case peer.KindGoodbye:
 		m.goodbye(r.Cluster, r.From)
 	case peer.KindEnroll, peer.KindRetire:

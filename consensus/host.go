@@ -208,6 +208,8 @@ func (h *Host) step(events []core.Event, after []chan struct{}, ticked bool) {
 			h.replies.refused(e)
 		case core.Enrolled:
 			h.replies.done(e.Ticket)
+		case core.RollCalled:
+			h.replies.rollCalled(e)
 		case core.ReadReady:
 			h.readReady(e)
 		case core.LeaderChange:

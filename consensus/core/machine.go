@@ -42,6 +42,7 @@ type Machine struct {
 	moves       int  // transfers of R44 in this second
 	spread      bool // there are more than two data hosts: R44 does not hold
 	enrolments  []enrolment
+	rollCalls   []*rollCall
 	attempts    uint64 // Fetches handed out
 	pins        []pin  // of the logs of all groups
 	changes     changes
@@ -106,6 +107,7 @@ func (m *Machine) Step(now time.Duration, events []Event) []Effect {
 		clear(touched)
 		m.clean = touched
 	}
+	m.stepRollCalls()
 	return m.flush()
 }
 
@@ -151,6 +153,8 @@ func (m *Machine) take(e Event) {
 		m.with(e.Group, func(g *group) { m.transfer(g, e.To, CauseAsked) })
 	case EnrollWitness:
 		m.enrol(e)
+	case RollCall:
+		m.beginRollCall(e.Ticket)
 	case Forget:
 		m.forget(e.Ticket)
 	case DiskSpace:

@@ -19,9 +19,12 @@ func (m *Machine) receive(e Received) {
 	for i := range e.Messages {
 		msg := &e.Messages[i]
 		switch msg.Kind {
-		case peer.KindPing:
 		case peer.KindPong:
-			m.pong(l, msg.Ping)
+			if msg.Group == 0 {
+				m.pong(l, msg.Ping)
+			} else {
+				m.present(e.From, msg)
+			}
 		case peer.KindGoodbye:
 			m.gone(e.From, CauseStopped)
 		case peer.KindEnrolled, peer.KindRetired:
@@ -62,6 +65,8 @@ func (m *Machine) receiveForGroup(from id.UUID, msg *peer.Message) {
 			m.peerHangs(g, msg)
 		case peer.KindUnready:
 			m.unready(g, msg)
+		case peer.KindPing:
+			m.answerRollCall(g, from, msg)
 		case peer.KindCompact:
 			g.retention.allowed = max(g.retention.allowed, min(msg.Index, g.commit()))
 			m.compact(g)

@@ -32,8 +32,8 @@ const (
 	KindRefusal  Kind = 4  // Refusal: arbitrator to host, instead of a Raft answer (R25)
 	KindHung     Kind = 5  // Term: the leader's disk hangs, please take over (R43)
 	KindGoodbye  Kind = 6  // the sender stops now: its groups may campaign at once (R32)
-	KindPing     Kind = 7  // host to arbitrator: are you there? (R19)
-	KindPong     Kind = 8  // the arbitrator's answer to a ping
+	KindPing     Kind = 7  // host to arbitrator: are you there? (R19) With a Group, to any voter: a roll call (R48)
+	KindPong     Kind = 8  // the answer to a ping
 	KindEnroll   Kind = 9  // Enroll: mnode leader to arbitrator (R25, pitfall 11)
 	KindEnrolled Kind = 10 // Enroll, echoed: the record is durable
 	KindRetire   Kind = 11 // Enroll: forget this replica for ever (R24)
@@ -50,7 +50,7 @@ const (
 // belong to the connection, which has checked them.
 type Message struct {
 	Kind     Kind
-	Group    id.Group   // zero for KindGoodbye, KindPing, KindPong
+	Group    id.Group   // zero for KindGoodbye, and for KindPing and KindPong outside a roll call
 	From, To id.Replica // zero where the kind is about hosts
 
 	Raft *raftpb.Message // KindRaft
