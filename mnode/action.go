@@ -152,6 +152,9 @@ func (s *Master) act(ctx context.Context, a Action) (after func(), err error) {
 		s.mu.Unlock()
 		return nil, s.executor.ChangeMembers(ctx, a.Leader, a.Group, a.Change)
 	case Transfer:
+		s.mu.Lock()
+		s.mu.facts.Transferred[a.Group] = time.Now()
+		s.mu.Unlock()
 		return nil, s.executor.Transfer(ctx, a.Leader, a.Group, a.To)
 	case Shift:
 		s.mu.Lock()

@@ -21,6 +21,7 @@ func (c SetArbitrator) apply(v *View, now time.Time) Result {
 	v.Arbitrator = next
 	if was.EndPoint != next.EndPoint {
 		v.Former = append(v.Former, was)
+		v.undrain(0)
 	}
 	v.forgetArbitrators()
 	v.bindWitnesses()

@@ -136,6 +136,7 @@ func (c RemoveDnode) apply(v *View, _ time.Time) Result {
 	}
 	p := v.dnode(d.ID)
 	p.Dropped, p.Dropping, p.Restoring = true, false, false
+	v.undrain(d.ID)
 	return Result{Number: uint64(d.ID)}
 }
 

@@ -72,6 +72,8 @@ const (
 	kindBeginRound       kind = 50 // level.Balanced
 	kindEndRound         kind = 51 // level.Balanced
 	kindKill             kind = 52 // level.Balanced
+	kindDrainMachine     kind = 53 // level.Balanced
+	kindUndrainMachine   kind = 54 // level.Balanced
 )
 
 // kinds makes an empty command of each kind.
@@ -117,6 +119,8 @@ var kinds = map[kind]func() Command{
 	kindBeginRound:       func() Command { return new(BeginRound) },
 	kindEndRound:         func() Command { return new(EndRound) },
 	kindKill:             func() Command { return new(Kill) },
+	kindDrainMachine:     func() Command { return new(DrainMachine) },
+	kindUndrainMachine:   func() Command { return new(UndrainMachine) },
 }
 
 const (

@@ -37,6 +37,8 @@ type Facts struct {
 	Known map[id.UUID]time.Time
 	// Changing is when this master last asked for a change of a group's members.
 	Changing map[id.Group]time.Time
+	// Transferred is when it last asked for a group to be handed over.
+	Transferred map[id.Group]time.Time
 	// Linked holds former arbitrators, and directories of dnodes that are to be
 	// restored, that are connected all the same.
 	Linked map[id.UUID]bool
@@ -59,6 +61,7 @@ type Facts struct {
 func (f *Facts) notice(now time.Time, v *View) {
 	f.Enrolled, f.Retired, f.NoRoom = v.ofGroups(f.Enrolled), v.ofGroups(f.Retired), v.ofGroups(f.NoRoom)
 	maps.DeleteFunc(f.Changing, func(n id.Group, _ time.Time) bool { return v.group(n) == nil })
+	maps.DeleteFunc(f.Transferred, func(n id.Group, _ time.Time) bool { return v.group(n) == nil })
 	gone := func(n id.Host) bool { d, ok := v.Dnode(n); return !ok || d.Dropped }
 	maps.DeleteFunc(f.Hosts, func(n id.Host, _ Heard) bool { return gone(n) })
 	maps.DeleteFunc(f.RefusedJoins, func(n id.Host, _ time.Time) bool { return gone(n) })

@@ -50,6 +50,8 @@ var since = map[kind]level.Level{
 	kindBeginRound:     level.Balanced,
 	kindEndRound:       level.Balanced,
 	kindKill:           level.Balanced,
+	kindDrainMachine:   level.Balanced,
+	kindUndrainMachine: level.Balanced,
 }
 
 // needs is the level that a cluster must have before a command is written.

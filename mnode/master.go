@@ -112,6 +112,7 @@ func (s *Master) blankFacts() Facts {
 		Hosts: map[id.Host]Heard{}, Enrolled: map[Enrolment]bool{}, Retired: map[Enrolment]bool{},
 		RefusedJoins: map[id.Host]time.Time{}, Asked: map[string]Answered{}, Linked: map[id.UUID]bool{},
 		Changing: map[id.Group]time.Time{}, Balance: BalanceFacts{Interval: s.cfg.BalanceInterval},
+		Transferred: map[id.Group]time.Time{},
 	}
 }
 
@@ -236,6 +237,7 @@ func (s *Master) Facts() Facts {
 	defer s.mu.Unlock()
 	f := s.mu.facts
 	f.Hosts, f.RefusedJoins, f.Changing = maps.Clone(f.Hosts), maps.Clone(f.RefusedJoins), maps.Clone(f.Changing)
+	f.Transferred = maps.Clone(f.Transferred)
 	f.Linked = map[id.UUID]bool{}
 	return f
 }

@@ -85,6 +85,8 @@ func everyCommand() []Command {
 		EndMove{Group: 2, Number: 10, Failure: "dnode 3 is silent"},
 		EndRound{Number: 9},
 		Kill{Number: 9},
+		DrainMachine{Dnode: 2},
+		UndrainMachine{Dnode: 2},
 	}
 }
 

@@ -50,6 +50,7 @@ func Plan(now time.Time, v *View, f *Facts) ([]Action, []Task) {
 	}
 	p.definitions()
 	p.dropDnodes()
+	p.drain()
 	p.failovers()
 	p.watchDnodes()
 	p.secret()

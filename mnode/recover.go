@@ -53,6 +53,7 @@ func (c Recover) apply(v *View, _ time.Time) Result {
 		g.NextReplica = r.To + 1
 	}
 	v.dnode(c.Survivor).Dropping = false
+	v.Drain = Drain{}
 	v.LastDefinition += beyond // vgroups may know numbers that this metadata has lost
 	return Result{}
 }

@@ -55,6 +55,10 @@ func (w *testCluster) run(d *datadriven.TestData) string {
 	case "restore-dnode":
 		d.ScanArgs(w.t, "dnode", &n)
 		return outcome1(w.commit(RestoreDnode{Dnode: id.Host(n)}))
+	case "drain": // drain {dnode=N | arbitrator}
+		return outcome1(w.commit(DrainMachine{Dnode: id.Host(dnode)}))
+	case "undrain":
+		return outcome1(w.commit(UndrainMachine{Dnode: id.Host(dnode)}))
 	case "change-secret": // change-secret <byte>
 		return outcome1(w.commit(ChangeSecret{Secret: peer.Secret{hexByte(name())}}))
 	case "create-database", "drop-database", "alter-database":

@@ -1,0 +1,65 @@
+package mnode
+
+import (
+	"testing"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+)
+
+// drainedPair is two hosts of which the first leads, with one machine just drained.
+func drainedPair(t *testing.T, n id.Host) *testCluster {
+	w := newTestCluster(t, true)
+	w.commit(CreateDnode{EndPoint: "b:6030"})
+	w.addHost(2, uuidB, "b:6030")
+	w.settle(nil)
+	w.commit(DrainMachine{Dnode: n})
+	return w
+}
+
+func TestDrainSparesAHostThatCannotLead(t *testing.T) {
+	for _, c := range []struct {
+		name      string
+		asked     time.Duration // ago, in vain
+		found     alarm.Code
+		transfers int
+	}{
+		{"asked just now", time.Second, "", 0},
+		{"asked a while ago", drainRetry, "", 1},
+		{"damaged", time.Hour, alarm.DiskDamaged, 0},
+		{"full", time.Hour, alarm.DiskFull, 0},
+		{"nearly full", time.Hour, alarm.DiskNearlyFull, 1},
+	} {
+		w := drainedPair(t, 1)
+		w.facts.Transferred = map[id.Group]time.Time{id.Mnode: w.now.Add(-c.asked)}
+		other := w.facts.Hosts[2]
+		other.Report.Findings = []alarm.Finding{{Code: c.found}}
+		w.facts.Hosts[2] = other
+		if actions, tasks := Plan(w.now, w.v, &w.facts); len(actions) != c.transfers || len(tasks) != 1 {
+			t.Errorf("%s: got %v and %v, want %d hand-overs and a task", c.name, actions, tasks, c.transfers)
+		}
+	}
+}
+
+func TestDrainEndsWithItsMachine(t *testing.T) {
+	for _, c := range []struct {
+		drained id.Host
+		then    Command
+		stays   bool
+	}{
+		{2, Recover{Survivor: 1}, false},
+		{2, DropDnode{Dnode: 2}, false},
+		{2, SetArbitrator{}, true},
+		{0, SetArbitrator{}, false},
+		{0, SetArbitrator{EndPoint: "w:6042", Configured: "w:6042"}, true},
+		{0, DropDnode{Dnode: 2}, true},
+	} {
+		w := drainedPair(t, c.drained)
+		w.commit(c.then)
+		w.settle(nil)
+		if got := w.v.Drained(c.drained); got != c.stays {
+			t.Errorf("%s after %#v: drained is %t, want %t", MachineName(c.drained), c.then, got, c.stays)
+		}
+	}
+}
