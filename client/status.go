@@ -45,6 +45,8 @@ type Machine struct {
 	// Refuses names what it leads and takes no writes to: its disk is full or
 	// hangs, as Reason says.
 	Refuses []string `json:"refuses,omitempty"`
+	// DrainedSince is when it was taken out for maintenance; zero: it is not.
+	DrainedSince time.Time `json:"drained_since,omitzero"`
 	// SeenSeconds is the age of what is said here; negative: never heard of.
 	SeenSeconds float64 `json:"seen_seconds"`
 }
@@ -96,29 +98,37 @@ type Failover struct {
 func (c *Client) Status(ctx context.Context, host string) (*Status, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.config.TryTimeout)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, c.url(host, "/api/v1/status"), nil)
+	var s Status
+	if err := c.getJSON(ctx, host, "/api/v1/status", "status", &s); err != nil {
+		return nil, err
+	}
+	return &s, nil
+}
+
+// getJSON reads what one host answers at a path.
+func (c *Client) getJSON(ctx context.Context, host, path, what string, to any) error {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, c.url(host, path), nil)
 	if err != nil {
-		return nil, fmt.Errorf("make request to %s: %w", host, err)
+		return fmt.Errorf("make request to %s: %w", host, err)
 	}
 	body, code, err := c.do(req)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	switch code {
 	case http.StatusOK:
-	case http.StatusServiceUnavailable:
+	case http.StatusServiceUnavailable, http.StatusBadRequest:
 		_, err := decode(body, code)
-		return nil, err
+		return err
 	case http.StatusForbidden:
-		return nil, &Error{Code: CodeDenied, Text: strings.TrimSpace(string(body))}
+		return &Error{Code: CodeDenied, Text: strings.TrimSpace(string(body))}
 	case http.StatusUnauthorized:
-		return nil, &Error{Code: CodeAuthFailure, Text: strings.TrimSpace(string(body))}
+		return &Error{Code: CodeAuthFailure, Text: strings.TrimSpace(string(body))}
 	default:
-		return nil, fmt.Errorf("ask %s for its status: HTTP status %d: %s", host, code, body)
+		return fmt.Errorf("ask %s for its %s: HTTP status %d: %s", host, what, code, body)
 	}
-	var s Status
-	if err := strict(body, &s); err != nil {
-		return nil, fmt.Errorf("read the status of %s: %w", host, err)
+	if err := strict(body, to); err != nil {
+		return fmt.Errorf("read the %s of %s: %w", what, host, err)
 	}
-	return &s, nil
+	return nil
 }

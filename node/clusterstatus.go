@@ -77,11 +77,12 @@ func machines(o host.Overview) []client.Machine {
 		stops[l.Dnode] = l.Stops
 	}
 	refuses := o.Refusals()
+	drained := map[id.Host]time.Time{o.View.Drain.Dnode: o.View.Drain.Since}
 	list := []client.Machine{}
 	for _, d := range o.Dnodes {
 		m := client.Machine{
 			Name: name(d.ID), EndPoint: d.EndPoint, State: d.Status.String(), Reason: cmp.Or(d.Reason, diskReason(d)), Version: d.Version,
-			Stops: stops[d.ID], Refuses: refuses[d.ID], SeenSeconds: d.Seen.Seconds(),
+			Stops: stops[d.ID], Refuses: refuses[d.ID], SeenSeconds: d.Seen.Seconds(), DrainedSince: drained[d.ID],
 		}
 		for _, g := range o.Groups {
 			for _, member := range g.Members {
@@ -98,6 +99,7 @@ func machines(o host.Overview) []client.Machine {
 	if a := o.Arbitrator; a != nil {
 		list = append(list, client.Machine{
 			Name: "arbitrator", EndPoint: a.EndPoint, State: a.Status.String(), Reason: a.Reason, Stops: stops[0], SeenSeconds: a.Seen.Seconds(),
+			DrainedSince: drained[0],
 		})
 	}
 	return list

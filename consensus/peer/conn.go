@@ -43,9 +43,6 @@ const (
 // for as long.
 const unheardWithin = silentRounds * keepAlive
 
-// GivenUpWithin is when a call to a data host that has fallen silent fails at the latest.
-const GivenUpWithin = (silentRounds + 1) * keepAlive
-
 var (
 	errSilent   = errors.New("the other side has been silent for too long")
 	errReplaced = errors.New("replaced by a newer connection")

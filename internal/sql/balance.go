@@ -88,8 +88,14 @@ func (p *parser) alterDnode() Statement {
 	if p.accept("labels") {
 		return &AlterLabels{Dnode: n, Labels: p.stringLit()}
 	}
+	if p.is("drain") || p.is("undrain") {
+		if n == 0 {
+			p.fail(errorf(CodeOutOfRange, "Value out of range: dnodes are numbered from 1; for the arbitrator type ALTER ARBITRATOR"))
+		}
+		return p.drain(n)
+	}
 	if p.err == nil {
-		p.fail(errorf(CodeNotSupported, "ALTER DNODE of anything but LABELS is not supported in this version"))
+		p.fail(errorf(CodeNotSupported, "ALTER DNODE of anything but LABELS, DRAIN and UNDRAIN is not supported in this version"))
 	}
 	return nil
 }

@@ -90,6 +90,8 @@ func (p *parser) alter() Statement {
 		return p.alterAllDnodes()
 	case p.accept("dnode"):
 		return p.alterDnode()
+	case p.accept("arbitrator"):
+		return p.drain(0)
 	case p.accept("user"):
 		return p.alterUser()
 	}

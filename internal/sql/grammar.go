@@ -156,6 +156,11 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Text:     "Lets a host that has lost its data directory in again: it gets its data from the others. Backups are put back by tnode restore.",
 	Examples: []string{"RESTORE DNODE 2 PROOF '3f9a-1c22-07be-55d1-90ac'"},
 }, {
+	Name:     "DRAIN",
+	Syntax:   "ALTER DNODE id {DRAIN | UNDRAIN}\nALTER ARBITRATOR {DRAIN | UNDRAIN}",
+	Text:     "Takes one machine at a time out for maintenance, or ends that. It answers at once; tnode drain waits until the machine may be switched off.",
+	Examples: []string{"ALTER DNODE 2 DRAIN", "ALTER DNODE 2 UNDRAIN", "ALTER ARBITRATOR DRAIN"},
+}, {
 	Name:     "DROP DNODE",
 	Syntax:   "DROP DNODE {id | 'host:port'} [FORCE]",
 	Text:     "Takes a data host out of the cluster for good. FORCE has no effect: a host that is offline is dropped without it.",

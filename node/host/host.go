@@ -13,6 +13,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/balance"
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/consensus/core"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -98,6 +99,7 @@ type Groups interface {
 	Transfer(ctx context.Context, g id.Group, to id.Replica) error
 	Enroll(ctx context.Context, g id.Group, r id.Replica, witness id.UUID) error
 	Retire(ctx context.Context, g id.Group, r id.Replica, witness id.UUID) error
+	RollCall(ctx context.Context) (core.Roll, error)
 	Status(g id.Group) (consensus.Status, bool)
 	Statuses() []consensus.Status
 	Changed() <-chan struct{}

@@ -47,6 +47,7 @@ func (h *Host) registerCalls() {
 	h.Handle(methodChange, h.serveChange)
 	h.Handle(methodTransfer, h.serveTransfer)
 	h.Handle(methodLeads, h.serveLeads)
+	h.Handle(methodRollCall, h.serveRollCall)
 }
 
 // exec runs one command on the mnode master and returns once this host's own

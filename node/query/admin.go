@@ -24,6 +24,8 @@ func (e *Engine) administer(ctx context.Context, s Session, parsed sql.Statement
 		err = e.cluster.RestoreDnode(ctx, id.Host(q.ID), q.Proof)
 	case *sql.Balance, *sql.Redistribute, *sql.KillTransaction, *sql.AlterLabels, *sql.AlterBalance:
 		err = e.balance(ctx, q)
+	case *sql.Drain:
+		err = e.drain(ctx, q)
 	case *sql.AlterSecret:
 		err = e.cluster.ChangeSecret(ctx)
 	case *sql.AlterArbitrator:
@@ -85,6 +87,13 @@ func (e *Engine) dropDnode(ctx context.Context, q *sql.DropDnode) error {
 		return &mnode.Error{Code: mnode.CodeNoDnode, Text: "Dnode does not exist: " + at}
 	}
 	return e.cluster.DropDnode(ctx, d.ID)
+}
+
+func (e *Engine) drain(ctx context.Context, q *sql.Drain) error {
+	if q.Undo {
+		return e.cluster.Exec(ctx, mnode.UndrainMachine{Dnode: id.Host(q.Dnode)})
+	}
+	return e.cluster.Exec(ctx, mnode.DrainMachine{Dnode: id.Host(q.Dnode)})
 }
 
 // createDatabase waits until the database can be used, also with IF NOT EXISTS

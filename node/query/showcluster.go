@@ -35,7 +35,11 @@ func (e *Engine) showDnodes() *Result {
 		column("cores", sql.TypeSmallInt), varchar("status", 10), varchar("role", 5), column("create_time", sql.TypeTimestamp),
 		varchar("offline reason", 256), varchar("version", 64), seenColumn, varchar("labels", 80))
 	add := func(d *host.DnodeRow) {
-		t.add(integer(int64(d.ID)), text(d.EndPoint), integer(int64(d.Vnodes)), integer(int64(d.Cores)), text(d.Status.String()),
+		status := d.Status.String()
+		if d.Status == host.DnodeReady && o.View.Drained(d.ID) {
+			status = "drained"
+		}
+		t.add(integer(int64(d.ID)), text(d.EndPoint), integer(int64(d.Vnodes)), integer(int64(d.Cores)), text(status),
 			text(d.Role), milliseconds(d.Created), text(d.Reason), text(d.Version), seen(d.Seen), text(d.Labels.String()))
 	}
 	for i := range o.Dnodes {

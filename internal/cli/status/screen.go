@@ -54,6 +54,12 @@ func (p *page) head(s *client.Status) {
 	if s.Service != "none" {
 		p.Field("may fail", mayFail(s.Machines))
 	}
+	for _, m := range s.Machines {
+		if !m.DrainedSince.IsZero() {
+			p.Field("drained", fmt.Sprintf("%s for %s: when the work is done, run tnode undrain %s",
+				m.Name, screen.Span(s.At.Sub(m.DrainedSince)), strings.TrimPrefix(m.Name, "dnode ")))
+		}
+	}
 }
 
 // refusals says of each machine that takes no writes to what it leads which these

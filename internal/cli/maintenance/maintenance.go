@@ -1,0 +1,157 @@
+// Package maintenance is tnode safe, drain and undrain.
+//
+// It decides nothing and keeps nothing: it asks the cluster, so each command may be
+// interrupted and repeated, on any machine.
+package maintenance
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/cli/screen"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode"
+)
+
+// ErrUnsafe is the answer no. The reasons have been printed.
+var ErrUnsafe = errors.New("it may not be switched off")
+
+// askEvery is how often Drain asks how far it is.
+const askEvery = 500 * time.Millisecond
+
+// Tool works on one machine of a cluster.
+type Tool struct {
+	Client  *client.Client
+	Hosts   []string // to ask, in this order
+	Machine string   // as the operator names it
+	Out     io.Writer
+}
+
+// Safe prints whether the machine may be switched off now.
+func (t Tool) Safe(ctx context.Context, asJSON bool) error {
+	v, err := t.ask(ctx)
+	if err != nil {
+		return err
+	}
+	if asJSON {
+		enc := json.NewEncoder(t.Out)
+		enc.SetIndent("", "  ")
+		err = enc.Encode(v)
+	} else {
+		_, err = io.WriteString(t.Out, t.answer(v))
+	}
+	if !v.Safe {
+		return ErrUnsafe
+	}
+	return err
+}
+
+// Drain takes the machine out, and waits until it leads nothing and may be switched off.
+func (t Tool) Drain(ctx context.Context) error {
+	v, err := t.alter(ctx, false)
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(t.Out, "draining %s\n", name(v))
+	for said := ""; ; {
+		v, err := t.ask(ctx)
+		switch {
+		case ctx.Err() != nil:
+			return fmt.Errorf("do not switch it off yet; it stays drained: tnode drain %s waits on, tnode undrain %[1]s takes it back", t.Machine)
+		case err != nil:
+			return fmt.Errorf("it stays drained, and tnode drain %s waits on: %w", t.Machine, err)
+		case !v.Drained:
+			return errors.New("somebody has undrained it meanwhile: do not switch it off")
+		case v.Safe && v.Leads == 0:
+			_, err := io.WriteString(t.Out, t.answer(v))
+			return err
+		}
+		if now := progress(v); now != said {
+			said = now
+			fmt.Fprint(t.Out, now)
+		}
+		_ = loop.Pause(ctx, askEvery) // ctx is looked at above
+	}
+}
+
+// Undrain puts the machine back into service.
+func (t Tool) Undrain(ctx context.Context) error {
+	v, err := t.alter(ctx, true)
+	switch {
+	case err != nil:
+	case v.Drained:
+		fmt.Fprintf(t.Out, "%s is no longer drained\n", name(v))
+	default:
+		fmt.Fprintf(t.Out, "%s was not drained\n", name(v))
+	}
+	return err
+}
+
+// alter drains or undrains the machine, and returns how it was before.
+func (t Tool) alter(ctx context.Context, undo bool) (*client.Verdict, error) {
+	v, err := t.ask(ctx)
+	if err == nil {
+		_, err = t.Client.Exec(ctx, (&sql.Drain{Dnode: v.Dnode, Undo: undo}).String())
+	}
+	return v, err
+}
+
+// ask returns the verdict of the first host that has one. Without any, a refusal tells more
+// than silence.
+func (t Tool) ask(ctx context.Context) (*client.Verdict, error) {
+	var best error
+	for _, host := range t.Hosts {
+		v, err := t.Client.Safe(ctx, host, t.Machine)
+		if err == nil {
+			return v, nil
+		}
+		if !errors.As(best, new(*client.Error)) {
+			best = err
+		}
+	}
+	return nil, best
+}
+
+func name(v *client.Verdict) string {
+	return fmt.Sprintf("%s (%s)", mnode.MachineName(id.Host(v.Dnode)), v.EndPoint)
+}
+
+func (t Tool) answer(v *client.Verdict) string {
+	p := screen.Page{Paint: screen.PaintFor(t.Out)}
+	if !v.Safe {
+		p.Printf("%s: do not switch off %s\n", p.Paint.Bad("no"), name(v))
+		for _, reason := range v.Reasons {
+			p.Field("because", reason)
+		}
+		return p.String()
+	}
+	p.Printf("%s: %s may be switched off\n", p.Paint.Good("yes"), name(v))
+	p.Field("stall", fmt.Sprintf("writes wait up to %d ms if it loses its power", v.StallMilliseconds))
+	switch {
+	case v.Drained:
+		p.Field("next", "when it is back, run tnode undrain "+t.Machine)
+	case v.Leads > 0:
+		p.Field("next", "tnode drain "+t.Machine+" shortens the stall, and tells other operators")
+	default:
+		p.Field("next", "tnode drain "+t.Machine+" tells other operators")
+	}
+	return p.String()
+}
+
+func progress(v *client.Verdict) string {
+	var p screen.Page
+	if v.Leads > 0 {
+		p.Field("waiting", fmt.Sprintf("groups to hand over: %d", v.Leads))
+	}
+	for _, reason := range v.Reasons {
+		p.Field("waiting", reason)
+	}
+	return p.String()
+}

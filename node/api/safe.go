@@ -1,0 +1,46 @@
+package api
+
+import (
+	"context"
+	"encoding/json"
+	"net/http"
+
+	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/node/host"
+)
+
+// Judge says whether a machine may be switched off. *host.Host is one.
+type Judge interface {
+	Safe(ctx context.Context, machine string) (host.Verdict, error)
+}
+
+// safeAtOnce is how many questions a host works on; more wait. Each costs every machine
+// some syncs.
+const safeAtOnce = 2
+
+// Safe hangs /api/v1/safe?host=NAME on a server.
+func Safe(server *Server, auth *Authenticator, rights Rights, judge Judge) {
+	busy := make(chan struct{}, safeAtOnce)
+	server.Handle("/api/v1/safe", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if !letIn(w, r, auth, rights) {
+			return
+		}
+		select {
+		case busy <- struct{}{}:
+			defer func() { <-busy }()
+		case <-r.Context().Done():
+			return
+		}
+		v, err := judge.Safe(r.Context(), r.URL.Query().Get("host"))
+		if err != nil {
+			refuse(w, Failure{Code: client.CodeNoMachine, Text: err.Error(), Status: http.StatusBadRequest})
+			return
+		}
+		w.Header().Set("Content-Type", "application/json; charset=utf-8")
+		w.Header().Set("Cache-Control", "no-store")
+		json.NewEncoder(w).Encode(client.Verdict{ //nolint:errcheck // the client has gone
+			Dnode: uint32(v.Dnode), EndPoint: v.EndPoint, Safe: len(v.Reasons) == 0, Reasons: append([]string{}, v.Reasons...),
+			StallMilliseconds: v.Stall.Milliseconds(), Leads: v.Leads, Drained: v.Drained,
+		})
+	}))
+}

@@ -1,0 +1,159 @@
+package host
+
+import (
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/consensus/core"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/mnode"
+)
+
+// Verdict says whether a machine may be switched off.
+type Verdict struct {
+	Dnode    id.Host // zero: the arbitrator
+	EndPoint string
+	Reasons  []string      // why not, each with the next step; none: it may
+	Stall    time.Duration // how long writes wait at most if it may, and loses its power
+	Leads    int           // groups
+	Drained  bool
+}
+
+// machines lists the data hosts, and the arbitrator as dnode zero.
+func machines(v *mnode.View) []mnode.Dnode {
+	all := v.Live()
+	if a := v.Arbitrator; a.EndPoint != "" {
+		all = append(all, mnode.Dnode{EndPoint: a.EndPoint, UUID: a.UUID})
+	}
+	return all
+}
+
+// findMachine returns the one machine that has a number, an end point or a host name, with or
+// without its domain, or is the "arbitrator".
+func findMachine(v *mnode.View, name string) (mnode.Dnode, error) {
+	var found []mnode.Dnode
+	var choices []string
+	for _, d := range machines(v) {
+		key := "arbitrator"
+		if d.ID != 0 {
+			key = fmt.Sprint(d.ID)
+		}
+		if name == key {
+			return d, nil
+		}
+		host, _, _ := net.SplitHostPort(d.EndPoint)
+		names := []string{d.EndPoint, host}
+		if short, _, _ := strings.Cut(host, "."); net.ParseIP(host) == nil {
+			names = append(names, short)
+		}
+		if slices.ContainsFunc(names, func(n string) bool { return strings.EqualFold(n, name) }) {
+			found = append(found, d)
+		}
+		choices = append(choices, fmt.Sprintf("%s (%s)", key, d.EndPoint))
+	}
+	switch list := strings.Join(choices, ", "); len(found) {
+	case 0:
+		return mnode.Dnode{}, fmt.Errorf("this cluster has no machine %q: name one of %s", name, list)
+	case 1:
+		return found[0], nil
+	default:
+		return mnode.Dnode{}, fmt.Errorf("%d members run on %s, and would go off together: to stop only one, name it: %s", len(found), name, list)
+	}
+}
+
+// judge applies R48 to every group that needs a machine, and adds what only the metadata
+// knows. It is a pure function.
+func judge(v *mnode.View, current bool, rolls core.Rolls, machine mnode.Dnode) Verdict {
+	out := Verdict{Dnode: machine.ID, EndPoint: machine.EndPoint, Drained: v.Drained(machine.ID)}
+	because := func(reason string) {
+		if !slices.Contains(out.Reasons, reason) {
+			out.Reasons = append(out.Reasons, reason)
+		}
+	}
+	if !v.Level.Has(level.Balanced) {
+		because("not all hosts run a version that can tell: go by tnode status until the upgrade is finished")
+		return out
+	}
+	if !current {
+		because("the master of the metadata does not answer this host: look at tnode status, or ask another host")
+	}
+	if v.Drain != (mnode.Drain{}) && !out.Drained {
+		because(v.Drain.Refusal())
+	}
+	for _, g := range v.Groups {
+		member := slices.ContainsFunc(g.Members, func(m mnode.Member) bool { return m.UUID == machine.UUID && !m.Leaving })
+		if !member || g.State == mnode.Dropping || v.InTrash(g.ID) { // nobody waits for those, and their disks keep them
+			continue
+		}
+		of := rolls.Without(machine.UUID, g.ID)
+		if of.Leads {
+			out.Leads++
+		}
+		if of.Leads && len(g.Data()) < len(v.Live()) {
+			of.Stall += slowCall + lastPause // a host without a replica sees no election, and has to find the new leader
+		}
+		if unsettled(v, g, machine.UUID) {
+			of.Obstacle = core.ObstacleChanging
+		}
+		if of.Obstacle != core.ObstacleNone {
+			because(explain(v, g, rolls, of))
+		}
+		out.Stall = max(out.Stall, of.Stall)
+	}
+	if len(out.Reasons) > 0 {
+		out.Stall = 0
+	}
+	return out
+}
+
+// unsettled reports whether a group is about to depend on a machine more than it does now.
+func unsettled(v *mnode.View, g mnode.Group, machine id.UUID) bool {
+	joins := slices.ContainsFunc(g.Members, func(m mnode.Member) bool { return m.UUID == machine && m.Joining })
+	voters := slices.DeleteFunc(g.Data(), func(m mnode.Member) bool { return m.Joining })
+	db, known := v.DatabaseOf(g)
+	leaves := slices.ContainsFunc(g.Members, func(m mnode.Member) bool {
+		d, _ := v.Dnode(m.Dnode)
+		return m.UUID != machine && !m.Leaving && (d.Dropping || m.Witness && m.UUID != v.Arbitrator.UUID)
+	})
+	return g.State == mnode.Creating || joins || leaves || known && len(voters) > db.Options.Replica
+}
+
+// explain puts an obstacle into words, with the next step.
+func explain(v *mnode.View, g mnode.Group, rolls core.Rolls, of core.Verdict) string {
+	name := func(u id.UUID) string {
+		if m, data := g.On(u); data {
+			return mnode.MachineName(m.Dnode)
+		}
+		return mnode.MachineName(0)
+	}
+	what, more := "the metadata", "add a host, with numOfMnodes above 1"
+	if g.ID != id.Mnode {
+		what, more = "database "+g.Database, "type ALTER DATABASE "+g.Database+" REPLICA 2"
+	}
+	switch of.Obstacle {
+	case core.ObstacleChanging:
+		return what + " is changing its members or its master: wait; SHOW TRANSACTIONS says for what"
+	case core.ObstacleOnlyCopy:
+		return fmt.Sprintf("%s has its only replica there, and stops until the machine is back: to avoid that, %s", what, more)
+	case core.ObstacleMinority:
+		if v.Arbitrator.EndPoint != "" {
+			return what + " has no majority without it, as the arbitrator does not vote there yet: SHOW TRANSACTIONS says why"
+		}
+		return what + " has no majority without it: run tarbitrator on a third machine and type ALTER CLUSTER ARBITRATOR 'HOST:6042'"
+	case core.ObstacleSilent:
+		return name(of.Who) + " does not answer: bring it back first"
+	case core.ObstacleUnfit:
+		return fmt.Sprintf("%s %s: look at tnode status there", name(of.Who), rolls[of.Who].Unfit)
+	case core.ObstacleStopped:
+		return fmt.Sprintf("a replica of %s does not run on %s: look at tnode status there", what, name(of.Who))
+	case core.ObstacleBehind:
+		return fmt.Sprintf("%s is not in sync on %s yet: wait until it has caught up", what, name(of.Who))
+	case core.ObstacleCut:
+		return fmt.Sprintf("%s gets no answer from %s: see that it runs, in this version, and look at its disk and at the network between them", name(of.Who), name(of.Whom))
+	}
+	return what + " has no master right now: if that lasts, look at tnode status"
+}

@@ -1,0 +1,107 @@
+package host
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/consensus/core"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/mnode"
+)
+
+// question is all that judge goes by. The first host leads, the second follows.
+type question struct {
+	*mnode.View
+	stale        bool
+	lead, follow core.GroupRoll
+	unfit        string // of the second
+}
+
+func wellPair() *question {
+	q := &question{View: &mnode.View{
+		Level: level.Newest, Arbitrator: mnode.Arbitrator{EndPoint: "10.0.0.9:6042", UUID: id.UUID{3}},
+		Dnodes:    []mnode.Dnode{{ID: 1, EndPoint: "a.example.com:6030", UUID: id.UUID{1}}, {ID: 2, EndPoint: "10.0.0.9:6030", UUID: id.UUID{2}}},
+		Databases: []mnode.Database{{Name: "d", Options: mnode.Options{Replica: 2}, Groups: []id.Group{2}}},
+		Groups:    []mnode.Group{{ID: 2, Database: "d", State: mnode.Formed}},
+	}}
+	s := core.Status{Group: 2, Self: 1, Term: 5, Leader: id.UUID{1}, Role: core.RoleMaster, Feed: core.FeedShut}
+	for i, d := range machines(q.View) {
+		m := core.Member{Replica: id.Replica(i + 1), UUID: d.UUID, Witness: d.ID == 0}
+		s.Members = append(s.Members, core.MemberStatus{Member: m, Role: core.RoleSlave})
+		q.Groups[0].Members = append(q.Groups[0].Members, mnode.Member{Replica: m.Replica, Dnode: d.ID, UUID: d.UUID, Witness: m.Witness})
+	}
+	q.lead = core.GroupRoll{Status: s, Answers: map[id.Replica]time.Duration{1: 0, 2: 0, 3: 0}}
+	s.Self, s.Role, s.Feed = 2, core.RoleSlave, core.FeedNone
+	q.follow = core.GroupRoll{Status: s, Answers: map[id.Replica]time.Duration{1: 0, 2: 0, 3: 0}}
+	return q
+}
+
+func TestJudge(t *testing.T) {
+	for _, c := range []struct {
+		name, machine string
+		change        func(*question)
+		want          string
+	}{
+		{"the master", "1", func(*question) {}, "yes 1.1s"},
+		{"the slave", "2", func(*question) {}, "yes 350ms"},
+		{"the arbitrator", "arbitrator", func(*question) {}, "yes 100ms"},
+		{"far arbitrator", "1", func(q *question) { q.follow.Answers[3] = time.Second }, "yes 7.1s"},
+		{"a third host forwards", "1", func(q *question) { q.Dnodes = append(q.Dnodes, mnode.Dnode{ID: 3}) }, "yes 1.35s"},
+		{"stale view", "2", func(q *question) { q.stale = true }, "does not answer this host"},
+		{"upgrade", "2", func(q *question) { q.Level = level.Trash }, "until the upgrade is finished"},
+		{"another is drained", "2", func(q *question) { q.Drain.Since = time.Now() }, "tnode undrain arbitrator"},
+		{"itself is drained", "2", func(q *question) { q.Drain.Dnode = 2 }, "yes"},
+		{"feed open, master", "1", func(q *question) { q.lead.Feed = core.FeedOpen }, "not in sync on dnode 2"},
+		{"feed open, arbitrator", "arbitrator", func(q *question) { q.lead.Feed = core.FeedOpen }, "not in sync on dnode 2"},
+		{"feed open, slave", "2", func(q *question) { q.lead.Feed = core.FeedOpen }, "yes"},
+		{"much to apply", "1", func(q *question) { q.follow.Behind = true }, "not in sync on dnode 2"},
+		{"survivor is unfit", "1", func(q *question) { q.unfit = "has a full disk" }, "dnode 2 has a full disk"},
+		{"itself is unfit", "2", func(q *question) { q.unfit = "has a full disk" }, "yes"},
+		{"faulty replica", "1", func(q *question) { q.follow = core.GroupRoll{} }, "does not run on dnode 2"},
+		{"cut", "1", func(q *question) { delete(q.follow.Answers, 3) }, "dnode 2 gets no answer from the arbitrator"},
+		{"election", "2", func(q *question) { q.follow.Term++ }, "has no master"},
+		{"joint", "2", func(q *question) { q.lead.Changing = true }, "is changing"},
+		{"joins", "2", func(q *question) { q.Groups[0].Members[1].Joining = true }, "is changing"},
+		{"shrinks", "1", func(q *question) { q.Databases[0].Options.Replica = 1 }, "is changing"},
+		{"survivor is dropped", "1", func(q *question) { q.Dnodes[1].Dropping = true }, "is changing"},
+		{"two voters", "2", func(q *question) { q.lead.Members = q.lead.Members[:2] }, "no majority"},
+		{"one replica", "1", func(q *question) { q.lead.Members = q.lead.Members[:1] }, "ALTER DATABASE d REPLICA 2"},
+		{"one replica, in the trash", "1", func(q *question) {
+			q.lead.Members, q.Trash, q.Databases = q.lead.Members[:1], []mnode.Trashed{{Database: q.Databases[0]}}, nil
+		}, "yes"},
+	} {
+		q := wellPair()
+		c.change(q)
+		roll := func(g core.GroupRoll, unfit string) core.Roll {
+			return core.Roll{Unfit: unfit, Election: 500 * time.Millisecond, Silence: 250 * time.Millisecond, Groups: map[id.Group]core.GroupRoll{2: g}}
+		}
+		machine, _ := findMachine(q.View, c.machine)
+		v := judge(q.View, !q.stale, core.Rolls{{1}: roll(q.lead, ""), {2}: roll(q.follow, q.unfit)}, machine)
+		got := strings.Join(v.Reasons, "; ")
+		if got == "" {
+			got = fmt.Sprint("yes ", v.Stall)
+		}
+		if !strings.Contains(got, c.want) {
+			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
+		}
+	}
+}
+
+func TestFindMachine(t *testing.T) {
+	for name, want := range map[string]string{
+		"1": "dnode 1", "A": "dnode 1", "a.example.com": "dnode 1", "10.0.0.9:6030": "dnode 2", "10.0.0.9:6042": "the arbitrator",
+		"10.0.0.9": "2 members run on", "10": "this cluster has no machine", "": "this cluster has no machine",
+	} {
+		d, err := findMachine(wellPair().View, name)
+		got := mnode.MachineName(d.ID)
+		if err != nil {
+			got = err.Error()
+		}
+		if !strings.HasPrefix(got, want) {
+			t.Errorf("%q: got %q, want %q", name, got, want)
+		}
+	}
+}

@@ -1,0 +1,67 @@
+package e2e
+
+import (
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/test/programs"
+)
+
+// TestMaintenance follows docs/operate/maintenance.md, with a second operator on the other
+// host. A yes is waited for, as a busy machine may be out of sync; a no must come at once.
+func TestMaintenance(t *testing.T) {
+	t.Parallel()
+	arb, a, b, c := pairWithTable(t, "balance 0")
+	run := func(on *process, command string) (int, string) {
+		args := strings.Fields(command)
+		code, out := tool(t, append([]string{args[0], "-h", on.HTTP}, args[1:]...)...)
+		t.Logf("tnode %s\n%s", command, out)
+		return code, strings.Join(strings.Fields(out), " ")
+	}
+	want := func(on *process, command string, code int, words ...string) {
+		t.Helper()
+		got, out := run(on, command)
+		if got != code {
+			t.Fatalf("tnode %s: exit code %d, want %d", command, got, code)
+		}
+		has(t, out, words...)
+	}
+	soon := func(on *process, command, words string) {
+		t.Helper()
+		programs.AwaitSeen(t, command+" says "+words, func() (bool, string) {
+			_, out := run(on, command)
+			return strings.Contains(out, words), out
+		})
+	}
+	put(t, c, 0, 10)
+	want(a, "safe nobody", 2, "name one of 1 (")
+	soon(b, "safe 1", "yes: dnode 1")
+	frozen(t, arb, func() { want(b, "safe 1", 1, "no: do not switch off dnode 1") }) // nobody has missed it yet
+
+	want(a, "drain 1", 0, "yes: dnode 1", "writes wait up to", "tnode undrain 1")
+	want(b, "safe 2", 1, "dnode 1 has been drained since")
+	want(b, "safe --json arbitrator", 1, `"safe": false`, "tnode undrain 1")
+	want(b, "drain 2", 1, "only one machine")
+	want(b, "drain 1", 0, "yes: dnode 1")
+	soon(b, "safe --json 1", `"leads": 0`)
+	if status, _ := reason(t, dial(t, a), "1"); status != "drained" {
+		t.Errorf("SHOW DNODES says %q, want drained", status)
+	}
+
+	a.End(syscall.SIGKILL)
+	c = dial(t, b)
+	put(t, c, 10, 20)
+	want(b, "status", 0, "drained dnode 1 for", "tnode undrain 1")
+	want(b, "undrain 1", 0, "no longer drained") // too early
+	want(b, "safe 2", 1)
+	soon(b, "drain --timeout 2s 2", "dnode 1 does not answer: bring it back first tnode: do not switch it off yet")
+	a.Start()
+	want(b, "drain 2", 0, "yes: dnode 2")
+
+	a.End(syscall.SIGKILL) // the wrong one: the drained host takes over
+	put(t, c, 20, 30)
+	if n := rowsOf(t, c); n != 30 {
+		t.Errorf("got %d rows, want 30", n)
+	}
+}
