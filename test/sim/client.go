@@ -33,6 +33,7 @@ type request struct {
 	term   id.Term  // a write: where it was accepted
 	index  id.Index
 	onDone func(err error) // of the manager's requests
+	onRoll func(core.Roll) // of a roll call
 
 	fetch    *fetch                       // of a host that wants a copy
 	register uint8                        // of a client's read

@@ -194,6 +194,8 @@ func (h *host) act(e core.Effect) {
 		h.answered(e.Ticket, func(q *request) { h.readReady(q, e) })
 	case core.Enrolled:
 		h.answered(e.Ticket, func(q *request) { q.done() })
+	case core.RollCalled:
+		h.answered(e.Ticket, func(q *request) { q.onRoll(e.Roll) })
 	case core.LeaderChange:
 		h.leaderChanged(e)
 	case core.Halt:

@@ -14,10 +14,10 @@ import (
 // rulesFile states the rules and names the test of each.
 const rulesFile = "docs/quorum.md"
 
-// allRules lists the rules that must be there: R1 to R47, R10b and R11b.
+// allRules lists the rules that must be there: R1 to R48, R10b and R11b.
 func allRules() []string {
 	var list []string
-	for n := uint64(1); n <= 47; n++ {
+	for n := uint64(1); n <= 48; n++ {
 		list = append(list, "R"+itoa(n))
 		if n == 10 || n == 11 {
 			list = append(list, "R"+itoa(n)+"b")
