@@ -47,10 +47,14 @@ type Roll struct {
 // GroupRoll is one replica at the end of a roll call.
 type GroupRoll struct {
 	Status
-	// Answers holds the voters that have answered, and how long after the call began.
+	// Answers holds the other voters that have answered, and how long after the call began.
 	Answers  map[id.Replica]time.Duration
 	Changing bool `json:",omitempty"` // its voters or its leader are being changed
 	Behind   bool `json:",omitempty"` // it could not serve at once if it led
+	// Patience is by how much longer it waits for an arbitrator that it knows to be far (R47).
+	Patience time.Duration `json:",omitempty"`
+	// Resend is how long it will be until a feed that is still unanswered is sent again (R12).
+	Resend time.Duration `json:",omitempty"`
 }
 
 // rollCall is one that is under way.
@@ -97,7 +101,7 @@ func (m *Machine) pingVoters(c *rollCall) {
 		if g.fault != nil || !g.formed {
 			continue
 		}
-		c.answers[g.id] = map[id.Replica]time.Duration{g.self: m.now - c.began}
+		c.answers[g.id] = map[id.Replica]time.Duration{}
 		for _, to := range g.conf.list() {
 			if to.Replica == g.self || to.Learner || m.peer(to.UUID).refused {
 				continue
@@ -139,10 +143,19 @@ func (m *Machine) roll(c *rollCall) Roll {
 	for _, g := range m.sorted() {
 		if g.fault == nil && g.formed {
 			r.Groups[g.id] = GroupRoll{
-				Status: m.status(g), Answers: c.answers[g.id], Behind: !g.servesSoon(),
+				Status: m.status(g), Answers: c.answers[g.id], Behind: !g.servesSoon(), Patience: m.patience(g), Resend: m.untilResend(g),
 				Changing: g.conf.joint() || g.leading() && (g.conf.proposed > g.applied || g.handsOver()),
 			}
 		}
 	}
 	return r
+}
+
+func (m *Machine) untilResend(g *group) (wait time.Duration) {
+	for _, f := range g.feeders {
+		if g.leading() && f.inflight {
+			wait = max(wait, f.sentAt[f.seq%uint64(len(f.sentAt))]+f.resendAfter()-m.now)
+		}
+	}
+	return wait
 }

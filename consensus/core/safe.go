@@ -28,6 +28,7 @@ const (
 	ObstacleStopped           // the replica of Who does not run
 	ObstacleBehind            // Who has to catch up
 	ObstacleCut               // Who has no answer from Whom
+	ObstacleSlow              // Who would give up leading before Whom has answered
 	ObstacleNone
 )
 
@@ -85,7 +86,7 @@ func (rolls Rolls) carriedBy(rest []MemberStatus, lead GroupRoll, elect bool) Ve
 	// While the feed is not shut, only the leader and the arbitrator together are sure to
 	// have a majority for all that was acknowledged (I5, I7).
 	lacking := lead.Feed > FeedShut && (elect || !arbitrated)
-	var t timing
+	t := timing{resend: lead.Resend}
 	for _, m := range data {
 		if o := rolls.obstacle(m, lead, lacking); o != ObstacleNone {
 			return Verdict{Obstacle: o, Who: m.UUID}
@@ -93,13 +94,18 @@ func (rolls Rolls) carriedBy(rest []MemberStatus, lead GroupRoll, elect bool) Ve
 		t.election, t.silence = max(t.election, rolls[m.UUID].Election), max(t.silence, rolls[m.UUID].Silence)
 	}
 	for _, m := range data {
+		roll := rolls[m.UUID]
+		own := roll.Groups[lead.Group]
 		for _, other := range lead.Members {
-			if other.Replica != lead.Self && !slices.Contains(rest, other) {
+			if other.Replica == m.Replica || other.Replica != lead.Self && !slices.Contains(rest, other) {
 				continue // the leader is needed even if it goes: it is about to go on without who is cut off
 			}
-			took, answered := rolls[m.UUID].Groups[lead.Group].Answers[other.Replica]
+			took, answered := own.Answers[other.Replica]
 			if !answered {
 				return Verdict{Obstacle: ObstacleCut, Who: m.UUID, Whom: other.UUID}
+			}
+			if roll.Silence+took > roll.Election+own.Patience {
+				return Verdict{Obstacle: ObstacleSlow, Who: m.UUID, Whom: other.UUID}
 			}
 			t.exchange = max(t.exchange, took)
 		}
@@ -132,6 +138,7 @@ func (rolls Rolls) obstacle(m MemberStatus, lead GroupRoll, lacking bool) Obstac
 type timing struct {
 	election, silence time.Duration // as configured
 	exchange          time.Duration // the slowest answer of the roll call, syncs included
+	resend            time.Duration // until the leader feeds the arbitrator again
 }
 
 const (
@@ -153,7 +160,7 @@ func (t timing) stall(elect, arbitrated bool, data int) time.Duration {
 	case elect:
 		return wait + election
 	case arbitrated: // until the feed opens (R18)
-		return wait + t.silence
+		return wait + max(t.silence, t.resend)
 	}
 	return wait
 }

@@ -152,6 +152,8 @@ func explain(v *mnode.View, g mnode.Group, rolls core.Rolls, of core.Verdict) st
 		return fmt.Sprintf("a replica of %s does not run on %s: look at tnode status there", what, name(of.Who))
 	case core.ObstacleBehind:
 		return fmt.Sprintf("%s is not in sync on %s yet: wait until it has caught up", what, name(of.Who))
+	case core.ObstacleSlow:
+		return fmt.Sprintf("%s takes too long to hear from %s for electionTimeout: ask again; if it stays, look at their disks and at the network", name(of.Who), name(of.Whom))
 	case core.ObstacleCut:
 		return fmt.Sprintf("%s gets no answer from %s: see that it runs, in this version, and look at its disk and at the network between them", name(of.Who), name(of.Whom))
 	}

@@ -27,7 +27,7 @@ func maintenance() []scenario {
 }
 
 func operator(data int, membership bool) func(*cluster) {
-	const questions = 6
+	const questions = 4
 	return func(cl *cluster) {
 		groups := 1
 		if !membership {
@@ -50,17 +50,32 @@ func operator(data int, membership bool) func(*cluster) {
 			if membership && changes.changes == 0 && changes.changeSomebody() {
 				cl.run(cl.between(0, 300*ms))
 			}
-			if cl.chance(0.3) {
+			asked := c.victim()
+			switch cl.pick(3) {
+			case 0:
 				c.cutSomething() // nobody has noticed yet
+			case 1:
+				cl.lag(c.host())
+				if l := cl.groups[0].leader(); l != nil {
+					asked = l
+				}
 			}
 			// These would be new faults after the answer, which promises nothing about those.
 			cl.net.loss = 0
 			for _, m := range cl.everyone() {
 				m.fuse(0)
 			}
-			cl.switchOffIfSafe(c.victim())
+			cl.switchOffIfSafe(asked)
 		}
 	}
+}
+
+// lag leaves a host that answers again, and whose log is behind that of the arbitrator.
+func (cl *cluster) lag(h *host) {
+	h.pause()
+	cl.run(cl.conf.SilentAfter + noise)
+	h.store.slow = cl.between(20*ms, 60*ms)
+	h.resume()
 }
 
 // switchOffIfSafe asks as tnode safe does, and holds a yes to its word. That nothing
