@@ -107,6 +107,15 @@ func (r *Rig) UnhangDisk(name string) error {
 	return run("fsfreeze --unfreeze " + r.disks[name].dir)
 }
 
+// DiskUsed is how many bytes of a machine's disk are taken.
+func (r *Rig) DiskUsed(name string) (int64, error) {
+	var fs unix.Statfs_t
+	if err := unix.Statfs(r.disks[name].dir, &fs); err != nil {
+		return 0, fmt.Errorf("measure the disk of %s: %w", name, err)
+	}
+	return int64(fs.Blocks-fs.Bfree) * fs.Bsize, nil
+}
+
 // filler is what takes the room of a full disk.
 const filler = "filler"
 

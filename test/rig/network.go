@@ -31,7 +31,7 @@ type network struct {
 type link struct{ from, to string }
 
 // hostNumbers are the last numbers of addresses.
-var hostNumbers = map[string]int{A: 1, B: 2, Arbitrator: 3, clientName: 4}
+var hostNumbers = map[string]int{A: 1, B: 2, Arbitrator: 3, clientName: 4, C: 5, D: 6}
 
 func namespace(prefix, name string) string { return prefix + "-" + name }
 
@@ -41,7 +41,7 @@ func (n *network) address(name string) string {
 	return fmt.Sprintf("10.77.%d.%d", n.number, hostNumbers[name])
 }
 
-func newNetwork(parent string, number int) (*network, error) {
+func newNetwork(parent string, number int, machines []string) (*network, error) {
 	n := &network{
 		prefix: fmt.Sprintf("%sn%d", parent, number), number: number,
 		cut: map[string]bool{}, links: map[link]bool{}, ports: map[int]bool{},
@@ -52,7 +52,7 @@ func newNetwork(parent string, number int) (*network, error) {
 		"ip -n " + bridge + " link add br0 type bridge",
 		"ip -n " + bridge + " link set br0 up",
 	}
-	for _, name := range []string{A, B, Arbitrator, clientName} {
+	for _, name := range append(slices.Clone(machines), clientName) {
 		ns, inner := n.namespace(name), "eth0"
 		if name == clientName { // one namespace, a cable to each rig
 			ns, inner = namespace(parent, clientName), fmt.Sprintf("rig%d", number)

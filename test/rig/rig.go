@@ -16,11 +16,12 @@ import (
 // Names of the machines of a rig.
 const (
 	A, B, Arbitrator = "a", "b", "w"
-	clientName       = "c"
+	C, D             = "c", "d" // with Options.Spares
+	clientName       = "u"
 	bridgeName       = "br"
 )
 
-// Everybody is all machines of a cluster.
+// Everybody is all machines of the cluster that Up makes.
 var Everybody = []string{A, B, Arbitrator}
 
 // Rig is one cluster. Its methods are called by one goroutine; EndPoint, Client
@@ -41,12 +42,13 @@ type Rig struct {
 // Options says what a rig needs beside processes in namespaces.
 type Options struct {
 	Bin        string   // directory of tnode and tarbitrator
+	Spares     bool     // there are two more data hosts, C and D, which Up does not start
 	Disks      bool     // every machine gets a file system of its own, which can hang, fill up and break
 	DiskMB     int      // ... of so many MB on a data host, written once and past the page cache, for measurements; zero: small and quick to make
 	Memory     bool     // ... in memory: it never stalls
 	Apart      string   // with DiskMB: this machine has the last processor for itself, and its disk and the arbitrator's are memory, so that the others feel little of them but what comes over the network
 	LogsOnDisk bool     // logDir lies on that file system too, beside the data
-	Config     []string // more lines for the configuration of both data hosts
+	Config     []string // more lines for the configuration of all data hosts
 	Flags      []string // more flags of the arbitrator
 }
 
@@ -77,10 +79,14 @@ func New(dir string, o Options) (*Rig, error) {
 	if number > maxRigs {
 		return nil, fmt.Errorf("a process makes at most %d rigs", maxRigs)
 	}
-	if r.net, err = newNetwork(prefix, number); err != nil {
+	machines := slices.Clone(Everybody)
+	if o.Spares {
+		machines = append(machines, C, D)
+	}
+	if r.net, err = newNetwork(prefix, number, machines); err != nil {
 		return nil, err
 	}
-	for _, n := range Everybody {
+	for _, n := range machines {
 		if err := r.layOut(n, o.Disks); err != nil {
 			return nil, errors.Join(err, r.Close())
 		}
@@ -101,8 +107,14 @@ func (r *Rig) layOut(name string, ownDisk bool) error {
 	if name == Arbitrator {
 		return nil // its flags say everything
 	}
+	return r.Configure(name, A, B)
+}
+
+// Configure writes the configuration of a data host, with first and second as the hosts
+// that it contacts when it starts with an empty directory.
+func (r *Rig) Configure(name, first, second string) error {
 	lines := append([]string{
-		"firstEp " + r.PeerEndPoint(A), "secondEp " + r.PeerEndPoint(B), "fqdn " + r.net.address(name),
+		"firstEp " + r.PeerEndPoint(first), "secondEp " + r.PeerEndPoint(second), "fqdn " + r.net.address(name),
 		"dataDir " + filepath.Join(r.data(name), dataName), "logDir " + r.LogDir(name),
 		"arbitrator " + r.net.address(Arbitrator) + ":6042",
 	}, r.config...)
