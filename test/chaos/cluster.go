@@ -173,14 +173,17 @@ func (cl *cluster) pause(ctx context.Context, most time.Duration) {
 	}
 }
 
-// decideWithin bounds how long a checker may think about one register.
-const decideWithin = 5 * time.Minute
+// The checker gets about so many operations at once, and may think about them so long.
+const (
+	decideAtOnce = 1000
+	decideWithin = 5 * time.Minute
+)
 
 // checkHistory checks everything that clients have learnt so far.
 func (cl *cluster) checkHistory() error {
 	history := cl.registers.history()
 	cl.checked = len(history)
-	err := linearizable(history, decideWithin)
+	err := linearizable(history, decideAtOnce, decideWithin)
 	var violation *notLinearizable
 	if errors.As(err, &violation) {
 		picture := filepath.Join(cl.workDir, fmt.Sprintf("register%d.html", violation.key))

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -93,20 +94,47 @@ func (e *notLinearizable) Error() string {
 	return fmt.Sprintf("register %d: %s", e.key, historyWrong)
 }
 
+// pieces cuts the settled history of one register into pieces of more than least
+// operations, which are all linearizable if and only if the whole is. A piece ends with an
+// operation that overlaps no other: in every order the register has that value then, and
+// the next piece begins by writing it.
+func pieces(history []operation, least int) [][]operation {
+	slices.SortFunc(history, func(a, b operation) int { return cmp.Compare(a.sent, b.sent) })
+	var all [][]operation
+	var piece []operation
+	busyUntil := int64(math.MinInt64)
+	for i, o := range history {
+		piece = append(piece, o)
+		alone := busyUntil < o.sent && i+1 < len(history) && o.known < history[i+1].sent
+		busyUntil = max(busyUntil, o.known)
+		if alone && len(piece) > least {
+			o.write = true
+			all, piece = append(all, piece), []operation{o}
+		}
+	}
+	return append(all, piece)
+}
+
 // linearizable decides whether every register behaved like one that a single
-// host serves. It takes one register after the other: a long history needs much
-// memory.
-func linearizable(history []operation, within time.Duration) error {
-	byKey := map[int][]porcupine.Operation{}
+// host serves. It takes about atOnce operations at a time: the checker's memory grows
+// with the square of their number.
+func linearizable(history []operation, atOnce int, within time.Duration) error {
+	byKey := map[int][]operation{}
 	for _, o := range settle(history) {
-		byKey[o.key] = append(byKey[o.key], porcupine.Operation{ClientId: o.client, Input: o, Call: o.sent, Return: o.known})
+		byKey[o.key] = append(byKey[o.key], o)
 	}
 	for _, key := range sortedKeys(byKey) {
-		switch result, info := porcupine.CheckOperationsVerbose(register, byKey[key], within); result {
-		case porcupine.Illegal:
-			return &notLinearizable{key: key, info: info}
-		case porcupine.Unknown:
-			return fmt.Errorf("register %d: not decided within %v over %d operations", key, within, len(byKey[key]))
+		for _, piece := range pieces(byKey[key], atOnce) {
+			list := make([]porcupine.Operation, len(piece))
+			for i, o := range piece {
+				list[i] = porcupine.Operation{ClientId: o.client, Input: o, Call: o.sent, Return: o.known}
+			}
+			switch result, info := porcupine.CheckOperationsVerbose(register, list, within); result {
+			case porcupine.Illegal:
+				return &notLinearizable{key: key, info: info}
+			case porcupine.Unknown:
+				return fmt.Errorf("register %d: not decided within %v over %d operations", key, within, len(list))
+			}
 		}
 	}
 	return nil

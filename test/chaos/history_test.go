@@ -36,7 +36,7 @@ func TestLinearizable(t *testing.T) {
 		{"a repeated old value over a newer one", []operation{write(1, 1, openEnd), write(2, 5, 6), read(1, 7, 8), read(2, 9, 10)}, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			err := linearizable(c.history, time.Minute)
+			err := linearizable(c.history, 1, time.Minute)
 			var violation *notLinearizable
 			if c.want && err != nil || !c.want && !errors.As(err, &violation) {
 				t.Errorf("got %v, want linearizable: %v", err, c.want)
@@ -45,8 +45,8 @@ func TestLinearizable(t *testing.T) {
 	}
 }
 
-// TestSettledHistoriesDecideTheSame compares the settled form with the one in
-// which every unknown write stays open to the end.
+// TestSettledHistoriesDecideTheSame compares the settled form, cut wherever it can be, with
+// the one in which every unknown write stays open to the end.
 func TestSettledHistoriesDecideTheSame(t *testing.T) {
 	verdicts := map[bool]int{}
 	for seed := range uint64(3000) {
@@ -56,7 +56,7 @@ func TestSettledHistoriesDecideTheSame(t *testing.T) {
 			open = append(open, porcupine.Operation{ClientId: o.client, Input: o, Call: o.sent, Return: o.known})
 		}
 		want := porcupine.CheckOperations(register, open)
-		got := linearizable(history, time.Minute) == nil
+		got := linearizable(history, 1, time.Minute) == nil
 		if got != want {
 			t.Fatalf("seed %d: settled %v, open %v: %+v", seed, got, want, history)
 		}
