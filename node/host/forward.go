@@ -179,7 +179,7 @@ func (h *Host) Forward(ctx context.Context, g id.Group, method string, body []by
 				return nil, s.noMaster(ctx)
 			}
 			if !s.retry(err) {
-				return nil, err
+				return nil, s.refusal(method, err)
 			}
 		}
 		timer := time.NewTimer(wait)
@@ -305,6 +305,19 @@ func (s *leaderSearch) retry(err error) bool {
 	}
 	s.last = err
 	return true
+}
+
+// refusal is what the caller is told of a try that is not repeated. If mayAsk has refused
+// it, this host was dropped and has not heard of it yet: that is no verdict on the
+// statement, which clients are to take to another host.
+func (s *leaderSearch) refusal(method string, err error) error {
+	switch {
+	case method == methodReport, method == callJoin, !errors.Is(err, &outcome.CodedError{Code: mnode.CodeRefused}):
+		return err
+	case s.mayHaveRun:
+		return fmt.Errorf("%w: %w", consensus.ErrUnknownOutcome, err)
+	}
+	return Readiness{State: Dropped, What: err.Error(), Next: "ask another host"}.Err()
 }
 
 // noMaster says what is known when ctx has ended.

@@ -1,0 +1,51 @@
+package host
+
+import (
+	"context"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/outcome"
+)
+
+// A statement that a host passes on while it is being dropped ends with a code that sends
+// clients to the next host, and never hides that an earlier try may have run.
+func TestForwardOfDroppedHost(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		tc, a, b := pair(t)
+		c := tc.addHost(addrC, 9)
+		c.start()
+		if _, err := a.CreateDnode(t.Context(), addrC, ""); err != nil {
+			t.Fatal(err)
+		}
+		tc.until("it is in", func() bool { return c.Dnode() == 3 })
+		tried, ended := make(chan struct{}, 1), make(chan error, 1)
+		for _, h := range []*testHost{a, b, c} {
+			h.Host.Handle("doubt", func(context.Context, id.UUID, id.Group, []byte) ([]byte, error) {
+				select {
+				case tried <- struct{}{}:
+				default:
+				}
+				return nil, consensus.ErrUnknownOutcome
+			})
+		}
+		go func() {
+			_, err := c.Forward(t.Context(), id.Mnode, "doubt", nil)
+			ended <- err
+		}()
+		<-tried
+		if err := a.DropDnode(t.Context(), 3); err != nil {
+			t.Fatal(err)
+		}
+		tc.until("it is refused", func() bool { return len(ended) > 0 })
+		if err := <-ended; !outcome.MayBeDone(err) {
+			t.Errorf("after a try that may have run: got %v, want an unknown outcome", err)
+		}
+		_, err := c.Forward(t.Context(), id.Mnode, methodView, make([]byte, 8))
+		if err == nil || outcome.Coded(err).Code != mnode.CodeNoDnode {
+			t.Errorf("at the first try: got %#v, want code %#x", err, mnode.CodeNoDnode)
+		}
+	})
+}
