@@ -16,7 +16,7 @@ demo: build ## a whole pair on this machine, with real failovers, under a minute
 test: ## fast tests: no root, no network, up to seven minutes on two slow cores
 	$(GO) test -skip PowerCut ./...
 
-check: build lint test race demo sim powercut faults doctors replace upgrade test-packages chaos stale ## what CI runs, up to forty minutes on two slow cores
+check: build lint test race demo sim powercut faults doctors replace upgrade test-packages chaos chaos-grow stale ## what CI runs, up to forty minutes on two slow cores
 
 # Those below test/ are left out: they run the programs as users have them, or one thread.
 race: ## the same tests under the race detector
@@ -46,6 +46,10 @@ failovers: ## hurt the master in every way, and ask why it switched: ROUNDS= (ro
 chaos: build ## break real processes under load; histories, rows and digests are checked: DURATION= (or ROUNDS=) SEED= (root)
 	@if [ "$$(id -u)" = 0 ]; then $(GO) run ./test/chaos $(if $(ROUNDS),-rounds $(ROUNDS),-for $(or $(DURATION),60s)) $(if $(SEED),-seed $(SEED)); \
 	else echo "chaos: skipped, it needs root (network namespaces, disks)"; fi
+
+chaos-grow: build ## the same with four hosts that are added, dropped and heated: DURATION= (else one round) SEED= (root)
+	@if [ "$$(id -u)" = 0 ]; then $(GO) run ./test/chaos -grow -writers 8 $(if $(DURATION),-for $(DURATION),-rounds $(or $(ROUNDS),1)) $(if $(SEED),-seed $(SEED)); \
+	else echo "chaos-grow: skipped, it needs root (network namespaces, disks)"; fi
 
 stale: build ## plant stale reads into a copy of the programs: chaos must find them (root)
 	@if [ "$$(id -u)" = 0 ]; then $(GO) run ./test/chaos -plant=test/sim/planted/local-read.patch -fault=sleep -for=60s; \
@@ -99,4 +103,4 @@ $(LINTER): tools/go.mod
 	cd tools && $(GO) build -trimpath -o bin/ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 	touch $@
 
-.PHONY: help build demo test check race lint sim fuzz powercut faults doctors replace upgrade record-version failovers chaos stale bench deb rpm install test-packages
+.PHONY: help build demo test check race lint sim fuzz powercut faults doctors replace upgrade record-version failovers chaos chaos-grow stale bench deb rpm install test-packages

@@ -22,7 +22,7 @@ func (cl *cluster) writesAgain(ctx context.Context) error {
 		before[i] = x.acked.Load()
 	}
 	var stuck string
-	err := await(ctx, func() error {
+	err := await(ctx, healWithin, func() error {
 		for i, x := range cl.load.writers {
 			if x.acked.Load() <= before[i]+1 { // one may have been on its way
 				stuck = x.table
@@ -38,15 +38,15 @@ func (cl *cluster) writesAgain(ctx context.Context) error {
 }
 
 // await repeats until f succeeds, or says why it did not.
-func await(ctx context.Context, f func() error) error {
-	end := time.Now().Add(healWithin)
+func await(ctx context.Context, within time.Duration, f func() error) error {
+	end := time.Now().Add(within)
 	for {
 		err := f()
 		if err == nil || ctx.Err() != nil {
 			return err
 		}
 		if time.Now().After(end) {
-			return fmt.Errorf("not within %v: %w", healWithin, err)
+			return fmt.Errorf("not within %v: %w", within, err)
 		}
 		time.Sleep(50 * time.Millisecond)
 	}
@@ -62,22 +62,10 @@ type replica struct {
 	Fault    string `json:"fault"`
 }
 
-// check waits until both hosts hold exactly what was acknowledged, and the same.
-func (cl *cluster) check(ctx context.Context) error {
-	var lost error
-	err := await(ctx, func() error {
-		var a, b map[uint32]replica
-		var err error
-		if a, err = cl.replicas(ctx, rig.A); err != nil {
-			return err
-		}
-		if b, err = cl.replicas(ctx, rig.B); err != nil {
-			return err
-		}
-		lost = nil
-		return errors.Join(same(a, b), cl.complete(a), cl.complete(b))
-	})
-	return errors.Join(lost, err)
+// intact wants two replicas of each vgroup that hold exactly what was acknowledged, and
+// the same.
+func (cl *cluster) intact(a, b map[uint32]replica) error {
+	return errors.Join(same(a, b), cl.complete(a), cl.complete(b))
 }
 
 // same compares two hosts' replicas.

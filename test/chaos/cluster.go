@@ -7,7 +7,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
-	"strings"
 	"sync"
 	"time"
 
@@ -28,6 +27,28 @@ type cluster struct {
 	checked   int // operations in the history when it was checked last
 }
 
+// scenario is what is done to a cluster, and what has to hold afterwards.
+type scenario interface {
+	// disturb does the faults of round n, heals them, and says what it did.
+	disturb(ctx context.Context, n int) (string, error)
+	// check waits until the hosts hold exactly what was acknowledged.
+	check(ctx context.Context) error
+	// serving is the data hosts that have to answer.
+	serving() []string
+	// vacuous says what the run has done too little of.
+	vacuous() error
+	summary()
+}
+
+// setup is what a scenario begins with.
+type setup struct {
+	hosts   []string
+	vgroups int // of each database
+	pace    pace
+	config  []string
+	begin   func(*cluster) scenario
+}
+
 // shortLog makes a host that was away for a moment need a copy of the data
 // rather than the log.
 const shortLog = "walKeepForReplica 64KiB"
@@ -45,7 +66,13 @@ func run(ctx context.Context) (err error) {
 		}()
 	}
 	fmt.Printf("seed %d, logs in %s\n", *seed, workDir)
-	r, err := rig.New(workDir, rig.Options{Bin: *bin, Disks: true, Config: []string{shortLog, "dropGrace 1s"}})
+	set := pairSetup
+	if *grow {
+		if set, err = growSetup(workDir); err != nil {
+			return err
+		}
+	}
+	r, err := rig.New(workDir, rig.Options{Bin: *bin, Disks: true, Spares: *grow, Config: append([]string{shortLog, "dropGrace 1s"}, set.config...)})
 	if err != nil {
 		return err
 	}
@@ -55,21 +82,21 @@ func run(ctx context.Context) (err error) {
 	if err := r.Up(up); err != nil {
 		return err
 	}
-	cl, err := newCluster(up, r, workDir)
+	cl, err := newCluster(up, r, workDir, set)
 	if err != nil {
 		return err
 	}
-	return cl.run(ctx)
+	return cl.run(ctx, set.begin(cl))
 }
 
-const database = "CREATE DATABASE d REPLICA 2 VGROUPS 2"
+const createReplicated = "CREATE DATABASE %s REPLICA 2 VGROUPS %d"
 
-func newCluster(ctx context.Context, r *rig.Rig, workDir string) (*cluster, error) {
-	hosts := []string{r.EndPoint(rig.A), r.EndPoint(rig.B)}
+func newCluster(ctx context.Context, r *rig.Rig, workDir string, set setup) (*cluster, error) {
 	cl := &cluster{Rig: r, workDir: workDir, random: rand.New(rand.NewPCG(*seed, 0)), kinds: map[string]int{}}
-	cl.load = newLoad(hosts, *writers)
+	hosts := cl.endPoints(set.hosts)
+	cl.load = newLoad(hosts, *writers, set.pace)
 	cl.registers = newRegisters(hosts, *keys, *clients, cl.random, cl.load)
-	if err := r.SQL(ctx, rig.A, database); err != nil {
+	if err := r.SQL(ctx, rig.A, fmt.Sprintf(createReplicated, "d", set.vgroups)); err != nil {
 		return nil, err
 	}
 	for i := range *writers {
@@ -77,29 +104,32 @@ func newCluster(ctx context.Context, r *rig.Rig, workDir string) (*cluster, erro
 			return nil, err
 		}
 	}
-	return cl, cl.registers.prepare(ctx, r)
+	return cl, cl.registers.prepare(ctx, r, set.vgroups)
+}
+
+func (cl *cluster) endPoints(names []string) (list []string) {
+	for _, name := range names {
+		list = append(list, cl.EndPoint(name))
+	}
+	return list
 }
 
 // run hurts, heals and checks, round after round.
-func (cl *cluster) run(ctx context.Context) error {
-	kinds := chosen(*only)
-	if len(kinds) == 0 {
-		return fmt.Errorf("no fault is called %q", *only)
-	}
+func (cl *cluster) run(ctx context.Context, s scenario) error {
+	defer s.summary()
+	defer cl.load.printErrors()
 	began := time.Now()
-	for n := 0; cl.goesOn(n, time.Since(began)); n++ {
-		if err := cl.round(ctx, n, kinds); err != nil {
+	for n := 0; goesOn(s, n, time.Since(began)); n++ {
+		if err := cl.round(ctx, s, n); err != nil {
 			return fmt.Errorf("round %d: %w", n, err)
 		}
 	}
-	if err := cl.registers.readAll(healWithin); err != nil {
+	if err := cl.registers.readAll(cl.endPoints(s.serving()), healWithin); err != nil {
 		return err
 	}
 	err := cl.checkHistory()
-	cl.load.printErrors()
-	cl.summary()
 	if err == nil && *length > 0 && *only == "" {
-		err = cl.vacuous()
+		err = s.vacuous()
 	}
 	return err
 }
@@ -107,46 +137,45 @@ func (cl *cluster) run(ctx context.Context) error {
 // goesOn says whether another round follows n rounds in so long a time. A run of
 // a given length takes up to thrice as long on a machine that is too busy to
 // prove enough in it.
-func (cl *cluster) goesOn(n int, took time.Duration) bool {
+func goesOn(s scenario, n int, took time.Duration) bool {
 	if *length == 0 {
 		return n < *rounds
 	}
-	return took < *length || *only == "" && cl.vacuous() != nil && took < 3**length
+	return took < *length || *only == "" && s.vacuous() != nil && took < 3**length
 }
 
-func (cl *cluster) round(ctx context.Context, n int, kinds [][]fault) error {
+func (cl *cluster) round(ctx context.Context, s scenario, n int) error {
 	running, stop := context.WithCancel(ctx)
 	defer stop()
 	var all sync.WaitGroup
 	all.Go(func() { cl.load.run(running, *ddl) })
 	all.Go(func() { cl.registers.run(running) })
-	var names []string
-	var err error
-	for range *hurts {
-		// Every kind in turn, whatever the seed.
-		f := cl.draw(kinds[cl.faults%len(kinds)])
-		names = append(names, strings.TrimSpace(f.kind+" "+f.name))
-		if err = cl.hurt(ctx, f); err != nil {
-			err = fmt.Errorf("%s: %w", strings.Join(names, ", "), err)
-			break
-		}
-	}
+	did, err := s.disturb(ctx, n)
 	if err == nil {
 		err = cl.writesAgain(ctx)
 	}
 	stop()
 	all.Wait()
 	if err = errors.Join(err, cl.load.violation()); err == nil {
-		err = cl.check(ctx)
+		err = s.check(ctx)
 	}
 	if err != nil || len(cl.registers.history()) > 2*cl.checked {
 		err = errors.Join(err, cl.checkHistory())
 	}
-	fmt.Printf("round %d: %s: %d rows, longest wait %.1f s\n", n, strings.Join(names, ", "), cl.load.acknowledged(), cl.load.longestWait().Seconds())
+	fmt.Printf("round %d: %s: %d rows, longest wait %.1f s\n", n, did, cl.load.acknowledged(), cl.load.longestWait().Seconds())
 	return errors.Join(err, ctx.Err())
 }
 
-func (cl *cluster) draw(faults []fault) fault { return faults[cl.random.IntN(len(faults))] }
+func draw[T any](random *rand.Rand, from []T) T { return from[random.IntN(len(from))] }
+
+// nextFault takes every kind in turn, whatever the seed.
+func (cl *cluster) nextFault(faults []fault) (fault, error) {
+	kinds := chosen(faults, *only)
+	if len(kinds) == 0 {
+		return fault{}, fmt.Errorf("no fault is called %q", *only)
+	}
+	return draw(cl.random, kinds[cl.faults%len(kinds)]), nil
+}
 
 // hurt does one fault, waits a while, heals it, and waits a while.
 func (cl *cluster) hurt(ctx context.Context, f fault) error {
@@ -167,10 +196,7 @@ func (cl *cluster) hurt(ctx context.Context, f fault) error {
 // pause waits for some time up to most, often a short one.
 func (cl *cluster) pause(ctx context.Context, most time.Duration) {
 	x := cl.random.Float64()
-	select {
-	case <-time.After(time.Duration(x * x * float64(most))):
-	case <-ctx.Done():
-	}
+	rest(ctx, time.Duration(x*x*float64(most)))
 }
 
 // The checker gets about so many operations at once, and may think about them so long.
@@ -190,23 +216,6 @@ func (cl *cluster) checkHistory() error {
 		err = errors.Join(err, porcupine.VisualizePath(register, violation.info, picture), fmt.Errorf("see %s", picture))
 	}
 	return err
-}
-
-// A run that has done less has proved little.
-const (
-	leastCompleted = 5000
-	leastUnknown   = 100
-	leastFaults    = 25
-	leastKinds     = 6
-)
-
-func (cl *cluster) vacuous() error {
-	c := cl.registers.counts()
-	if c.completed < leastCompleted || c.unknownWrites < leastUnknown || cl.faults < leastFaults || len(cl.kinds) < leastKinds {
-		return fmt.Errorf("vacuous: wanted at least %d completed operations, %d writes of unknown outcome, %d faults of %d kinds",
-			leastCompleted, leastUnknown, leastFaults, leastKinds)
-	}
-	return nil
 }
 
 // summary prints what was done.

@@ -15,11 +15,13 @@ type fault struct {
 	do         func(cl *cluster) (heal func() error, err error)
 }
 
+func (f fault) String() string { return strings.TrimSpace(f.kind + " " + f.name) }
+
 // chosen is the faults whose kind and name contain a text, by kind.
-func chosen(part string) [][]fault {
+func chosen(faults []fault, part string) [][]fault {
 	var kinds [][]fault
-	for _, f := range allFaults() {
-		if !strings.Contains(f.kind+" "+f.name, part) {
+	for _, f := range faults {
+		if !strings.Contains(f.String(), part) {
 			continue
 		}
 		if n := len(kinds); n > 0 && kinds[n-1][0].kind == f.kind {
@@ -31,8 +33,8 @@ func chosen(part string) [][]fault {
 	return kinds
 }
 
-// allFaults is every fault, those of a kind together.
-func allFaults() []fault {
+// pairFaults is every fault of a pair, those of a kind together.
+func pairFaults() []fault {
 	const a, b, w = rig.A, rig.B, rig.Arbitrator
 	return []fault{
 		{"kill", "a", killing(a)},
@@ -71,6 +73,34 @@ func allFaults() []fault {
 		{"hung disk", "b", hanging(b)},
 		{"full disk", "a", filling(a)},
 		{"full disk", "b", filling(b)},
+	}
+}
+
+// faultsOf is every fault of one data host, those of a kind together. Some take a
+// second one; others are all that run beside the first.
+func faultsOf(x, second string, others []string) []fault {
+	const w = rig.Arbitrator
+	return []fault{
+		{"kill", x, killing(x)},
+		{"kill", x + "+" + second, killing(x, second)},
+		{"kill", x + "+w", killing(x, w)},
+		{"power cut", x, powerCut(x)},
+		{"power cut", x + "+" + second, powerCut(x, second)},
+		{"freeze", x, freezing(x)},
+		{"cut", x + "-" + second, cutting([2]string{x, second}, [2]string{second, x})},
+		{"cut", x + "-w", cutting([2]string{x, w}, [2]string{w, x})},
+		{"sleep", x, sleeping(x, others...)},
+		{"stop", x, stopping(x)},
+		{"isolate", x, isolating(x, others...)},
+		{"hung disk", x, hanging(x)},
+		{"unplug", x, unplugging(x)},
+		{"cut one way", x + ">" + second, cutting([2]string{x, second})},
+		{"cut one way", second + ">" + x, cutting([2]string{second, x})},
+		{"full disk", x, filling(x)},
+		{"restart of all", "", killing(append([]string{x, w}, others...)...)},
+		{"arbitrator", "killed", killing(w)},
+		{"arbitrator", "frozen", freezing(w)},
+		{"arbitrator", "unplugged", unplugging(w)},
 	}
 }
 
@@ -125,9 +155,9 @@ const wakesApart = 500 * time.Millisecond
 // sleeping makes a data host stand still as a virtual machine does that is moved:
 // its programs go on before its cable works again. Its clients reach it, and it
 // can't have heard yet who leads by now.
-func sleeping(name, other string) func(*cluster) (func() error, error) {
+func sleeping(name string, others ...string) func(*cluster) (func() error, error) {
 	return func(cl *cluster) (func() error, error) {
-		plug, err := isolating(name, other)(cl)
+		plug, err := isolating(name, others...)(cl)
 		return func() error {
 			err := cl.Thaw(name)
 			time.Sleep(wakesApart)
@@ -170,9 +200,12 @@ func cutting(links ...[2]string) func(*cluster) (func() error, error) {
 }
 
 // isolating cuts a data host off from its peers.
-func isolating(name, other string) func(*cluster) (func() error, error) {
-	const witness = rig.Arbitrator
-	return cutting([2]string{name, other}, [2]string{other, name}, [2]string{name, witness}, [2]string{witness, name})
+func isolating(name string, others ...string) func(*cluster) (func() error, error) {
+	var links [][2]string
+	for _, other := range append([]string{rig.Arbitrator}, others...) {
+		links = append(links, [2]string{name, other}, [2]string{other, name})
+	}
+	return cutting(links...)
 }
 
 // powerCut takes the power of data hosts away: of their disks is left what was

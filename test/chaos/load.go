@@ -22,6 +22,7 @@ import (
 // either host, until it is acknowledged: so the number of its rows is known.
 type load struct {
 	hosts   []string // end points
+	pace    pace
 	client  *http.Client
 	writers []*writer
 	mu      struct {
@@ -29,6 +30,21 @@ type load struct {
 		wrong   []error
 		strange map[string]int       // answers that are neither success nor a known way to wait
 		left    map[string]time.Time // when define last went away from a host that was to create this database
+	}
+}
+
+// pace is how long clients rest.
+type pace struct {
+	row      time.Duration // after a row was written, or the rows were counted
+	register time.Duration // at most, after an operation on a register
+	database time.Duration // after a database was created and dropped
+}
+
+// rest waits for so long, or until ctx ends.
+func rest(ctx context.Context, d time.Duration) {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
 	}
 }
 
@@ -47,8 +63,8 @@ const firstRow = 1_700_000_000_000
 // tryFor is how long a client waits before it asks the other host.
 const tryFor = 2 * time.Second
 
-func newLoad(hosts []string, n int) *load {
-	l := &load{hosts: hosts, client: &http.Client{
+func newLoad(hosts []string, n int, p pace) *load {
+	l := &load{hosts: hosts, pace: p, client: &http.Client{
 		Timeout: tryFor,
 		Transport: &http.Transport{
 			MaxIdleConnsPerHost: 2 * n,
@@ -115,6 +131,7 @@ func (l *load) write(ctx context.Context, w *writer, host int) {
 		w.waited.Store(max(w.waited.Load(), now-w.last.Load()))
 		w.last.Store(now)
 		w.acked.Store(row + 1)
+		rest(ctx, l.pace.row)
 	}
 }
 
@@ -124,7 +141,8 @@ var counted = regexp.MustCompile(`"data":\[\[(\d+)\]\]`)
 // be missing.
 func (l *load) read(ctx context.Context) {
 	for i := 0; ctx.Err() == nil; i++ {
-		w := l.writers[i/2%len(l.writers)]
+		rest(ctx, l.pace.row)
+		w := l.writers[i/len(l.hosts)%len(l.writers)]
 		atLeast := w.acked.Load()
 		body, err := rig.Ask(ctx, l.client, l.endPoint(i), "SELECT COUNT(*) FROM "+w.table)
 		if err != nil || !strings.HasPrefix(body, ok) {
@@ -174,6 +192,7 @@ func (l *load) define(ctx context.Context) {
 			l.report(fmt.Errorf("a new database %s answers %s", db, body))
 		}
 		must("DROP DATABASE IF EXISTS "+db, "")
+		rest(ctx, l.pace.database)
 	}
 	for i := range 3 { // leave nothing behind for the check
 		l.drop("x" + strconv.Itoa(i))
@@ -218,7 +237,7 @@ func (l *load) report(err error) {
 	l.mu.wrong = append(l.mu.wrong, err)
 }
 
-var digits = regexp.MustCompile(`\d+`)
+var digits = regexp.MustCompile(`PROOF '[^']*'|\b[0-9a-f]{8}\b|\d+`)
 
 // note counts the kinds of errors that clients met.
 func (l *load) note(body string) {
@@ -228,7 +247,7 @@ func (l *load) note(body string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if len(l.mu.strange) < 1000 {
-		l.mu.strange[digits.ReplaceAllString(body, "#")]++
+		l.mu.strange[digits.ReplaceAllString(strings.TrimSpace(body), "#")]++
 	}
 }
 

@@ -13,6 +13,9 @@
 // acknowledged rows in its own replicas, with equal digests at an equal applied
 // index.
 //
+// With -grow there are four data hosts, and an operator who adds and drops them and
+// has replicas moved. The faults are aimed at those who take part in a move.
+//
 // It needs root, and nft for the faults of single links.
 package main
 
@@ -30,9 +33,10 @@ import (
 
 var (
 	bin       = flag.String("bin", "bin", "directory of tnode and tarbitrator")
+	grow      = flag.Bool("grow", false, "four data hosts that are added, dropped and heated, under a lighter load")
 	length    = flag.Duration("for", 0, "how long to go on; such a run fails if it has proved little")
 	rounds    = flag.Int("rounds", 10, "how often to hurt, heal and check, without -for")
-	hurts     = flag.Int("hurts", 6, "faults in a round")
+	hurts     = flag.Int("hurts", 6, "faults in a round, without -grow")
 	writers   = flag.Int("writers", 4, "clients that write, each to a table of its own")
 	clients   = flag.Int("clients", 16, "clients that share the registers")
 	keys      = flag.Int("keys", 8, "registers")

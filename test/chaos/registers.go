@@ -58,7 +58,7 @@ func (c *counts) add(o counts) {
 	c.unknownReads += o.unknownReads
 }
 
-// registerDatabase holds the registers, two groups of them.
+// registerDatabase holds the registers.
 const registerDatabase = "r"
 
 func registerTable(key int) string { return fmt.Sprintf("%s.k%d", registerDatabase, key) }
@@ -74,8 +74,8 @@ func newRegisters(hosts []string, keys, clients int, random *rand.Rand, load *lo
 }
 
 // prepare makes the tables of the registers.
-func (r *registers) prepare(ctx context.Context, on *rig.Rig) error {
-	if err := on.SQL(ctx, rig.A, "CREATE DATABASE "+registerDatabase+" REPLICA 2 VGROUPS 2"); err != nil {
+func (r *registers) prepare(ctx context.Context, on *rig.Rig, vgroups int) error {
+	if err := on.SQL(ctx, rig.A, fmt.Sprintf(createReplicated, registerDatabase, vgroups)); err != nil {
 		return err
 	}
 	for key := range r.keys {
@@ -100,10 +100,6 @@ func (r *registers) run(ctx context.Context) {
 // repetitions come to.
 var patience = []time.Duration{100 * time.Millisecond, 300 * time.Millisecond, time.Second, 8 * time.Second}
 
-// breath is the longest pause between two operations of a client: a checker has
-// to get through all of them.
-const breath = 60 * time.Millisecond
-
 func (c *registerClient) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		before := c.completed
@@ -111,19 +107,14 @@ func (c *registerClient) run(ctx context.Context) {
 		if c.completed == before || c.random.IntN(8) == 0 {
 			c.host++ // to the other one: for an answer, or just so
 		}
-		timer := time.NewTimer(time.Duration(c.random.Int64N(int64(breath))))
-		select {
-		case <-ctx.Done():
-		case <-timer.C:
-		}
-		timer.Stop()
+		rest(ctx, time.Duration(c.random.Int64N(int64(c.all.load.pace.register))))
 	}
 }
 
-// readAll reads every register at every host, after everything else.
-func (r *registers) readAll(patience time.Duration) error {
+// readAll reads every register at each of these hosts, after everything else.
+func (r *registers) readAll(hosts []string, patience time.Duration) error {
 	c := r.clients[0]
-	for _, host := range r.hosts {
+	for _, host := range hosts {
 		for key := range r.keys {
 			before := c.completed
 			if c.operate(host, key, false, patience); c.completed == before {
@@ -203,6 +194,11 @@ func judge(answer string) (value int64, end ending) {
 	case client.CodeOutOfService, client.CodeNoConnection, client.CodeNotReady, client.CodeRestoring,
 		client.CodeNotLeader, client.CodeWriteStall, client.CodeBufferFull:
 		return 0, nothingDone
+	case client.CodeNoDnode: // of a host that is not in yet, or was dropped
+		if *grow {
+			return 0, nothingDone
+		}
+		return 0, uncoded
 	case client.CodeUnknownOutcome:
 		return 0, unanswered
 	default:

@@ -1,0 +1,219 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/keyfile"
+	"github.com/tarbitrator/tarbitrator/test/rig"
+)
+
+// growth is the scenario of a cluster that has between two and four data hosts. An
+// operator acts, and as soon as a replica moves, a fault hits somebody whom the move
+// needs. The next action does not wait for the end of the last.
+type growth struct {
+	*cluster
+	heat    *heat
+	members []string // hosts that were added and not dropped
+	running []string // those, and dropped ones that were left on: clients still ask them
+	layout  layout   // as seen last
+	tally   *tally
+}
+
+var fourHosts = []string{rig.A, rig.B, rig.C, rig.D}
+
+func growSetup(workDir string) (setup, error) {
+	key, err := filepath.Abs(filepath.Join(workDir, "join.key"))
+	if err == nil {
+		err = errors.Join(os.MkdirAll(workDir, 0o700), keyfile.Make(key))
+	}
+	return setup{
+		hosts: fourHosts, vgroups: 3, begin: newGrowth,
+		config: []string{"balanceInterval 1", "joinKey " + key},
+		// Light enough to run for hours beside other work.
+		pace: pace{row: 500 * time.Millisecond, register: 500 * time.Millisecond, database: 10 * time.Second},
+	}, err
+}
+
+func newGrowth(cl *cluster) scenario {
+	return &growth{
+		cluster: cl, heat: &heat{load: cl.load}, tally: newTally(),
+		members: []string{rig.A, rig.B}, running: []string{rig.A, rig.B},
+	}
+}
+
+func (g *growth) serving() []string { return g.members }
+
+func without(names []string, these ...string) []string {
+	return slices.DeleteFunc(slices.Clone(names), func(n string) bool { return slices.Contains(these, n) })
+}
+
+// say prints a line with the time, by which it is found in the logs of the hosts.
+func say(format string, args ...any) {
+	fmt.Printf("  %s %s\n", time.Now().Format("15:04:05.000"), fmt.Sprintf(format, args...))
+}
+
+// disturb takes every action once, in any order; the first round takes the quick ones, in
+// the order of the table.
+func (g *growth) disturb(ctx context.Context, n int) (string, error) {
+	if err := g.heat.renew(ctx, g.Rig, g.members[0]); err != nil {
+		return "", err
+	}
+	heating, stop := context.WithCancel(ctx)
+	var heater sync.WaitGroup
+	heater.Go(func() { g.heat.run(heating) })
+	defer heater.Wait()
+	defer stop()
+	list := slices.Clone(actions)
+	if n == 0 {
+		list = list[:quickActions]
+	} else {
+		g.random.Shuffle(len(list), func(i, j int) { list[i], list[j] = list[j], list[i] })
+	}
+	for _, a := range list {
+		if err := g.step(ctx, a); err != nil {
+			return a.name, fmt.Errorf("%s: %w\nseen last: %+v", a.name, err, g.layout)
+		}
+	}
+	used, err := g.DiskUsed(g.members[0])
+	return fmt.Sprintf("hosts %v, %d MB on the oldest", g.members, used/1e6), err
+}
+
+// step is one action and one fault.
+func (g *growth) step(ctx context.Context, a action) error {
+	if err := g.until(ctx, healWithin, func(l layout) error { return l.ready(g.members) }); err != nil {
+		return errors.Join(g.alive(), err)
+	}
+	switch err := a.do(g, ctx); {
+	case errors.Is(err, errNotNow):
+		return nil
+	case err != nil:
+		return err
+	}
+	g.tally.counts[a.name]++
+	victim, part := g.aim(ctx, a.movesWithin)
+	others := without(g.running, victim)
+	f, err := g.nextFault(faultsOf(victim, draw(g.random, others), others))
+	if err = errors.Join(err, g.alive(), ctx.Err()); err != nil {
+		return err
+	}
+	if f.kind == "arbitrator" {
+		part = anybody
+	}
+	say("%s (%s)", f, part)
+	g.tally.counts[part]++
+	return g.hurt(ctx, f)
+}
+
+// aim waits for a replica to move, and picks a host and says what part it has in that.
+func (g *growth) aim(ctx context.Context, within time.Duration) (victim, part string) {
+	var moving []group
+	err := g.until(ctx, within, func(l layout) error {
+		if moving = l.where(group.moving); len(moving) == 0 {
+			return errNotNow
+		}
+		return nil
+	})
+	if err == nil {
+		m := draw(g.random, moving)
+		last := len(m.hosts) - 1
+		part = draw(g.random, []string{atMaster, atSource, atTarget})
+		// One of the old replicas sends the copy, and one of them leaves.
+		victim = map[string]string{atMaster: g.layout.master, atSource: draw(g.random, m.hosts[:last]), atTarget: m.hosts[last]}[part]
+	}
+	if !slices.Contains(g.running, victim) {
+		return draw(g.random, g.running), anybody
+	}
+	return victim, part
+}
+
+// alive notices a process that has ended by itself, which the next kill would hide.
+func (g *growth) alive() error {
+	for _, name := range append([]string{rig.Arbitrator}, g.running...) {
+		if !g.Running(name) {
+			return fmt.Errorf("%s has ended by itself: see %s", name, g.Log(name))
+		}
+	}
+	return nil
+}
+
+// lookEvery keeps the operator from being most of the load.
+const lookEvery = 100 * time.Millisecond
+
+// until looks at the cluster until so has no objection. Only the mnode master is
+// believed: the others may tell the past.
+func (g *growth) until(ctx context.Context, within time.Duration, so func(layout) error) error {
+	host, turn := g.layout.master, 0
+	return await(ctx, within, func() error {
+		if !slices.Contains(g.running, host) {
+			turn++
+			host = g.running[turn%len(g.running)]
+		}
+		l, err := g.layoutAt(ctx, host)
+		if err != nil || l.master != host {
+			host = l.master
+			return errors.Join(errors.New("no mnode master answers"), err)
+		}
+		g.layout = l
+		g.tally.see(l)
+		if err = so(l); err != nil {
+			rest(ctx, lookEvery)
+		}
+		return err
+	})
+}
+
+// restWithin is how long a healed cluster may go on moving replicas, one at a time.
+const restWithin = 2 * time.Minute
+
+// check waits until nothing is under way, and every vgroup is on two members and on no
+// other, with exactly what was acknowledged.
+func (g *growth) check(ctx context.Context) error {
+	err := g.until(ctx, restWithin, func(l layout) (err error) {
+		if err := l.atRest(g.members); err != nil {
+			return err
+		}
+		held := map[string]map[uint32]replica{}
+		for _, name := range g.members {
+			if held[name], err = g.replicas(ctx, name); err != nil {
+				return err
+			}
+		}
+		a, b, err := l.sides(held)
+		if err != nil {
+			return err
+		}
+		return g.intact(a, b)
+	})
+	if err != nil {
+		err = fmt.Errorf("%w\nseen last: %+v", err, g.layout)
+	}
+	return errors.Join(g.alive(), err, g.readLogs())
+}
+
+func (g *growth) readLogs() error {
+	var all strings.Builder
+	for _, name := range fourHosts {
+		log, err := os.ReadFile(g.Log(name))
+		if err != nil {
+			return err
+		}
+		all.Write(log)
+	}
+	g.tally.read(all.String())
+	return nil
+}
+
+func (g *growth) vacuous() error { return g.tally.vacuous(*length, g.registers.counts()) }
+
+func (g *growth) summary() {
+	fmt.Print(g.tally)
+	g.cluster.summary()
+}

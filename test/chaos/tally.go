@@ -1,0 +1,91 @@
+package main
+
+import (
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// tally counts what an operator did and what was seen to follow. What happens and is
+// undone between two looks is missed.
+type tally struct {
+	counts map[string]int
+	places map[uint32][]string // of each vgroup, when it was not moving last
+}
+
+// What is counted, beside the other actions.
+const (
+	added        = "add"
+	dropped      = "drop"
+	replicaMoved = "replica move"
+	balanced     = "replica move begun by the balancer"
+	cooled       = "replica move begun by the balancer for heat"
+	leaderMoved  = "leader move"
+	atMaster     = "fault at the mnode master during a move"
+	atSource     = "fault at a source of a move"
+	atTarget     = "fault at the target of a move"
+	anybody      = "fault at any machine"
+)
+
+func newTally() *tally {
+	return &tally{counts: map[string]int{}, places: map[uint32][]string{}}
+}
+
+// see counts the replicas that have arrived since the last look.
+func (t *tally) see(l layout) {
+	for _, g := range l.where(func(g group) bool { return len(g.hosts) == 2 }) {
+		t.counts[replicaMoved] += len(without(t.places[g.id], g.hosts...))
+		t.places[g.id] = g.hosts
+	}
+}
+
+var (
+	movedForHeat = regexp.MustCompile(`msg="vgroup moves" .*takes more writes`)
+	handedOver   = regexp.MustCompile(`msg="master changed" groups=(\d+) .*cause="asked for"`)
+)
+
+// read counts what only the logs tell, of all hosts and from their beginning: from outside
+// a leader move looks like a failover.
+func (t *tally) read(logs string) {
+	t.counts[balanced], t.counts[leaderMoved] = strings.Count(logs, `msg="vgroup moves"`), 0
+	t.counts[cooled] = len(movedForHeat.FindAllString(logs, -1))
+	for _, m := range handedOver.FindAllStringSubmatch(logs, -1) {
+		groups, _ := strconv.Atoi(m[1]) // digits
+		t.counts[leaderMoved] += groups
+	}
+}
+
+// longRun is the length from which on a run has to see everything.
+const longRun = 30 * time.Minute
+
+// vacuous says what a run of this length should have seen and has not.
+func (t *tally) vacuous(length time.Duration, c counts) error {
+	wanted := []string{added, dropped, replicaMoved}
+	if length >= longRun {
+		if c.completed < leastCompleted || c.unknownWrites < leastUnknown {
+			return fmt.Errorf("vacuous: wanted at least %d completed operations, %d writes of unknown outcome", leastCompleted, leastUnknown)
+		}
+		wanted = append(wanted, balanced, cooled, leaderMoved, atMaster, atSource, atTarget)
+		for _, a := range actions {
+			wanted = append(wanted, a.name)
+		}
+	}
+	for _, what := range wanted {
+		if t.counts[what] == 0 {
+			return fmt.Errorf("vacuous: saw no %s", what)
+		}
+	}
+	return nil
+}
+
+func (t *tally) String() string {
+	var b strings.Builder
+	for _, what := range slices.Sorted(maps.Keys(t.counts)) {
+		fmt.Fprintf(&b, "%6d x %s\n", t.counts[what], what)
+	}
+	return b.String()
+}
