@@ -13,6 +13,9 @@ build: ## bin/tnode and bin/tarbitrator
 demo: build ## a whole pair on this machine, with real failovers, under a minute
 	bin/tnode demo
 
+demo-grow: build ## a pair under load becomes four hosts: the plan, the spread, p99 of writes; two minutes
+	bin/tnode demo --grow
+
 test: ## fast tests: no root, no network, up to seven minutes on two slow cores
 	$(GO) test -skip PowerCut ./...
 
@@ -103,4 +106,4 @@ $(LINTER): tools/go.mod
 	cd tools && $(GO) build -trimpath -o bin/ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 	touch $@
 
-.PHONY: help build demo test check race lint sim fuzz powercut faults doctors replace upgrade record-version failovers chaos chaos-grow stale bench deb rpm install test-packages
+.PHONY: help build demo demo-grow test check race lint sim fuzz powercut faults doctors replace upgrade record-version failovers chaos chaos-grow stale bench deb rpm install test-packages

@@ -126,13 +126,14 @@ func demoCommand() *cli.Command {
 	return &cli.Command{
 		Name: "demo", Usage: "run an arbitrator and two hosts on this machine, and kill them in turn",
 		Flags: []cli.Flag{
+			&cli.BoolFlag{Name: "grow", Usage: "kill none: add two hosts under load, and show how the data spreads"},
 			&cli.BoolFlag{Name: "keep", Usage: "leave the cluster running, and say what to try on it"},
 		},
 		Action: func(c *cli.Context) error {
 			if c.Args().Present() {
 				return usage(c, fmt.Errorf("unexpected argument %q", c.Args().First()), false)
 			}
-			err := demo.Run(c.Context, demo.Config{Keep: c.Bool("keep"), Out: os.Stdout})
+			err := demo.Run(c.Context, demo.Config{Grow: c.Bool("grow"), Keep: c.Bool("keep"), Out: os.Stdout})
 			if c.Context.Err() != nil {
 				return &exitError{exitFailed, nil} // stopped by the user, who knows
 			}

@@ -1,5 +1,6 @@
 // Package demo runs an arbitrator and two data hosts on this machine, writes to
-// them while it kills them in turn, and counts what is left.
+// them while it kills them in turn, and counts what is left. Or it adds two
+// more hosts, and shows how the data spreads.
 //
 // It holds no rule of the product: it sees what any client sees.
 package demo
@@ -19,6 +20,7 @@ import (
 
 // Config says how the demo runs.
 type Config struct {
+	Grow bool // add two hosts instead of killing any; there is no live view of that
 	Keep bool // leave the cluster running when the story is told
 	// Out takes a line for each thing that happens. A terminal gets a live view
 	// first, and the lines when that ends.
@@ -51,20 +53,31 @@ func Run(ctx context.Context, config Config) (err error) {
 		return fmt.Errorf("make a directory for the demo: %w", err)
 	}
 	s := &story{config: config, journal: newJournal(config.Out)}
-	if s.rig, err = newRig(dir, config.Keep); err != nil {
+	hosts, more := 2, "numOfMnodes 2\n"
+	if config.Grow {
+		hosts, more = grownHosts, growConfig
+	}
+	if s.rig, err = newRig(dir, hosts, more, config.Keep); err != nil {
 		return errors.Join(err, os.RemoveAll(dir))
 	}
 	defer func() { err = errors.Join(err, s.leave(ctx, dir, err)) }()
 	c := client.DefaultConfig()
 	c.EndPoints = []string{s.rig.hosts[0].http, s.rig.hosts[1].http}
 	c.TryTimeout = time.Second
+	if config.Grow { // nobody dies: to repeat a slow write would only add load
+		c.TryTimeout, c.Timeout = stuckAfter, stuckAfter
+	}
 	if s.client, err = client.New(c); err != nil {
 		return err
 	}
 	defer s.client.Close()
-	stopView := s.show(ctx)
-	err = s.tell(ctx)
-	stopView()
+	if config.Grow {
+		err = s.grow(ctx)
+	} else {
+		stopView := s.show(ctx)
+		err = s.tell(ctx)
+		stopView()
+	}
 	if ctx.Err() != nil {
 		s.say("stopped")
 		return ctx.Err()
@@ -76,7 +89,11 @@ func Run(ctx context.Context, config Config) (err error) {
 // went wrong, is said.
 func (s *story) leave(ctx context.Context, dir string, err error) error {
 	if s.config.Keep && err == nil {
-		fmt.Fprint(s.config.Out, s.rig.kept())
+		query := "SELECT COUNT(*), AVG(cpu_percent) FROM demo.machine"
+		if s.config.Grow {
+			query = "SHOW BALANCE PLAN"
+		}
+		fmt.Fprint(s.config.Out, s.rig.kept(query))
 		return nil
 	}
 	s.rig.stop()
@@ -91,7 +108,11 @@ func (s *story) say(format string, args ...any) { s.journal.say(format, args...)
 
 // tell is the story: bootstrap, load, three deaths, verdict.
 func (s *story) tell(ctx context.Context) error {
-	if err := s.bootstrap(ctx); err != nil {
+	schema := []string{"CREATE DATABASE demo REPLICA 2", createMachine}
+	for w := range writers {
+		schema = append(schema, fmt.Sprintf("CREATE TABLE "+tableName+" (ts TIMESTAMP, n BIGINT)", w))
+	}
+	if err := s.bootstrap(ctx, schema...); err != nil {
 		return err
 	}
 	writing, stop := context.WithCancel(ctx)
@@ -112,13 +133,9 @@ func (s *story) tell(ctx context.Context) error {
 }
 
 // bootstrap starts the three processes and makes them a cluster with a database.
-func (s *story) bootstrap(ctx context.Context) error {
-	for _, p := range []*process{s.rig.arbitrator, s.rig.hosts[0], s.rig.hosts[1]} {
-		if err := p.start(); err != nil {
-			return err
-		}
-		s.journal.started(p)
-		s.say("%s started on %s (pid %d)", p.name, p.listen, p.pid())
+func (s *story) bootstrap(ctx context.Context, schema ...string) error {
+	if err := s.start(s.rig.arbitrator, s.rig.hosts[0], s.rig.hosts[1]); err != nil {
+		return err
 	}
 	a, b := s.rig.hosts[0], s.rig.hosts[1]
 	err := await(ctx, "host A bootstraps a cluster", startWithin, func(ctx context.Context) (bool, error) {
@@ -128,22 +145,30 @@ func (s *story) bootstrap(ctx context.Context) error {
 	if err != nil {
 		return s.withLog(err, a)
 	}
-	statements := []string{
-		"CREATE DNODE '" + b.listen + "'",
-		"", // wait for host B
-		"CREATE DATABASE demo REPLICA 2",
-		createMachine,
+	if err := s.exec(ctx, "CREATE DNODE '"+b.listen+"'"); err != nil {
+		return err
 	}
-	for w := range writers {
-		statements = append(statements, fmt.Sprintf("CREATE TABLE "+tableName+" (ts TIMESTAMP, n BIGINT)", w))
+	if err := s.paired(ctx); err != nil {
+		return s.withLog(err, b)
 	}
-	for _, statement := range statements {
-		if statement == "" {
-			if err := s.paired(ctx); err != nil {
-				return s.withLog(err, b)
-			}
-			continue
+	return s.exec(ctx, schema...)
+}
+
+// start starts processes for the first time.
+func (s *story) start(processes ...*process) error {
+	for _, p := range processes {
+		if err := p.start(); err != nil {
+			return err
 		}
+		s.journal.started(p)
+		s.say("%s started on %s (pid %d)", p.name, p.listen, p.pid())
+	}
+	return nil
+}
+
+// exec runs statements and shows them.
+func (s *story) exec(ctx context.Context, statements ...string) error {
+	for _, statement := range statements {
 		if _, err := s.client.Exec(ctx, statement); err != nil {
 			return fmt.Errorf("%s: %w", statement, err)
 		}

@@ -41,7 +41,7 @@ func TestLeave(t *testing.T) {
 				}
 				return p
 			}
-			r := &rig{dir: dir, arbitrator: run("arbitrator"), hosts: [2]*process{run("A"), run("B")}}
+			r := &rig{dir: dir, arbitrator: run("arbitrator"), hosts: []*process{run("A"), run("B")}}
 			defer r.stop()
 			end := fmt.Sprintf("kill %d %d %d; sleep 5; rm -r %s\n", r.hosts[0].pid(), r.hosts[1].pid(), r.arbitrator.pid(), dir)
 

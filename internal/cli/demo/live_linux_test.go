@@ -81,7 +81,7 @@ func TestLiveView(t *testing.T) {
 		nobody := func(name string) *process { return &process{name: name, listen: "127.0.0.1:1", http: "127.0.0.1:1"} }
 		s := &story{
 			config: Config{Out: out}, journal: newJournal(out), client: c,
-			rig: &rig{arbitrator: nobody("arbitrator"), hosts: [2]*process{nobody("host A"), nobody("host B")}},
+			rig: &rig{arbitrator: nobody("arbitrator"), hosts: []*process{nobody("host A"), nobody("host B")}},
 		}
 		return s, s.show(context.Background())
 	}

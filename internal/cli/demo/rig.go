@@ -10,17 +10,18 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strconv"
 	"syscall"
 	"time"
 )
 
-// rig is an arbitrator and two data hosts, as processes on loopback addresses
+// rig is an arbitrator and data hosts, as processes on loopback addresses
 // in a temporary directory.
 type rig struct {
 	dir        string
 	arbitrator *process
-	hosts      [2]*process
+	hosts      []*process
 }
 
 // process is one program that is started, killed and started again with the
@@ -39,8 +40,9 @@ type process struct {
 }
 
 // newRig lays out directories and configuration files. Nothing runs yet. Its
-// processes end with the demo, unless they are to be kept.
-func newRig(dir string, keep bool) (*rig, error) {
+// processes end with the demo, unless they are to be kept. config is more lines for
+// every host.
+func newRig(dir string, hosts int, config string, keep bool) (*rig, error) {
 	tnode, err := os.Executable()
 	if err != nil {
 		return nil, fmt.Errorf("find tnode: %w", err)
@@ -49,27 +51,27 @@ func newRig(dir string, keep bool) (*rig, error) {
 	if _, err := os.Stat(tarbitrator); err != nil {
 		return nil, fmt.Errorf("the demo needs tarbitrator beside tnode: %w", err)
 	}
-	ports, err := freePorts(8)
+	ports, err := freePorts(2 + 3*hosts)
 	if err != nil {
 		return nil, err
 	}
 	at := func(i int) string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(ports[i])) }
-	r := &rig{dir: dir}
+	r := &rig{dir: dir, hosts: make([]*process, hosts)}
 	r.arbitrator = &process{
 		name: "arbitrator", keep: keep, path: tarbitrator, listen: at(0), http: at(1), log: filepath.Join(dir, "arbitrator.log"),
 		args: []string{"-p", strconv.Itoa(ports[0]), "--bind", "127.0.0.1", "--http", at(1), "--data-dir", filepath.Join(dir, "arbitrator")},
 	}
 	for i := range r.hosts {
 		name := string(rune('A' + i))
-		config := filepath.Join(dir, name+".cfg")
+		file := filepath.Join(dir, name+".cfg")
 		h := &process{
-			name: "host " + name, keep: keep, path: tnode, args: []string{"start", "-c", config},
+			name: "host " + name, keep: keep, path: tnode, args: []string{"start", "-c", file},
 			listen: at(2 + 3*i), http: at(3 + 3*i), log: filepath.Join(dir, name+".log"),
 		}
 		r.hosts[i] = h
-		text := fmt.Sprintf("firstEp %s\nfqdn 127.0.0.1\nbind 127.0.0.1\nserverPort %d\nhttpPort %d\ngossipPort %d\narbitrator %s\nnumOfMnodes 2\ndataDir %s\nlogDir %s\n",
+		text := fmt.Sprintf("firstEp %s\nfqdn 127.0.0.1\nbind 127.0.0.1\nserverPort %d\nhttpPort %d\ngossipPort %d\narbitrator %s\ndataDir %s\nlogDir %s\n",
 			r.hosts[0].listen, ports[2+3*i], ports[3+3*i], ports[4+3*i], r.arbitrator.listen, filepath.Join(dir, name), filepath.Join(dir, name+"-log"))
-		if err := os.WriteFile(config, []byte(text), 0o600); err != nil {
+		if err := os.WriteFile(file, []byte(text+config), 0o600); err != nil {
 			return nil, fmt.Errorf("write configuration of %s: %w", h.name, err)
 		}
 	}
@@ -156,7 +158,7 @@ const stopWithin = 5 * time.Second
 
 // stop ends all processes, hosts first, and what does not end in time is killed.
 func (r *rig) stop() {
-	for _, p := range []*process{r.hosts[0], r.hosts[1], r.arbitrator} {
+	for _, p := range append(slices.Clone(r.hosts), r.arbitrator) {
 		if p.cmd == nil {
 			continue
 		}

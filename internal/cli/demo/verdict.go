@@ -21,7 +21,7 @@ func (s *story) verdict(ctx context.Context) error {
 	}
 	lost := int64(0)
 	for w, n := range acked {
-		missing, err := s.missing(ctx, w, n)
+		missing, err := s.missing(ctx, w, s.load.base, n)
 		if err != nil {
 			return err
 		}
@@ -78,12 +78,12 @@ func sameApplied(a, b []client.Vnode) bool {
 }
 
 // missing counts the rows of one writer's table that were acknowledged and are
-// not there, or hold another value.
-func (s *story) missing(ctx context.Context, w int, acked int64) (int64, error) {
+// not there, or hold another value. base is the timestamp of row 0.
+func (s *story) missing(ctx context.Context, w int, base, acked int64) (int64, error) {
 	found := make([]bool, acked)
 	const page = 20_000
 	for from := int64(0); from < acked; from += page {
-		rows, err := s.client.Query(ctx, fmt.Sprintf("SELECT ts, n FROM "+tableName+" WHERE ts >= %d AND ts < %d", w, s.load.base+from, s.load.base+min(from+page, acked)))
+		rows, err := s.client.Query(ctx, fmt.Sprintf("SELECT ts, n FROM "+tableName+" WHERE ts >= %d AND ts < %d", w, base+from, base+min(from+page, acked)))
 		if err != nil {
 			return 0, fmt.Errorf("read back: %w", err)
 		}
@@ -93,7 +93,7 @@ func (s *story) missing(ctx context.Context, w int, acked int64) (int64, error) 
 			if err != nil || !ok {
 				return 0, fmt.Errorf("row reads %v", rows.Data[i])
 			}
-			if row := at.UnixMilli() - s.load.base; row == n && row >= 0 && row < acked {
+			if row := at.UnixMilli() - base; row == n && row >= 0 && row < acked {
 				found[row] = true
 			}
 		}
