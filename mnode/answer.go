@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
@@ -108,7 +109,7 @@ func sameGroups(a, b Report) bool {
 	return true
 }
 
-// mismatch names the first setting of a host that differs from this one's
+// mismatch names the settings of a host that differ from this one's, with both values
 // (A38). An arbitrator may also be named that is in force, or that all hosts
 // were configured with when the cluster last followed them: so it can be
 // changed on one host after the other. No two hosts may say that they are at one
@@ -121,7 +122,7 @@ func (s *Master) mismatch(v *View, r Report) Unready {
 			continue
 		}
 		if ok && got != want {
-			keys = append(keys, k)
+			keys = append(keys, fmt.Sprintf("%s '%s' (master: '%s')", k, got, want))
 		}
 	}
 	if f := s.Facts(); len(keys) == 0 {
@@ -131,16 +132,17 @@ func (s *Master) mismatch(v *View, r Report) Unready {
 		return Unready{}
 	}
 	slices.Sort(keys)
-	return because(SettingsDiffer, keys[0])
+	return because(SettingsDiffer, strings.Join(keys, ", "))
 }
 
 // whyNoMember says what became of a reporting directory that is no member any more, and
 // what to do with it.
 func (v *View) whyNoMember(r Report) string {
-	if d, ok := v.Dnode(r.Dnode); ok && !d.Dropped {
+	d, ok := v.Dnode(r.Dnode)
+	if ok && !d.Dropped {
 		return fmt.Sprintf("restored with another directory, this one has no place any more: dnode %d is at %s; stop tnode here, and keep the directory until you know that nothing is missing", d.ID, d.EndPoint)
 	}
-	return fmt.Sprintf("dropped: to let it in as another one, stop it, move what is in its dataDir aside, start it and type CREATE DNODE '%s'", r.EndPoint)
+	return d.whyDropped(r.EndPoint)
 }
 
 // Remember seeds the facts with what the last master told this host, so that a

@@ -38,6 +38,7 @@ func (c CreateDnode) apply(v *View, now time.Time) Result {
 	if len(v.Dnodes) >= maxDnodes {
 		return refuse(CodeOutOfDnodes, "too many dnodes: %d were created", len(v.Dnodes))
 	}
+	v.acknowledgeRemovalAt(c.EndPoint)
 	d := Dnode{ID: v.NextDnode, EndPoint: c.EndPoint, Proof: proof, Created: now}
 	v.NextDnode++
 	v.Dnodes = append(v.Dnodes, d)
@@ -51,7 +52,7 @@ func (c AdmitDnode) apply(v *View, _ time.Time) Result {
 	if d, ok := v.DnodeOf(c.UUID); ok {
 		switch {
 		case d.Dropped:
-			return refuse(CodeRefused, "dnode %d was dropped: to let it in as another one, stop it, move what is in its dataDir aside, start it and type CREATE DNODE '%s'", d.ID, c.EndPoint)
+			return refuse(CodeRefused, "dnode %d was %s", d.ID, d.whyDropped(c.EndPoint))
 		case d.EndPoint != c.EndPoint:
 			return refuse(CodeRefused, "this directory is dnode %d at %s", d.ID, d.EndPoint)
 		}
@@ -91,11 +92,18 @@ func (c MoveDnode) apply(v *View, _ time.Time) Result {
 
 func (c DropDnode) apply(v *View, _ time.Time) Result {
 	d, ok := v.Dnode(c.Dnode)
+	if d.Removal == RemovalUnacknowledged && !c.Overdue {
+		v.dnode(d.ID).Removal = RemovalAcknowledged
+		return Result{Number: uint64(d.ID)}
+	}
 	if !ok || d.Dropped {
 		return refuse(CodeNoDnode, "Dnode does not exist: %d", c.Dnode)
 	}
 	if err := v.dispensable(d); err != nil {
 		return refuseWith(err)
+	}
+	if c.Overdue && !d.Dropping {
+		v.dnode(d.ID).Removal = RemovalUnacknowledged
 	}
 	v.dnode(d.ID).Dropping = true
 	return Result{Number: uint64(d.ID)}

@@ -68,8 +68,12 @@ type (
 		EndPoint string
 	}
 
-	// DropDnode starts to remove a dnode.
-	DropDnode struct{ Dnode id.Host }
+	// DropDnode starts to remove a dnode. Of one that the cluster has dropped by
+	// itself, it acknowledges that.
+	DropDnode struct {
+		Dnode   id.Host
+		Overdue bool `json:",omitempty" level:"5"` // the master's decision, after offlineThreshold
+	}
 
 	// RemoveDnode ends it: the dnode becomes a tombstone.
 	RemoveDnode struct{ Dnode id.Host }

@@ -3,6 +3,8 @@ package mnode
 import (
 	"fmt"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/level"
 )
 
 // moveDnodes notes members that answer at another address: the directory is
@@ -61,7 +63,8 @@ const (
 	// restart is no news.
 	offlineAfter = time.Minute
 	// minSilence is the silence that a master wants to have seen itself, by a
-	// clock that does not step, before it removes anybody.
+	// clock that does not step, before it removes anybody. It is at most a tenth of
+	// offlineThreshold, or a change of master would start a short one anew.
 	minSilence = time.Hour
 )
 
@@ -81,20 +84,23 @@ func (p *planner) watchDnodes() {
 		case there || silent <= min(offlineAfter, threshold/2):
 		case d.OfflineSince.IsZero():
 			p.do(Decide{MarkOffline{Dnode: d.ID, Since: p.now.Add(-silent).UTC()}})
-		case silent > min(minSilence, threshold) && p.now.Sub(d.OfflineSince) > threshold && !d.Restoring:
-			p.removeOverdue(d)
+		case p.now.Sub(d.OfflineSince) > threshold && !d.Restoring:
+			p.removeOverdue(d, silent)
 		}
 	}
 }
 
 // removeOverdue drops a dnode that has been away for too long, unless its
 // replicas have no other place: then it stays a member, and someone must come.
-func (p *planner) removeOverdue(d Dnode) {
+func (p *planner) removeOverdue(d Dnode, silent time.Duration) {
 	if why := p.unremovable(d); why != "" {
 		p.tasks = append(p.tasks, Task{Dnode: d.ID, What: taskRemove, Waiting: why})
 		return
 	}
-	p.do(Decide{DropDnode{Dnode: d.ID}})
+	if silent > min(minSilence, p.f.OfflineThreshold/10) {
+		// It can't wait for the level: the dnode that is away holds that down.
+		p.do(Decide{DropDnode{Dnode: d.ID, Overdue: p.v.Level.Has(level.Balanced)}})
+	}
 }
 
 // unremovable says why the replicas of a dnode can't be made again elsewhere;
@@ -120,6 +126,9 @@ func (p *planner) unremovable(d Dnode) string {
 		if _, _, led := p.f.leader(p.now, p.v, g); !led {
 			return fmt.Sprintf("group %d has no master without it", g.ID)
 		}
+	}
+	if p.v.dispensable(d) != nil {
+		return "the other hosts are too few for the replicas that a database is to have"
 	}
 	return ""
 }

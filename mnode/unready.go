@@ -13,10 +13,12 @@ type Cause uint8
 // The causes; their numbers are part of the wire format.
 const (
 	OtherCause     Cause = iota // the reason says it
-	SettingsDiffer              // Detail names the key
+	SettingsDiffer              // Detail names the keys, with both values
 	RemovalBlocked              // away for longer than offlineThreshold, and still a member: Detail says why
 	NewDirectory                // a process asks to be let in from its end point, with a directory that was never in the cluster
 	OlderProgram                // it can't read what the cluster writes
+	Unresolved                  // Detail is the name that does not resolve on the host that says so
+	OtherCluster                // a host of another cluster answers at its end point
 )
 
 // because is a cause in the words that users read.

@@ -79,6 +79,8 @@ type Dnode struct {
 	Created  time.Time
 	Dropped  bool // tombstone: neither the number nor the directory comes back
 	Dropping bool // leaves as soon as nothing of it is needed
+	// Removal says whether it was offlineThreshold that dropped it.
+	Removal Removal `json:",omitempty" level:"5"`
 	// Restoring: its directory is gone, and the next empty one that reports from
 	// its end point becomes this dnode.
 	Restoring bool `json:",omitempty"`

@@ -32,6 +32,7 @@ const (
 	WrongWitness          Code = "WRONG_WITNESS"
 	ArbitratorRefuses     Code = "ARBITRATOR_REFUSES"
 	ArbitratorFull        Code = "ARBITRATOR_FULL"
+	HostRemoved           Code = "HOST_REMOVED"
 	RemovalBlocked        Code = "REMOVAL_BLOCKED"
 	SettingsDiffer        Code = "SETTINGS_DIFFER"
 	CertificateBroken     Code = "CERTIFICATE_BROKEN"
@@ -100,6 +101,7 @@ var kinds = []kind{
 	{WrongWitness, Warning, selfHealed},
 	{ArbitratorRefuses, Warning, lasting},
 	{ArbitratorFull, Warning, passing},
+	{HostRemoved, Warning, 0},
 	{RemovalBlocked, Warning, 0},
 	{SettingsDiffer, Warning, 0},
 	{CertificateBroken, Warning, lasting},

@@ -24,6 +24,7 @@ func (o Overview) Findings() []alarm.Finding {
 		out = append(out, alarm.Finding{Code: code, Object: object, What: what, Next: next})
 	}
 	o.findHosts(add)
+	o.findRemoved(add)
 	o.findArbitrator(add)
 	o.findUnknownHosts(add)
 	o.findMasters(add)
@@ -52,17 +53,13 @@ func (o Overview) findHosts(add finder) {
 			add(alarm.OldCopy, object, "the directory at "+d.EndPoint+" is an old copy of itself: it serves and votes nothing",
 				fmt.Sprintf("stop it and put the true directory back, from whatever disk or machine has it; only if it is lost for good, move what is in dataDir there aside, start tnode and type RESTORE DNODE %d", d.ID))
 		case d.Cause == mnode.SettingsDiffer:
-			add(alarm.SettingsDiffer, object, fmt.Sprintf("its %s is another than the master's, so it does not count as ready", d.Detail),
-				fmt.Sprintf("set %s to the same value in both configuration files and restart that host", d.Detail))
+			add(alarm.SettingsDiffer, object, "its settings differ from the master's, so it does not count as ready",
+				"make these equal in both configuration files, and restart the host whose file you change: "+d.Detail)
 		case d.RemovalBlocked != "":
 			add(alarm.RemovalBlocked, object, "longer away than offlineThreshold, and still a member: "+d.RemovalBlocked,
 				fmt.Sprintf("bring it back; only if its directory is lost for good, start it with an empty one and type RESTORE DNODE %d", d.ID))
 		case d.Status == DnodeOffline && !here:
-			next := "start tnode there; if it runs, look at its log and at the network between the hosts"
-			if d.Cause == mnode.NewDirectory {
-				next = fmt.Sprintf("is the disk of its dataDir mounted? If another machine has that name in fqdn, correct it there. Only if the directory is lost for good, type RESTORE DNODE %d", d.ID)
-			}
-			add(alarm.HostOffline, object, fmt.Sprintf("%s is offline: %s", d.EndPoint, d.Reason), next)
+			add(alarm.HostOffline, object, fmt.Sprintf("%s is offline: %s", d.EndPoint, d.Reason), o.adviseOffline(d))
 		case max(d.Ahead, -d.Ahead) > clocksApart:
 			way := "behind"
 			if d.Ahead > 0 {
@@ -116,7 +113,11 @@ func (o Overview) findArbitrator(add finder) {
 		if slices.ContainsFunc(o.Dnodes, func(d DnodeRow) bool { return d.Status == DnodeOffline }) {
 			what = at + " does not answer, and a data host is away"
 		}
-		add(alarm.ArbitratorUnreachable, object, what, "start tarbitrator there; if it runs, look at the network to its port")
+		next := "start tarbitrator there; if it runs, look at the network to its port"
+		if arb.Cause == mnode.Unresolved {
+			next = adviseName(arb.Detail)
+		}
+		add(alarm.ArbitratorUnreachable, object, what, next)
 	case o.mute():
 		add(alarm.ArbitratorUnreachable, object, at+" is connected and gives no answers: no effect now, but the next failure stops service",
 			"look at tarbitrator status there: its disk is full or hangs, or its machine stands still")

@@ -139,7 +139,7 @@ func TestFindings(t *testing.T) {
 		}, "REMOVAL_BLOCKED dnode 2", "RESTORE DNODE 2"},
 		{"the other host's settings differ", func(o *Overview) {
 			o.Dnodes[1].Status, o.Dnodes[1].Cause, o.Dnodes[1].Detail = DnodeOffline, mnode.SettingsDiffer, "timezone"
-		}, "SETTINGS_DIFFER dnode 2", "set timezone to the same value"},
+		}, "SETTINGS_DIFFER dnode 2", "you change: timezone"},
 		{"its clock is ahead", func(o *Overview) { o.Dnodes[1].Ahead = time.Minute }, "CLOCK_APART dnode 2", "NTP"},
 		{"its clock is behind", func(o *Overview) { o.Dnodes[1].Ahead = -time.Minute }, "CLOCK_APART dnode 2", "NTP"},
 		{"its clock is nearly right", func(o *Overview) { o.Dnodes[1].Ahead = clocksApart }, "", ""},

@@ -37,6 +37,7 @@ type sight struct {
 	gone     string        // why it has gone since its report, as a hint says; empty: it has not
 	unfit    mnode.Unready // what the master has against it although it reports
 	remark   mnode.Unready // what the master knows of it besides
+	found    mnode.Unready // what this host has found at its end point
 }
 
 // assess says whether the other host is there, so that what it has reported holds, and why it
@@ -49,10 +50,10 @@ func (s sight) assess(interval time.Duration) (there bool, why mnode.Unready) {
 	switch {
 	case s.copy:
 		return there, mnode.Unready{Reason: "old copy of its directory, see SHOW ALARMS"}
-	case s.unfit != mnode.Unready{}:
-		return there, s.unfit
 	case there:
-		return there, mnode.Unready{}
+		return there, s.unfit
+	case s.found.Reason != "" && s.remark.Cause == mnode.OtherCause:
+		return there, s.found
 	case s.remark.Reason != "": // it names the next step
 		return there, s.remark
 	case s.gone != "":
@@ -88,6 +89,7 @@ func (h *Host) known(now time.Time, v *mnode.View) map[id.Host]known {
 		k := out[d.ID]
 		k.remark = remarks[d.ID]
 		s := sight{reported: k.has, ago: k.seen, linked: links.to(d.UUID), noMaster: noMaster, unfit: k.why, remark: k.remark.Unready}
+		s.found = h.foundAt(d.EndPoint)
 		s.copy = !s.linked && h.isCopy(d.UUID) // the connected directory is the true one
 
 		if s.reported && (!s.linked || !s.noMaster) { // else no report could refute it
@@ -204,6 +206,8 @@ func (h *Host) arbitratorRow(now time.Time, v *mnode.View, hosts map[id.Host]kno
 		}
 	case !v.NeedsArbitrator():
 		row.Reason = "not asked: no group has an even number of replicas"
+	default:
+		row.Unready = h.unresolvedArbitrator(arb.UUID)
 	}
 	if row.Status == DnodeOffline && !row.Copy {
 		row.Refuses = h.arbitratorRefuses(arb.UUID, answers && !row.Emptied && v.NeedsArbitrator())

@@ -148,10 +148,11 @@ type Host struct {
 	meters    atomic.Pointer[map[id.Group]meter] // written by measure
 
 	// What it has heard last.
-	view         atomic.Pointer[mnode.View] // the newest that this host has
-	told         atomic.Pointer[told]       // the master's last answer
-	asked        atomic.Pointer[error]      // what came of asking the arbitrator, as a guest
-	others       atomic.Pointer[[]string]   // where the arbitrator has seen other members
+	view         atomic.Pointer[mnode.View]               // the newest that this host has
+	told         atomic.Pointer[told]                     // the master's last answer
+	asked        atomic.Pointer[error]                    // what came of asking the arbitrator, as a guest
+	others       atomic.Pointer[[]string]                 // where the arbitrator has seen other members
+	probed       atomic.Pointer[map[string]mnode.Unready] // why nobody reports from an end point
 	unknownHosts unknownHosts
 
 	// What it carries to masters, and does for others.
@@ -241,6 +242,7 @@ func (h *Host) serve(ctx context.Context) error {
 		h.findLeaders,
 		h.locateLostMembers,
 		h.watchUnknownHosts,
+		h.probeAbsent,
 		func(ctx context.Context) error { return h.flights.watch(ctx, h.groups) },
 	}
 	if h.record.Identity().Bootstrapping {

@@ -326,6 +326,7 @@ func TestWipedArbitratorIsReplaced(t *testing.T) {
 	})
 }
 
+// A host that names another arbitrator does not count as ready (A38).
 func TestDifferentSettingsAreShown(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc, a, b := pair(t)
@@ -334,7 +335,7 @@ func TestDifferentSettingsAreShown(t *testing.T) {
 		b.start()
 		tc.until("reason is shown", func() bool {
 			d := a.Overview().Dnodes[1]
-			return d.Status == DnodeOffline && d.Reason == "cfg parameters inconsistent: arbitrator"
+			return d.Status == DnodeOffline && d.Reason == "cfg parameters inconsistent: arbitrator 'elsewhere:6042' (master: 'w:6042')"
 		})
 		// Its replicas serve and vote all the same, as both hosts say.
 		safe := func(h *testHost) bool {
@@ -350,6 +351,8 @@ func TestDifferentSettingsAreShown(t *testing.T) {
 				}
 			}
 		}
+		b.kill()
+		tc.until("its settings do not hide its death", func() bool { return finds(a, alarm.HostOffline, addrB) })
 	})
 }
 

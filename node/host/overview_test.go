@@ -20,7 +20,8 @@ func TestArbitratorThatNobodyNeeds(t *testing.T) {
 		{"every group is odd", "not asked: no group has an even number of replicas"},
 		{"a group has it as a member", ""},
 	} {
-		row := hostWith(Config{Interval: time.Second}, v).arbitratorRow(time.Now(), v, nil)
+		h, _ := alone(v)
+		row := h.arbitratorRow(time.Now(), v, nil)
 		if row.Status != DnodeOffline || row.Reason != c.want {
 			t.Errorf("%s: %s, %q, want offline, %q", c.what, row.Status, row.Reason, c.want)
 		}

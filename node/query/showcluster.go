@@ -33,7 +33,7 @@ func (e *Engine) showDnodes() *Result {
 	o := e.cluster.Overview()
 	t := newTable(column("id", sql.TypeSmallInt), varchar("end_point", 134), column("vnodes", sql.TypeSmallInt),
 		column("cores", sql.TypeSmallInt), varchar("status", 10), varchar("role", 5), column("create_time", sql.TypeTimestamp),
-		varchar("offline reason", 256), varchar("version", 64), seenColumn, varchar("labels", 80))
+		varchar("offline reason", 1024), varchar("version", 64), seenColumn, varchar("labels", 80))
 	add := func(d *host.DnodeRow) {
 		status := d.Status.String()
 		if d.Status == host.DnodeReady && o.View.Drained(d.ID) {

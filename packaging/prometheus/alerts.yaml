@@ -90,6 +90,10 @@ groups:
         expr: max without (instance) (tnode_alarm{code="DEFAULT_PASSWORD"}) == 1
         labels: {severity: warning}
         annotations: *alarm
+      - alert: HostWasRemoved
+        expr: max without (instance) (tnode_alarm{code="HOST_REMOVED"}) == 1
+        labels: {severity: warning}
+        annotations: *alarm
       - alert: HostsDisagree
         expr: max without (instance) (tnode_alarm{code=~"SETTINGS_DIFFER|CLOCK_APART"}) == 1
         labels: {severity: warning}

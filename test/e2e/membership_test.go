@@ -95,7 +95,7 @@ func TestBothHostsMoveUnannounced(t *testing.T) {
 }
 
 // TestOfflineByHint: that a host has died or stands still shows before its
-// reports are missed, with words of its own; and it is ready again when it is.
+// reports are missed, with words of its own; and it is ready again when it is (A26).
 func TestOfflineByHint(t *testing.T) {
 	_, a, b, c := pair(t)
 	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 1")

@@ -272,11 +272,21 @@ func TestOfflineThreshold(t *testing.T) {
 			t.Errorf("%s: %v", name, column(t, query(t, c, "SHOW e.VGROUPS"), name))
 		}
 	}
+	for _, h := range []*process{a, b} {
+		awaitCell(t, dial(t, h), "SHOW ALARMS", "code", "HOST_REMOVED")
+	}
 	third.Start()
-	await(t, "it is told that it was dropped", func() bool { return third.Says("it was dropped") > 0 })
+	await(t, "it is told why it was dropped", func() bool { return third.Says("away for longer than offlineThreshold") > 0 })
 	if member(t, c, "3") {
 		t.Error("a removed host came back by itself")
 	}
+	third.End(syscall.SIGKILL)
+	wipe(t, third)
+	third.Start()
+	query(t, c, "CREATE DNODE '"+third.Peer+"'")
+	await(t, "it is in again, and the alarm ends", func() bool {
+		return member(t, c, "4") && !strings.Contains(raised(t, c), "HOST_REMOVED")
+	})
 }
 
 // TestArbitratorWipedWithAHostDown: the arbitrator lost its directory while a

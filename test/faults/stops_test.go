@@ -49,7 +49,7 @@ func (cl *cluster) waitsFor(name, who string) {
 }
 
 // TestStaleHostRefuses: B was away while A wrote on with the arbitrator, then A
-// died. B says whom it waits for; A comes back and nothing is missing.
+// died. B says whom it waits for; A comes back and nothing is missing (A29).
 func TestStaleHostRefuses(t *testing.T) {
 	cl := newCluster(t, rig.Options{})
 	cl.write(rig.A)
@@ -64,7 +64,8 @@ func TestStaleHostRefuses(t *testing.T) {
 }
 
 // TestStaleHostRefusesAfterArbitratorWasWiped: the same, but the arbitrator has
-// forgotten everything meanwhile. An empty one votes for nobody.
+// forgotten everything meanwhile. An empty one votes for nobody: where a log
+// is lost, the others must all be back (A30).
 func TestStaleHostRefusesAfterArbitratorWasWiped(t *testing.T) {
 	cl := newCluster(t, rig.Options{})
 	cl.write(rig.A)
@@ -80,7 +81,7 @@ func TestStaleHostRefusesAfterArbitratorWasWiped(t *testing.T) {
 }
 
 // TestAllStoppedAtOnceInSync: everything loses its power at one instant. Any two
-// that come back serve.
+// that come back serve (A30).
 func TestAllStoppedAtOnceInSync(t *testing.T) {
 	cl := newCluster(t, rig.Options{})
 	for _, away := range rig.Everybody {

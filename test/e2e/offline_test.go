@@ -1,0 +1,130 @@
+package e2e
+
+import (
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/test/programs"
+)
+
+// awaitCell waits until some row of an answer has all the words in a column.
+func awaitCell(t *testing.T, c *client.Client, statement, name string, words ...string) {
+	t.Helper()
+	programs.AwaitSeen(t, statement+" says "+strings.Join(words, " and "), func() (bool, string) {
+		rows, err := c.Query(t.Context(), statement)
+		if err != nil {
+			return false, err.Error()
+		}
+		cells := column(t, rows, name)
+		return slices.ContainsFunc(cells, func(cell string) bool {
+			return !slices.ContainsFunc(words, func(w string) bool { return !strings.Contains(cell, w) })
+		}), strings.Join(cells, "\n")
+	})
+}
+
+// TestOfflineReasons: three mistakes in adding a host are named, each with its remedy. One
+// is another arbitrator in its configuration (A38).
+func TestOfflineReasons(t *testing.T) {
+	t.Parallel()
+	const typo = "no..where" // malformed, so no name server is asked
+	arb := newArbitrator(t).Start()
+	a := newHost(t, "", arb.Peer).Start()
+	misfit := newHost(t, a.Peer, "127.0.0.1:1", "offlineThreshold 60").Start()
+	founder, onFounder := single(t)
+	serving(t, a)
+	c := dial(t, a)
+	for _, endPoint := range []string{misfit.Peer, founder.Peer, typo + ":6030"} {
+		query(t, c, "CREATE DNODE '"+endPoint+"'"+mnode.Introduction(endPoint, id.UUID{1}))
+	}
+	keys := "arbitrator '127.0.0.1:1' (master: '" + arb.Peer + "'), offlineThreshold '60' (master: '864000')"
+	for why, advice := range map[string][]string{
+		"cfg parameters inconsistent: " + keys:   {keys},
+		"it has founded a cluster of its own":    {"DROP DNODE 3", "set its firstEp"},
+		"the name " + typo + " does not resolve": {"DROP DNODE 4", "make " + typo + " resolve"},
+	} {
+		awaitCell(t, c, "SHOW DNODES", "offline reason", why)
+		awaitCell(t, c, "SHOW ALARMS", "next_step", advice...)
+	}
+	if got := raised(t, onFounder); strings.Contains(got, "TWO_CLUSTERS") {
+		t.Errorf("the other cluster has %s for a mistake that was made here", got)
+	}
+
+	founder.Stop()
+	wipe(t, founder)
+	founder.Configure("firstEp "+a.Peer, "arbitrator "+arb.Peer)
+	founder.Start()
+	await(t, "the advice has let it in", func() bool { return member(t, c, "3") })
+}
+
+// TestArbitratorOnlyWhenEven: hosts are connected with the arbitrator only while a group has an
+// even number of replicas (A39). SHOW DNODES has a row for it, which follows its state (A40).
+func TestArbitratorOnlyWhenEven(t *testing.T) {
+	t.Parallel()
+	cl := gather(t, 3)
+	connected := func(want int) func() bool {
+		return func() bool {
+			st, err := cl.arb.ArbitratorStatus()
+			n := 0
+			for _, c := range st.Clusters {
+				for _, h := range c.Hosts {
+					if h.Connected {
+						n++
+					}
+				}
+			}
+			return err == nil && n == want
+		}
+	}
+	query(t, cl.c, "CREATE DATABASE one REPLICA 1 VGROUPS 1")
+	query(t, cl.c, "CREATE DATABASE three REPLICA 3 VGROUPS 1")
+	awaitCell(t, cl.c, "SHOW DNODES", "offline reason", "not asked")
+	await(t, "no host is connected", connected(0))
+
+	query(t, cl.c, "CREATE DATABASE two REPLICA 2 VGROUPS 1")
+	await(t, "all hosts are connected", connected(3))
+	await(t, "it is ready", func() bool { return member(t, cl.c, "0") })
+	rows := query(t, cl.c, "SHOW DNODES")
+	for name, want := range map[string]string{"id": "0", "end_point": cl.arb.Peer, "vnodes": "0", "cores": "0", "role": "arb"} {
+		if got := column(t, rows, name)[3]; got != want {
+			t.Errorf("%s of the last row: got %s, want %s", name, got, want)
+		}
+	}
+	cl.arb.End(syscall.SIGKILL)
+	await(t, "it is offline", func() bool { status, _ := reason(t, cl.c, "0"); return status == "offline" })
+	cl.arb.Start()
+	await(t, "it is ready again", func() bool { return member(t, cl.c, "0") })
+}
+
+// TestTwoOfThreeReturn: after all three hosts were down, two are enough, for the metadata
+// too (A30). The third has missed rows: it gets them by itself, and never answers without them (A29).
+func TestTwoOfThreeReturn(t *testing.T) {
+	t.Parallel()
+	cl := gather(t, 3)
+	query(t, cl.c, "CREATE DATABASE d REPLICA 3 VGROUPS 1")
+	query(t, cl.c, "CREATE TABLE d.t (ts TIMESTAMP, n BIGINT)")
+	put(t, cl.c, 0, 10)
+	quiet(t, cl.c)
+	for _, p := range append([]*process{cl.arb}, cl.hosts...) {
+		p.End(syscall.SIGKILL)
+	}
+	serving(t, cl.hosts[1].Start())
+	serving(t, cl.hosts[2].Start())
+	query(t, cl.c, "CREATE USER u PASS 'Long-enough-1'")
+	put(t, cl.c, 10, 50)
+
+	late := cl.hosts[0].Start()
+	onLate := dial(t, late)
+	await(t, "the third answers", func() bool {
+		rows, err := onLate.Query(t.Context(), "SELECT COUNT(*) FROM d.t")
+		if err == nil && rows.Text(0, 0) != "50" {
+			t.Errorf("its first answer has %s rows, want 50", rows.Text(0, 0))
+		}
+		return err == nil
+	})
+	sameDigests(t, cl.c, late, cl.hosts[1], 50)
+}
