@@ -27,6 +27,7 @@ func raised(t *testing.T, c *client.Client) string {
 
 // TestAlarms: the same words in SQL, metrics and log, raised once, cleared once.
 func TestAlarms(t *testing.T) {
+	t.Parallel()
 	_, a, b, _ := pair(t)
 	c := dial(t, a)
 	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 1")
@@ -66,6 +67,7 @@ func TestAlarms(t *testing.T) {
 // TestAlertCommand: a program is run for each alarm, by one host, and the next master
 // does not repeat the last one's words.
 func TestAlertCommand(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	command, told := filepath.Join(dir, "tell"), filepath.Join(dir, "told")
 	if err := os.WriteFile(command, []byte("#!/bin/sh\necho \"$ALERT_FROM $ALERT_STATE $ALERT_CODE $ALERT_OBJECT\" >>"+told+"\n"), 0o755); err != nil {

@@ -63,6 +63,7 @@ func saysOldCopy(t *testing.T, h *process, by string) {
 // between two starts. The other host lets it in neither this time nor the next;
 // the true directory is welcome.
 func TestOldCopyOfHost(t *testing.T) {
+	t.Parallel()
 	_, a, b, c := pairWithTable(t)
 	b.End(syscall.SIGTERM)
 	putBack := keep(t, b)
@@ -105,6 +106,7 @@ func TestOldCopyOfHost(t *testing.T) {
 // goodbye. The positions in its own log would keep this copy from leading, too,
 // but not from following with votes forgotten.
 func TestOldCopyMetByArbitrator(t *testing.T) {
+	t.Parallel()
 	_, a, b, c := pairWithTable(t)
 	var putBack func() func()
 	frozen(t, b, func() { putBack = keep(t, b) })
@@ -134,6 +136,7 @@ func TestOldCopyMetByArbitrator(t *testing.T) {
 // votes. The hosts refuse it, it ends its votes and becomes another one, and the
 // cluster enrols that.
 func TestOldCopyOfArbitrator(t *testing.T) {
+	t.Parallel()
 	arb, a, b, c := pairWithTable(t)
 	was, err := arb.ArbitratorStatus()
 	if err != nil {

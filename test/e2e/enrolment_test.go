@@ -55,6 +55,7 @@ func stranger(t *testing.T, arb *process, c id.Cluster, endPoint string) {
 // TestEnrolmentKey: with a key the arbitrator serves those who have it. A host without
 // says what to do, and one that has enrolled needs it no more.
 func TestEnrolmentKey(t *testing.T) {
+	t.Parallel()
 	key := filepath.Join(t.TempDir(), "enrol.key")
 	if code, out := programs.Run(t, "", "tarbitrator", "key", key); code != 0 || !strings.Contains(out, "--enrol-key "+key) {
 		t.Fatalf("exit code %d\n%s", code, out)
@@ -81,6 +82,7 @@ func TestEnrolmentKey(t *testing.T) {
 // TestClusterNumberTaken: somebody has enrolled this cluster's number. Nobody says that
 // the arbitrator helps, and what is said helps.
 func TestClusterNumberTaken(t *testing.T) {
+	t.Parallel()
 	arb := newArbitrator(t).Start()
 	a := newHost(t, "", arb.Peer).Start()
 	serving(t, a)
@@ -109,6 +111,7 @@ func TestClusterNumberTaken(t *testing.T) {
 // TestFalseEndPoint: somebody has left a cluster at the arbitrator that has this host's
 // end point. The host joins nobody, says what it heard, and the operator decides.
 func TestFalseEndPoint(t *testing.T) {
+	t.Parallel()
 	arb := newArbitrator(t).Start()
 	a := newHost(t, "", arb.Peer)
 	stranger(t, arb, 66, a.Peer)

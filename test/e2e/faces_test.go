@@ -45,6 +45,7 @@ func post(t *testing.T, h *process, path, statement string) (status int, body st
 
 // TestREST speaks to one host as existing clients do.
 func TestREST(t *testing.T) {
+	t.Parallel()
 	h, _ := single(t)
 	for _, c := range []struct{ path, statement, want string }{
 		{"/rest/sql", "create database plant precision 'ms'", `{"code":0,"column_meta":[["affected_rows","INT",4]],"data":[[0]],"rows":1}`},
@@ -97,6 +98,7 @@ func TestREST(t *testing.T) {
 // TestSuperTables: rows, tags and aggregates over child tables of several
 // groups.
 func TestSuperTables(t *testing.T) {
+	t.Parallel()
 	_, c := single(t)
 	query(t, c, "CREATE DATABASE d VGROUPS 3")
 	query(t, c, "CREATE STABLE d.st (ts TIMESTAMP, v DOUBLE) TAGS (site VARCHAR(8), floor INT)")
@@ -149,6 +151,7 @@ func TestSuperTables(t *testing.T) {
 
 // TestHostAlone: what a host shows of itself, to whom, and how it comes back.
 func TestHostAlone(t *testing.T) {
+	t.Parallel()
 	h, c := single(t)
 	query(t, c, "CREATE DATABASE d VGROUPS 1")
 	query(t, c, "CREATE TABLE d.t (ts TIMESTAMP, n BIGINT)")
@@ -193,6 +196,7 @@ func TestHostAlone(t *testing.T) {
 // TestCommandLine checks exit codes and messages that scripts and people rely
 // on.
 func TestCommandLine(t *testing.T) {
+	t.Parallel()
 	h, _ := single(t)
 	host, port, _ := strings.Cut(h.HTTP, ":")
 	write := func(name, text string) string {

@@ -134,6 +134,7 @@ func anyMayFail(t *testing.T, h *process) bool {
 // TestElectionTimeouts: however long operators let an election take, whoever is well is
 // not shown as anything else, and when the other host dies service goes on at once.
 func TestElectionTimeouts(t *testing.T) {
+	t.Parallel()
 	for _, timeout := range []string{"1500ms", "1m"} {
 		t.Run(timeout, func(t *testing.T) {
 			takesLong(t)

@@ -46,6 +46,7 @@ func stuckPipe(t *testing.T) (reader, writer *os.File) {
 // They serve, replace a master that dies, and stop when they are told to; what
 // they say is in logDir all the same.
 func TestNobodyReadsStandardError(t *testing.T) {
+	t.Parallel()
 	_, writer := stuckPipe(t)
 	arb := newArbitrator(t).StartWith(writer)
 	a := newHost(t, "", arb.Peer).StartWith(writer)
@@ -66,6 +67,7 @@ func TestNobodyReadsStandardError(t *testing.T) {
 
 // TestReaderOfStandardErrorIsDead: a broken pipe ends neither program.
 func TestReaderOfStandardErrorIsDead(t *testing.T) {
+	t.Parallel()
 	reader, writer := stuckPipe(t)
 	reader.Close()
 	arb := newArbitrator(t).StartWith(writer)
@@ -78,6 +80,7 @@ func TestReaderOfStandardErrorIsDead(t *testing.T) {
 // TestStartWithoutLogDir: a host whose logDir does not answer starts, says so,
 // and serves. Here the log is a named pipe, whose opening waits for a reader.
 func TestStartWithoutLogDir(t *testing.T) {
+	t.Parallel()
 	h := newHost(t, "", "")
 	path := filepath.Join(h.Dir, "log", "tnode.log")
 	if err := errors.Join(os.Mkdir(filepath.Dir(path), 0o700), syscall.Mkfifo(path, 0o600)); err != nil {
@@ -93,6 +96,7 @@ func TestStartWithoutLogDir(t *testing.T) {
 // TestExitWithoutStandardError: a program that can't start ends with its exit
 // code, although nobody takes the reason.
 func TestExitWithoutStandardError(t *testing.T) {
+	t.Parallel()
 	_, writer := stuckPipe(t)
 	h, arb := newHost(t, "", ""), newArbitrator(t)
 	defer occupy(t, "tcp", portOf(t, h, "httpPort"))()

@@ -120,6 +120,7 @@ func TestOfflineByHint(t *testing.T) {
 // TestGossipOfTwoKeys: hosts with different keys say so, once, and are a cluster
 // all the same; with the same key they hear each other.
 func TestGossipOfTwoKeys(t *testing.T) {
+	t.Parallel()
 	_, a, b, c := pair(t)
 	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 1")
 	key := strings.Repeat("5e", 32)

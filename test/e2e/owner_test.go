@@ -15,6 +15,7 @@ import (
 // a directory of the service's user. Everything there stays that user's, or the
 // service could not start any more.
 func TestRootAtOthersDirectory(t *testing.T) {
+	t.Parallel()
 	if os.Getuid() != 0 {
 		t.Skip("this is about root")
 	}

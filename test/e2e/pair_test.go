@@ -14,6 +14,7 @@ import (
 // each death statements go on, and at the end both hosts hold the same, and all
 // of what was acknowledged.
 func TestPairSurvivesEachOfThree(t *testing.T) {
+	t.Parallel()
 	arb, a, b, c := pair(t)
 	query(t, c, "CREATE DATABASE d REPLICA 2")
 	query(t, c, "CREATE TABLE d.t (ts TIMESTAMP, n BIGINT)")
@@ -51,6 +52,7 @@ func TestPairSurvivesEachOfThree(t *testing.T) {
 // TestAnyHostTakesAnyStatement: what one host was told the other shows, and a
 // statement for the one that does not lead is carried to the one that does.
 func TestAnyHostTakesAnyStatement(t *testing.T) {
+	t.Parallel()
 	_, a, b, _ := pair(t)
 	onA, onB := dial(t, a), dial(t, b)
 	query(t, onB, "CREATE DATABASE d REPLICA 2 PRECISION 'us'")
@@ -86,6 +88,7 @@ func TestStopHandsOver(t *testing.T) {
 // TestNoQuorum: a host that is alone, without the arbitrator, takes nothing and
 // still says what it knows.
 func TestNoQuorum(t *testing.T) {
+	t.Parallel()
 	arb, a, b, _ := pairWithTable(t)
 	arb.End(syscall.SIGKILL)
 	b.End(syscall.SIGKILL)

@@ -18,7 +18,7 @@ func letsIn(t *testing.T, h *process, password string) bool {
 
 // TestLostPassword: nobody knows the password of root any more. Whoever may read the
 // data directory of a host that runs gives the cluster a new one; without a master
-// the tool says whom the cluster waits for.
+// the tool says whom the cluster waits for. It runs alone: its statements have three seconds.
 func TestLostPassword(t *testing.T) {
 	arb := newArbitrator(t).Start()
 	a := newHost(t, "", arb.Peer).Start()

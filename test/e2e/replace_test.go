@@ -31,9 +31,7 @@ func takesLong(t *testing.T) {
 // the long form, before that of the second. Each comes back empty, says what to type, and is a full member
 // again, alone able to serve what was acknowledged before and meanwhile.
 func TestRestoreDnode(t *testing.T) {
-	if *long {
-		t.Parallel()
-	}
+	t.Parallel()
 	_, a, b, c := pairWithTable(t)
 	type loss struct {
 		host, other *process

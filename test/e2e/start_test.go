@@ -74,6 +74,7 @@ func TestPortInUse(t *testing.T) {
 // TestSecondProcess: a second process with a data directory that is in use ends
 // and says so, although its ports are free; the first one does not notice.
 func TestSecondProcess(t *testing.T) {
+	t.Parallel()
 	h, c := single(t)
 	second := newHost(t, "", "")
 	second.Configure("dataDir " + filepath.Join(h.Dir, "data"))
@@ -93,6 +94,7 @@ func TestSecondProcess(t *testing.T) {
 // TestWrongDataDirectory: a directory that can't be this process's ends the
 // start with words, and is left as it was.
 func TestWrongDataDirectory(t *testing.T) {
+	t.Parallel()
 	h, _ := single(t)
 	h.End(syscall.SIGTERM)
 	arb := newArbitrator(t).Start()
@@ -164,6 +166,7 @@ func TestDirectoryOfAnotherHost(t *testing.T) {
 // TestArbitratorAddressOfNone: the address leads to nobody, or to somebody who
 // is no arbitrator. A first host waits and says so once, with the reason.
 func TestArbitratorAddressOfNone(t *testing.T) {
+	t.Parallel()
 	web := &http.Server{Addr: programs.Local(programs.FreePort(t)), Handler: http.NotFoundHandler()}
 	go web.ListenAndServe()
 	defer web.Close()
@@ -201,6 +204,7 @@ func TestArbitratorAddressOfNone(t *testing.T) {
 // TestGarbageOnEveryPort: whatever strangers write to the four ports, or do not,
 // the pair serves on, says it seldom, and ends in order.
 func TestGarbageOnEveryPort(t *testing.T) {
+	t.Parallel()
 	arb, a, b, c := pairWithTable(t)
 	ports := []string{portOf(t, a, "serverPort"), portOf(t, a, "gossipPort"), portOf(t, a, "httpPort"), arb.Peer}
 	junk := make([]byte, 8<<10)

@@ -67,6 +67,7 @@ func TestStatus(t *testing.T) {
 
 // TestStatusOfAHostThatServesNothing: it says why, at once.
 func TestStatusOfAHostThatServesNothing(t *testing.T) {
+	t.Parallel()
 	h := newHost(t, programs.Local(programs.FreePort(t)), "").Start() // its first host is not there
 	var code int
 	var out string

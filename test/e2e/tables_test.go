@@ -13,6 +13,7 @@ import (
 // TestInsertThroughAReturningHost: while a host is away a table is made anew with its
 // columns in another order. The first rows that the host takes go into the right ones.
 func TestInsertThroughAReturningHost(t *testing.T) {
+	t.Parallel()
 	_, a, b, c := pair(t)
 	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 1")
 	query(t, c, "CREATE TABLE d.t (ts TIMESTAMP, a INT, b INT)")
@@ -40,6 +41,7 @@ func TestInsertThroughAReturningHost(t *testing.T) {
 // master of the metadata dies in between, and once both are back it is done everywhere
 // without a second try.
 func TestSuperTableWithAHostAway(t *testing.T) {
+	t.Parallel()
 	_, a, b, c := pair(t)
 	query(t, c, "CREATE DATABASE d REPLICA 1 VGROUPS 2")
 	query(t, c, "CREATE STABLE d.old (ts TIMESTAMP, n BIGINT) TAGS (x INT)")
@@ -80,6 +82,7 @@ func TestSuperTableWithAHostAway(t *testing.T) {
 // TestCreateDatabaseWithAHostAway: databases are created at once, on who is there, say
 // how safe they are, and get the rest by themselves.
 func TestCreateDatabaseWithAHostAway(t *testing.T) {
+	t.Parallel()
 	_, a, b, _ := pair(t)
 	b.End(syscall.SIGKILL)
 	c := patient(t, a)
