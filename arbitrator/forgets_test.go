@@ -9,6 +9,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sample"
 )
 
 // history is a group of two data replicas and an arbitrator whose record names few terms,
@@ -159,8 +160,8 @@ func (h *history) settle() {
 // TestForgottenTermsAreSafe: whatever happened before, nobody is ever elected who lacks
 // what is committed, and every feed is answered.
 func TestForgottenTermsAreSafe(t *testing.T) {
-	committed := 0
-	for seed := range uint64(3000) {
+	committed, seeds := 0, sample.Of(t, 0, 3000)
+	for _, seed := range seeds {
 		h := newHistory(t, seed)
 		for range 150 {
 			switch n := h.IntN(10); {
@@ -182,7 +183,7 @@ func TestForgottenTermsAreSafe(t *testing.T) {
 		}
 		committed += len(h.committed)
 	}
-	if committed < 3000*5 {
+	if committed < len(seeds)*5 {
 		t.Errorf("only %d entries were committed", committed)
 	}
 }

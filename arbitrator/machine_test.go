@@ -10,6 +10,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sample"
 )
 
 // disk is a store that may lose what was not synced, and the judge of what the
@@ -189,7 +190,7 @@ func play(t *testing.T, seed uint64, steps int) {
 // Whatever is received in whatever order, no answer says more than what is
 // durable, no vote changes within a term, and no record contradicts itself.
 func TestNothingSaidIsForgotten(t *testing.T) {
-	for seed := range uint64(3000) {
+	for _, seed := range sample.Of(t, 0, 3000) {
 		play(t, seed, 60)
 	}
 }

@@ -7,12 +7,14 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sample"
 )
 
 // TestElectedTenThousandTimes: a host is elected again and again and never gets as far as
 // a commit, so that its log ends with an entry of each term. The arbitrator's record stays
 // small, refuses nothing, and knows all the time whose log is as long as what it was told.
 func TestElectedTenThousandTimes(t *testing.T) {
+	sample.SkipBulk(t)
 	const times, committed, first = 10_000, id.Index(100), id.Term(2)
 	m := NewMachine(DefaultConfig(), own, 0, nil)
 	said := func(msg peer.Message) peer.Message {

@@ -14,6 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/golden"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sample"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 	"github.com/tarbitrator/tarbitrator/internal/wal/waltest"
 )
@@ -23,7 +24,7 @@ var smallSegments = wal.Options{SegmentBytes: 16 << 10, CacheBytes: 4 << 10}
 // What was synced is there after a power cut at any write; what was not may be
 // there or not, but never by half.
 func TestStoreSurvivesPowerCuts(t *testing.T) {
-	for seed := range uint64(300) {
+	for _, seed := range sample.Of(t, 0, 300) {
 		o := oddsmaker{rand.New(rand.NewPCG(seed, 3))}
 		fs := waltest.NewDisk(seed)
 		durable, later := map[Key]Record{}, map[Key][]Record{}

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sample"
 )
 
 // randomCluster has hosts numbered from 1 and groups from 1, the metadata.
@@ -102,7 +103,7 @@ func carryOut(t *testing.T, c Cluster, m Move) {
 
 // FuzzPlan: a plan can be carried out, copies no more replicas than there are, and keeps M1, M4 and M6.
 func FuzzPlan(f *testing.F) {
-	for seed := range uint64(1000) {
+	for _, seed := range sample.Of(f, 0, 1000) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, seed uint64) {

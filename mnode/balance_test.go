@@ -13,6 +13,7 @@ import (
 	"github.com/cockroachdb/datadriven"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sample"
 )
 
 // testLoad is what a testCluster has to balance.
@@ -213,8 +214,8 @@ func TestMasterDiesBetweenAnyTwoSteps(t *testing.T) {
 			return fmt.Sprint(w.members(), tasks), steps
 		}
 		want, steps := tell(0)
-		for at := 1; at <= steps; at++ {
-			if got, _ := tell(at); got != want {
+		for _, at := range sample.Of(t, 1, uint64(steps)) {
+			if got, _ := tell(int(at)); got != want {
 				t.Fatalf("%s, the master dies before step %d of %d: got\n%s\nwant\n%s", path, at, steps, got, want)
 			}
 		}

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sample"
 )
 
 // chaos does to a cluster whatever an operator and bad luck do, in any order.
@@ -173,7 +174,7 @@ func newChaos(t *testing.T, seed uint64) *chaos {
 // TestAnyOrderEnds: whatever is typed and whoever dies, once all are back but the
 // dead, every group is as it should be and nothing waits.
 func TestAnyOrderEnds(t *testing.T) {
-	for seed := range uint64(200) {
+	for _, seed := range sample.Of(t, 0, 200) {
 		newChaos(t, seed).run(t, seed)
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/internal/sample"
 )
 
 // testCluster is a cluster as its master sees it: hosts that make themselves equal to
@@ -558,7 +559,7 @@ func (w *testCluster) String() string {
 // The same story with the master replaced before random steps ends in the same
 // place: nothing depends on what a master remembers.
 func TestAnyMasterFinishes(t *testing.T) {
-	for seed := range uint64(300) {
+	for _, seed := range sample.Of(t, 0, 300) {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		w := newTestCluster(t, true)
 		crash := func() bool { return rng.IntN(3) == 0 }

@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/datadriven"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sample"
 )
 
 // testVgroup is what a vgroup holds: tables, and the definitions that it has carried out.
@@ -87,7 +88,7 @@ func (w *testCluster) listTables() string {
 // Masters die before random steps, a vgroup is away for a time: in the end all
 // vgroups of a database hold the same super tables.
 func TestDefinitionsEndEverywhere(t *testing.T) {
-	for seed := range uint64(100) {
+	for _, seed := range sample.Of(t, 0, 100) {
 		rng := rand.New(rand.NewPCG(seed, 2))
 		w := newTestCluster(t, true)
 		crash := func() bool { return rng.IntN(3) == 0 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/golden"
+	"github.com/tarbitrator/tarbitrator/internal/sample"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -147,7 +148,7 @@ func decodeAll(src []byte, columns []sql.Column) (*sql.Rows, *rowStamps, error) 
 }
 
 func TestBlockRoundTrip(t *testing.T) {
-	for seed := range uint64(400) {
+	for _, seed := range sample.Of(t, 0, 400) {
 		rng := rand.New(rand.NewPCG(seed, 7))
 		want := randomRows(rng, 1+rng.IntN(1+1<<rng.IntN(12)))
 		var stamps *rowStamps

@@ -10,6 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sample"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -56,6 +57,7 @@ func TestReadBesideAlter(t *testing.T) {
 // transaction of the store: each entry is in one of them, so that no view shows
 // a part of it.
 func TestEntriesAreWhole(t *testing.T) {
+	sample.SkipBulk(t)
 	const each, last = 700, 60
 	v := openTest(t, testConfig(t.TempDir()), nil)
 	op := CreateTable{Name: "x", Columns: tableColumns(sensorColumns...)}

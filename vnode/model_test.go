@@ -17,6 +17,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sample"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -423,7 +424,7 @@ func mustDigest(t testing.TB, v *Vnode) Digest {
 // moments, and with replicas that applied the same log in other portions, with
 // other merges, replayed, and with holes such as a power cut leaves.
 func TestModel(t *testing.T) {
-	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
+	for _, seed := range sample.Of(t, *firstSeed, *seeds) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			t.Parallel()
 			v, l := leader(t, testConfig(t.TempDir()))

@@ -7,6 +7,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/internal/sample"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 	"github.com/tarbitrator/tarbitrator/internal/wal/waltest"
 )
@@ -21,7 +22,7 @@ var (
 // disk fills up in between. What was synced must be there, and the rest must be
 // a prefix of what was appended.
 func TestCrash(t *testing.T) {
-	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
+	for _, seed := range sample.Of(t, *firstSeed, *seeds) {
 		c := newCrashRun(t, seed)
 		for range 6 {
 			c.live()

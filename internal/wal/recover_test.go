@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sample"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 	"github.com/tarbitrator/tarbitrator/internal/wal/waltest"
 )
@@ -46,6 +47,7 @@ func TestTornTail(t *testing.T) {
 // TestDamage changes every third byte of every file of a log that was closed.
 // Either nothing is lost, or Open says in which file, and where.
 func TestDamage(t *testing.T) {
+	sample.SkipBulk(t)
 	disk := waltest.NewDisk(1)
 	opt := wal.Options{SegmentBytes: 4 << 10}
 	l := open(t, disk, opt)

@@ -4,6 +4,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/internal/sample"
 )
 
 func TestIn(t *testing.T) {
@@ -42,6 +44,7 @@ func TestIn(t *testing.T) {
 
 // A list as long as a statement can hold must not cost a host its stack.
 func TestInLongList(t *testing.T) {
+	sample.SkipBulk(t)
 	const items = 500_000
 	var b strings.Builder
 	b.WriteString("7 IN (")

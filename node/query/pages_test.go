@@ -178,6 +178,9 @@ func TestLongResults(t *testing.T) {
 		s, e := sides(t, 0, longRows)
 		longAsStored(t, s, e)
 		longOverAChangeOfMaster(t, s, e)
+		if testing.Short() {
+			return // the race detector has seen pages pass between hosts
+		}
 		longOfOneTable(t, e)
 		longWithLimits(t, e)
 		longSorted(t, e)

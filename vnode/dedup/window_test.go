@@ -7,6 +7,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sample"
 )
 
 type place Place
@@ -43,7 +44,7 @@ func slowFrom(w *Window[uint64, place], stamp hlc.Stamp) id.Index {
 // TestFrom adds, replays and forgets entries: the first entry that counts is
 // the same as if all of them had been looked at.
 func TestFrom(t *testing.T) {
-	for seed := range uint64(50) {
+	for _, seed := range sample.Of(t, 0, 50) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		w := New[uint64, place]()
 		next, stamp := id.Index(1), noon
@@ -113,6 +114,7 @@ func TestTheOldIsForgotten(t *testing.T) {
 
 // TestBound: more ids than may be kept are forgotten from the oldest on.
 func TestBound(t *testing.T) {
+	sample.SkipBulk(t)
 	w := New[uint64, place]()
 	const perEntry = 1000
 	last := id.Index(MostIDs/perEntry + 50)
