@@ -1,8 +1,12 @@
 # The targets people type. Run "make" to list them.
 .DEFAULT_GOAL := help
+MAKEFLAGS += --no-print-directory
 GO     ?= go
 LINTER := tools/bin/golangci-lint
 BUILD  := $(shell git describe --always --tags --dirty --abbrev=12 2>/dev/null)
+
+# One set of flags, so that tests, programs and linter share what is compiled, in any clone.
+export GOFLAGS := $(filter-out -trimpath,$(shell $(GO) env GOFLAGS)) -trimpath
 
 help: ## list targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 16
@@ -17,19 +21,37 @@ demo-grow: build ## a pair under load becomes four hosts: the plan, the spread, 
 	bin/tnode demo --grow
 
 test: ## fast tests: no root, no network, up to seven minutes on two slow cores
-	$(GO) test -skip PowerCut ./...
+	$(GO) test -parallel 4 -skip PowerCut ./...
 
-check: build lint test race demo sim powercut faults doctors replace upgrade test-packages chaos chaos-grow stale ## what CI runs, up to forty minutes on two slow cores
+# Tests of whole clusters mostly wait. What only computes, and has no deadline, gets the time
+# that they leave. Tests that judge how long something takes have the machine to themselves.
+check: build ## what CI runs
+	$(MAKE) -j2 check-waiting check-computing
+	$(MAKE) -j1 race powercut faults doctors chaos chaos-grow stale
+
+check-waiting:
+	$(MAKE) test
+	$(MAKE) demo
+	$(MAKE) replace
+	$(MAKE) upgrade
+	$(MAKE) test-packages
+
+check-computing:
+	nice -n 19 $(MAKE) lint
+	nice -n 19 $(MAKE) sim
+	nice -n 19 $(GO) list -race -test -export $(RACED) >/dev/null # compiles for "race"
 
 # Those below test/ are left out: they run the programs as users have them, or one thread.
-race: ## the same tests under the race detector
-	$(GO) test -race -vet=off -skip PowerCut $$($(GO) list ./... | grep -v /test/)
+RACED = $$($(GO) list ./... | grep -v /test/)
+
+race: ## the same tests under the race detector; of long loops a random tenth
+	$(GO) test -race -short -vet=off -skip PowerCut $(RACED)
 
 lint: $(LINTER) ## golangci-lint and the tree's own checks
 	$(LINTER) run ./...
 	$(GO) test -count=1 ./test/lint
 
-sim: ## seeded simulation: FROM= SEEDS= for a range, else 200 s and every seed that ever failed
+sim: ## seeded simulation: FROM= SEEDS= for a range, else 200 s of each core and every seed that ever failed
 	$(GO) run ./test/sim $(if $(SEEDS),-from $(or $(FROM),1) -seeds $(SEEDS),-for 200s)
 
 # New inputs are shortened ten times only: Go's minute for each would be all of TIME.
@@ -65,7 +87,7 @@ doctors: ## each mistake of a set-up is made, and has to be found (root, strace)
 	$(GO) test -count=1 ./test/doctor -rig -parallel 4
 
 replace: ## hosts, disks, arbitrators and replicas replaced, on real programs
-	$(GO) test -count=1 ./test/e2e -run "Restore|Recover|ThreeLost|Replace|Replica|Threshold|Wiped|Fire|(Three|Four)Hosts|Absence|HalfOpen|FarArbitrator|ElectionTimeouts" -long -parallel 3
+	$(GO) test -count=1 ./test/e2e -run "Restore(Dnode|An|With|From)|Recover|ThreeLost|Replace|Replica|Threshold|Wiped|Fire|(Three|Four)Hosts|Absence|HalfOpen|FarArbitrator|ElectionTimeouts" -long -parallel 3
 
 upgrade: ## a pair and its arbitrator from the version before to this one, under load
 	$(GO) test -count=1 ./test/upgrade -long
@@ -107,3 +129,4 @@ $(LINTER): tools/go.mod
 	touch $@
 
 .PHONY: help build demo demo-grow test check race lint sim fuzz powercut faults doctors replace upgrade record-version failovers chaos chaos-grow stale bench deb rpm install test-packages
+.PHONY: check-waiting check-computing

@@ -79,7 +79,7 @@ func enterBuilt() (int, error) {
 		return 1, err
 	}
 	defer os.RemoveAll(dir)
-	build := exec.CommandContext(ctx, "go", "build", "-o", dir, module+"/cmd/...")
+	build := exec.CommandContext(ctx, "go", "build", "-trimpath", "-o", dir, module+"/cmd/...")
 	if out, err := build.CombinedOutput(); err != nil {
 		return 1, fmt.Errorf("build the programs: %w: %s", err, out)
 	}

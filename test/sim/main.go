@@ -23,7 +23,7 @@ func main() {
 	var o options
 	flag.Uint64Var(&o.from, "from", 1, "first `seed`")
 	flag.Uint64Var(&o.seeds, "seeds", 2000, "number of seeds")
-	flag.DurationVar(&o.budget, "for", 0, "run from a random seed for this long, after every seed that ever failed")
+	flag.DurationVar(&o.budget, "for", 0, "run from a random seed for this much CPU time in each process, after every seed that ever failed")
 	flag.StringVar(&o.only, "scenario", "", "run only this `name`, see -list")
 	flag.Uint64Var(&o.seed, "seed", 0, "run only this seed")
 	flag.BoolVar(&o.trace, "trace", false, "tell the one seed step by step")

@@ -12,6 +12,7 @@ import (
 	"runtime/debug"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 )
 
@@ -132,6 +133,16 @@ func runOne(o options) (err error) {
 // whenever the heap has doubled, as is usual, marks them over and over.
 const heapBytes = 128 << 20
 
+// cpuTime is what this process has used. A budget counts that, so a busy machine runs as many
+// seeds as an idle one.
+func cpuTime() time.Duration {
+	var u syscall.Rusage
+	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
+		panic(err) // it fails for wrong arguments only
+	}
+	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
+}
+
 // runRange runs seeds in this process.
 func runRange(o options) error {
 	debug.SetGCPercent(-1)
@@ -141,7 +152,7 @@ func runRange(o options) error {
 	var acks, reads, copied int
 	var gap time.Duration
 	for ; n < o.seeds; n++ {
-		if o.budget > 0 && time.Since(start) >= o.budget {
+		if o.budget > 0 && cpuTime() >= o.budget {
 			break
 		}
 		s, err := pick(o, o.from+n)
