@@ -101,7 +101,12 @@ func (s *state) putRows(b *batch, dir *directory, t *Table, v version, place obj
 		}
 	}
 	s.compactor.noteBlock(t, h)
-	key := appendBlockKey(b.key(), t.id, h.first, v, place, s.cfg.Cluster)
+	var key []byte
+	if h.stamped { // shipped: v is the newest of its versions
+		key = appendMergedKey(b.key(), t.id, h.first, uint64(place))
+	} else {
+		key = appendBlockKey(b.key(), t.id, h.first, v, place, s.cfg.Cluster)
+	}
 	return putBlock(b.set, dir, key, block, h, t.Schema().at(h.schema), v.stamp)
 }
 

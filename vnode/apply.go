@@ -14,6 +14,7 @@ import (
 type outcome struct {
 	result Result
 	fault  fault
+	place  objectID // of a shipment of tables
 }
 
 // applier carries one call of Apply.
@@ -34,6 +35,8 @@ type applier struct {
 // []outcome, one for each of its statements.
 func (v *Vnode) Apply(entries []consensus.Entry) ([]any, error) {
 	s := v.current.Load() // Install and Close are not called while it runs
+	s.applying.Lock()
+	defer s.applying.Unlock()
 	a := applier{state: s, b: newBatch(s.db), at: s.position()}
 	defer func() { a.b.discard() }()
 	results := make([]any, len(entries))
@@ -141,7 +144,7 @@ func (a *applier) entry(e consensus.Entry) ([]outcome, error) {
 		a.me = version{stamp: a.head.first + hlc.Stamp(i), origin: a.head.origin}
 		if !who.IsZero() {
 			if r, ok := a.state.dedup.Seen(who, dedup.Place(a.pos), a.head.dedupFrom); ok {
-				outcomes[i] = outcome{r.result(), r.fault}
+				outcomes[i] = outcome{result: r.result(), fault: r.fault}
 				continue
 			}
 		}
@@ -150,7 +153,7 @@ func (a *applier) entry(e consensus.Entry) ([]outcome, error) {
 			return nil, fmt.Errorf("statement %d: %w", i, err)
 		}
 		outcomes[i] = out
-		if !who.IsZero() && !known {
+		if !who.IsZero() && !known && out.fault != faultSealed { // that one comes again
 			a.record(place, who, out)
 		}
 	}
@@ -170,6 +173,9 @@ func (a *applier) entry(e consensus.Entry) ([]outcome, error) {
 
 // places is how many places in the log a statement takes.
 func places(kind opKind, body []byte) objectID {
+	if kind == opAdoptRows {
+		return 1 + objectID(len(body)) // more than it has blocks
+	}
 	if kind != opInsert {
 		return 1
 	}
@@ -207,16 +213,29 @@ func (a *applier) forgetIDs() error {
 // an outcome; an error means that the entry is not what this version writes.
 func (a *applier) statement(kind opKind, body []byte) (outcome, error) {
 	d := decoder{src: body}
-	if kind == opInsert {
-		return a.insert(&d)
-	}
-	if kind.barrier() && a.head.count > 1 {
+	switch {
+	case kind.barrier() && a.head.count > 1:
 		return outcome{}, corruptf("statement of kind %d is not alone in its entry", kind)
+	case kind == opSeal:
+		return a.seal(&d)
+	case a.state.split.Load().sealed:
+		return outcome{fault: faultSealed}, nil
+	case kind == opInsert:
+		return a.insert(&d)
+	case kind == opAdoptTables:
+		return a.adoptTables(&d)
+	case kind == opAdoptRows:
+		return a.adoptRows(&d)
 	}
 	op := d.op(kind)
 	if err := d.end(); err != nil {
 		return outcome{}, err
 	}
+	return a.op(op)
+}
+
+// op carries out a statement about tables, or a note.
+func (a *applier) op(op Op) (outcome, error) {
 	switch op := op.(type) {
 	case CreateStable:
 		return a.once(op.Numbered, func() (outcome, error) { return a.createStable(op) })

@@ -114,5 +114,6 @@ func (a *applier) block(t *Table, in *insertTable, block []byte) (rows int, err 
 		v, place = in.own, a.pos
 		a.at.stamp = max(a.at.stamp, v.stamp)
 	}
+	a.state.changes.note(t.id, Range{From: h.first, To: h.last + 1}, v.stamp)
 	return h.rows, a.state.putRows(a.b, &a.dir, t, v, place, block, &h)
 }

@@ -169,6 +169,7 @@ func (a *applier) copyBlocks(from, to *Table) error {
 			return err
 		}
 		a.state.compactor.noteBlock(to, &h)
+		a.state.changes.note(to.id, Range{From: h.first, To: h.last + 1}, 0)
 		copied := append(appendObjectKey(nil, keyBlock, to.id), key[tableKeyBytes:]...)
 		if apart := valuesKey(key, record); apart != nil {
 			item, err := txn.Get(apart)

@@ -15,7 +15,8 @@ import (
 
 // A replay may meet the effects of later entries. It copes because a table has its name
 // for one stretch of the log (tombstone). The trash breaks that rule, so a statement about
-// it is a barrier: it is alone in its entry, and the store is synced before and after.
+// it is a barrier: it is alone in its entry, and the store is synced before and after. So is
+// one that changes the splitState.
 //
 //	sync ──▶ steps that may be repeated ──▶ one transaction: last step, keyBarrier ──▶ sync
 //
@@ -24,7 +25,9 @@ import (
 // over those of a later entry.
 
 // barrier reports whether statements of this kind are barriers.
-func (k opKind) barrier() bool { return k == opTrash || k == opUndrop || k == opPurge }
+func (k opKind) barrier() bool {
+	return k == opTrash || k == opUndrop || k == opPurge || k == opSeal || k == opAdoptTables
+}
 
 // isBarrier reports whether an encoded statement is one.
 func isBarrier(statement []byte) bool {

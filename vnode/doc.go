@@ -38,11 +38,11 @@
 // transaction of one Badger store, and a reader sees both as of one moment. What the
 // first part asks of the second is this:
 //
-//	putRows               apply_rows.go: an insert stores a block
+//	putRows               apply_rows.go: an insert stores a block; apply_adopt.go: a shipment does
 //	compactor.drop        apply_tables.go: the rows of a dropped table may go
 //	copyBlocks            apply_trash.go: an undropped table gets the rows of its namesake
 //	compactor.obsolete    state.go: a checkpoint forgets tables of which nothing is left
 //	syncStore             state.go: a checkpoint makes everything last
-//	newScan, newReader    digest.go, export.go: the rows of one moment, in order
+//	newScan, newReader    digest.go, export.go: the rows of one moment, in order; a split reads by Export.runs
 //	pieceReader, loader   snapshot.go, copy.go: a store is read, and made, record by record
 package vnode

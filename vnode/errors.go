@@ -36,6 +36,11 @@ var (
 	// ErrReplaced means that the replica's state was replaced by a copy of another
 	// one's while it was read. Repeat it; it is an ErrReplaying.
 	ErrReplaced = fmt.Errorf("state was replaced while it was read: %w", ErrReplaying)
+	// ErrSuperseded means that the vgroup was split: the statement is for its successors.
+	ErrSuperseded = errors.New("the database has new vgroups")
+	// ErrSealed means that it is about to be. Repeat the statement here, under the same ID.
+	ErrSealed       = errors.New("the database is switching to new vgroups: see SHOW TRANSACTIONS")
+	errLateShipment = errors.New("shipment was overtaken by a later one")
 	// ErrCorrupt means that stored or received bytes are not what this version
 	// writes.
 	ErrCorrupt = errors.New("corrupt data")
@@ -64,6 +69,8 @@ const (
 	faultNotInTrash
 	faultStableInTrash
 	faultNameTaken
+	faultSealed
+	faultLateShipment
 )
 
 var faultErrors = [...]error{
@@ -80,6 +87,8 @@ var faultErrors = [...]error{
 	faultNotInTrash:    ErrNotInTrash,
 	faultStableInTrash: ErrStableInTrash,
 	faultNameTaken:     ErrNameTaken,
+	faultSealed:        ErrSealed,
+	faultLateShipment:  errLateShipment,
 }
 
 // err is the error that a caller sees, nil for faultNone.

@@ -22,6 +22,7 @@ const (
 	keyNote       = 'n' // key: a note
 	keyCheckpoint = 'm' // up to where everything survives a power cut
 	keyDedup      = 'r' // index: the statement ids of an entry (R46)
+	keySplit      = 's' // the seal, and the last shipment (see seal.go)
 	keySpan       = 'w' // table, class: there may be a block of this length
 	keyDropped    = 'x' // id: a dropped object whose blocks may still be there
 )

@@ -36,6 +36,11 @@ type state struct {
 	barrierEdges atomic.Uint64 // counts begins and ends of barriers: odd while one is applied
 	compactor    *compactor
 
+	// applying is held by Apply, and for a moment by who needs catalog and store as of one entry.
+	applying sync.Mutex
+	changes  changes                    // guarded by applying
+	split    atomic.Pointer[splitState] // written by Apply
+
 	// applied is written by Apply, and read by everybody.
 	applied  atomic.Pointer[position]
 	replayed atomic.Uint64 // last index that Apply has put into the store since it was opened
@@ -106,6 +111,11 @@ func (s *state) load() error {
 	if err := s.loadBarrier(txn, checkpointed); err != nil {
 		return err
 	}
+	split, err := loadSplit(txn)
+	if err != nil {
+		return err
+	}
+	s.split.Store(split)
 	var rest []objectID
 	if s.catalog, rest, err = loadCatalog(txn); err != nil {
 		return err

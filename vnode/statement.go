@@ -183,6 +183,10 @@ const (
 	opTrash        opKind = 11
 	opUndrop       opKind = 12
 	opPurge        opKind = 13
+	// Those of a split, which are no Op.
+	opSeal        opKind = 14
+	opAdoptTables opKind = 15
+	opAdoptRows   opKind = 16
 )
 
 func (CreateStable) kind() opKind { return opCreateStable }

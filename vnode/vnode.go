@@ -77,7 +77,7 @@ func (c Config) Check() error {
 // takes the place of the old one as a whole: a reader goes on with the one that
 // it began with until that ends, and fails then.
 //
-// Lock order: none of the locks below it is held while another is taken.
+// Lock order: state.applying first; no other lock below it is held while another is taken.
 type Vnode struct {
 	cfg     Config
 	rep     Replicator
@@ -88,6 +88,10 @@ type Vnode struct {
 
 	current      atomic.Pointer[state] // replaced by Install
 	appliedBytes atomic.Uint64         // written by Apply
+
+	leads      atomic.Uint64 // the term; zero: it does not
+	shipments  atomic.Uint64 // counts those of all Shippers
+	superseded atomic.Bool
 
 	stop    context.CancelFunc // ends what runs for this replica
 	stopped context.Context
@@ -183,10 +187,8 @@ func (v *Vnode) runCompactor(ctx context.Context) {
 	}
 }
 
-// Read returns once this replica has applied everything that was acknowledged
-// before the call (a linearizable read); then Scan, Aggregate and the catalog
-// show it. It fails with consensus.NotLeaderError on a host that does not lead.
-func (v *Vnode) Read(ctx context.Context) error {
+// ReadOn is Read for who goes on with what a Read has begun: a seal does not stop it.
+func (v *Vnode) ReadOn(ctx context.Context) error {
 	if err := v.rep.Read(ctx, v.cfg.Group); err != nil {
 		return fmt.Errorf("read group %d: %w", v.cfg.Group, err)
 	}
@@ -214,7 +216,11 @@ func (v *Vnode) overtake(index id.Index) error {
 }
 
 // LeaderChanged implements consensus.StateMachine.
-func (v *Vnode) LeaderChanged(_ id.Term, leader id.UUID, self bool) {
+func (v *Vnode) LeaderChanged(term id.Term, leader id.UUID, self bool) {
+	if !self {
+		term = 0
+	}
+	v.leads.Store(uint64(term))
 	v.batcher.leaderChanged(leader, self)
 }
 
@@ -229,7 +235,7 @@ func (v *Vnode) Close() error {
 	v.mu.closed = true
 	v.mu.Unlock()
 	v.stop()
-	v.batcher.leaderChanged(id.UUID{}, false)
+	v.LeaderChanged(0, id.UUID{}, false)
 	last := v.current.Load()
 	last.end(ErrClosed)
 	v.runs.Wait()

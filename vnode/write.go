@@ -23,6 +23,12 @@ func (v *Vnode) Write(ctx context.Context, s Statement) (Result, error) {
 	if err := v.batcher.notLeader(); err != nil {
 		return Result{}, err
 	}
+	if v.superseded.Load() {
+		return v.earlier(ctx, s.ID, ErrSuperseded)
+	}
+	if v.Sealed() != 0 {
+		return Result{}, ErrSealed
+	}
 	body, err := v.prepare(s.Op)
 	if errors.Is(err, ErrSchemaChanged) {
 		return v.earlier(ctx, s.ID, err)
@@ -42,12 +48,12 @@ func (v *Vnode) Write(ctx context.Context, s Statement) (Result, error) {
 }
 
 // earlier is what became of a statement that is refused with err: it may be a
-// repetition, and the table was altered since it was carried out.
+// repetition, and the table was altered, or the group superseded, since it was carried out.
 func (v *Vnode) earlier(ctx context.Context, who StatementID, err error) (Result, error) {
 	if who.IsZero() {
 		return Result{}, err
 	}
-	if behind := v.Read(ctx); behind != nil {
+	if behind := v.ReadOn(ctx); behind != nil {
 		return Result{}, behind
 	}
 	if first, ok := v.Outcome(who); ok {

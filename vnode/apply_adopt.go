@@ -1,0 +1,133 @@
+package vnode
+
+import "cmp"
+
+// What shipments do to the successor of a vgroup that is split.
+//
+// Invariant: no shipment is applied once the successor serves clients. It takes over only
+// in a round that a shipment has closed, and that round is the last.
+
+// admits reports whether a shipment was not overtaken.
+func (s *splitState) admits(t ticket) bool { return t.round > s.closed && !t.before(s.last) }
+
+// adoptTables is a barrier, and one transaction. The objects that it adds take the places
+// behind its own, which is its outcome.
+func (a *applier) adoptTables(d *decoder) (outcome, error) {
+	in, added := d.tablesShipment()
+	if err := d.end(); err != nil {
+		return outcome{}, err
+	}
+	s := *a.state.split.Load()
+	switch {
+	case in.ticket == s.last: // a repetition
+		return outcome{place: s.place}, nil
+	case !s.admits(in.ticket):
+		return outcome{fault: faultLateShipment}, nil
+	}
+	for _, of := range in.remove {
+		if err := a.removeAdopted(of); err != nil {
+			return outcome{}, err
+		}
+	}
+	stables := a.state.catalog.stablesByID()
+	for i := range added {
+		if o := &added[i]; o.kind == objectChild && stables[o.stable] == nil {
+			return outcome{fault: faultNoStable}, nil
+		} else if err := a.adopt(a.pos+1+objectID(i), o, stables[o.stable]); err != nil {
+			return outcome{}, err
+		}
+	}
+	// Later writes win over all that the sender has, and rows are as old as they are there.
+	a.at.stamp, a.at.aged = max(a.at.stamp, in.stamp), cmp.Or(in.aged, a.at.aged)
+	if s.last, s.place = in.ticket, a.pos; in.closes {
+		s.closed = in.round
+	}
+	return outcome{place: a.pos}, a.putSplit(s)
+}
+
+// removeAdopted ends an object, whether it is live or in the trash.
+func (a *applier) removeAdopted(of objectID) error {
+	c := a.state.catalog
+	gone := &Trashed{Table: c.stored(of), place: a.pos}
+	if gone.Table == nil {
+		if gone.Stable = c.stablesByID()[of]; gone.Stable == nil {
+			return nil // with its super table
+		}
+		gone.Name = gone.Stable.Name
+	}
+	c.addTrashed(gone)
+	return a.purgeTrashed(gone)
+}
+
+// adopt adds an object as its record has it.
+func (a *applier) adopt(as objectID, o *object, under *Stable) error {
+	if o.values.set = as; o.schema != nil {
+		o.schema.changed = as
+	}
+	c, t := a.state.catalog, &Trashed{Name: o.name, Grace: o.grace, place: as}
+	if o.kind == objectStable {
+		t.Stable = newStable(as, o)
+	} else {
+		t.Table = newTable(as, o, under)
+	}
+	switch {
+	case o.trashed != 0:
+		return a.putTrashed(t)
+	case t.Stable != nil:
+		c.addStable(t.Stable)
+		return a.putObject(as, appendStable(nil, t.Stable))
+	}
+	c.addBeneath(t.Table)
+	return a.putObject(as, appendTable(nil, t.Table))
+}
+
+// addBeneath adds a table, hidden if its super table is in the trash.
+func (c *catalog) addBeneath(t *Table) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.trash[t.under()] != nil {
+		c.hideLocked(t)
+	} else {
+		c.addTableLocked(t)
+	}
+}
+
+// stablesByID is all super tables, also those in the trash.
+func (c *catalog) stablesByID() map[objectID]*Stable {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	all := make(map[objectID]*Stable, len(c.stables))
+	for _, s := range c.stables {
+		all[s.id] = s
+	}
+	for of, t := range c.trash {
+		if t.Stable != nil {
+			all[of] = t.Stable
+		}
+	}
+	return all
+}
+
+// adoptRows stores blocks whose rows keep their versions: to do it twice changes nothing.
+func (a *applier) adoptRows(d *decoder) (out outcome, err error) {
+	ticket, blocks := d.rowsShipment()
+	if err := d.end(); err != nil {
+		return out, err
+	}
+	if !a.state.split.Load().admits(ticket) {
+		return outcome{fault: faultLateShipment}, nil
+	}
+	for i := range blocks {
+		a.pos++ // an undrop may join the blocks of two tables: their keys must differ
+		b := &blocks[i]
+		t := a.state.catalog.stored(b.table)
+		if t == nil || b.head.schema > t.Schema().Version {
+			out.fault = faultNoTable // a replay, in which a client has dropped it since, goes on
+			continue
+		}
+		if err := a.state.putRows(a.b, &a.dir, t, b.newest, a.pos, b.block, &b.head); err != nil {
+			return out, err
+		}
+	}
+	return out, nil
+}

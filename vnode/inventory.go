@@ -1,0 +1,225 @@
+package vnode
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"hash"
+	"slices"
+)
+
+// What a vgroup that is split and its successor compare: items, and stretches of rows.
+
+// item is a table or super table as of one moment, live or in the trash. Whatever changes
+// about it, but for its rows, makes it another item, which is shipped anew.
+type item struct {
+	table       *Table  // nil: it is the super table itself
+	stable      *Stable // nil: a plain table
+	schema      *Schema
+	tags        *tagValues
+	drop, under *Trashed // the drops of table and of stable
+}
+
+// items lists the catalog in no order. The caller holds state.applying.
+func (c *catalog) items() []item {
+	stables := c.stablesByID()
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	list := make([]item, 0, len(stables)+len(c.byID)+len(c.hidden))
+	for of, s := range stables {
+		list = append(list, item{stable: s, schema: s.Schema(), under: c.trash[of]})
+	}
+	for _, tables := range []map[objectID]*Table{c.byID, c.hidden} {
+		for of, t := range tables {
+			list = append(list, item{t, t.Stable, t.Schema(), t.tags.Load(), c.trash[of], c.trash[t.under()]})
+		}
+	}
+	return list
+}
+
+func (it item) id() objectID {
+	if it.table == nil {
+		return it.stable.id
+	}
+	return it.table.id
+}
+
+// parent is the item of a child's super table.
+func (it item) parent() item { return item{stable: it.stable, schema: it.schema, under: it.under} }
+
+// trashed is the item's own drop, or nil.
+func (it item) trashed() *Trashed {
+	if it.table == nil {
+		return it.under
+	}
+	return it.drop
+}
+
+// sortItems orders items by age, and those in the trash by their drops.
+func sortItems(list []item) {
+	place := func(it item) objectID {
+		if t := it.trashed(); t != nil {
+			return t.place
+		}
+		return it.id()
+	}
+	slices.SortFunc(list, func(a, b item) int { return cmp.Compare(place(a), place(b)) })
+}
+
+// record is that of the item without places in this log. A child names parent as its super table.
+func (it item) record(parent objectID) []byte {
+	schema := *it.schema
+	schema.changed = 0
+	t := Trashed{place: 1}
+	if it.table == nil {
+		t.Stable = &Stable{Name: it.stable.Name, Tags: it.stable.Tags, Created: it.stable.Created}
+		t.Stable.schema.Store(&schema)
+	} else {
+		t.Table = &Table{Name: it.table.Name, Created: it.table.Created}
+		if t.Table.schema.Store(&schema); it.stable != nil {
+			t.Table.Stable = &Stable{id: parent}
+			t.Table.tags.Store(&tagValues{values: it.tags.values})
+		}
+	}
+	switch drop := it.trashed(); {
+	case drop != nil:
+		t.Grace = drop.Grace
+		return t.record()
+	case t.Table != nil:
+		return appendTable(nil, t.Table)
+	}
+	return appendStable(nil, t.Stable)
+}
+
+// fingerprint is the start of a SHA-256.
+type fingerprint [16]byte
+
+// fingerprint is the same for an item and for what a successor has made of it. Namesakes
+// differ in the stamp of their creation.
+func (it item) fingerprint() fingerprint {
+	record := it.record(0)
+	if it.table != nil && it.stable != nil {
+		record = append(record, it.parent().record(0)...)
+	}
+	sum := sha256.Sum256(record)
+	return fingerprint(sum[:])
+}
+
+// frozen is the item's table for a reader, with the columns of the item's moment.
+func (it item) frozen() *Table {
+	t := &Table{Name: it.table.Name, id: it.table.id, span: it.table.span}
+	t.schema.Store(it.schema)
+	return t
+}
+
+// stretch sums up neighbouring rows of a table by their times and versions. A version names
+// one write, so the values need not be read.
+type stretch struct {
+	Range
+	rows int
+	hash hash.Hash
+	buf  []byte
+}
+
+func newStretch() *stretch { return &stretch{hash: sha256.New()} }
+
+func (s *stretch) add(r run) error {
+	times := r.block.rows.Timestamps
+	if s.rows == 0 {
+		s.From = times[r.lo]
+	}
+	s.To, s.rows, s.buf = times[r.hi-1]+1, s.rows+r.hi-r.lo, s.buf[:0]
+	for row := r.lo; row < r.hi; row++ {
+		v := r.block.version(row)
+		for _, n := range [...]uint64{uint64(times[row]), uint64(v.stamp), uint64(v.origin)} {
+			s.buf = binary.BigEndian.AppendUint64(s.buf, n)
+		}
+	}
+	_, err := s.hash.Write(s.buf)
+	return err
+}
+
+// end gives the sum, and begins another stretch.
+func (s *stretch) end() fingerprint {
+	defer s.hash.Reset()
+	s.rows = 0
+	return fingerprint(s.hash.Sum(nil))
+}
+
+// Adopt answers a request of a Shipper, on the host that leads the successor. A request may
+// be repeated.
+func (v *Vnode) Adopt(ctx context.Context, request []byte) ([]byte, error) {
+	d := decoder{src: request}
+	kind := opKind(d.byte())
+	body := d.src
+	switch kind { // what Apply can't read must not get into the log
+	case askObjects, askRows:
+		return v.answer(ctx, kind, &d)
+	case opAdoptTables:
+		d.tablesShipment()
+	case opAdoptRows:
+		d.rowsShipment()
+	default:
+		d.fail("unknown request of a split")
+	}
+	if len(body) > MaxStatementBytes {
+		d.stop(ErrTooLarge)
+	}
+	if err := d.end(); err != nil {
+		return nil, err
+	}
+	out, err := v.propose(ctx, kind, body)
+	return binary.AppendUvarint(nil, uint64(out.place)), err
+}
+
+func (v *Vnode) answer(ctx context.Context, question opKind, d *decoder) ([]byte, error) {
+	if err := v.ReadOn(ctx); err != nil {
+		return nil, err
+	}
+	s, err := v.enter()
+	if err != nil {
+		return nil, err
+	}
+	defer s.leave()
+	if question == askObjects {
+		return s.listItems(objectID(d.uvarint())), d.end()
+	}
+	return s.compareRows(ctx, d)
+}
+
+// listedItems bounds one answer to askObjects: some 1.5 MB.
+const listedItems = 1 << 16
+
+// listItems gives id and fingerprint of the next items after one.
+func (s *state) listItems(after objectID) (answer []byte) {
+	s.applying.Lock()
+	list := s.catalog.items()
+	s.applying.Unlock()
+	list = slices.DeleteFunc(list, func(it item) bool { return it.id() <= after })
+	slices.SortFunc(list, func(a, b item) int { return cmp.Compare(a.id(), b.id()) })
+	for _, it := range list[:min(len(list), listedItems)] {
+		sum := it.fingerprint()
+		answer = append(binary.AppendUvarint(answer, uint64(it.id())), sum[:]...)
+	}
+	return answer
+}
+
+// compareRows gives a byte for each stretch: 1 if this replica has the same rows there.
+func (s *state) compareRows(ctx context.Context, d *decoder) (answer []byte, err error) {
+	e := &Export{txn: s.db.NewTransaction(false), local: s.cfg.Cluster}
+	defer e.txn.Discard()
+	defer e.close()
+	here := newStretch()
+	for len(d.src) > 0 {
+		t, span, want := s.catalog.stored(objectID(d.uvarint())), Range{From: d.varint(), To: d.varint()}, d.take(len(fingerprint{}))
+		if d.err != nil || t == nil {
+			return nil, cmp.Or(d.err, ErrNoTable)
+		}
+		if err := e.runs(ctx, t, span, false, here.add); err != nil {
+			return nil, err
+		}
+		answer = appendBool(answer, here.end() == fingerprint(want))
+	}
+	return answer, nil
+}

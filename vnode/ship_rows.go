@@ -1,0 +1,197 @@
+package vnode
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+)
+
+// cargo carries the rows of one pass to one successor.
+type cargo struct {
+	to     *successor
+	moment *moment
+	from   *Export
+	batch  exportBatch
+	enc    encoder
+	blocks []byte // of the next shipment
+	count  int    // how many these are
+	work   int    // bytes since the last pause
+}
+
+const (
+	// pauseBytes is how much work is done between two pauses: about a millisecond's worth.
+	pauseBytes = 32 << 10
+	// shippedCost is how much more than its reading a byte counts that is shipped: it is
+	// packed again, and goes through a log.
+	shippedCost = 2
+	// stretchRows is about how many rows are sent again if one of them is missing.
+	stretchRows = blockRows
+)
+
+func (s *successor) newCargo(m *moment) *cargo {
+	kept := Range{}.whole()
+	kept.From = s.v.cfg.oldest(m.aged)
+	return &cargo{to: s, moment: m, from: &Export{txn: m.txn, local: s.v.cfg.Cluster, span: kept}}
+}
+
+// pause gives way to writes after so much work.
+func (c *cargo) pause(ctx context.Context, bytes int) error {
+	if c.work += bytes; c.work < pauseBytes {
+		return nil
+	}
+	bytes, c.work = c.work, 0
+	return c.to.route.Pace(ctx, bytes)
+}
+
+// load ships the rows of a table that a change covers.
+func (c *cargo) load(ctx context.Context, it item, x *changed) error {
+	t := it.frozen()
+	c.batch.begin(t)
+	c.batch.take = func(_ *Table, rows *VersionedRows) error { return c.pack(ctx, it, rows) }
+	for _, span := range x.spans {
+		if span.From = max(span.From, c.from.span.From); span.From >= span.To {
+			continue
+		}
+		err := c.from.runs(ctx, t, span, true, func(r run) error {
+			if err := c.addChanged(r, x); err != nil {
+				return err
+			}
+			return c.pause(ctx, surveyCost(r))
+		})
+		if err != nil {
+			return fmt.Errorf("ship rows: %w", err)
+		}
+	}
+	return c.batch.flush()
+}
+
+// addChanged adds the rows of a run that are not older than a change.
+func (c *cargo) addChanged(r run, x *changed) error {
+	for row, end := r.lo, r.hi; row <= end; row++ {
+		if row == end || r.block.version(row).stamp < x.oldest {
+			if err := c.batch.add(run{block: r.block, lo: r.lo, hi: row}); err != nil {
+				return err
+			}
+			r.lo = row + 1
+		}
+	}
+	return nil
+}
+
+// pack makes blocks of rows, and sends the shipments that they fill.
+func (c *cargo) pack(ctx context.Context, it item, rows *VersionedRows) error {
+	splits := c.to.v.cfg.splits(rows.Rows, len(rows.Rows.Columns))
+	for i, to := range splits[1:] {
+		newest, own := rows.versions(splits[i], to)
+		c.enc.block = c.enc.appendBlock(c.enc.block[:0], rows.Rows, splits[i], to, it.schema.Version, own)
+		b := shippedBlock{table: c.to.has[it], newest: newest, block: c.enc.block}
+		if c.blocks, c.count = b.append(c.blocks), c.count+1; len(c.blocks) < shipmentBytes && c.count < shipmentItems {
+			continue
+		}
+		if err := c.send(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// versions is the newest version of some rows, and that of each unless all have the same.
+func (r *VersionedRows) versions(from, to int) (newest version, own *rowStamps) {
+	newest, own = version{r.Stamps[from], r.Origins[from]}, &rowStamps{}
+	same := true
+	for i := from; i < to; i++ {
+		v := version{r.Stamps[i], r.Origins[i]}
+		if same = same && v == newest; v.above(newest) {
+			newest = v
+		}
+		own.stamps, own.origins = append(own.stamps, int64(v.stamp)), append(own.origins, int64(v.origin))
+	}
+	if same {
+		return newest, nil
+	}
+	return newest, own
+}
+
+// send ships the blocks that are packed.
+func (c *cargo) send(ctx context.Context) error {
+	if c.count == 0 {
+		return nil
+	}
+	request := append(c.to.ticket(c.moment).append([]byte{byte(opAdoptRows)}), c.blocks...)
+	c.blocks, c.count = c.blocks[:0], 0
+	if _, err := c.to.route.Send(ctx, c.to.number, request); err != nil {
+		return err
+	}
+	c.to.bytes.Add(int64(len(request)))
+	return c.pause(ctx, shippedCost*len(request))
+}
+
+// comparison carries one survey.
+type comparison struct {
+	to      *successor
+	lacking changes
+
+	// The next question:
+	body   []byte
+	tables []objectID
+	spans  []Range
+	rows   int
+}
+
+// survey finds the rows that the successor lacks in the tables that it has. It has none too many:
+// a table loses rows only by KEEP.
+func (c *cargo) survey(ctx context.Context, tables []item) (changes, error) {
+	x, s := &comparison{to: c.to, lacking: changes{}}, newStretch()
+	sortItems(tables) // as they lie in the store
+	for _, it := range tables {
+		if c.to.has[it] == 0 {
+			continue
+		}
+		err := c.from.runs(ctx, it.frozen(), c.from.span, false, func(r run) error {
+			if s.rows >= stretchRows {
+				if err := x.add(ctx, it, s); err != nil {
+					return err
+				}
+			}
+			if err := s.add(r); err != nil {
+				return err
+			}
+			return c.pause(ctx, surveyCost(r))
+		})
+		if err == nil && s.rows > 0 {
+			err = x.add(ctx, it, s)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("compare rows: %w", err)
+		}
+	}
+	return x.lacking, x.ask(ctx)
+}
+
+// add ends a stretch, and puts it into the next question.
+func (x *comparison) add(ctx context.Context, it item, s *stretch) error {
+	x.tables, x.spans, x.rows = append(x.tables, it.id()), append(x.spans, s.Range), x.rows+s.rows
+	x.body = binary.AppendVarint(binary.AppendVarint(binary.AppendUvarint(x.body, uint64(x.to.has[it])), s.From), s.To)
+	sum := s.end()
+	if x.body = append(x.body, sum[:]...); len(x.spans) < shipmentItems && x.rows < surveyRows {
+		return nil
+	}
+	return x.ask(ctx)
+}
+
+func (x *comparison) ask(ctx context.Context) error {
+	same, err := x.to.route.Send(ctx, x.to.number, append([]byte{askRows}, x.body...))
+	if err != nil {
+		return err
+	}
+	if len(same) != len(x.spans) {
+		return corruptf("%d answers about %d stretches", len(same), len(x.spans))
+	}
+	for i, span := range x.spans {
+		if same[i] == 0 {
+			x.lacking.note(x.tables[i], span, 0)
+		}
+	}
+	*x = comparison{to: x.to, lacking: x.lacking}
+	return nil
+}

@@ -1,0 +1,309 @@
+package vnode
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/internal/golden"
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+)
+
+// splitting is a vgroup with its successors, over a wire that delivers everything twice.
+type splitting struct {
+	old  *Vnode
+	log  *testLog
+	next []*Vnode
+	logs []*testLog
+
+	mu       sync.Mutex
+	requests [][][]byte // by successor, lost ones too
+	breaks   int        // the wire loses the request that brings this to zero
+}
+
+var errWire = errors.New("wire is broken")
+
+func newSplitting(t testing.TB, successors int) *splitting {
+	s := &splitting{requests: make([][][]byte, successors)}
+	s.old, s.log = leader(t, testConfig(t.TempDir()))
+	for range successors {
+		v, l := leader(t, testConfig(t.TempDir()))
+		s.next, s.logs = append(s.next, v), append(s.logs, l)
+	}
+	return s
+}
+
+func (s *splitting) of(table string) int { return int(table[len(table)-1]) % len(s.next) }
+
+func (s *splitting) shipper() *Shipper {
+	return s.old.NewShipper(Route{Successors: len(s.next), Of: s.of, Send: s.send, Pace: func(context.Context, int) error { return nil }})
+}
+
+func (s *splitting) send(ctx context.Context, to int, request []byte) ([]byte, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.requests[to] = append(s.requests[to], request)
+	if s.breaks--; s.breaks == 0 {
+		return nil, errWire
+	}
+	ctx = context.WithoutCancel(ctx)
+	if _, err := s.next[to].Adopt(ctx, request); err != nil {
+		return nil, err
+	}
+	return s.next[to].Adopt(ctx, request)
+}
+
+// echo delivers an old request to each successor.
+func (s *splitting) echo(ctx context.Context, rng *rand.Rand) {
+	for to, list := range s.requests {
+		if len(list) > 0 {
+			_, _ = s.next[to].Adopt(ctx, list[rng.IntN(len(list))])
+		}
+	}
+}
+
+func (s *splitting) finish(t testing.TB, x *Shipper, round uint64) {
+	t.Helper()
+	if err := s.old.Seal(t.Context(), round); err != nil {
+		t.Fatal(err)
+	}
+	if final, err := x.Pass(t.Context(), round); !final {
+		t.Fatalf("the pass under the seal is not final: %v", err)
+	}
+}
+
+// holdings is all that some replicas have, the trash included: rows with their versions by table.
+func holdings(t *testing.T, replicas ...*Vnode) map[string]string {
+	t.Helper()
+	all := map[string]string{}
+	for _, v := range replicas {
+		s := v.current.Load()
+		e := &Export{txn: s.db.NewTransaction(false), local: testCluster}
+		for _, it := range s.catalog.items() {
+			name, rows := fmt.Sprintf("%q", it.record(0)), []byte{}
+			if it.table != nil {
+				rows = fmt.Append(rows, v.Table(it.table.Name) == it.table)
+				err := e.runs(t.Context(), it.table, Range{}.whole(), true, func(r run) error {
+					for i := r.lo; i < r.hi; i++ {
+						rows = fmt.Append(rows, r.block.rows.Timestamps[i], r.block.version(i))
+						for c := range r.block.rows.Columns {
+							rows = append(rows, valueText(r.block.rows.Columns[c].Value(i))...)
+						}
+					}
+					return nil
+				})
+				if err != nil {
+					t.Fatal(err)
+				}
+			}
+			all[name] += string(rows)
+		}
+		e.close()
+		e.txn.Discard()
+	}
+	return all
+}
+
+// Random statements go on between passes, while the wire breaks, masters change and old requests
+// arrive. With one successor the model goes on there, so its trash is tried, too.
+func TestShippingModel(t *testing.T) {
+	for seed := *firstSeed; seed < *firstSeed+*seeds/3; seed++ {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			t.Parallel()
+			s := newSplitting(t, 1+int(seed%2))
+			g, x := newGenerator(t, seed, s.old), s.shipper()
+			for range 12 {
+				s.breaks = g.rng.IntN(16)
+				if _, err := x.Pass(t.Context(), 1); errors.Is(err, errWire) {
+					x.Close()
+					s.old.LeaderChanged(s.old.Leads()+id.Term(g.rng.IntN(2)), id.UUID{1}, true)
+					x = s.shipper()
+				} else if err != nil || !maps.Equal(holdings(t, s.next...), holdings(t, s.old)) {
+					t.Fatalf("after a pass the successors differ: %v", err)
+				}
+				for range 20 {
+					g.stepTrash()
+				}
+				mergeAll(t, s.old)
+				s.echo(t.Context(), g.rng)
+			}
+			s.breaks = 0
+			s.finish(t, x, 2)
+			if !maps.Equal(holdings(t, s.next...), holdings(t, s.old)) {
+				t.Fatal("in the end the successors differ")
+			}
+			if len(s.next) > 1 {
+				return
+			}
+			g.v = s.next[0]
+			for range 60 {
+				g.stepTrash()
+			}
+			s.echo(t.Context(), g.rng)
+			g.check(g.v)
+			testHole(t, g, s.logs[0].entries, mustDigest(t, g.v))
+		})
+	}
+}
+
+func insertInto(table string, triples ...float64) Insert {
+	return Insert{Tables: []TableRows{{Table: table, Rows: numbers(triples...)}}}
+}
+
+func createSensor(name string) Op {
+	return CreateTable{Name: name, Columns: tableColumns(sensorColumns...)}
+}
+
+// Another master sends only what is missing, and the pass under the seal reads only what is new.
+func TestShippingGoesOn(t *testing.T) {
+	s, rng := newSplitting(t, 1), rand.New(rand.NewPCG(1, 1))
+	write(t, s.old, createSensor("t"))
+	for block := range 25 {
+		var triples []float64
+		for row := range blockRows {
+			triples = append(triples, float64(block*blockRows+row), rng.Float64(), 1)
+		}
+		write(t, s.old, insertInto("t", triples...))
+	}
+	first, second := s.shipper(), s.shipper()
+	s.breaks = 9
+	if _, err := first.Pass(t.Context(), 1); !errors.Is(err, errWire) {
+		t.Fatal(err)
+	}
+	first.Close()
+	if _, err := second.Pass(t.Context(), 1); err != nil {
+		t.Fatal(err)
+	}
+	if before, after := first.bytes.Load(), second.bytes.Load(); after == 0 || after > before/2 {
+		t.Errorf("%d bytes were sent before the break, and %d after it", before, after)
+	}
+	write(t, s.old, insertInto("t", 0, 1, 2))
+	write(t, s.old, insertInto("t", 1e6, 1, 2))
+	second.route.Pace = func(context.Context, int) error { return errors.New("it reads old rows") }
+	s.finish(t, second, 2)
+	if got, want := mustDigest(t, s.next[0]), mustDigest(t, s.old); got.Sum != want.Sum {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+}
+
+// What clients write to a successor stays, whatever the clock of the old master was and whoever
+// still ships.
+func TestSuccessorTakesOver(t *testing.T) {
+	s := newSplitting(t, 1)
+	next, ahead := s.next[0], insertInto("t", 1, 1, 1)
+	ahead.Tables[0].Stamp, ahead.Tables[0].Origin = hlc.At(testNow.Add(maxAhead/2)), 9
+	for _, op := range []Op{
+		createSensor("t"), ahead, insertInto("t", 2, 2, 2), Trash{Name: "t", Grace: Grace{1, 2}},
+		createSensor("t"), insertInto("t", 1, 3, 3), insertInto("t", 4, 4, 4),
+	} {
+		write(t, s.old, op)
+	}
+	s.finish(t, s.shipper(), 1)
+	golden.Promise(t, "shipments.golden", fmt.Appendf(nil, "%x\n%x\n", s.requests[0], next.current.Load().split.Load().append(nil)))
+	write(t, next, Undrop{Name: "t", Dropped: 1})
+	write(t, next, insertInto("t", 1, 5, 5))
+	s.old.LeaderChanged(2, id.UUID{1}, true)
+	if _, err := s.shipper().Pass(t.Context(), 1); !errors.Is(err, errLateShipment) {
+		t.Errorf("a master that has not heard of the switch: got %v, want %v", err, errLateShipment)
+	}
+	wantLines(t, scanText(t, next, ScanRequest{Table: "t"}), "t 1 5 5", "t 2 2 2", "t 4 4 4")
+}
+
+func TestSeal(t *testing.T) {
+	cfg, ctx := testConfig(t.TempDir()), t.Context()
+	v, l := leader(t, cfg)
+	want := func(what string, got, want error) {
+		t.Helper()
+		if !errors.Is(got, want) {
+			t.Fatalf("%s: got %v, want %v", what, got, want)
+		}
+	}
+	create := func(seq uint64) error {
+		_, err := v.Write(ctx, Statement{ID: StatementID{1, seq}, Op: createSensor("t")})
+		return err
+	}
+	want("seal", v.Seal(ctx, 1), nil)
+	out, _ := v.batcher.do(ctx, appendStatement(nil, opCreateTable, StatementID{1, 1}, appendOp(nil, createSensor("t"))))
+	want("a statement behind the seal in the queue", out.fault.err(), ErrSealed)
+	want("unseal, and the seal once more", errors.Join(v.Unseal(ctx, 1), v.Seal(ctx, 1)), nil)
+	want("the statement again", create(1), nil)
+	want("the next seal, and a late unseal", errors.Join(v.Seal(ctx, 3), v.Unseal(ctx, 1), v.Close()), nil)
+	v = openTest(t, cfg, l)
+	l.v = v
+	lead(t, v)
+	want("read after a restart", v.Read(ctx), ErrSealed)
+	v.Supersede()
+	want("read", v.Read(ctx), ErrSuperseded)
+	want("a repetition", create(1), nil)
+	want("another statement", create(2), ErrSuperseded)
+}
+
+func TestChangesCoverWhatWasNoted(t *testing.T) {
+	rng := rand.New(rand.NewPCG(1, 1))
+	for range 200 {
+		c, noted := changes{}, make([]Range, 12)
+		for i := range noted {
+			from := rng.Int64N(200) - 100
+			noted[i] = Range{from, from + 1 + rng.Int64N(20)}
+			c.note(1, noted[i], 1)
+		}
+		for _, r := range noted {
+			if got := c[1].spans; len(got) > maxSpans || !slices.ContainsFunc(got, func(s Range) bool { return s.From <= r.From && r.To <= s.To }) {
+				t.Fatalf("got %v of %v", got, noted)
+			}
+		}
+	}
+}
+
+// No request stops the replica that it is sent to.
+func FuzzAdopt(f *testing.F) {
+	s := newSplitting(f, 1)
+	write(f, s.old, createSensor("t"))
+	write(f, s.old, insertInto("t", 1, 1, 1, 2, 2, 2))
+	for range 2 {
+		if _, err := s.shipper().Pass(f.Context(), 1); err != nil {
+			f.Fatal(err)
+		}
+	}
+	for _, request := range s.requests[0] {
+		f.Add(request)
+	}
+	f.Fuzz(func(t *testing.T, request []byte) {
+		if _, err := s.next[0].Adopt(t.Context(), request); int(s.next[0].Applied()) != len(s.logs[0].entries) {
+			t.Fatalf("it is in the log, and can't be applied: %v", err)
+		}
+	})
+}
+
+// BenchmarkSealedPass is what clients wait for in a vgroup of 100,000 tables, 1,000 of which
+// have a new row.
+func BenchmarkSealedPass(b *testing.B) {
+	s := newSplitting(b, 2)
+	write(b, s.old, CreateStable{Name: "s", Columns: tableColumns(sensorColumns...)})
+	thousand := func(n int, at float64) {
+		var in Insert
+		for i := range 1000 {
+			in.Tables = append(in.Tables, TableRows{Table: fmt.Sprint("t", n*1000+i), Using: &Using{Stable: "s"}, Rows: numbers(at, 1, 1)})
+		}
+		write(b, s.old, in)
+	}
+	for n := range 100 {
+		thousand(n, 0)
+	}
+	x, round := s.shipper(), uint64(1)
+	s.finish(b, x, round)
+	for b.Loop() {
+		if err := s.old.Unseal(b.Context(), round); err != nil {
+			b.Fatal(err)
+		}
+		round++
+		thousand(0, float64(round))
+		s.finish(b, x, round)
+	}
+}
