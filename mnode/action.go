@@ -176,6 +176,8 @@ func (s *Master) logDecided(c Command) {
 	switch c := c.(type) {
 	case SetArbitrator:
 		s.log.Info("arbitrator in force", "end_point", c.EndPoint, "uuid", c.UUID)
+	case StepSplit:
+		s.logSplit(c)
 	case NoteFailover:
 		s.logFailover(c.Failover)
 	case SetLevel:

@@ -102,7 +102,7 @@ func sameGroups(a, b Report) bool {
 	for i, x := range a.Groups {
 		y := b.Groups[i]
 		if x.Group != y.Group || x.Role != y.Role || x.Leader != y.Leader || x.Formed != y.Formed ||
-			x.Fault != y.Fault || !slices.Equal(x.Members, y.Members) {
+			x.Fault != y.Fault || x.Shipped.Round != y.Shipped.Round || !slices.Equal(x.Members, y.Members) {
 			return false
 		}
 	}

@@ -79,7 +79,8 @@ func (c PlaceGroup) apply(v *View, now time.Time) Result {
 		c.Hosts = v.dealt(c.Candidates, 1, db.Options.Replica)[0]
 	}
 	g := v.newGroup(db.Name, c.Hosts, v.Arbitrator.EndPoint != "" && !c.Unarbitrated, now)
-	db.Groups[slices.Index(db.Groups, c.Group)] = g.ID // tables are dealt over the places
+	places := db.Siblings(c.Group)
+	places[slices.Index(places, c.Group)] = g.ID // tables are dealt over the places
 	v.Groups = append(v.Groups, g)
 	return Result{Number: uint64(g.ID)}
 }
@@ -124,6 +125,7 @@ func (c DropDatabase) apply(v *View, _ time.Time) Result {
 	if i < 0 {
 		return refuse(CodeNoDatabase, "Database not exist: %s", c.Name)
 	}
+	v.endSplit(&v.Databases[i])
 	if db := v.Databases[i]; db.Ready && c.Grace != (Grace{}) {
 		v.trash(db, c.Grace)
 	} else {

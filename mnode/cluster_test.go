@@ -210,7 +210,7 @@ func (w *testCluster) report(n id.Host, h *testHost) Report {
 			line.Last, line.Term = raft.last, raft.term
 			line.Leader, line.Role = raft.leader, consensus.RoleSlave
 			if raft.leader == h.uuid {
-				line.Role = consensus.RoleMaster
+				line.Role, line.Shipped = consensus.RoleMaster, w.shipped(h.seen, rec)
 			}
 			line.Members = slices.Clone(raft.members)
 			for i := range line.Members {

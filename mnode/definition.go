@@ -69,6 +69,9 @@ func (c Define) apply(v *View, now time.Time) Result {
 	if !ok {
 		return refuse(CodeNoDatabase, "Database not exist: %s", c.Database)
 	}
+	if db.Grown { // its gateway may have counted the old vgroups
+		c.First = Shard(c.Table, len(db.Groups))
+	}
 	if c.First < 0 || c.First >= len(db.Groups) {
 		return refuse(CodeParameter, "Invalid parameters: database %s has no vgroup %d", c.Database, c.First)
 	}
@@ -145,6 +148,10 @@ func (p *planner) definitions() {
 // define takes the next steps of one definition.
 func (p *planner) define(d Definition) {
 	db, _ := p.v.Database(d.Database)
+	if db.Split.Phase == Sealed {
+		p.defining(d, 0, "the database is switching to new vgroups")
+		return
+	}
 	first := db.Groups[d.First]
 	refusal, done := p.f.Defined[Step{d.Number, first}]
 	switch {

@@ -19,6 +19,7 @@ type testVgroup struct {
 	tables map[string]string // by name: "plain", or that it is a super table
 	done   map[uint64]*Error
 	floor  uint64
+	slow   bool // it never ends a pass under a seal
 }
 
 func (w *testCluster) vgroup(n id.Group) *testVgroup {

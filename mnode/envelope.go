@@ -74,6 +74,8 @@ const (
 	kindKill             kind = 52 // level.Balanced
 	kindDrainMachine     kind = 53 // level.Balanced
 	kindUndrainMachine   kind = 54 // level.Balanced
+	kindSplitDatabase    kind = 60 // level.Balanced
+	kindStepSplit        kind = 61 // level.Balanced
 )
 
 // kinds makes an empty command of each kind.
@@ -88,6 +90,8 @@ var kinds = map[kind]func() Command{
 	kindAlterUser:        func() Command { return new(AlterUser) },
 	kindDropUser:         func() Command { return new(DropUser) },
 	kindCreateDatabase:   func() Command { return new(CreateDatabase) },
+	kindSplitDatabase:    func() Command { return new(SplitDatabase) },
+	kindStepSplit:        func() Command { return new(StepSplit) },
 	kindDropDatabase:     func() Command { return new(DropDatabase) },
 	kindFormGroup:        func() Command { return new(FormGroup) },
 	kindRemoveGroup:      func() Command { return new(RemoveGroup) },

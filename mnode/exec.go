@@ -39,6 +39,8 @@ func (s *Master) Exec(ctx context.Context, request Request, c Command) (Result, 
 	switch x := c.(type) {
 	case CreateDatabase:
 		return s.createDatabase(ctx, request, x)
+	case SplitDatabase:
+		return s.splitDatabase(ctx, request, x)
 	case Define:
 		return s.define(ctx, request, x)
 	case DropDnode:
@@ -60,7 +62,7 @@ func (s *Master) Exec(ctx context.Context, request Request, c Command) (Result, 
 		}
 	case SetArbitrator:
 		return s.setArbitrator(ctx, request, x.EndPoint)
-	case BootstrapCluster, AddMember, SetVoters, ForgetMember, FormGroup, PlaceGroup, EndDefinition, RemoveGroup, RemoveDnode, KeepDnode, MarkOffline, NoteFailover, Recover, EndSecret, SetLevel, EndMove, EndRound:
+	case BootstrapCluster, AddMember, SetVoters, ForgetMember, FormGroup, PlaceGroup, EndDefinition, StepSplit, RemoveGroup, RemoveDnode, KeepDnode, MarkOffline, NoteFailover, Recover, EndSecret, SetLevel, EndMove, EndRound:
 		return refuse(CodeParameter, "Invalid parameters: %T is the master's own", c), nil
 	}
 	return s.propose(ctx, request, c)

@@ -52,6 +52,8 @@ var since = map[kind]level.Level{
 	kindKill:           level.Balanced,
 	kindDrainMachine:   level.Balanced,
 	kindUndrainMachine: level.Balanced,
+	kindSplitDatabase:  level.Balanced,
+	kindStepSplit:      level.Balanced,
 }
 
 // needs is the level that a cluster must have before a command is written.

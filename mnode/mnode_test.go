@@ -87,6 +87,8 @@ func everyCommand() []Command {
 		Kill{Number: 9},
 		DrainMachine{Dnode: 2},
 		UndrainMachine{Dnode: 2},
+		SplitDatabase{Name: "back", Vgroups: 2, Hosts: [][]id.Host{{1}, {1}}},
+		StepSplit{Name: "back", Round: 3, To: Shipping, Why: "too long"},
 	}
 }
 

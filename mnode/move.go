@@ -54,7 +54,7 @@ type (
 		Lasting bool   `json:",omitzero"`
 	}
 
-	// Kill calls off a move or a round, and with either the other that it belongs to.
+	// Kill calls off a move or a round, and with either the other that it belongs to; or a split.
 	Kill struct{ Number uint64 }
 )
 
@@ -148,7 +148,7 @@ func (c EndMove) apply(v *View, now time.Time) Result {
 
 func (c Kill) apply(v *View, now time.Time) Result {
 	const why = "KILL TRANSACTION was typed"
-	killed := v.Balance.stop(c.Number, now, why)
+	killed := v.Balance.stop(c.Number, now, why) || v.killSplit(c.Number)
 	for i := range v.Groups {
 		if m := &v.Groups[i].Move; c.Number != 0 && (m.Number == c.Number || m.Round == c.Number) {
 			v.Balance.stop(m.Round, now, why)

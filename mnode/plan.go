@@ -49,6 +49,7 @@ func Plan(now time.Time, v *View, f *Facts) ([]Action, []Task) {
 		}
 	}
 	p.definitions()
+	p.splits()
 	p.dropDnodes()
 	p.drain()
 	p.failovers()

@@ -89,6 +89,9 @@ func (p *planner) switchedOff() string {
 // unrest says why nothing is to be moved now for the sake of balance; empty: all is well.
 // A cluster that has lost something needs its strength for that.
 func (p *planner) unrest() string {
+	if slices.ContainsFunc(p.v.Databases, func(d Database) bool { return d.Split.Phase != NoSplit }) {
+		return "a database is getting more vgroups"
+	}
 	for _, d := range p.v.Live() {
 		switch {
 		case d.UUID.IsZero():

@@ -52,6 +52,11 @@ func (c Recover) apply(v *View, _ time.Time) Result {
 		}
 		g.NextReplica = r.To + 1
 	}
+	for i := range v.Databases { // old and new vgroups may have lost different entries
+		if db := &v.Databases[i]; db.Split.Filling() {
+			v.endSplit(db)
+		}
+	}
 	v.dnode(c.Survivor).Dropping = false
 	v.Drain = Drain{}
 	v.LastDefinition += beyond // vgroups may know numbers that this metadata has lost

@@ -56,6 +56,8 @@ type GroupReport struct {
 	Tables int64
 	Fault  string // not empty: the replica is stopped, with the reason
 	Usage
+	// Shipped is set by the master of a vgroup that is being split.
+	Shipped Shipped `json:",omitzero"`
 }
 
 // Usage is what a replica of a vgroup costs its host.

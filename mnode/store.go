@@ -89,7 +89,10 @@ func (v *View) check() error {
 		if len(db.Groups) == 0 {
 			return fmt.Errorf("database %s has no vgroup", db.Name)
 		}
-		for _, n := range db.Groups {
+		if s := db.Split; s.Phase > Switched || (s.Phase == NoSplit) != (len(s.Groups) == 0) || s.Filling() && len(s.Groups)%len(db.Groups) != 0 {
+			return fmt.Errorf("database %s: split in phase %d with %d vgroups", db.Name, s.Phase, len(s.Groups))
+		}
+		for _, n := range slices.Concat(db.Groups, db.Split.Groups) {
 			if g, ok := v.Group(n); !ok || g.Database != db.Name {
 				return fmt.Errorf("database %s: group %d is not its own", db.Name, n)
 			}

@@ -34,7 +34,7 @@ func (s *Master) Tasks() []Task {
 	return s.mu.tasks
 }
 
-// WithRecorded adds the moves and the round that v holds to the tasks that the master has told
+// WithRecorded adds the moves, splits and the round that v holds to the tasks that the master has told
 // of, which lag by a report: whoever has just begun one must not take it for done.
 func (v *View) WithRecorded(now time.Time, told []Task) []Task {
 	tasks := slices.Clip(told)
@@ -46,6 +46,11 @@ func (v *View) WithRecorded(now time.Time, told []Task) []Task {
 	for _, g := range v.Groups {
 		if g.State == Formed {
 			add(Task{ID: g.Move.Number, Group: g.ID, What: taskMove, Since: now})
+		}
+	}
+	for _, db := range v.Databases {
+		if db.Split.Filling() {
+			add(db.splitTask(now))
 		}
 	}
 	add(Task{ID: v.Balance.Round.Number, What: taskBalance, Since: now})

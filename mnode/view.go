@@ -110,6 +110,8 @@ type Database struct {
 	Created time.Time
 	Ready   bool       // every vgroup has been formed once
 	Groups  []id.Group // its vgroups in the order in which tables are dealt over them
+	Split   Split      `json:",omitzero" level:"5"`
+	Grown   bool       `json:",omitempty" level:"5"` // it had fewer vgroups once
 }
 
 // Recent is the remembered answer to a Request.
@@ -227,6 +229,7 @@ func (v *View) clone() *View {
 	c.Definitions, c.Refused = slices.Clone(v.Definitions), slices.Clone(v.Refused)
 	for i := range c.Databases {
 		c.Databases[i].Groups = slices.Clone(c.Databases[i].Groups)
+		c.Databases[i].Split.Groups = slices.Clone(c.Databases[i].Split.Groups)
 		c.Databases[i].Options.Others = slices.Clone(c.Databases[i].Options.Others)
 	}
 	for i := range c.Groups {

@@ -1,0 +1,196 @@
+package mnode
+
+import (
+	"slices"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+)
+
+// Split is the way of a database to more vgroups: docs/decisions/0015-split.md. The masters of
+// the old ones fill the new ones, which no client knows until they take over, all at once.
+//
+//	SplitDatabase ──▶ shipping ──▶ sealed ──▶ switched ──▶ over: the old vgroups are dropped
+//	                     │  ▲        │ │
+//	                     │  └────────┘ │ not done in time
+//	                     └─────────────┴─────────────────▶ over: the new vgroups are dropped
+//
+// Invariant: every step begins a new round, and is refused unless it names the one before. So
+// whoever sees a later round than that of a seal, and no switch, may lift the seal.
+type Split struct {
+	Phase  SplitPhase
+	Groups []id.Group // those that serve no client: the new ones, after the switch the old ones
+	Epoch  uint64     // log index of its start
+	Round  uint64     // drawn from View.LastDefinition
+	Since  time.Time  // of the round
+	Seals  int        `json:",omitempty"` // so far
+}
+
+// SplitPhase says how far a Split has come.
+type SplitPhase uint8
+
+// The phases.
+const (
+	NoSplit SplitPhase = iota
+	Shipping
+	Sealed
+	Switched
+)
+
+func (p SplitPhase) String() string { return [...]string{"over", "shipping", "sealed", "switched"}[p] }
+
+// Filling reports whether there are new vgroups that have not taken over.
+func (s Split) Filling() bool { return s.Phase == Shipping || s.Phase == Sealed }
+
+// Shard is the place of a table among so many vgroups: the hash of its name, as that is after
+// folding. It is part of the data format.
+func Shard(table string, vgroups int) int { return int(xxhash.Sum64String(table) % uint64(vgroups)) }
+
+// Siblings is the vgroups over which the tables are, were or will be dealt together with g;
+// nil if g is not of this database.
+func (db Database) Siblings(g id.Group) []id.Group {
+	for _, groups := range [][]id.Group{db.Groups, db.Split.Groups} {
+		if slices.Contains(groups, g) {
+			return groups
+		}
+	}
+	return nil
+}
+
+// Serves reports whether a vgroup is one that clients use.
+func (v *View) Serves(g Group) bool {
+	db, _ := v.Database(g.Database)
+	return slices.Contains(db.Groups, g.ID)
+}
+
+// GivenUp reports whether the round for which a vgroup that serves db was sealed has ended.
+func (v *View) GivenUp(db Database, round uint64) bool {
+	return round <= v.LastDefinition && round != db.Split.Round
+}
+
+// The commands of a split.
+type (
+	// SplitDatabase begins one, and makes the new vgroups.
+	SplitDatabase struct {
+		Name    string
+		Vgroups int
+		Hosts   [][]id.Host `json:",omitempty"` // as in CreateDatabase
+	}
+
+	// StepSplit takes it from a round to another phase.
+	StepSplit struct {
+		Name  string
+		Round uint64
+		To    SplitPhase
+		Why   string `json:",omitempty"` // of a step back, for the log
+	}
+)
+
+func (SplitDatabase) kind() kind { return kindSplitDatabase }
+func (StepSplit) kind() kind     { return kindStepSplit }
+
+// check reports why the split can't begin, or that it is not needed, wherever its vgroups go.
+func (c SplitDatabase) check(v *View) (needed bool, err *Error) {
+	db, ok := v.Database(c.Name)
+	now := len(db.Groups)
+	switch {
+	case !ok:
+		return false, fail(CodeNoDatabase, "Database not exist: %s", c.Name)
+	case db.Split.Filling() && c.Vgroups != len(db.Split.Groups):
+		return false, fail(CodeConflict, "Conflict transaction not completed: %s is on its way to %d vgroups; see SHOW TRANSACTIONS, and wait or KILL TRANSACTION", c.Name, len(db.Split.Groups))
+	case db.Split.Filling(), c.Vgroups == now:
+		return false, nil
+	case c.Vgroups < now || c.Vgroups%now != 0 || c.Vgroups > MaxVgroups:
+		return false, fail(CodeOptions, "Invalid database options: VGROUPS %d, want a multiple of the %d that %s has, up to %d", c.Vgroups, now, c.Name, MaxVgroups)
+	case db.Split.Phase == Switched:
+		return false, fail(CodeConflict, "Conflict transaction not completed: %s has just got new vgroups; type this again when SHOW TRANSACTIONS is empty", c.Name)
+	case !db.Ready:
+		return false, fail(CodeCreating, "Database in creating status: %s", c.Name)
+	case len(v.Groups)+c.Vgroups > maxGroups:
+		return false, fail(CodeOptions, "Invalid database options: too many vgroups")
+	}
+	if i := slices.IndexFunc(v.Databases, func(d Database) bool { return d.Split.Filling() }); i >= 0 { // both would count on the same room
+		return false, fail(CodeConflict, "Conflict transaction not completed: %s is getting more vgroups, and one database does at a time; see SHOW TRANSACTIONS", v.Databases[i].Name)
+	}
+	return true, nil
+}
+
+func (c SplitDatabase) apply(v *View, now time.Time) Result {
+	if needed, err := c.check(v); !needed {
+		return Result{Err: err}
+	}
+	db := v.databaseNamed(c.Name)
+	if len(c.Hosts) != c.Vgroups || !v.has(c.Hosts, db.Options.Replica) {
+		return Result{Err: errStale}
+	}
+	db.Split = Split{Epoch: uint64(v.Index)}
+	for _, hosts := range c.Hosts {
+		g := v.newGroup(c.Name, hosts, v.Arbitrator.EndPoint != "", now)
+		db.Split.Groups = append(db.Split.Groups, g.ID)
+		v.Groups = append(v.Groups, g)
+	}
+	v.nextRound(db, Shipping, now)
+	return Result{}
+}
+
+func (c StepSplit) apply(v *View, now time.Time) Result {
+	db := v.databaseNamed(c.Name)
+	if db == nil || db.Split.Phase == NoSplit || db.Split.Round != c.Round {
+		return refuse(CodeConflict, "database %s is not in round %d of a split", c.Name, c.Round)
+	}
+	switch from := db.Split.Phase; {
+	case c.To == NoSplit:
+		v.endSplit(db)
+		return Result{}
+	case from == Shipping && c.To == Sealed && !v.defines(c.Name):
+		db.Split.Seals++
+	case from == Sealed && c.To == Shipping:
+	case from == Sealed && c.To == Switched:
+		db.Groups, db.Split.Groups = db.Split.Groups, db.Groups
+		db.Options.Vgroups, db.Grown = len(db.Groups), true
+		for i, d := range v.Definitions { // they came during the seal: no vgroup has heard of them
+			if d.Database == db.Name {
+				v.Definitions[i].First = Shard(d.Table, len(db.Groups))
+			}
+		}
+	default:
+		return refuse(CodeConflict, "the split of %s can't go from phase %d to %d now", c.Name, from, c.To)
+	}
+	v.nextRound(db, c.To, now)
+	return Result{}
+}
+
+func (v *View) nextRound(db *Database, to SplitPhase, now time.Time) {
+	v.LastDefinition++
+	db.Split.Phase, db.Split.Round, db.Split.Since = to, v.LastDefinition, now
+}
+
+// endSplit drops the vgroups of a database that serve no client, if there are any.
+func (v *View) endSplit(db *Database) {
+	v.dropGroups(Database{Groups: db.Split.Groups})
+	db.Split = Split{}
+}
+
+// killSplit calls off the split of an epoch, and reports whether it could.
+func (v *View) killSplit(epoch uint64) bool {
+	i := slices.IndexFunc(v.Databases, func(d Database) bool { return d.Split.Filling() && d.Split.Epoch == epoch })
+	if i >= 0 {
+		v.endSplit(&v.Databases[i])
+	}
+	return i >= 0
+}
+
+// defines reports whether a statement about a super table of a database is unfinished.
+func (v *View) defines(database string) bool {
+	return slices.ContainsFunc(v.Definitions, func(d Definition) bool { return d.Database == database })
+}
+
+// databaseNamed returns the database inside v, nil if there is none.
+func (v *View) databaseNamed(name string) *Database {
+	if i := slices.IndexFunc(v.Databases, func(d Database) bool { return d.Name == name }); i >= 0 {
+		return &v.Databases[i]
+	}
+	return nil
+}

@@ -1,0 +1,192 @@
+package mnode
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+)
+
+// shipped is what the master of a vgroup says that ships in no time.
+func (w *testCluster) shipped(v *View, g Group) Shipped {
+	db, _ := v.Database(g.Database)
+	if !db.Split.Filling() || !v.Serves(g) {
+		return Shipped{}
+	}
+	return Shipped{Pass: 1, Round: db.Split.Round, Final: db.Split.Phase == Sealed && !w.vgroup(g.ID).slow}
+}
+
+// pairToSplit has a database d in the vgroups 2 and 3.
+func pairToSplit(t *testing.T) *testCluster {
+	w := newTestCluster(t, true)
+	w.commit(CreateDnode{EndPoint: "b:6030"})
+	w.addHost(2, uuidB, "b:6030")
+	o := DefaultOptions()
+	o.Replica = 2
+	w.create("d", o, w.v.holders())
+	w.settle(nil)
+	return w
+}
+
+// split does what Master.splitDatabase does.
+func (w *testCluster) split(vgroups int) (err error) {
+	c := SplitDatabase{Name: "d", Vgroups: vgroups}
+	if needed, _ := c.check(w.v); needed {
+		hosts, _ := w.facts.answering(w.now, w.v)
+		if c.Hosts, err = c.place(w.v, &w.facts, hosts); err != nil {
+			return err
+		}
+	}
+	return w.commit(c).Error()
+}
+
+func (w *testCluster) d() Database {
+	db, _ := w.v.Database("d")
+	return db
+}
+
+// reach lets the master work until the split of d is in a phase.
+func (w *testCluster) reach(phase SplitPhase, crash func() bool) {
+	w.t.Helper()
+	for n := 0; w.d().Split.Phase != phase; n++ {
+		if w.rounds(1, crash); n == manyRounds {
+			w.t.Fatalf("the split is never %s:\n%s", phase, w)
+		}
+	}
+}
+
+func sealedPair(t *testing.T) *testCluster {
+	w := pairToSplit(t)
+	if err := w.split(4); err != nil {
+		t.Fatal(err)
+	}
+	w.reach(Sealed, nil)
+	return w
+}
+
+// A new master comes between any two steps, and at one of them a host is away for a while.
+func TestAnyMasterSplits(t *testing.T) {
+	for seed := range uint64(24) {
+		rng, w := rand.New(rand.NewPCG(seed, 1)), pairToSplit(t)
+		crash := func() bool { return rng.IntN(3) == 0 }
+		if err := w.split(4); err != nil {
+			t.Fatal(err)
+		}
+		w.rounds(int(seed/3), crash)
+		if w.hosts[2].up = seed%3 == 0; !w.hosts[2].up {
+			w.settle(crash)
+			if w.d().Split.Phase == Sealed {
+				t.Fatalf("seed %d: with a host away it stays sealed", seed)
+			}
+			w.hosts[2].up = true
+		}
+		w.reach(NoSplit, crash)
+		w.settle(crash)
+		if db := w.d(); len(db.Groups) != 4 || db.Options.Vgroups != 4 || len(w.v.Groups) != 5 || strings.Count(w.members(), ": 1 2 w\n") != 5 {
+			t.Fatalf("seed %d: got %+v and\n%s", seed, db, w)
+		}
+	}
+}
+
+// However a seal ends without a switch, hosts may lift it, and a switch that was under way is refused.
+func TestSealIsGivenUp(t *testing.T) {
+	for name, event := range map[string]func(*testCluster){
+		"a slow vgroup": func(w *testCluster) { w.vgroup(3).slow = true; w.rounds(4, nil) },
+		"a host dies":   func(w *testCluster) { w.hosts[2].up = false; w.rounds(1, nil) },
+		"drop and undrop": func(w *testCluster) {
+			w.commit(DropDatabase{Name: "d", Grace: Grace{1, 2}})
+			w.commit(UndropDatabase{Name: "d", Dropped: 1, As: "d"})
+		},
+		"kill":    func(w *testCluster) { w.commit(Kill{w.v.WithRecorded(w.now, nil)[0].ID}) },
+		"recover": func(w *testCluster) { c, _ := w.v.Survive(uuidA); w.commit(c) },
+		"a disk fills": func(w *testCluster) {
+			w.free(2, 100<<20)
+			actions, _ := Plan(w.now, w.v, &w.facts)
+			w.act(actions[0])
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := sealedPair(t)
+			round := w.d().Split.Round
+			if w.v.GivenUp(w.d(), round) || w.v.GivenUp(w.d(), round+1) {
+				t.Fatal("a seal in force, or one that the View does not know yet, may be lifted")
+			}
+			event(w)
+			w.commit(StepSplit{Name: "d", Round: round, To: Switched})
+			if db := w.d(); !w.v.GivenUp(db, round) || !slices.Equal(db.Groups, []id.Group{2, 3}) || len(w.v.Vgroups("d")) != 2+len(db.Split.Groups) {
+				t.Errorf("got %+v and\n%s", db, w)
+			}
+		})
+	}
+}
+
+func (w *testCluster) free(n id.Host, bytes uint64) {
+	h := w.facts.Hosts[n]
+	h.Report.FreeBytes = bytes
+	w.facts.Hosts[n] = h
+}
+
+func TestSplitGoesOnWhileMembersChange(t *testing.T) {
+	for replicas, c := range map[int]Command{1: AlterReplica{Name: "d", Replica: 1}, 2: DropDnode{Dnode: 2}, 3: AlterReplica{Name: "d", Replica: 3}} {
+		w := sealedPair(t)
+		w.commit(CreateDnode{EndPoint: "c:6030"})
+		w.addHost(3, uuidC, "c:6030")
+		w.commit(StepSplit{Name: "d", Round: w.d().Split.Round, To: Shipping})
+		err := w.commit(c).Error()
+		w.reach(NoSplit, nil)
+		w.settle(nil)
+		if got := w.v.Vgroups("d"); err != nil || len(got) != 4 || slices.ContainsFunc(got, func(g Group) bool { return len(g.Data()) != replicas }) {
+			t.Errorf("%+v: got %v and\n%s", c, err, w)
+		}
+	}
+}
+
+// A definition that comes during the seal, or from a stale host, begins in the right new vgroup.
+func TestDefinitionsAcrossTheSwitch(t *testing.T) {
+	w := sealedPair(t)
+	next := w.d().Split.Groups
+	for n := 0; len(w.v.Refused) < 2; n++ {
+		if name := fmt.Sprint("t", n); Shard(name, 4) >= 2 {
+			w.tables(next[Shard(name, 4)])[name] = "plain"
+			w.commit(Define{Database: "d", Table: name, Text: "create " + name, First: Shard(name, 2)})
+			w.settle(nil) // spread fails the test if another vgroup is first
+		}
+	}
+	if n := len(w.tables(2)) + len(w.tables(3)); n > 0 {
+		t.Errorf("sealed vgroups got %d definitions", n)
+	}
+}
+
+func TestSplitIsRefused(t *testing.T) {
+	w := pairToSplit(t)
+	want := func(vgroups int, words string) {
+		t.Helper()
+		if got := fmt.Sprint(w.split(vgroups)); !strings.Contains(got, words) {
+			t.Errorf("VGROUPS %d: got %s, want %s", vgroups, got, words)
+		}
+	}
+	want(1, "want a multiple of the 2")
+	want(5, "want a multiple of the 2")
+	w.free(2, 2<<30)
+	w.facts.Hosts[1].Report.Groups[1].Bytes = 1 << 30
+	want(4, "dnode 2 needs 2432 MiB")
+	w.hosts[2].up = false
+	w.settle(nil)
+	want(4, "dnode 2 is not ready")
+	w.hosts[2].up = true
+	w.reconcile()
+	want(4, "<nil>")
+	want(4, "<nil>")
+	want(8, "on its way to 4")
+	w.reach(Switched, nil)
+	if w.commit(Kill{w.d().Split.Epoch}).Err == nil {
+		t.Error("it is called off after the switch")
+	}
+	w.now = w.now.Add(supersededFor - 2*time.Second)
+	w.rounds(1, nil)
+	want(8, "has just got new vgroups")
+}
