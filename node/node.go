@@ -26,6 +26,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/api/rest"
 	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/query"
+	"github.com/tarbitrator/tarbitrator/node/split"
 )
 
 // Config is what a host is told at start.
@@ -65,6 +66,7 @@ type Node struct {
 	groups   *consensus.Host
 	host     *host.Host
 	engine   *query.Engine
+	splitter *split.Splitter
 	server   *api.Server
 	parts    *layers
 
@@ -239,6 +241,7 @@ func (n *Node) start() {
 	n.parts.start("host", n.host.Run)
 	n.parts.start("last holder", n.last.run)
 	n.parts.start("scrub", n.scrubber.run)
+	n.parts.start("splitter", n.splitter.Run)
 	n.parts.start("purger", (&purger{trash: n.trash, tight: n.space.tight, purge: n.engine.Purge, log: n.log}).run)
 	n.parts.start("give way", n.giveWay)
 	n.parts.start("gossip", n.runGossip)
@@ -296,6 +299,8 @@ func (n *Node) newHTTP() error {
 	for method, h := range n.engine.Handlers() {
 		n.host.Handle(method, h)
 	}
+	n.splitter = split.New(cluster{Host: n.host}, n.groups.Pace, n.log)
+	n.host.Handle(split.Method, n.splitter.Adopt)
 	httpConfig := api.DefaultConfig()
 	httpConfig.Addr, httpConfig.Certificates = c.Listen(c.HTTPPort), n.certificates
 	httpConfig.MaxQueuedBytes = min(httpConfig.MaxQueuedBytes, memory/2)

@@ -127,7 +127,7 @@ func (n *Node) trash() []kept {
 	places := map[sql.Dropped]int{} // a super table is in every vgroup
 	for _, g := range view.Vgroups("") {
 		v, ok := cluster{Host: n.host}.Vnode(g.ID)
-		if !ok {
+		if !ok || !view.Serves(g) {
 			continue
 		}
 		led := leads(g.ID)

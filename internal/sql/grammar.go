@@ -24,9 +24,9 @@ var Grammar = []Topic{{
 	Examples: []string{"CREATE DATABASE plant REPLICA 1 KEEP 36500d PRECISION 'ms'"},
 }, {
 	Name:     "ALTER DATABASE",
-	Syntax:   "ALTER DATABASE db REPLICA n",
-	Text:     "Adds or removes copies while the database serves. SHOW TRANSACTIONS says how far that is.",
-	Examples: []string{"ALTER DATABASE plant REPLICA 1"},
+	Syntax:   "ALTER DATABASE db {REPLICA n | VGROUPS n}",
+	Text:     "Adds or removes copies, or spreads the tables over a multiple of today's vgroups, while the database serves. SHOW TRANSACTIONS says how far that is.",
+	Examples: []string{"ALTER DATABASE plant REPLICA 1", "ALTER DATABASE plant VGROUPS 2"},
 	Later:    []string{"ALTER DATABASE plant KEEP 30d"},
 }, {
 	Name:     "USE",

@@ -94,7 +94,7 @@ var options = []option{
 	{names: "wal_fsync_period fsync", max: 180_000, preset: 3000, number: func(o *DatabaseOptions) *int64 { return &o.WALFsyncPeriod }},
 	{names: "wal_retention_period", min: -1, max: anyInt, preset: 3600, number: func(o *DatabaseOptions) *int64 { return &o.WALRetentionPeriod }},
 	{names: "wal_retention_size", min: -1, max: math.MaxInt64, number: func(o *DatabaseOptions) *int64 { return &o.WALRetentionSize }},
-	{names: "vgroups", fixed: true, min: 1, max: 1024, preset: 2, number: func(o *DatabaseOptions) *int64 { return &o.VGroups }},
+	{names: "vgroups", min: 1, max: 1024, preset: 2, number: func(o *DatabaseOptions) *int64 { return &o.VGroups }},
 	{names: "cache", max: anyInt, preset: 16, number: func(o *DatabaseOptions) *int64 { return &o.Cache }},
 	{names: "blocks", max: anyInt, preset: 6, number: func(o *DatabaseOptions) *int64 { return &o.Blocks }},
 	{names: "buffer", max: anyInt, preset: 256, number: func(o *DatabaseOptions) *int64 { return &o.Buffer }},

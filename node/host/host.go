@@ -146,6 +146,7 @@ type Host struct {
 	replicas  replicas
 	done      atomic.Uint64                      // View.Index that the replicas are equal to
 	meters    atomic.Pointer[map[id.Group]meter] // written by measure
+	shipped   sync.Map                           // mnode.Shipped by id.Group
 
 	// What it has heard last.
 	view         atomic.Pointer[mnode.View]               // the newest that this host has

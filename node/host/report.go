@@ -160,7 +160,7 @@ func (h *Host) Report() mnode.Report {
 		if x.Phase == phaseCreating {
 			continue // nobody is told before it is sure to be found again
 		}
-		line := mnode.GroupReport{Status: statuses[x.Group], Epoch: x.Epoch, Fault: x.fault}
+		line := mnode.GroupReport{Status: statuses[x.Group], Epoch: x.Epoch, Fault: x.fault, Shipped: h.shippedOf(x.Group)}
 		line.Group, line.Self = x.Group, x.Replica // also of one that does not run
 		if line.Faulty != nil {
 			line.Fault = line.Faulty.Error()

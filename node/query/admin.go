@@ -143,8 +143,11 @@ func (e *Engine) alterDatabase(ctx context.Context, q *sql.AlterDatabase) error 
 	if len(q.Given) == 1 && q.Given[0].Option == "replica" {
 		return e.cluster.AlterReplica(ctx, q.Name, int(q.Given[0].Ints[0]))
 	}
+	if len(q.Given) == 1 && q.Given[0].Option == "vgroups" {
+		return e.cluster.Exec(ctx, mnode.SplitDatabase{Name: q.Name, Vgroups: int(q.Given[0].Ints[0])})
+	}
 	if len(q.Given) != 1 || q.Given[0].Option != "keep" || len(q.Given[0].Ints) == 0 {
-		return unsupported("ALTER DATABASE of anything but REPLICA")
+		return unsupported("ALTER DATABASE of anything but REPLICA or VGROUPS")
 	}
 	keep := q.Given[0].Ints
 	return e.cluster.AlterDatabase(ctx, q.Name, keep[len(keep)-1])

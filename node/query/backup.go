@@ -117,7 +117,7 @@ func (e *Engine) databaseOf(g id.Group) (mnode.Database, error) {
 			return db, nil
 		}
 	}
-	return mnode.Database{}, noShard(fmt.Sprintf("vgroup %d is of no database: it was dropped", g))
+	return mnode.Database{}, noShard(fmt.Sprintf("vgroup %d is of no database: it was dropped, or the database has new vgroups", g))
 }
 
 // noShard refuses what another host may have.

@@ -128,10 +128,10 @@ func (e *Engine) Run(ctx context.Context, s Session, statement []byte) (*Result,
 	}
 	waiting, cancel := context.WithTimeoutCause(ctx, most, outcome.ErrWaited)
 	defer cancel()
-	err = e.Allow(waiting, s, parsed, parsed.Needs()...)
+	err = e.routed(waiting, func() error { return e.Allow(waiting, s, parsed, parsed.Needs()...) })
 	var result *Result
 	if err == nil {
-		result, err = e.run(waiting, s, parsed, text)
+		result, err = e.runRouted(waiting, s, parsed, text)
 	}
 	e.audit(s, parsed, err)
 	if err != nil {

@@ -175,7 +175,7 @@ func (e *Engine) forward(ctx context.Context, g id.Group, method string, body []
 	if err == nil {
 		return decodePart(answer)
 	}
-	if outcome.MayBeDone(first) && !outcome.MayBeDone(err) {
+	if outcome.MayBeDone(first) && !outcome.MayBeDone(err) && !superseded(err) {
 		err = fmt.Errorf("%w: %w", consensus.ErrUnknownOutcome, err)
 	}
 	return nil, err

@@ -55,8 +55,13 @@ func (e *Engine) forget(ctx context.Context, db mnode.Database, q *sql.DropTable
 		}
 		exists := false
 		if !dropped[name] {
-			var err error
-			if _, exists, err = e.askMadeOf(ctx, db, name); err != nil {
+			err := e.routed(ctx, func() (err error) {
+				if db, err = e.database(ctx, db.Name); err == nil {
+					_, exists, err = e.askMadeOf(ctx, db, name)
+				}
+				return err
+			})
+			if err != nil {
 				return err
 			}
 		}

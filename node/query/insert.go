@@ -26,6 +26,7 @@ func (e *Engine) insert(ctx context.Context, s Session, q *sql.Insert, m sql.Mom
 	defer share.Release()
 	work := e.inserts.get()
 	for tries := 1; ; tries++ {
+		by := e.cluster.View()
 		err := e.readAll(ctx, s, q, m, work)
 		if err == nil {
 			err = e.writeAll(ctx, work)
@@ -35,8 +36,12 @@ func (e *Engine) insert(ctx context.Context, s Session, q *sql.Insert, m sql.Mom
 			e.inserts.put(work)
 			return &Result{Affected: affected}, nil
 		}
-		if work = work.again(); tries < maxReadings {
+		if work = work.again(); tries < maxReadings && !superseded(err) {
 			err = e.learn(ctx, s, work, err)
+		}
+		if tries < maxReadings && e.rerouted(ctx, by, err) {
+			work.forgetShapes()
+			err = nil
 		}
 		if err != nil || tries == maxReadings {
 			return nil, work.partly(err)
@@ -78,7 +83,7 @@ func (e *Engine) readTable(ctx context.Context, s Session, q *sql.Insert, m sql.
 	if err := e.Allow(ctx, s, q, work.needs[:]...); err != nil {
 		return err
 	}
-	db, err := e.database(ctx, inDatabase(s, target.Table))
+	db, err := e.databaseFor(ctx, work, inDatabase(s, target.Table))
 	if err != nil {
 		return err
 	}

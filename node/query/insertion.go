@@ -8,18 +8,20 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
 // insertion is the memory of one INSERT, used again by the next.
 type insertion struct {
-	rows     []*sql.Rows // one per table, in use up to used
-	used     int
-	batches  []batch
-	mentions []mention
-	stored   int64       // rows
-	needs    [1]sql.Need // of the table that is read
+	rows      []*sql.Rows // one per table, in use up to used
+	used      int
+	batches   []batch
+	mentions  []mention
+	databases []mnode.Database // as this reading found them
+	stored    int64            // rows
+	needs     [1]sql.Need      // of the table that is read
 }
 
 // batch is the rows of one INSERT for one group.
@@ -73,7 +75,7 @@ func (p *pool) put(i *insertion) {
 		*b = batch{tables: b.tables[:0], places: b.places[:0]}
 	}
 	clear(i.mentions)
-	*i = insertion{rows: i.rows, batches: i.batches[:0], mentions: i.mentions[:0]}
+	*i = insertion{rows: i.rows, batches: i.batches[:0], mentions: i.mentions[:0], databases: i.databases[:0]}
 	p.p.Put(i)
 }
 
@@ -100,6 +102,28 @@ func (i *insertion) add(g id.Group, t vnode.TableRows, n int) {
 // again is an insertion that knows what this one has learnt. It has memory of its
 // own: after an error someone may still read the rows.
 func (i *insertion) again() *insertion { return &insertion{mentions: i.mentions, stored: i.stored} }
+
+// forgetShapes forgets what groups have said that are superseded.
+func (i *insertion) forgetShapes() {
+	for n := range i.mentions {
+		i.mentions[n].asked, i.mentions[n].doubt = false, none
+	}
+}
+
+// databaseFor finds a database once for a reading: a table that is named twice goes to one
+// group, also if the database gets new ones meanwhile.
+func (e *Engine) databaseFor(ctx context.Context, work *insertion, name string) (mnode.Database, error) {
+	for i := range work.databases {
+		if work.databases[i].Name == name {
+			return work.databases[i], nil
+		}
+	}
+	db, err := e.database(ctx, name)
+	if err == nil {
+		work.databases = append(work.databases, db)
+	}
+	return db, err
+}
 
 // partly is err with what is stored all the same.
 func (i *insertion) partly(err error) error {
@@ -169,7 +193,7 @@ func (e *Engine) shapeNow(ctx context.Context, s Session, p *mention, why doubt)
 // table, or its database, is not the one that they were laid out for.
 func outdated(err error) bool {
 	code, _ := outcome.Describe(err) // of a refusal by another host nothing else arrives
-	return slices.ContainsFunc([]error{vnode.ErrSchemaChanged, vnode.ErrNoTable, vnode.ErrNoStable, outcome.ErrDropped}, func(known error) bool {
+	return slices.ContainsFunc([]error{vnode.ErrSchemaChanged, vnode.ErrNoTable, vnode.ErrNoStable, vnode.ErrSuperseded, outcome.ErrDropped}, func(known error) bool {
 		of, _ := outcome.Describe(known)
 		return code == of
 	})

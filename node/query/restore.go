@@ -49,6 +49,14 @@ func (e *Engine) Restore(ctx context.Context, s Session, r Restored) (rows int64
 	defer share.Release()
 	ctx, cancel := context.WithTimeoutCause(ctx, e.config.MaxWait, outcome.ErrWaited)
 	defer cancel()
+	err = e.routed(ctx, func() (err error) {
+		rows, err = e.restoreFrame(ctx, r)
+		return err
+	})
+	return rows, err
+}
+
+func (e *Engine) restoreFrame(ctx context.Context, r Restored) (rows int64, err error) {
 	db, err := e.database(ctx, r.Database)
 	if err != nil {
 		return 0, err
@@ -135,10 +143,14 @@ func (e *Engine) restoreHere(ctx context.Context, g id.Group, body []byte) (*par
 	if err != nil {
 		return nil, err
 	}
+	groups, err := siblings(db, g)
+	if err != nil {
+		return nil, err
+	}
 	var in vnode.Insert
 	for i := range tables {
 		t := &tables[i]
-		if shardOf(t.Name, db.Groups) != g {
+		if shardOf(t.Name, groups) != g {
 			continue
 		}
 		if t.Stable == "" && v.Table(t.Name) == nil {

@@ -43,7 +43,11 @@ func goneOf(ctx context.Context) func() bool { return func() bool { return ctx.E
 
 // selectPart runs a SELECT on this host's replica, which must lead its group.
 func (e *Engine) selectPart(ctx context.Context, v *vnode.Vnode, r *request, q *sql.Select) (*part, error) {
-	if err := v.Read(ctx); err != nil {
+	read := v.Read
+	if r.after != nil { // a query that has begun ends with the groups that it began with
+		read = v.ReadOn
+	}
+	if err := read(ctx); err != nil {
 		return nil, err
 	}
 	src, err := sourceOf(v, q.From)

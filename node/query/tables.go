@@ -139,12 +139,24 @@ func (e *Engine) tablesPart(ctx context.Context, v *vnode.Vnode, r *request) (*p
 	if err != nil {
 		return nil, err
 	}
-	// The barrier: what was created before this statement is seen here.
-	if err := v.Read(ctx); err != nil {
+	d := &ddl{v: v, db: db, r: r, grace: e.grace(r.moment.Now)}
+	if d.db.Groups, err = siblings(db, r.group); err != nil {
 		return nil, err
 	}
-	d := &ddl{v: v, db: db, r: r}
-	switch q := r.parsed.(type) {
+	p, err := d.run(ctx)
+	if superseded(err) {
+		return e.handOver(ctx, d)
+	}
+	return p, err
+}
+
+func (d *ddl) run(ctx context.Context) (*part, error) {
+	// The barrier: what was created before this statement is seen here.
+	err := d.v.Read(ctx)
+	if err != nil {
+		return nil, err
+	}
+	switch q := d.r.parsed.(type) {
 	case *sql.CreateTable:
 		err = d.createTable(ctx, q)
 	case *sql.CreateChildTables:
@@ -154,7 +166,6 @@ func (e *Engine) tablesPart(ctx context.Context, v *vnode.Vnode, r *request) (*p
 			}
 		}
 	case *sql.DropTable:
-		d.grace = e.grace(r.moment.Now)
 		return d.drop(ctx, q)
 	}
 	return &part{}, err
@@ -163,7 +174,7 @@ func (e *Engine) tablesPart(ctx context.Context, v *vnode.Vnode, r *request) (*p
 // ddl is one statement about tables at one group.
 type ddl struct {
 	v     *vnode.Vnode
-	db    mnode.Database
+	db    mnode.Database // its Groups are the siblings of this one
 	r     *request
 	grace mnode.Grace // of what it drops
 
@@ -220,7 +231,7 @@ func (d *ddl) createChild(ctx context.Context, t *sql.ChildTable, place int) err
 // drop removes the named tables that are this group's. Its answer has a row for each
 // that it found, and says which of them are super tables: those stay.
 func (d *ddl) drop(ctx context.Context, q *sql.DropTable) (*part, error) {
-	found := newTable(varchar("name", vnode.MaxNameBytes), column("super", sql.TypeBool))
+	found := foundTable()
 	add := func(name string, super int64) { found.add(text(name), sql.Value{Type: sql.TypeBool, Int: super}) }
 	for i, t := range q.Tables {
 		name := t.Table.Name
@@ -245,6 +256,10 @@ func (d *ddl) drop(ctx context.Context, q *sql.DropTable) (*part, error) {
 		}
 	}
 	return &part{columns: found.columns, rows: found.rows}, nil
+}
+
+func foundTable() *table {
+	return newTable(varchar("name", vnode.MaxNameBytes), column("super", sql.TypeBool))
 }
 
 // foundIn is the tables that the groups have found, and which are super tables.

@@ -115,11 +115,12 @@ func (e *Engine) untrashDatabase(ctx context.Context, u untrash) error {
 // untrashPart runs the statement in the group that the name hashes to. A super table stays
 // as it is: the answer is a row with its id.
 func (e *Engine) untrashPart(ctx context.Context, v *vnode.Vnode, who vnode.StatementID, u untrash) (*part, error) {
-	if err := v.Read(ctx); err != nil {
-		return nil, err
-	}
-	if _, repeated := v.Outcome(who); repeated {
+	err := v.Read(ctx)
+	if _, repeated := v.Outcome(who); repeated && (err == nil || superseded(err)) {
 		return &part{}, nil
+	}
+	if err != nil {
+		return nil, err
 	}
 	var found []*vnode.Trashed
 	for _, t := range v.Trashed() {
@@ -142,7 +143,7 @@ func (e *Engine) untrashPart(ctx context.Context, v *vnode.Vnode, who vnode.Stat
 		t.add(integer(u.ID))
 		return &part{columns: t.columns, rows: t.rows}, nil
 	}
-	_, err := v.Write(ctx, vnode.Statement{ID: who, Op: u.op(vnode.Numbered{})})
+	_, err = v.Write(ctx, vnode.Statement{ID: who, Op: u.op(vnode.Numbered{})})
 	return &part{}, err
 }
 

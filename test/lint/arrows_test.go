@@ -23,7 +23,7 @@ var floors = [][]string{
 	{"mnode", "vnode"},
 	{"node/outcome"},
 	{"node/host", "node/memory"},
-	{"node/query", "node/recovery", "replication"},
+	{"node/query", "node/recovery", "node/split", "replication"},
 	{"node/api"},
 	{"node/api/rest", "node/api/ws", "node/api/line", "node/api/console"},
 	{"node"},

@@ -1,0 +1,140 @@
+package query
+
+import (
+	"context"
+	"log/slog"
+	"testing"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/vnode"
+)
+
+// staleHost has no replicas, and hears of new vgroups only when it asks.
+type staleHost struct {
+	*laggard
+	known *mnode.View
+	// lose is called after each forwarded call; true: its answer is lost, and it is repeated.
+	lose func(method string) bool
+}
+
+func (h *staleHost) View() *mnode.View                   { return h.known }
+func (h *staleHost) Vnode(id.Group) (*vnode.Vnode, bool) { return nil, false }
+
+func (h *staleHost) Refresh(context.Context) (*mnode.View, error) {
+	h.known = h.view
+	return h.known, nil
+}
+
+func (h *staleHost) Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error) {
+	for {
+		answer, err := h.engine.Handlers()[method](ctx, id.UUID{}, g, body)
+		if h.lose == nil || !h.lose(method) {
+			return outcome.Decode(g, outcome.Encode(answer, err))
+		}
+	}
+}
+
+// beforeSwitch is a database in group 2, and a gateway. supersede has group 3 take over.
+func beforeSwitch(t *testing.T) (h *staleHost, run func(string) string, supersede func()) {
+	l := newLaggard(t, nil)
+	after := *l.view
+	after.Index, after.Databases = 1, []mnode.Database{l.view.Databases[0]}
+	after.Databases[0].Groups, after.Databases[0].Split = []id.Group{3}, mnode.Split{Phase: mnode.Switched, Groups: []id.Group{2}}
+	l.view.Databases[0].Groups = []id.Group{2}
+	l.all(t, "CREATE TABLE st (ts TIMESTAMP, a INT) TAGS (x INT); CREATE TABLE t USING st TAGS (1)")
+	h = &staleHost{laggard: l, known: l.view}
+	gateway := New(Config{Boot: 9, Zone: time.UTC}, h, slog.New(slog.DiscardHandler))
+	run = func(statement string) string {
+		t.Helper()
+		r, err := gateway.Run(t.Context(), Session{User: "root", Database: "d"}, []byte(statement))
+		if err != nil {
+			t.Fatalf("%s: %v", statement, err)
+		}
+		return lines(r)
+	}
+	return h, run, func() {
+		old := l.groups[2].v
+		x := old.NewShipper(vnode.Route{
+			Successors: 1, Of: func(string) int { return 0 },
+			Send: func(ctx context.Context, _ int, b []byte) ([]byte, error) { return l.groups[3].v.Adopt(ctx, b) },
+		})
+		sealed := old.Seal(t.Context(), 1)
+		if final, err := x.Pass(t.Context(), 1); !final {
+			t.Fatal(sealed, err)
+		}
+		l.view = &after
+		old.Supersede()
+	}
+}
+
+func TestStaleHostFindsTheNewVgroups(t *testing.T) {
+	h, run, supersede := beforeSwitch(t)
+	stale := h.known
+	supersede()
+	for _, c := range [][2]string{
+		{"INSERT INTO t VALUES (NOW, 1) u USING st TAGS (2) VALUES (NOW, 2)"},
+		{"SELECT SUM(a) FROM st", "3"},
+		{"SELECT a FROM u", "2"},
+		{"CREATE TABLE p (ts TIMESTAMP, a INT)"},
+		{"DROP TABLE u"},
+		{"SHOW TABLES", "p\nt"},
+	} {
+		h.known = stale
+		if got := run(c[0]); got != c[1] {
+			t.Errorf("%s: got %q, want %q", c[0], got, c[1])
+		}
+	}
+}
+
+// R46: the answer is lost, the vgroups change, another client writes, the statement comes again.
+func TestRepetitionAcrossTheSwitch(t *testing.T) {
+	at := "'" + time.Now().Format(time.RFC3339) + "'"
+	for _, c := range []struct{ method, statement, other, query, want string }{
+		{MethodInsert, "INSERT INTO t VALUES (" + at + ", 1)", "INSERT INTO t VALUES (" + at + ", 2)", "SELECT a FROM t", "2"},
+		{MethodPart, "DROP TABLE t", "CREATE TABLE t USING st TAGS (2)", "SHOW TABLES", "t"},
+		{MethodPart, "CREATE TABLE u USING st TAGS (2)", "DROP TABLE u", "SHOW TABLES", "t"},
+	} {
+		h, run, supersede := beforeSwitch(t)
+		h.lose = func(method string) bool {
+			if method == c.method {
+				h.lose = nil
+				supersede()
+				h.all(t, c.other)
+			}
+			return h.lose == nil
+		}
+		run(c.statement)
+		if got := run(c.query); got != c.want {
+			t.Errorf("%s: got %q, want %q", c.statement, got, c.want)
+		}
+	}
+}
+
+// The seal comes between two tables of one statement, whose answer is then lost.
+func TestHalfAStatementIsHandedOver(t *testing.T) {
+	h, run, supersede := beforeSwitch(t)
+	half := vnode.CreateChild{Name: "u", Using: vnode.Using{Stable: "st", Tags: make([]sql.Value, 1)}}
+	if _, err := h.groups[2].v.Write(t.Context(), vnode.Statement{ID: vnode.StatementID{Boot: 9, Seq: 1}, Op: half}); err != nil {
+		t.Fatal(err)
+	}
+	supersede()
+	h.lose = func(string) bool { h.lose = nil; return true }
+	run("CREATE TABLE u USING st TAGS (NULL) w USING st TAGS (3)")
+	if got := run("SHOW TABLES"); got != "t\nu\nw" {
+		t.Errorf("got %q, want t, u and w", got)
+	}
+}
+
+func TestLaterPagesComeFromTheOldVgroup(t *testing.T) {
+	h, run, supersede := beforeSwitch(t)
+	run("INSERT INTO t VALUES (NOW, 1)")
+	supersede()
+	next := &request{group: 2, database: "d", text: "SELECT a FROM st", moment: sql.Moment{Zone: time.UTC}, after: &place{}}
+	if p, err := h.engine.partFor(t.Context(), next); err != nil || p.rows != 1 {
+		t.Errorf("got %+v, %v, want a row", p, err)
+	}
+}

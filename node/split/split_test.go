@@ -1,0 +1,124 @@
+package split
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/vnode"
+)
+
+// testHost alone has vgroup 2, and its successors 3 and 4.
+type testHost struct {
+	replicas map[id.Group]*vnode.Vnode
+	view     atomic.Pointer[mnode.View]
+	shipped  atomic.Pointer[mnode.Shipped]
+	cut      atomic.Bool // shipments hang
+	paced    atomic.Int64
+}
+
+func (h *testHost) View() *mnode.View                       { return h.view.Load() }
+func (h *testHost) Vnode(g id.Group) (*vnode.Vnode, bool)   { return h.replicas[g], true }
+func (h *testHost) NoteShipped(_ id.Group, s mnode.Shipped) { h.shipped.Store(&s) }
+func (h *testHost) Read(context.Context, id.Group) error    { return nil }
+
+func (h *testHost) Forward(ctx context.Context, g id.Group, _ string, body []byte) ([]byte, error) {
+	for h.cut.Load() && ctx.Err() == nil {
+		time.Sleep(time.Millisecond)
+	}
+	return h.replicas[g].Adopt(ctx, body)
+}
+
+func (h *testHost) Propose(_ context.Context, g id.Group, data []byte) (any, error) {
+	results, err := h.replicas[g].Apply([]consensus.Entry{{Index: h.replicas[g].Applied() + 1, Term: 1, Data: data}})
+	if err != nil {
+		return nil, err
+	}
+	return results[0], nil
+}
+
+func (h *testHost) step(round uint64, phase mnode.SplitPhase) {
+	db := mnode.Database{Name: "d", Groups: []id.Group{2}, Split: mnode.Split{Phase: phase, Groups: []id.Group{3, 4}, Epoch: 1, Round: round}}
+	if phase == mnode.Switched {
+		db.Groups, db.Split.Groups = db.Split.Groups, db.Groups
+	}
+	h.view.Store(&mnode.View{
+		Databases: []mnode.Database{db}, LastDefinition: round, Groups: []mnode.Group{{ID: 3, State: mnode.Formed}, {ID: 4, State: mnode.Formed}},
+	})
+}
+
+func newTestHost(t *testing.T) *testHost {
+	h, log := &testHost{replicas: map[id.Group]*vnode.Vnode{}}, slog.New(slog.DiscardHandler)
+	var running sync.WaitGroup
+	for _, g := range []id.Group{2, 3, 4} {
+		v, err := vnode.Open(vnode.Config{Dir: t.TempDir(), Group: g, Cluster: 7}, 0, h, time.Now, log)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = v.Close() })
+		running.Go(func() { _ = v.Run(t.Context()) })
+		v.LeaderChanged(1, id.UUID{1}, true)
+		h.replicas[g] = v
+	}
+	h.view.Store(&mnode.View{})
+	h.NoteShipped(2, mnode.Shipped{})
+	pace := func(_ context.Context, bytes int) error { h.paced.Add(int64(bytes)); return nil }
+	running.Go(func() { _ = New(h, pace, log).Run(t.Context()) })
+	t.Cleanup(running.Wait)
+	return h
+}
+
+// table makes one with more rows than are read between two pauses.
+func (h *testHost) table(t *testing.T, name string) {
+	columns := []sql.Column{{Name: "ts", Type: sql.TypeTimestamp}, {Name: "n", Type: sql.TypeInt}}
+	rows, now := sql.NewRows(columns[1:], 0), time.Now().UnixMilli()
+	for n := range int64(20_000) {
+		rows.Timestamps, rows.Columns[0].Ints = append(rows.Timestamps, now+n), append(rows.Columns[0].Ints, n)
+	}
+	for _, op := range []vnode.Op{vnode.CreateTable{Name: name, Columns: columns}, vnode.Insert{Tables: []vnode.TableRows{{Table: name, Rows: rows}}}} {
+		if _, err := h.replicas[2].Write(t.Context(), vnode.Statement{Op: op}); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// A seal is lifted though its pass hangs, and the next round brings what was written since.
+func TestHostFollowsTheView(t *testing.T) {
+	h := newTestHost(t)
+	reads := func(want error) func() bool {
+		return func() bool { return errors.Is(h.replicas[2].Read(t.Context()), want) }
+	}
+	step := func(round uint64, phase mnode.SplitPhase, done func() bool) {
+		t.Helper()
+		h.step(round, phase)
+		for until := time.Now().Add(20 * time.Second); !done(); time.Sleep(time.Millisecond) {
+			if time.Now().After(until) {
+				t.Fatalf("round %d, %s, is not followed: %+v", round, phase, h.shipped.Load())
+			}
+		}
+	}
+	h.table(t, "t0")
+	step(1, mnode.Shipping, func() bool { return h.shipped.Load().Round == 1 && h.paced.Load() > 0 })
+	h.cut.Store(true)
+	step(2, mnode.Sealed, reads(vnode.ErrSealed))
+	step(3, mnode.Shipping, reads(nil))
+	h.table(t, "t1")
+	h.table(t, "t2")
+	h.cut.Store(false)
+	step(4, mnode.Sealed, func() bool { s := h.shipped.Load(); return s.Round == 4 && s.Final })
+	step(5, mnode.Switched, reads(vnode.ErrSuperseded))
+	for n := range 3 {
+		if name := fmt.Sprint("t", n); h.replicas[3+id.Group(mnode.Shard(name, 2))].Table(name) == nil {
+			t.Errorf("%s is not where its hash says", name)
+		}
+	}
+}
