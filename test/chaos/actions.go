@@ -32,6 +32,7 @@ var actions = []action{
 	{added, (*growth).add, 5 * time.Second},
 	{"drop dead", (*growth).dropDead, 4 * time.Second},
 	{"shift heat", (*growth).shiftHeat, 15 * time.Second}, // what has just moved stays for 12 s
+	{"more vgroups", (*growth).split, 0},
 }
 
 // quickActions is how many of them the first round takes, which is all that "make check"
@@ -188,4 +189,18 @@ func (g *growth) killTransaction(ctx context.Context) error {
 	}
 	g.pause(ctx, 300*time.Millisecond)
 	return g.typeIn(ctx, "KILL TRANSACTION "+draw(g.random, tasks)["id"], mnode.CodeNoTransaction)
+}
+
+// split doubles the vgroups of a database whose rows are checked, once for each of them. The
+// fault that follows meets the shipping, or the switch.
+func (g *growth) split(ctx context.Context) error {
+	name := draw(g.random, []string{"d", registerDatabase})
+	if len(g.layout.where(func(x group) bool { return x.database == name })) != firstVgroups {
+		return errNotNow
+	}
+	if err := g.until(ctx, restWithin, func(l layout) error { return l.atRest(g.members) }); err != nil {
+		return err
+	}
+	defer g.pause(ctx, 3*time.Second)
+	return g.typeIn(ctx, fmt.Sprintf("ALTER DATABASE %s VGROUPS %d", name, 2*firstVgroups), mnode.CodeConflict, mnode.CodeOptions)
 }

@@ -29,13 +29,16 @@ type growth struct {
 
 var fourHosts = []string{rig.A, rig.B, rig.C, rig.D}
 
+// firstVgroups is how many each database begins with.
+const firstVgroups = 3
+
 func growSetup(workDir string) (setup, error) {
 	key, err := filepath.Abs(filepath.Join(workDir, "join.key"))
 	if err == nil {
 		err = errors.Join(os.MkdirAll(workDir, 0o700), keyfile.Make(key))
 	}
 	return setup{
-		hosts: fourHosts, vgroups: 3, begin: newGrowth,
+		hosts: fourHosts, vgroups: firstVgroups, begin: newGrowth,
 		config: []string{"balanceInterval 1", "joinKey " + key},
 		// Light enough to run for hours beside other work.
 		pace: pace{row: 500 * time.Millisecond, register: 500 * time.Millisecond, database: 10 * time.Second},
