@@ -61,8 +61,6 @@ func (p *planner) handAway(g Group, leads map[id.Host]int) (waiting string) {
 // relieves reports whether a member can take its group over, and would not give it back.
 func (p *planner) relieves(line GroupReport, m Member) bool {
 	d, _ := p.v.Dnode(m.Dnode)
-	badDisk := slices.ContainsFunc(p.f.Hosts[d.ID].Report.Findings, func(f alarm.Finding) bool {
-		return f.Code == alarm.DiskDamaged || f.Code == alarm.DiskFull || f.Code == alarm.DiskHung
-	})
+	badDisk := slices.ContainsFunc(p.f.Hosts[d.ID].Report.Findings, alarm.Finding.DiskFails)
 	return inSync(line, m) && p.answers(m) && p.f.usable(p.now, d) && !badDisk
 }

@@ -84,6 +84,11 @@ func judge(v *mnode.View, current bool, rolls core.Rolls, machine mnode.Dnode) V
 	if v.Drain != (mnode.Drain{}) && !out.Drained {
 		because(v.Drain.Refusal())
 	}
+	for _, db := range v.Databases {
+		if db.Split.Phase == mnode.Sealed {
+			because("database " + db.Name + " is switching to its new vgroups: ask again in a few seconds")
+		}
+	}
 	for _, g := range v.Groups {
 		member := slices.ContainsFunc(g.Members, func(m mnode.Member) bool { return m.UUID == machine.UUID && !m.Leaving })
 		if !member || g.State == mnode.Dropping || v.InTrash(g.ID) { // nobody waits for those, and their disks keep them

@@ -115,7 +115,7 @@ func withElsewhere(list []Loss, v *mnode.View, self id.UUID) []Loss {
 	for _, g := range v.Groups {
 		m, mine := g.On(self)
 		i := slices.IndexFunc(list, func(l Loss) bool { return l.Group == g.ID })
-		if g.State != mnode.Formed {
+		if db, _ := v.Database(g.Database); g.State != mnode.Formed || slices.Contains(db.Split.Groups, g.ID) {
 			continue
 		}
 		if i < 0 {

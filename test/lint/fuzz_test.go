@@ -42,6 +42,7 @@ var notFuzzed = map[string]string{
 	"node.Node.askGossip":                   plainJSON,
 	"node/recovery.StoppedHost.whoAnswers":  plainJSON,
 	"node/host.Host.callRolls":              plainJSON,
+	"node/host.Host.BalancePlan":            plainJSON,
 	"node/host.Host.guestCall":              plainJSON,
 	"node/host.Host.exec":                   plainJSON + ", and FuzzDecodeView has the view in it",
 	"node/host.Host.report":                 plainJSON + ", and FuzzHear has what follows",
