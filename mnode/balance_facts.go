@@ -18,6 +18,7 @@ type BalanceFacts struct {
 	Due    balance.Move
 	Since  time.Time
 	looked time.Time
+	moved  time.Time            // when a group was last seen to move
 	shifts map[id.Group]shifted // of the last restIntervals; made anew at each change
 }
 
@@ -52,6 +53,9 @@ func (b *BalanceFacts) unfollowed(line GroupReport) time.Time {
 // noticeLoad keeps Balance.Due, looking once a status interval.
 func (f *Facts) noticeLoad(now time.Time, v *View) {
 	b := &f.Balance
+	if v.moving() {
+		b.moved = now
+	}
 	if hosts, _ := f.answering(now, v); len(hosts) < max(v.DataHosts(), balance.LeastHosts) || v.Balance.Round.Number != 0 {
 		b.Since = time.Time{}
 		return

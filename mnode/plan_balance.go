@@ -25,6 +25,9 @@ func (p *planner) balance() {
 		return
 	}
 	task := Task{ID: round.Number, What: taskBalance, Waiting: p.unrest()}
+	if b := &p.f.Balance; task.Waiting == "" && round.Reason != "" && p.now.Sub(b.moved) < b.Interval/pausePart {
+		task.Waiting = "it pauses after a move"
+	}
 	p.tasks = append(p.tasks, task)
 	if len(p.v.holders()) < balance.LeastHosts || round.Reason != "" && p.switchedOff() != "" {
 		p.do(Decide{EndRound{round.Number}})
