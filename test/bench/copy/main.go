@@ -12,6 +12,8 @@
 //
 // With -missed the host was away for less: it gets what it lacks from the log.
 //
+// With -move nobody was away: a third host joins, and each vgroup moves a replica there.
+//
 // With -beside there is no copy: it measures how long the same statements take
 // while that much is written beside them, and the stores merge their tables.
 package main
@@ -43,6 +45,7 @@ var (
 	beside  = flag.Int("beside", 0, "MB/s that are written beside; there is no copy then")
 	wire    = flag.Int("wire", 0, "Mbit/s of that host's cable; zero: as fast as it goes")
 	disk    = flag.Bool("disk", false, "host A writes to this machine's disk, not to memory; so it does with -beside")
+	move    = flag.Bool("move", false, "a third host joins, and a replica of each vgroup moves there")
 	keep    = flag.Bool("keep", false, "keep the logs")
 )
 
@@ -62,6 +65,11 @@ func run(ctx context.Context) (err error) {
 	if *missed == 0 {
 		options.Config = []string{"walKeepForReplica 64KiB"}
 	}
+	if *move {
+		if err := withThirdHost(&options, dir); err != nil {
+			return err
+		}
+	}
 	r, err := rig.New(dir, options)
 	if err != nil {
 		return err
@@ -78,6 +86,9 @@ func run(ctx context.Context) (err error) {
 	steady.PrintHead()
 	if *beside > 0 {
 		return measureBeside(ctx, r)
+	}
+	if *move {
+		return measureMoves(ctx, r)
 	}
 	var all []round
 	for range *rounds {
