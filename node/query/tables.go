@@ -25,8 +25,12 @@ func (e *Engine) tables(ctx context.Context, s Session, parsed sql.Statement, m 
 	if len(byDatabase) > 1 {
 		text = qualify(s, parsed)
 	}
+	places := 0 // ids go by the place in the whole statement, in every database
+	for _, t := range byDatabase {
+		places += t.tables
+	}
 	for i, t := range byDatabase {
-		r := &request{database: t.db.Name, moment: m, text: text, parsed: parsed, id: e.next(t.ids)}
+		r := &request{database: t.db.Name, moment: m, text: text, parsed: parsed, id: e.next(places)}
 		answers, err := e.parts(ctx, r, t.groups)
 		if drop, ok := parsed.(*sql.DropTable); ok && err == nil {
 			err = e.dropped(ctx, t, drop, answers)
@@ -80,7 +84,7 @@ func (e *Engine) dropped(ctx context.Context, t ddlTarget, q *sql.DropTable, ans
 type ddlTarget struct {
 	db     mnode.Database
 	groups []id.Group
-	ids    int // how many things it changes at most in one group
+	tables int // that the statement names in it
 }
 
 // targets finds the groups.
@@ -101,8 +105,8 @@ func (e *Engine) targets(ctx context.Context, s Session, parsed sql.Statement) (
 			found = append(found, ddlTarget{db: db})
 			at = len(found) - 1
 		}
-		found[at].ids++
-		g := shardOf(t.Name, db.Groups)
+		found[at].tables++
+		g := shardOf(t.Name, found[at].db.Groups) // not db: it may have got new ones meanwhile
 		for _, known := range found[at].groups {
 			if known == g {
 				return nil

@@ -1,0 +1,27 @@
+package query
+
+import (
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode"
+)
+
+// A statement about tables of two databases uses no id that the next statement draws: that
+// would be taken for a repetition, acknowledged, and not stored.
+func TestStatementOverTwoDatabasesKeepsToItsIDs(t *testing.T) {
+	l := newLaggard(t, nil)
+	l.view.Databases = []mnode.Database{
+		{Name: "d", Options: mnode.DefaultOptions(), Ready: true, Groups: []id.Group{2}},
+		{Name: "e", Options: mnode.DefaultOptions(), Ready: true, Groups: []id.Group{3}},
+	}
+	const columns = " (ts TIMESTAMP, n INT)"
+	for _, s := range []string{"CREATE TABLE d.x" + columns, "CREATE TABLE e.y" + columns, "CREATE TABLE e.z" + columns, "DROP TABLE d.x, e.y"} {
+		if _, err := l.run(s); err != nil {
+			t.Fatalf("%s: %v", s, err)
+		}
+	}
+	if r, err := l.run("INSERT INTO e.z VALUES (NOW, 1)"); err != nil || r.Affected != 1 {
+		t.Errorf("got %+v, %v; want one row stored", r, err)
+	}
+}
