@@ -61,6 +61,11 @@ func (p *planner) split(db Database) (waits string) {
 	}
 	lasted := p.now.Sub(s.Since).Abs() // the clock of another master may be ahead
 	if s.Phase == Switched {
+		for _, n := range db.Groups {
+			if _, _, led := p.f.leader(p.now, p.v, *p.v.group(n)); !led {
+				return fmt.Sprintf("the new vgroup %d has no master: until it has, the old ones are kept", n)
+			}
+		}
 		if min(lasted, p.now.Sub(p.f.Began)) >= supersededFor {
 			step(NoSplit, "")
 		}
@@ -132,6 +137,9 @@ func (p *planner) unfit(db Database) string {
 		}
 		if len(g.Data()) < p.v.wanted(g) {
 			return fmt.Sprintf("vgroup %d lacks a replica", n)
+		}
+		if w, has := g.Witness(); len(g.Data())%2 == 0 && p.v.Arbitrator.EndPoint != "" && (!has || w.Joining || !p.arbitratorAnswers(w)) {
+			return fmt.Sprintf("vgroup %d lacks the arbitrator", n)
 		}
 		for _, m := range g.Data() {
 			if m.Joining || !inSync(line, m) {

@@ -190,3 +190,33 @@ func TestSplitIsRefused(t *testing.T) {
 	w.rounds(1, nil)
 	want(8, "has just got new vgroups")
 }
+
+// New vgroups that began without the arbitrator do not take over before they have its vote.
+func TestSwitchWaitsForTheArbitrator(t *testing.T) {
+	w := pairToSplit(t)
+	w.arb.up = false
+	if err := w.split(4); err != nil {
+		t.Fatal(err)
+	}
+	for range 20 {
+		w.now = w.now.Add(time.Second)
+		w.rounds(1, nil)
+	}
+	if phase := w.d().Split.Phase; phase != Shipping {
+		t.Fatalf("without the arbitrator the split is %s:\n%s", phase, w)
+	}
+	w.arb.up = true
+	w.reach(NoSplit, nil)
+}
+
+// The old vgroups are not dropped while a new one has no master: they may be all that is left.
+func TestOldVgroupsOutliveLostSuccessors(t *testing.T) {
+	w := sealedPair(t)
+	w.reach(Switched, nil)
+	for _, h := range w.hosts {
+		delete(h.held, w.d().Groups[0])
+	}
+	if w.pass(10 * time.Minute); w.d().Split.Phase != Switched {
+		t.Errorf("the old vgroups are gone:\n%s", w)
+	}
+}

@@ -32,7 +32,7 @@ const longestPause = 6 * time.Hour
 // remove everything. So rows do not grow old by more than two pauses at once. A
 // log that was not written for longer catches up, at twice the pace.
 func (p *position) age(before hlc.Stamp) {
-	if before == 0 {
+	if before == 0 && p.aged == 0 { // a successor is told the age of its rows in its first entry
 		p.aged = p.stamp
 		return
 	}

@@ -115,7 +115,8 @@ func withElsewhere(list []Loss, v *mnode.View, self id.UUID) []Loss {
 	for _, g := range v.Groups {
 		m, mine := g.On(self)
 		i := slices.IndexFunc(list, func(l Loss) bool { return l.Group == g.ID })
-		if db, _ := v.Database(g.Database); g.State != mnode.Formed || slices.Contains(db.Split.Groups, g.ID) {
+		db, _ := v.Database(g.Database)
+		if g.State != mnode.Formed || slices.Contains(db.Split.Groups, g.ID) {
 			continue
 		}
 		if i < 0 {
@@ -123,6 +124,9 @@ func withElsewhere(list []Loss, v *mnode.View, self id.UUID) []Loss {
 			list = append(list, Loss{Group: g.ID, Database: g.Database, Dropped: v.InTrash(g.ID)})
 		}
 		list[i].Absent, list[i].Unfinished = !mine || m.Leaving, m.Joining
+		if db.Split.Filling() {
+			list[i].Counted, list[i].Why = false, "it was getting more vgroups; if those took over unknown to this host, all that was written since"
+		}
 	}
 	return list
 }
