@@ -13,6 +13,7 @@
 //
 //	M1  No two replicas of a group are on one host, nor in one site or rack where another is possible.
 //	M4  A plan that was carried out leaves nothing to plan, and nothing is due then although
-//	    the writes to each group grow or shrink by a fifth.
+//	    the writes to each group grow or shrink by a fifth. When its pins lapse another
+//	    plan may improve on it; no layout ever comes back.
 //	M6  With two hosts the plan is empty.
 package balance

@@ -1,6 +1,7 @@
 package balance
 
 import (
+	"fmt"
 	"math/rand/v2"
 	"reflect"
 	"slices"
@@ -93,6 +94,7 @@ func carryOut(t *testing.T, c Cluster, m Move) {
 	if slices.Compare(shared(c, g.Hosts), was) > 0 {
 		t.Fatalf("M1: %+v brings replicas together", m)
 	}
+	g.Pinned = append(g.Pinned, m.To)
 	if g.Leader == m.From {
 		g.Leader = g.Hosts[0]
 	}
@@ -103,7 +105,7 @@ func carryOut(t *testing.T, c Cluster, m Move) {
 
 // FuzzPlan: a plan can be carried out, copies no more replicas than there are, and keeps M1, M4 and M6.
 func FuzzPlan(f *testing.F) {
-	for _, seed := range sample.Of(f, 0, 1000) {
+	for _, seed := range append(sample.Of(f, 0, 1000), 2048, 2461, 88766, 101710, 132534, 147776) { // the last ones have failed once
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, seed uint64) {
@@ -141,7 +143,33 @@ func FuzzPlan(f *testing.F) {
 			staysAtRest(t, c, func(g Group) bool { return !slices.Contains(g.Hosts, h.ID) })
 			staysAtRest(t, c, func(g Group) bool { return g.Leader == h.ID })
 		}
+		comesToRest(t, c)
 	})
+}
+
+// comesToRest lets the pins lapse. A replica may then find a better place still, but no layout
+// comes twice, and at the end M4 holds without any pin.
+func comesToRest(t *testing.T, c Cluster) {
+	for seen := map[string]bool{}; ; {
+		for i := range c.Groups {
+			c.Groups[i].Pinned = nil
+		}
+		moves := Plan(c)
+		if len(moves) == 0 {
+			break
+		}
+		layout := fmt.Sprint(c.Groups)
+		if seen[layout] {
+			t.Fatalf("M4: it goes round in circles through %s", layout)
+		}
+		seen[layout] = true
+		for _, m := range moves {
+			carryOut(t, c, m)
+		}
+	}
+	for _, h := range c.Hosts {
+		staysAtRest(t, c, func(g Group) bool { return slices.Contains(g.Hosts, h.ID) })
+	}
 }
 
 // staysAtRest lets the writes to some groups grow by a fifth, and those to all others shrink.

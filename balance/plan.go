@@ -12,7 +12,8 @@ const LeastHosts = 3
 
 // Plan returns the moves that make c even, in the order in which to make them: leaders, which
 // cost no bytes; replicas; and leaders again, as the new replicas can lead. While a host is
-// drained only its replicas move.
+// drained only its replicas move. A replica that has come is pinned, as it is by whoever
+// carries the plan out.
 //
 // It ends: a move or exchange for the sake of load leaves both hosts below where the busier one was,
 // and no move brings back what one for another reason has mended.
@@ -57,7 +58,7 @@ type option struct {
 const toll = 0.1
 
 // useful is what Plan goes by: the target ends well below where the source was.
-func (o option) useful() bool { return o.to+o.on+toll*o.off+margin <= o.from }
+func (o option) useful() bool { return !less(o.from, o.to+o.on+toll*o.off+margin) }
 
 // direct moves bring both hosts nearer to their fair share. They are made first, so that
 // no host gives away what it has to be given again.
@@ -96,9 +97,10 @@ type planner struct {
 type group struct {
 	*Group
 	on     []*host
-	leader *host   // nil: none
-	lead   float64 // what it weighs to lead it: its share of the groups, and of the writes
-	order  float64 // what a replica weighs on the first host
+	pinned []id.Host // as given, and where a replica has come
+	leader *host     // nil: none
+	lead   float64   // what it weighs to lead it: its share of the groups, and of the writes
+	order  float64   // what a replica weighs on the first host
 }
 
 func newPlanner(c Cluster) *planner {
@@ -111,7 +113,7 @@ func newPlanner(c Cluster) *planner {
 		written += float64(g.WrittenPerSecond)
 	}
 	for i := range c.Groups {
-		g := &group{Group: &c.Groups[i]}
+		g := &group{Group: &c.Groups[i], pinned: slices.Clip(c.Groups[i].Pinned)}
 		g.on, g.order = p.lookUp(g.Hosts), p.weight(g.Group, p.hosts[0])
 		if g.ID != id.Mnode {
 			g.lead = n/float64(len(c.Groups)) + n*float64(g.WrittenPerSecond)/written

@@ -54,6 +54,6 @@ func (p *planner) inReturn(g *group, source, target *host, worth func(option) bo
 
 // mayGo reports whether g has a replica on source that may move to target for the sake of load.
 func (g *group) mayGo(source, target *host) bool {
-	return g.ID != id.Mnode && slices.Contains(g.on, source) && !slices.Contains(g.on, target) && !slices.Contains(g.Pinned, source.ID) &&
+	return g.ID != id.Mnode && slices.Contains(g.on, source) && !slices.Contains(g.on, target) && !slices.Contains(g.pinned, source.ID) &&
 		target.welcomes(g.Group) && target.crowding(g.on, source) <= source.crowding(g.on, source)
 }

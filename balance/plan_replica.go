@@ -67,7 +67,7 @@ func (p *planner) reasonFor(g *group, r *route, worth func(option) bool) (Reason
 		return 0, false
 	case r.source.Full(0):
 		return FullDisk, true
-	case !worth(r.option) || slices.Contains(g.Pinned, r.source.ID):
+	case !worth(r.option) || slices.Contains(g.pinned, r.source.ID):
 		return 0, false
 	}
 	return heavier(r.source, r.target), true
@@ -91,6 +91,7 @@ func (p *planner) take(g *group, r route, why Reason) {
 	p.moves = append(p.moves, m)
 	p.remove(g.Group, r.source)
 	p.add(g.Group, r.target)
+	g.pinned = append(g.pinned, r.target.ID)
 	g.on = append(slices.DeleteFunc(g.on, func(h *host) bool { return h == r.source }), r.target)
 	if g.leader == r.source {
 		g.handTo(g.on[0])
