@@ -73,6 +73,9 @@ func FuzzCalls(f *testing.F) {
 			if method == callPush {
 				continue // the last one: it may say that nobody is a member
 			}
+			if method == callPrefix+methodRollCall {
+				continue // it reads no body, and waits for groups that do not run here
+			}
 			req, forwarded := body, strings.HasPrefix(method, callPrefix)
 			if forwarded {
 				req = append([]byte{1, 0, 0, 0}, body...)

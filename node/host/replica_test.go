@@ -30,8 +30,8 @@ func TestReplicaNext(t *testing.T) {
 		{"it is formed", group(formed, here), doWait, doWait, doNote, doForm, doNothing},
 		{"this replica joins it", group(formed, joining), doCreate, doCreate, doNote, doForm, doNothing},
 		{"this replica leaves it", group(formed, leaving), doNothing, doNothing, doNote, doForm, doNothing},
-		{"it has another replica of this host", group(formed, newer), doWait, doWait, doRemove, doRemove, doRemove},
-		{"it has no replica of this host", group(formed), doNothing, doNothing, doRemove, doRemove, doRemove},
+		{"it has another replica of this host", group(formed, newer), doWait, doRemove, doRemove, doRemove, doRemove},
+		{"it has no replica of this host", group(formed), doNothing, doRemove, doRemove, doRemove, doRemove},
 		{"it is dropped", group(dropping, here), doNothing, doRemove, doRemove, doRemove, doRemove},
 	} {
 		for state, want := range map[replicaState]action{
