@@ -14,6 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -46,6 +47,9 @@ type Config struct {
 	// memory, so a full disk would not be an error but the end of the process.
 	// Nil: there always is.
 	Room func() error
+	// Level says what all replicas can read, and every program that starts on this directory.
+	// It only rises. Nil: level.Newest.
+	Level func() level.Level
 }
 
 // DefaultKeep is how long rows are kept unless the database says otherwise.
@@ -116,6 +120,9 @@ func Open(cfg Config, checkpointed id.Index, rep Replicator, now func() time.Tim
 	}
 	if cfg.Keep == 0 {
 		cfg.Keep = DefaultKeep
+	}
+	if cfg.Level == nil {
+		cfg.Level = func() level.Level { return level.Newest }
 	}
 	if cfg.QueueBytes == 0 {
 		cfg.QueueBytes = 64 << 20

@@ -23,10 +23,11 @@ const (
 	Restored Level = 3 // blocks that brought their version have their place in the log in their key
 	Trash    Level = 4 // dropped databases and tables are kept for a while
 	Balanced Level = 5 // moves of vgroups, labels of dnodes, a drained machine
+	Files    Level = 6 // rows in files of their own, rows in parts, DELETE, ALTER TABLE, a KEEP that changes
 )
 
 // Newest is what this program has.
-const Newest = Balanced
+const Newest = Files
 
 // Most is the highest level that fits into a hello of the wire format.
 const Most Level = 127
