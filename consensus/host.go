@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -56,7 +57,8 @@ type Host struct {
 	workers []*worker
 	toFetch chan core.Fetch // the loop to the fetchers; never closed
 	copies  progresses
-	pace    pace // of what is sent as copies
+	pace    pace        // of what is sent as copies
+	tight   atomic.Bool // the disk is
 
 	shared struct {
 		sync.Mutex
@@ -109,6 +111,13 @@ func (h *Host) Durable(seq uint64) { h.inbox.put(core.Written{Seq: seq}) }
 
 // DiskSpace says whether the log has room for entries. It never waits.
 func (h *Host) DiskSpace(full bool) { h.inbox.put(core.DiskSpace{Full: full}) }
+
+// DiskTight says how little of each log is to be kept for others while room is running
+// out; zero: it is not. It never waits.
+func (h *Host) DiskTight(keepBytes uint64) {
+	h.tight.Store(keepBytes > 0)
+	h.inbox.put(core.DiskTight{KeepBytes: keepBytes})
+}
 
 // DataHosts says how many the cluster has: of two, one leads everything (R44). It never waits.
 func (h *Host) DataHosts(n int) { h.inbox.put(core.DataHosts{Count: n}) }

@@ -255,19 +255,26 @@ func (r *replica) apply(entries []Entry) (results []any, err error) {
 }
 
 // checkpointEvery is how often state machines are made to survive a power cut,
-// so that little must be replayed after one.
-const checkpointEvery = 5 * time.Second
+// so that little must be replayed after one. On a tight disk the log has to go sooner.
+const (
+	checkpointEvery      = 5 * time.Second
+	tightCheckpointEvery = 500 * time.Millisecond
+)
 
 // checkpoints makes one group's state after another durable.
 func (h *Host) checkpoints(ctx context.Context) {
-	ticker := time.NewTicker(checkpointEvery)
+	ticker := time.NewTicker(tightCheckpointEvery)
 	defer ticker.Stop()
-	for {
+	for waited := time.Duration(0); ; {
 		select {
 		case <-ctx.Done():
 			return
 		case <-ticker.C:
 		}
+		if waited += tightCheckpointEvery; waited < checkpointEvery && !h.tight.Load() {
+			continue
+		}
+		waited = 0
 		for _, r := range h.all() {
 			h.checkpoint(ctx, r)
 		}

@@ -113,6 +113,10 @@ type (
 	// reserve.
 	DiskSpace struct{ Full bool }
 
+	// DiskTight says that room is running out: of each log only KeepBytes stay for
+	// replicas that lack them, and nothing for copies (R3). Zero ends that.
+	DiskTight struct{ KeepBytes uint64 }
+
 	// DataHosts says how many the cluster has. With more than two, groups stay where
 	// they are led (R44). Until it is said there are two.
 	DataHosts struct{ Count int }
@@ -183,6 +187,7 @@ func (Transfer) event()      {}
 func (EnrollWitness) event() {}
 func (Forget) event()        {}
 func (DiskSpace) event()     {}
+func (DiskTight) event()     {}
 func (DataHosts) event()     {}
 func (AskCopy) event()       {}
 func (Release) event()       {}

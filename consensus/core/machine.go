@@ -32,6 +32,7 @@ type Machine struct {
 	list  []Effect // what the last Step returned
 	lazy  []*group // with something in writes
 	full  bool     // the disk has no room for entries
+	tight DiskTight
 
 	yieldAt time.Duration // next time that a full host offers its groups
 
@@ -159,6 +160,8 @@ func (m *Machine) take(e Event) {
 		m.forget(e.Ticket)
 	case DiskSpace:
 		m.diskSpace(e.Full)
+	case DiskTight:
+		m.tight = e
 	case DataHosts:
 		m.spread = e.Count > 2
 	case AskCopy:
@@ -250,7 +253,7 @@ func (m *Machine) everySecond() {
 	m.moves = 0
 	for _, g := range m.sorted() {
 		if g.fault == nil && g.formed {
-			m.guard(g, func() { m.sample(g); m.collocate(g) })
+			m.guard(g, func() { m.sample(g); m.shed(g); m.collocate(g) })
 		}
 	}
 	if m.full {

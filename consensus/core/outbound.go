@@ -119,7 +119,7 @@ func (m *Machine) unpinCompacted(g *group) {
 // pinned is the highest entry up to which the log of g may be compacted. With a full disk entries
 // come before copies: whoever reads begins again.
 func (m *Machine) pinned(g *group, to id.Index) id.Index {
-	if m.full {
+	if m.needsRoom() {
 		return to
 	}
 	for _, p := range m.pins {

@@ -12,7 +12,7 @@ import (
 // retention is how much of its log a replica may let go.
 //
 // Invariant: an entry stays until the state here survives a power cut without it,
-// and until the leader, who knows what the others lack, lets it go.
+// and until the leader, who knows what the others lack, lets it go or the disk needs the room.
 type retention struct {
 	checkpoint id.Index // the state survives a power cut up to here; may be ahead of a replay
 	allowed    id.Index // the leader lets the log go up to here (KindCompact)
@@ -35,8 +35,10 @@ func (m *Machine) checkpointed(g *group, i id.Index) {
 
 // compact drops the part of the log that nobody needs: it is in the checkpoint here
 // and was handed out, and the leader lets it go.
-func (m *Machine) compact(g *group) {
-	to := m.pinned(g, min(g.retention.checkpoint, g.applied, g.retention.allowed))
+func (m *Machine) compact(g *group) { m.compactTo(g, g.retention.allowed) }
+
+func (m *Machine) compactTo(g *group, allowed id.Index) {
+	to := m.pinned(g, min(g.retention.checkpoint, g.applied, allowed))
 	if to <= g.log.start.Index {
 		return
 	}
@@ -44,6 +46,17 @@ func (m *Machine) compact(g *group) {
 	m.unpinCompacted(g)
 	g.writes.compactTo = to
 	m.writeLazily(g)
+}
+
+// needsRoom reports whether room on the disk comes before those who lack entries.
+func (m *Machine) needsRoom() bool { return m.full || m.tight.KeepBytes > 0 }
+
+// shed drops what a tight disk can't keep for others, whether or not this replica leads.
+// Whoever lacks it gets a copy.
+func (m *Machine) shed(g *group) {
+	if m.tight.KeepBytes > 0 {
+		m.compactTo(g, m.reader.Spare(g.id, m.tight.KeepBytes))
+	}
 }
 
 // spare is how far a leader lets its group's log go: what every member with data
@@ -81,7 +94,7 @@ func (m *Machine) awaited(g *group, spare id.Index) id.Index {
 	for _, r := range g.conf.dataMembers() {
 		b, known := g.returning[r]
 		match := min(g.match(r), g.commitSeen)
-		if match == 0 && !m.full && m.now-g.leaderSince < m.conf.ReturnWithin { // not heard of
+		if match == 0 && !m.needsRoom() && m.now-g.leaderSince < m.conf.ReturnWithin { // not heard of
 			to = min(to, g.log.start.Index)
 		}
 		if !known || match < g.log.start.Index { // a copy that is read here has a pin
@@ -91,7 +104,7 @@ func (m *Machine) awaited(g *group, spare id.Index) id.Index {
 			b = returning{lacks: lacks, since: m.now}
 			g.returning[r] = b
 		}
-		if match >= max(spare, g.commitBefore) || m.full || m.now-b.since >= m.conf.ReturnWithin {
+		if match >= max(spare, g.commitBefore) || m.needsRoom() || m.now-b.since >= m.conf.ReturnWithin {
 			delete(g.returning, r)
 			continue
 		}

@@ -1,9 +1,13 @@
 package main
 
+import "github.com/tarbitrator/tarbitrator/consensus/core"
+
 // fetches are stories of replicas that the log can't help any more (R3).
 func fetches() []scenario {
 	return []scenario{
 		{"long-absence", short(longAbsence)},
+		{"absence-with-tight-disk", absenceWithTightDisk},
+		{"tight-disks-chaos", tightDisksChaos},
 		{"copy-under-fire", short(copyUnderFire)},
 		{"copies-both-ways", short(copiesBothWays)},
 		{"slow-copy", short(slowCopy)},
@@ -56,6 +60,44 @@ func longAbsence(cl *cluster) {
 	cl.wantGap(electionGap)
 	l.start()
 	cl.wantShut(8 * sec)
+}
+
+// absenceWithTightDisk is a long absence for which all of the log would be kept, if there
+// were room.
+func absenceWithTightDisk(cl *cluster) {
+	cl.conf.KeepForReplicaBytes = 1 << 30
+	cl.cell(2, 1)
+	l, f := cl.lead(), cl.follow()
+	cl.stop(f)
+	l.post(core.DiskTight{KeepBytes: 256})
+	cl.run(cl.between(5*sec, 8*sec))
+	l.post(core.DiskTight{})
+	f.start()
+	cl.wantShut(6 * sec)
+	cl.wantCopies(1)
+	cl.stop(l)
+	cl.wantService(3 * sec)
+}
+
+// tightDisksChaos has leaders and followers drop their logs at any moment of any fault.
+func tightDisksChaos(cl *cluster) {
+	cl.cell(2, 1)
+	cl.startClients(2)
+	c := &chaos{cluster: cl}
+	tell := func(h *host, keepBytes int) {
+		if h.up {
+			h.post(core.DiskTight{KeepBytes: uint64(keepBytes)})
+		}
+	}
+	for range 30 {
+		c.later(cl.between(0, 8*sec), func() { tell(c.host(), 64*cl.pick(4)) })
+	}
+	c.storm(8 * sec)
+	for _, h := range cl.hosts {
+		tell(h, 0)
+	}
+	c.calm()
+	c.afterDeath(2)
 }
 
 // bothReturnWithoutWitness needs a copy of a host that died right after a write and
