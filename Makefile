@@ -117,6 +117,7 @@ bench: build ## every figure of docs/benchmarks: hot paths, consensus, faults, c
 	bin/bench/consensus -lag 10000 -total 10000000
 	bin/bench/consensus -lag 10000000
 	bin/bench/ingest
+	bin/bench/store
 	bin/bench/arbitrator
 	bin/bench/faults
 	bin/bench/copy

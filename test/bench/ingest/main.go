@@ -13,12 +13,13 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"net/http"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/test/bench/sender"
 	"github.com/tarbitrator/tarbitrator/test/rig"
 )
 
@@ -86,11 +87,11 @@ func run(ctx context.Context) (err error) {
 			return fmt.Errorf("%s: %w", l.name, err)
 		}
 	}
-	sync, err := syncTime(dir)
+	syncs, err := sender.Floor(ctx, dir, time.Second, 0)
 	if err != nil {
 		return err
 	}
-	fmt.Printf("floor: one write and sync of this disk takes %s\n", ms(sync))
+	fmt.Printf("floor: one write and sync of this disk takes %s\n", ms(syncs[len(syncs)/2]))
 	return nil
 }
 
@@ -110,32 +111,14 @@ func prepare(ctx context.Context, r *rig.Rig) (leader, other string, err error) 
 			return "", "", err
 		}
 	}
-	return findLeader(ctx, r)
-}
-
-// findLeader waits until one host leads every vgroup, and all are in sync.
-func findLeader(ctx context.Context, r *rig.Rig) (leader, other string, err error) {
-	c := &http.Client{Timeout: time.Second}
-	for ctx.Err() == nil {
-		body, err := rig.Ask(ctx, c, r.EndPoint(rig.A), "SHOW d.VGROUPS")
-		if err == nil && strings.Count(body, `"shut"`) == *vgroups {
-			switch *vgroups { // ids are given in order of joining: dnode 1 is A
-			case strings.Count(body, `1,"master"`):
-				return rig.A, rig.B, nil
-			case strings.Count(body, `2,"master"`):
-				return rig.B, rig.A, nil
-			}
-		}
-		time.Sleep(50 * time.Millisecond)
-	}
-	return "", "", errors.New("no host leads all vgroups in sync: see SHOW VGROUPS")
+	return sender.Leader(ctx, r, *vgroups)
 }
 
 // bench measures one load after the other on one cluster.
 type bench struct {
 	rig           *rig.Rig
 	leader, other string
-	next          int64 // timestamps below it are used
+	next          [maxConnections]int64 // the second of each table's next row
 }
 
 // figures is what one measurement gives.
@@ -184,20 +167,22 @@ func (b *bench) once(ctx context.Context, l load) (figures, error) {
 	if l.other {
 		host = b.other
 	}
-	var senders []*sender
-	defer func() {
-		for _, s := range senders {
-			s.conn.Close()
-		}
-	}()
-	for c := range l.connections {
-		s, err := dial(ctx, b.rig.EndPoint(host), c, l.rows, b.next)
-		if err != nil {
-			return figures{}, err
-		}
-		senders = append(senders, s)
+	senders, err := sender.Dial(ctx, b.rig.EndPoint(host), "/rest/sql", l.connections)
+	if err != nil {
+		return figures{}, err
 	}
-	if _, err := sendAll(senders, warmUp); err != nil {
+	defer senders.Close()
+	insert := func(text []byte, table int) []byte {
+		text = strconv.AppendInt(append(text, "INSERT INTO d.t"...), int64(table), 10)
+		text = append(text, " VALUES "...)
+		first := b.next[table]
+		b.next[table] += int64(l.rows)
+		for i := range int64(l.rows) {
+			text = sender.AppendRow(text, first+i)
+		}
+		return text
+	}
+	if _, err := senders.Send(ctx, warmUp, insert); err != nil {
 		return figures{}, err
 	}
 	before, err := b.cpuTimes()
@@ -205,7 +190,7 @@ func (b *bench) once(ctx context.Context, l load) (figures, error) {
 		return figures{}, err
 	}
 	start := time.Now()
-	times, err := sendAll(senders, *length)
+	times, err := senders.Send(ctx, *length, insert)
 	took := time.Since(start)
 	if err != nil {
 		return figures{}, err
@@ -214,10 +199,6 @@ func (b *bench) once(ctx context.Context, l load) (figures, error) {
 	if err != nil {
 		return figures{}, err
 	}
-	for _, s := range senders {
-		b.next = max(b.next, s.at)
-	}
-	slices.Sort(times)
 	n := len(times)
 	f := figures{
 		rowsPerSecond: float64(n*l.rows) / took.Seconds(), p50: times[n/2], p99: times[n*99/100],

@@ -1,0 +1,29 @@
+package sender
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/test/rig"
+)
+
+// Leader waits until one host leads all of so many vgroups of database d, and all are in sync.
+func Leader(ctx context.Context, r *rig.Rig, vgroups int) (leader, other string, err error) {
+	c := &http.Client{Timeout: time.Second}
+	for ctx.Err() == nil {
+		body, err := rig.Ask(ctx, c, r.EndPoint(rig.A), "SHOW d.VGROUPS")
+		if err == nil && strings.Count(body, `"shut"`) == vgroups {
+			switch vgroups { // ids are given in order of joining: dnode 1 is A
+			case strings.Count(body, `1,"master"`):
+				return rig.A, rig.B, nil
+			case strings.Count(body, `2,"master"`):
+				return rig.B, rig.A, nil
+			}
+		}
+		time.Sleep(50 * time.Millisecond)
+	}
+	return "", "", errors.New("no host leads all vgroups in sync: see SHOW VGROUPS")
+}

@@ -1,0 +1,125 @@
+// Package sender is the client of the benchmarks of ingest. It shares the machine with what it
+// measures, so it is no general HTTP client: requests are written by hand on kept connections.
+package sender
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strconv"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/tarbitrator/tarbitrator/test/rig"
+)
+
+// Senders is connections that each post one request after another.
+type Senders []*sender
+
+// Body appends the body of the next request of a connection. All connections call it at once.
+type Body func(dst []byte, connection int) []byte
+
+type sender struct {
+	conn  net.Conn
+	in    *bufio.Reader
+	head  []byte // of every request, up to the length of its body
+	times []time.Duration
+}
+
+// Dial opens connections for requests to a path.
+func Dial(ctx context.Context, host, path string, connections int) (Senders, error) {
+	user := base64.StdEncoding.EncodeToString([]byte("root:" + rig.Password))
+	head := fmt.Appendf(nil, "POST %s HTTP/1.1\r\nHost: %s\r\nAuthorization: Basic %s\r\nContent-Length: ", path, host, user)
+	var all Senders
+	for range connections {
+		conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", host)
+		if err != nil {
+			all.Close()
+			return nil, err
+		}
+		all = append(all, &sender{conn: conn, in: bufio.NewReader(conn), head: head})
+	}
+	return all, nil
+}
+
+// Close closes the connections.
+func (all Senders) Close() {
+	for _, s := range all {
+		s.conn.Close()
+	}
+}
+
+// Send sends for so long, and returns how long each request took, the shortest first.
+func (all Senders) Send(ctx context.Context, length time.Duration, body Body) ([]time.Duration, error) {
+	defer context.AfterFunc(ctx, all.Close)()
+	end := time.Now().Add(length)
+	var running errgroup.Group
+	for i, s := range all {
+		running.Go(func() error { return s.send(end, i, body) })
+	}
+	err := running.Wait()
+	var times []time.Duration
+	for _, s := range all {
+		times = append(times, s.times...)
+	}
+	if err == nil && len(times) == 0 {
+		err = errors.New("no request was answered")
+	}
+	slices.Sort(times)
+	return times, err
+}
+
+func (s *sender) send(end time.Time, connection int, next Body) error {
+	var body, request []byte
+	s.times = s.times[:0]
+	for now := time.Now(); now.Before(end); {
+		body = next(body[:0], connection)
+		request = strconv.AppendInt(append(request[:0], s.head...), int64(len(body)), 10)
+		request = append(append(request, "\r\n\r\n"...), body...)
+		if _, err := s.conn.Write(request); err != nil {
+			return err
+		}
+		if err := s.answer(); err != nil {
+			return fmt.Errorf("read answer: %w", err)
+		}
+		was := now
+		now = time.Now()
+		s.times = append(s.times, now.Sub(was))
+	}
+	return nil
+}
+
+// answer reads one response. Success is code 0, or status 204 as the line protocol has it.
+func (s *sender) answer() error {
+	length, noContent := 0, false
+	for {
+		line, err := s.in.ReadSlice('\n')
+		if err != nil {
+			return err
+		}
+		if len(line) <= 2 {
+			break
+		}
+		noContent = noContent || bytes.HasPrefix(line, []byte("HTTP/1.1 204"))
+		if rest, ok := bytes.CutPrefix(line, []byte("Content-Length: ")); ok {
+			if length, err = strconv.Atoi(string(bytes.TrimSpace(rest))); err != nil {
+				return err
+			}
+		}
+	}
+	body, err := s.in.Peek(length)
+	if err != nil {
+		return err
+	}
+	if !noContent && !bytes.HasPrefix(body, []byte(`{"code":0,`)) {
+		return fmt.Errorf("refused: %s", body)
+	}
+	_, err = s.in.Discard(length)
+	return err
+}

@@ -1,0 +1,62 @@
+package main
+
+import (
+	"strconv"
+
+	"github.com/tarbitrator/tarbitrator/test/bench/sender"
+)
+
+// series is how many tables a load writes to, one after the other.
+const series = 1000
+
+// load is one way of sending rows.
+type load struct {
+	name, title string
+	clients     int
+	tables      int64 // of one statement
+	rows        int64 // of each of them
+	using       bool  // each table comes with its tags
+}
+
+var (
+	batch = load{"batch", "1,000 rows of one table, 8 clients", 8, 1, 1000, false}
+	wide  = load{"wide", "one row of each of 1,000 tables, 8 clients", 8, series, 1, false}
+	using = load{"using", "the same with USING and TAGS", 8, series, 1, true}
+
+	// Those that leave the least work behind come first.
+	loads = []load{
+		{"single", "single rows, 1 client", 1, 1, 1, false},
+		{"singles", "single rows, 64 clients", 64, 1, 1, false},
+		batch, wide, using,
+	}
+)
+
+// appendInsert appends a statement whose tables and seconds begin with these.
+func (l load) appendInsert(b []byte, table, second int64) []byte {
+	b = append(b, "INSERT INTO"...)
+	for n := range l.tables {
+		b = append(appendTable(b, table+n, l.using), " VALUES "...)
+		for i := range l.rows {
+			b = sender.AppendRow(b, second+i)
+		}
+	}
+	return b
+}
+
+// appendLines is appendInsert for a peer.
+func (l load) appendLines(b []byte, table, second int64) []byte {
+	for n := range l.tables {
+		for i := range l.rows {
+			b = sender.AppendLine(b, table+n, second+i)
+		}
+	}
+	return b
+}
+
+func appendTable(b []byte, table int64, withTags bool) []byte {
+	b = strconv.AppendInt(append(b, " d.t"...), table, 10)
+	if withTags {
+		b = append(strconv.AppendInt(append(b, " USING d.m TAGS ("...), table, 10), ')')
+	}
+	return b
+}

@@ -1,0 +1,98 @@
+// Command store measures what users feel of the store: rates of ingest, the longest answer,
+// and many tables. It takes turns between several builds of the programs, each a pair with
+// its arbitrator, and the peers that are installed, each a single host:
+//
+//	apt-get install victoria-metrics influxdb
+//	bin/bench/store -bin bin,../before/bin
+//
+// All get the same rows over the same network, and an empty directory for each turn. What it
+// prints is a Markdown table of medians; each single figure goes to standard error.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/test/rig"
+)
+
+const allRows = "single,singles,batch,wide,using,longest,create,autocreate"
+
+var (
+	bins       = flag.String("bin", "bin", "directories of tnode and tarbitrator, with commas between them")
+	withPeers  = flag.Bool("peers", true, "measure VictoriaMetrics and InfluxDB too, if they are installed")
+	rows       = flag.String("rows", allRows, "what to measure")
+	length     = flag.Duration("for", 2500*time.Millisecond, "length of one measurement of a rate")
+	rounds     = flag.Int("rounds", 3, "turns for the rates")
+	longRounds = flag.Int("long-rounds", 1, "turns for longest, create and autocreate")
+	longestFor = flag.Duration("longest-for", time.Minute, "length of the ingest for longest")
+	thousands  = flag.Int("thousands", 100, "thousands of tables for create and autocreate")
+	vgroups    = flag.Int("vgroups", 2, "vgroups of the database")
+	forwarded  = flag.Bool("forwarded", false, "send to the host that does not lead")
+)
+
+func wanted(row string) bool { return slices.Contains(strings.Split(*rows, ","), row) }
+
+// contender is one column of the table: a build of ours, or a peer.
+type contender struct {
+	name string // of ours: the directory
+	peer *peer  // nil: ours
+}
+
+func contenders() (ours, all []contender) {
+	for dir := range strings.SplitSeq(*bins, ",") {
+		ours = append(ours, contender{name: dir})
+	}
+	all = slices.Clone(ours)
+	if !*withPeers {
+		return ours, all
+	}
+	for _, p := range peers {
+		if _, err := exec.LookPath(p.program); err != nil {
+			fmt.Fprintf(os.Stderr, "%s is left out: apt-get install %s\n", p.name, p.debian)
+			continue
+		}
+		all = append(all, contender{p.name, &p})
+	}
+	return ours, all
+}
+
+func main() { rig.Main(run) }
+
+func run(ctx context.Context) error {
+	for row := range strings.SplitSeq(*rows, ",") {
+		if !slices.Contains(strings.Split(allRows, ","), row) {
+			return fmt.Errorf("-rows: %q is none of %s", row, allRows)
+		}
+	}
+	ours, all := contenders()
+	results := &table{}
+	defer results.print(all) // also what was measured before an error
+	var errs []error
+	for _, m := range []struct {
+		wanted  bool
+		rounds  int
+		among   []contender
+		measure func(*turn, context.Context) error
+	}{
+		{slices.ContainsFunc(loads, func(l load) bool { return wanted(l.name) }), *rounds, all, (*turn).rates},
+		{wanted("longest"), *longRounds, ours, (*turn).longest},
+		{wanted("create"), *longRounds, ours, (*turn).create},
+		{wanted("autocreate"), *longRounds, ours, (*turn).autocreate},
+	} {
+		for n := 0; m.wanted && n < m.rounds*len(m.among) && ctx.Err() == nil; n++ {
+			t := &turn{contender: m.among[n%len(m.among)], results: results}
+			if err := t.take(ctx, m.measure); err != nil {
+				errs = append(errs, fmt.Errorf("%s: %w", t.name, err))
+			}
+		}
+	}
+	return errors.Join(errs...)
+}

@@ -1,0 +1,82 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/test/rig"
+)
+
+// Many tables, made by one client, a thousand in a statement.
+
+func manyTables() string { return fmt.Sprintf("%d,000 tables: ", *thousands) }
+
+// forAll runs a statement for each thousand of tables.
+func (t *turn) forAll(ctx context.Context, statement func(first int64) []byte) error {
+	for n := range int64(*thousands) {
+		if err := t.exec(ctx, statement(n*series)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// fill gives each table a row.
+func (t *turn) fill(ctx context.Context, l load) error {
+	t.rows += int64(*thousands) * series
+	return t.forAll(ctx, func(first int64) []byte { return l.appendInsert(nil, first, 0) })
+}
+
+func (t *turn) autocreate(ctx context.Context) error {
+	start := time.Now()
+	if err := t.fill(ctx, using); err != nil {
+		return err
+	}
+	t.note(manyTables()+"made by INSERT ... USING, s", time.Since(start).Seconds())
+	return nil
+}
+
+func (t *turn) create(ctx context.Context) error {
+	start := time.Now()
+	err := t.forAll(ctx, func(first int64) []byte {
+		b := []byte("CREATE TABLE")
+		for n := range int64(series) {
+			b = appendTable(b, first+n, true)
+		}
+		return b
+	})
+	if err != nil {
+		return err
+	}
+	t.note(manyTables()+"made by CREATE TABLE, s", time.Since(start).Seconds())
+	if err := t.fill(ctx, wide); err != nil {
+		return err
+	}
+	a, errA := t.rig.ResidentBytes(rig.A)
+	b, errB := t.rig.ResidentBytes(rig.B)
+	if err := errors.Join(errA, errB); err != nil {
+		return err
+	}
+	t.note(manyTables()+"resident with a row in each, the larger host, MB", float64(max(a, b))/1e6)
+	return t.restart(ctx)
+}
+
+// restart kills both hosts. They are back when the newest tables, of all vgroups, take rows.
+func (t *turn) restart(ctx context.Context) error {
+	if err := errors.Join(t.rig.Kill(rig.A), t.rig.Kill(rig.B)); err != nil {
+		return err
+	}
+	start := time.Now()
+	if err := errors.Join(t.rig.Start(rig.A), t.rig.Start(rig.B)); err != nil {
+		return err
+	}
+	insert := wide.appendInsert(nil, int64(*thousands-1)*series, 1)
+	if err := until(ctx, func() error { return t.exec(ctx, insert) }); err != nil {
+		return err
+	}
+	t.rows += series
+	t.note(manyTables()+"back after kill -9 of both, s", time.Since(start).Seconds())
+	return nil
+}

@@ -1,0 +1,129 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/tarbitrator/tarbitrator/test/bench/sender"
+	"github.com/tarbitrator/tarbitrator/test/rig"
+)
+
+// warmUp comes before every measurement of a rate.
+const warmUp = 500 * time.Millisecond
+
+// rates measures one load after the other.
+func (t *turn) rates(ctx context.Context) error {
+	syncs, err := sender.Floor(ctx, t.dir, 200*time.Millisecond, 0)
+	if err != nil {
+		return err
+	}
+	t.note("a bare write and fdatasync: median, ms", ms(syncs[len(syncs)/2]))
+	if err := t.makeSeries(ctx); err != nil {
+		return err
+	}
+	for _, l := range loads {
+		if !wanted(l.name) || l.using && t.peer != nil { // lines always have their tags
+			continue
+		}
+		if err := t.rate(ctx, l); err != nil {
+			return fmt.Errorf("%s: %w", l.name, err)
+		}
+	}
+	return nil
+}
+
+// makeSeries makes the tables of all loads, by a few rows.
+func (t *turn) makeSeries(ctx context.Context) error {
+	alone := using
+	alone.clients = 1
+	_, err := t.send(ctx, alone, 100*time.Millisecond)
+	return err
+}
+
+func (t *turn) rate(ctx context.Context, l load) error {
+	if _, err := t.send(ctx, l, warmUp); err != nil {
+		return err
+	}
+	cpuBefore, err := t.cpuTime()
+	if err != nil {
+		return err
+	}
+	start, rowsBefore := time.Now(), t.rows
+	times, err := t.send(ctx, l, *length)
+	if err != nil {
+		return err
+	}
+	sent := float64(t.rows - rowsBefore)
+	if l.clients == 1 {
+		t.note(l.title+": median, ms", ms(times[len(times)/2]))
+	} else {
+		t.note(l.title+": rows/s", sent/time.Since(start).Seconds())
+		t.note(l.title+": p99, ms", ms(times[len(times)*99/100]))
+	}
+	cpu, err := t.cpuTime()
+	if cpu > 0 {
+		t.note(l.title+": CPU of both hosts, µs a row", float64((cpu-cpuBefore).Microseconds())/sent)
+	}
+	return err
+}
+
+// cpuTime is what our two hosts have used so far; zero for a peer.
+func (t *turn) cpuTime() (time.Duration, error) {
+	if t.peer != nil {
+		return 0, nil
+	}
+	a, errA := t.rig.CPUTime(rig.A)
+	b, errB := t.rig.CPUTime(rig.B)
+	return a + b, errors.Join(errA, errB)
+}
+
+// send sends new rows for a while, and returns the times of the answers, the shortest first.
+func (t *turn) send(ctx context.Context, l load, length time.Duration) ([]time.Duration, error) {
+	path, appendBody := "/rest/sql", l.appendInsert
+	if t.peer != nil {
+		path, appendBody = linePath, l.appendLines
+	}
+	senders, err := sender.Dial(ctx, t.rig.EndPoint(t.host), path, l.clients)
+	if err != nil {
+		return nil, err
+	}
+	defer senders.Close()
+	var named atomic.Int64 // tables, by all statements so far
+	times, err := senders.Send(ctx, length, func(b []byte, _ int) []byte {
+		n := named.Add(l.tables) - l.tables
+		return appendBody(b, n%series, t.second+n/series*l.rows)
+	})
+	t.second += (named.Load()/series + 1) * l.rows
+	t.rows += named.Load() * l.rows
+	return times, err
+}
+
+// floorRest keeps the bare loop from being a load itself. It misses that much of a stall at most.
+const floorRest = 5 * time.Millisecond
+
+// longest finds the longest answer under full ingest, and the disk's own in the same time.
+func (t *turn) longest(ctx context.Context) error {
+	if err := t.makeSeries(ctx); err != nil {
+		return err
+	}
+	var answers, syncs []time.Duration
+	both, ctx := errgroup.WithContext(ctx)
+	both.Go(func() (err error) { answers, err = t.send(ctx, batch, *longestFor); return err })
+	both.Go(func() (err error) { syncs, err = sender.Floor(ctx, t.dir, *longestFor, floorRest); return err })
+	if err := both.Wait(); err != nil {
+		return err
+	}
+	title := fmt.Sprintf("%g s of full ingest: ", longestFor.Seconds())
+	t.note(title+"rows/s", float64(int64(len(answers))*batch.rows)/longestFor.Seconds())
+	t.note(title+"longest answer, ms", ms(slices.Max(answers)))
+	t.note(title+"longest bare write and fdatasync beside it, ms", ms(slices.Max(syncs)))
+	return nil
+}
+
+func ms(d time.Duration) float64 { return d.Seconds() * 1000 }

@@ -1,0 +1,55 @@
+package main
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// table gathers the figures of all turns.
+type table struct {
+	rows  []string // in the order of their first figures
+	cells map[cell][]float64
+}
+
+type cell struct{ row, column string }
+
+func (t *table) add(row, column string, figure float64) {
+	if t.cells == nil {
+		t.cells = map[cell][]float64{}
+	}
+	if !slices.Contains(t.rows, row) {
+		t.rows = append(t.rows, row)
+	}
+	t.cells[cell{row, column}] = append(t.cells[cell{row, column}], figure)
+}
+
+// print prints the medians as Markdown.
+func (t *table) print(columns []contender) {
+	fmt.Print("| |")
+	for _, c := range columns {
+		fmt.Printf(" %s |", c.name)
+	}
+	fmt.Println("\n|" + strings.Repeat(" --- |", 1+len(columns)))
+	for _, row := range t.rows {
+		fmt.Printf("| %s |", row)
+		for _, c := range columns {
+			if all := slices.Sorted(slices.Values(t.cells[cell{row, c.name}])); len(all) > 0 {
+				fmt.Print(" ", rounded((all[(len(all)-1)/2]+all[len(all)/2])/2))
+			}
+			fmt.Print(" |")
+		}
+		fmt.Println()
+	}
+}
+
+// rounded is a figure with three significant digits, and commas between the thousands.
+func rounded(figure float64) string {
+	figure, _ = strconv.ParseFloat(fmt.Sprintf("%.3g", figure), 64) // it is a number
+	text := strconv.FormatFloat(figure, 'f', -1, 64)
+	for at := len(text) - 3; at > 0 && figure >= 1000; at -= 3 {
+		text = text[:at] + "," + text[at:]
+	}
+	return text
+}

@@ -1,0 +1,103 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/test/bench/sender"
+	"github.com/tarbitrator/tarbitrator/test/rig"
+)
+
+// turn is the life of one contender in an empty directory.
+type turn struct {
+	contender
+	results *table
+	dir     string
+	rig     *rig.Rig
+	host    string // that clients speak to
+	second  int64  // no row has this one, or a later one
+	rows    int64  // that were acknowledged
+}
+
+// patience is how long a start may take.
+const patience = time.Minute
+
+// take starts the contender, measures, and leaves nothing behind.
+func (t *turn) take(ctx context.Context, measure func(*turn, context.Context) error) (err error) {
+	syscall.Sync() // what the turn before has left to the kernel
+	if t.dir, err = os.MkdirTemp("", "store"); err != nil {
+		return err
+	}
+	defer os.RemoveAll(t.dir)
+	if t.rig, err = rig.New(t.dir, rig.Options{Bin: t.name}); err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, t.rig.Close()) }()
+	if t.peer != nil {
+		t.host = rig.A
+		return t.peer.during(ctx, t.rig, t.dir, func() error { return measure(t, ctx) })
+	}
+	if err := t.start(ctx); err != nil {
+		return err
+	}
+	if err := measure(t, ctx); err != nil {
+		return err
+	}
+	return t.expect(ctx, "SELECT COUNT(*) FROM d.m", fmt.Sprintf("[[%d]]", t.rows))
+}
+
+// start makes a pair with a super table.
+func (t *turn) start(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	if err := t.rig.Up(ctx); err != nil {
+		return err
+	}
+	for _, statement := range []string{
+		fmt.Sprintf("CREATE DATABASE d REPLICA 2 VGROUPS %d", *vgroups),
+		"CREATE STABLE d.m (ts TIMESTAMP, v DOUBLE, n BIGINT) TAGS (place INT)",
+	} {
+		if err := t.rig.SQL(ctx, rig.A, statement); err != nil {
+			return err
+		}
+	}
+	leader, other, err := sender.Leader(ctx, t.rig, *vgroups)
+	if t.host = leader; *forwarded {
+		t.host = other
+	}
+	return err
+}
+
+// exec runs a statement once.
+func (t *turn) exec(ctx context.Context, statement []byte) error {
+	return t.expect(ctx, string(statement), `{"code":0,`)
+}
+
+func (t *turn) expect(ctx context.Context, statement, want string) error {
+	got, err := rig.Ask(ctx, http.DefaultClient, t.rig.EndPoint(t.host), statement)
+	if err == nil && !strings.Contains(got, want) {
+		err = fmt.Errorf("%.60s: got %s, want %s", statement, got, want)
+	}
+	return err
+}
+
+// note records a figure of this turn.
+func (t *turn) note(row string, figure float64) {
+	fmt.Fprintf(os.Stderr, "%s: %s: %s\n", t.name, row, rounded(figure))
+	t.results.add(row, t.name, figure)
+}
+
+// until repeats try until it succeeds, or patience is over.
+func until(ctx context.Context, try func() error) error {
+	for start := time.Now(); ; time.Sleep(10 * time.Millisecond) {
+		if err := try(); err == nil || ctx.Err() != nil || time.Since(start) > patience {
+			return err
+		}
+	}
+}
