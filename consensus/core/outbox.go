@@ -1,7 +1,9 @@
 package core
 
 import (
+	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
+	"go.etcd.io/raft/v3/tracker"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -93,6 +95,9 @@ func (m *Machine) route(g *group, msg *raftpb.Message) {
 	if msg.GetType() == raftpb.MsgHeartbeatResp && m.disk.hung {
 		return // R43(1): a host whose disk hangs does not look alive
 	}
+	if g.onlyCommits(msg) {
+		return
+	}
 	if msg.GetType() == raftpb.MsgSnap {
 		msg = g.whereLogBegins(msg)
 		g.awaits(to.Replica)
@@ -109,4 +114,23 @@ func (m *Machine) route(g *group, msg *raftpb.Message) {
 	m.out.send(to.UUID, class, peer.Message{
 		Kind: peer.KindRaft, Group: g.id, From: g.self, To: to.Replica, Raft: msg,
 	})
+}
+
+// onlyCommits reports whether msg tells a replica nothing but that proposals which it has
+// acknowledged are committed. The next append or heartbeat says that too, and with its answer
+// it would double the frames of a write (R34). Hosts wait for their own replica of the metadata,
+// so that is told at once.
+func (g *group) onlyCommits(msg *raftpb.Message) (only bool) {
+	if msg.GetType() != raftpb.MsgApp || len(msg.GetEntries()) > 0 || g.id == id.Mnode {
+		return false
+	}
+	if len(g.proposed) == 0 || g.proposed[0].last > id.Index(msg.GetCommit()) {
+		return false // an election, or a change of members
+	}
+	g.node.WithProgress(func(r uint64, _ raft.ProgressType, p tracker.Progress) {
+		if r == msg.GetTo() {
+			only = p.State == tracker.StateReplicate && p.Match == msg.GetIndex()
+		}
+	})
+	return only
 }
