@@ -83,10 +83,18 @@ func (b *batcher) leaderChanged(leader id.UUID, self bool) {
 
 // do has a statement proposed and waits for what became of it.
 func (b *batcher) do(ctx context.Context, statement []byte) (outcome, error) {
-	w := &waiter{statement: statement, ctx: ctx, done: make(chan answer, 1)}
+	w := newWaiter(ctx, statement)
 	if err := b.push(w); err != nil {
 		return outcome{}, err
 	}
+	return b.await(ctx, w)
+}
+
+func newWaiter(ctx context.Context, statement []byte) *waiter {
+	return &waiter{statement: statement, ctx: ctx, done: make(chan answer, 1)}
+}
+
+func (b *batcher) await(ctx context.Context, w *waiter) (outcome, error) {
 	select {
 	case a := <-w.done:
 		return a.out, a.err
@@ -103,17 +111,22 @@ func (b *batcher) do(ctx context.Context, statement []byte) (outcome, error) {
 	}
 }
 
-func (b *batcher) push(w *waiter) error {
+// push queues statements, all or none.
+func (b *batcher) push(waiters ...*waiter) error {
+	size := 0
+	for _, w := range waiters {
+		size += len(w.statement)
+	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if err := b.notLeaderLocked(); err != nil {
 		return err
 	}
-	if b.mu.bytes+len(w.statement) > b.v.cfg.QueueBytes {
+	if b.mu.bytes+size > b.v.cfg.QueueBytes {
 		return consensus.ErrBusy
 	}
-	b.mu.queue = append(b.mu.queue, w)
-	b.mu.bytes += len(w.statement)
+	b.mu.queue = append(b.mu.queue, waiters...)
+	b.mu.bytes += size
 	b.some.Ring()
 	return nil
 }

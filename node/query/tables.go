@@ -164,11 +164,7 @@ func (d *ddl) run(ctx context.Context) (*part, error) {
 	case *sql.CreateTable:
 		err = d.createTable(ctx, q)
 	case *sql.CreateChildTables:
-		for i := range q.Tables {
-			if err == nil {
-				err = d.createChild(ctx, &q.Tables[i], i)
-			}
-		}
+		err = d.createChildren(ctx, q.Tables)
 	case *sql.DropTable:
 		return d.drop(ctx, q)
 	}
@@ -213,23 +209,6 @@ func (d *ddl) createTable(ctx context.Context, q *sql.CreateTable) error {
 		return vnode.ErrStableExists
 	}
 	return d.write(ctx, vnode.CreateTable{Name: q.Table.Name, Columns: q.Columns, IfNotExists: q.IfNotExists}, 0)
-}
-
-func (d *ddl) createChild(ctx context.Context, t *sql.ChildTable, place int) error {
-	if !d.mine(t.Table) {
-		return nil
-	}
-	st := d.v.Stable(t.Using.Table.Name)
-	if st == nil {
-		return vnode.ErrNoStable
-	}
-	tags, err := d.r.moment.TagValues(t.Using, st.Tags, precisionOf(d.db))
-	if err != nil {
-		return err
-	}
-	return d.write(ctx, vnode.CreateChild{
-		Name: t.Table.Name, Using: vnode.Using{Stable: st.Name, Tags: tags}, Shape: st.Schema().Shape(), IfNotExists: t.IfNotExists,
-	}, place)
 }
 
 // drop removes the named tables that are this group's. Its answer has a row for each
