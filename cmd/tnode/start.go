@@ -61,6 +61,7 @@ func start(c *cli.Context) error {
 	if n := threads(runtime.GOMAXPROCS(0), os.Getenv("GOMAXPROCS")); n != runtime.GOMAXPROCS(0) {
 		runtime.GOMAXPROCS(n) // otherwise the runtime goes on following the cgroup's limit
 	}
+	defer runtime.KeepAlive(ballast())
 	log, flush, err := openLog(config)
 	if err != nil && as != "" {
 		return fmt.Errorf("%w (started by root, this goes on as %s, who owns %s)", err, as, config.DataDir)
@@ -98,6 +99,16 @@ func threads(now int, said string) int {
 		return now
 	}
 	return max(now, 2)
+}
+
+// ballast is memory that is never touched, and so takes none. Go collects garbage whenever the heap
+// has doubled, which a small one does many times a second under load; with this it has 32 MiB more
+// to go. Whoever has tuned the collector gets what they asked for.
+func ballast() []byte {
+	if os.Getenv("GOGC") != "" || os.Getenv("GOMEMLIMIT") != "" {
+		return nil
+	}
+	return make([]byte, 32<<20)
 }
 
 // readConfig reads the configuration file and checks what it says.
