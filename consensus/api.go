@@ -81,8 +81,8 @@ type StateMachine interface {
 	// the group on this host (FAULTY); a statement that can't be carried out is
 	// a result, not an error.
 	Apply(entries []Entry) (results []any, err error)
-	// Checkpoint makes everything applied so far survive a power cut and
-	// returns the index it reaches, at most Applied. The host then notes the index in the log,
+	// Checkpoint returns up to which index the state survives a power cut, at most
+	// Applied; while that is less it is asked again. The host then notes the index in the log,
 	// durably before it asks for the next checkpoint: a replay starts at the
 	// last one or at the one before it. ErrDiskFull says that nothing has changed
 	// and that it may be asked again; any other error stops the group.

@@ -291,14 +291,17 @@ func (h *Host) checkpoint(ctx context.Context, r *replica) {
 	if idle || ctx.Err() != nil {
 		return
 	}
+	holds := r.sm.Applied()
 	index, err := r.sm.Checkpoint(ctx)
 	switch {
 	case ctx.Err() != nil:
 	case errors.Is(err, core.ErrDiskFull): // the log keeps what the state lacks; the next round tries again
 	case err != nil:
 		h.inbox.put(core.Failed{Group: r.group, Err: fmt.Errorf("checkpoint: %w", err)})
+	case index <= r.checkpointed && index < holds: // it is not due yet
 	case h.do(ctx, core.Checkpointed{Group: r.group, Index: index}) == nil:
-		// The log knows it. What else is applied by now holds no data.
-		r.checkpointed = max(index, applied)
+		if r.checkpointed = index; index >= holds { // what else is applied by now holds no data
+			r.checkpointed = max(index, applied)
+		}
 	}
 }

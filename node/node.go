@@ -176,7 +176,7 @@ func (n *Node) build() {
 	c, log := n.config, n.log
 	who := n.record.Identity()
 	n.space = &space{
-		dir: c.DataDir, log: log,
+		dir: c.DataDir, log: log, stores: newDisk(c.DataDir),
 		replicas: func() int { return len(n.host.Shards()) },
 		tell:     func(full bool) { n.groups.DiskSpace(full) },
 	}

@@ -15,7 +15,7 @@ import (
 func (n *Node) openShard(s host.Spec) (host.Shard, error) {
 	v, err := vnode.Open(vnode.Config{
 		Dir: s.Dir, Group: s.Group, Cluster: s.Cluster, Precision: precision(s.Options), Keep: keep(s.Options),
-		Room: n.space.roomForCopy, Level: s.Level,
+		Room: n.space.roomForCopy, Level: s.Level, Disk: n.space.stores,
 	}, s.Checkpoint, n.groups, time.Now, n.log)
 	if err != nil {
 		return nil, err // not a nil *Vnode in an interface

@@ -12,6 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/balance"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/node/api"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
 // Room on the disk that is kept for what a host writes although it takes no
@@ -39,6 +40,7 @@ const (
 // full, and when the disk is nearly so.
 type space struct {
 	dir      string
+	stores   *store.Disk
 	replicas func() int
 	tell     func(full bool)
 	log      *slog.Logger
@@ -184,3 +186,14 @@ func (s *space) say(low bool, free uint64) {
 }
 
 func mib(bytes uint64) string { return fmt.Sprintf("%d MiB", bytes>>20) }
+
+// newDisk is the disk of dir as the stores see it.
+func newDisk(dir string) *store.Disk {
+	return store.NewDisk(func() (free, size uint64) {
+		var fs unix.Statfs_t
+		if err := unix.Statfs(dir, &fs); err != nil {
+			return 0, 0 // see space.run
+		}
+		return fs.Bavail * uint64(fs.Bsize), fs.Blocks * uint64(fs.Bsize)
+	})
+}

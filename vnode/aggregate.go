@@ -11,8 +11,6 @@ import (
 	"sort"
 	"sync"
 
-	"github.com/dgraph-io/badger/v4"
-
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -48,24 +46,19 @@ func (v *Vnode) Aggregate(ctx context.Context, req AggregateRequest) ([]Group, e
 	if req.Columns == nil {
 		req.Columns = []string{}
 	}
-	txn := s.db.NewTransaction(false)
-	defer txn.Discard()
-	tables, schema, columns, err := s.targets(req.Table, req.Tables, req.Columns)
+	in, err := s.read(req.Table, req.Tables, req.Columns, req.Range)
 	if err != nil {
 		return nil, err
 	}
-	span, err := s.visible(txn, req.Range)
-	if err != nil {
-		return nil, err
-	}
+	defer in.view.Close()
+	tables := in.tables
 	workers := min(runtime.GOMAXPROCS(0), (len(tables)+tablesAtOnce-1)/tablesAtOnce)
 	found := make([]*aggregation, max(1, workers))
 	work := newShares(len(tables))
 	errs := make([]error, len(found))
 	var running sync.WaitGroup
 	for i := range found {
-		a := newAggregation(s, txn, &req, span)
-		a.r.want(schema, columns)
+		a := &aggregation{req: &req, span: in.span, r: in.reader(), groups: make(map[string]map[int64]*Window)}
 		found[i] = a
 		running.Go(func() {
 			defer a.r.close()
@@ -110,13 +103,6 @@ type aggregation struct {
 	rows    *sql.Rows         // filtered copies
 	keep    []bool
 	keys    []string // of rows
-}
-
-func newAggregation(s *state, txn *badger.Txn, req *AggregateRequest, span Range) *aggregation {
-	return &aggregation{
-		req: req, span: span, r: newReader(txn, s.cfg.Cluster),
-		groups: make(map[string]map[int64]*Window),
-	}
 }
 
 // share takes tables until none is left.
@@ -248,22 +234,22 @@ func (a *aggregation) window(ts int64) error {
 
 // head adds a whole block from what its head says, if that is enough.
 func (a *aggregation) head(c *cursor) (done bool, err error) {
-	if c.head.oneRow {
-		return false, nil
-	}
-	if err := a.window(c.head.first); err != nil || c.head.last >= a.now.End {
+	if err := a.window(c.First); err != nil || c.Last >= a.now.End {
 		return false, err
 	}
 	if len(a.r.wanted) == 0 {
-		a.now.add(int64(c.head.rows), c.head.first, c.head.last)
+		a.now.add(int64(c.Rows), c.First, c.Last)
 		return true, nil
+	}
+	if err := a.r.load(c); err != nil || c.head.oneRow {
+		return false, err
 	}
 	dir := &a.r.dec.dir
 	if err := dir.parse(&c.head, c.from.columns); err != nil {
-		return false, fmt.Errorf("read block %d of table %d: %w", c.head.first, c.key.table, err)
+		return false, c.failed(err)
 	}
 	for j, place := range c.from.want.from {
-		if place < 0 || dir.columns[place].codec == codecNothing {
+		if place < 0 || dir.columns[place].nulls == c.Rows {
 			continue
 		}
 		h := &dir.columns[place]
@@ -271,22 +257,22 @@ func (a *aggregation) head(c *cursor) (done bool, err error) {
 		if !h.exact || h.nulls > 0 {
 			return false, nil
 		}
-		if _, ok := sumWithin(a.r.wanted[j].Type, int64(c.head.rows), h.min.int, h.max.int, h.sum.int); !ok {
+		if _, ok := sumWithin(a.r.wanted[j].Type, int64(c.Rows), h.min.int, h.max.int, h.sum.int); !ok {
 			return false, nil
 		}
 	}
-	a.now.add(int64(c.head.rows), c.head.first, c.head.last)
+	a.now.add(int64(c.Rows), c.First, c.Last)
 	for j, place := range c.from.want.from {
-		if place < 0 || dir.columns[place].codec == codecNothing {
+		if place < 0 || dir.columns[place].nulls == c.Rows {
 			continue
 		}
 		h := &dir.columns[place]
-		over, _ := sumWithin(a.r.wanted[j].Type, int64(c.head.rows), h.min.int, h.max.int, h.sum.int)
+		over, _ := sumWithin(a.r.wanted[j].Type, int64(c.Rows), h.min.int, h.max.int, h.sum.int)
 		more := Aggregate{
-			Type: a.r.wanted[j].Type, Count: int64(c.head.rows),
+			Type: a.r.wanted[j].Type, Count: int64(c.Rows),
 			SumInt: h.sum.int, SumOver: over, SumFloat: h.sum.float,
 			min: h.min, max: h.max, first: h.first, last: h.lastValue,
-			FirstTime: c.head.first, LastTime: c.head.last,
+			FirstTime: c.First, LastTime: c.Last,
 		}
 		a.now.Columns[j].Merge(&more)
 	}

@@ -6,7 +6,6 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
-	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/vnode/dedup"
 )
 
@@ -19,105 +18,61 @@ type outcome struct {
 
 // applier carries one call of Apply.
 type applier struct {
-	state  *state
-	b      *batch
-	at     position
-	head   entryHead
-	pos    objectID // of the statement at hand
-	me     version  // its stamp and origin
-	ids    []byte   // record of the ids of the entry at hand
-	last   StatementID
-	dir    directory    // memory
-	purged []*tombstone // by the barrier at hand
+	state     *state
+	at        position
+	head      entryHead
+	pos       objectID // of the statement at hand
+	me        version  // its stamp and origin
+	ids       []byte   // record of the ids of the entry at hand
+	last      StatementID
+	redefined bool // the catalog has changed
 }
 
 // Apply implements consensus.StateMachine. The result of an entry is a
 // []outcome, one for each of its statements.
 func (v *Vnode) Apply(entries []consensus.Entry) ([]any, error) {
 	s := v.current.Load() // Install and Close are not called while it runs
-	s.applying.Lock()
-	defer s.applying.Unlock()
-	a := applier{state: s, b: newBatch(s.db), at: s.position()}
-	defer func() { a.b.discard() }()
-	results := make([]any, len(entries))
+	s.store.Throttle()
+	s.store.Lock()
+	defer s.store.Unlock()
+	a := applier{state: s, at: s.position()}
+	results, weight := make([]any, len(entries)), 0
 	for i, e := range entries {
-		outcomes, err := a.next(e)
+		if e.Index <= s.whole { // a replay: nobody waits for outcomes
+			continue
+		}
+		outcomes, err := a.entry(e)
 		if err != nil {
 			return nil, fmt.Errorf("apply entry %d of group %d: %w", e.Index, s.cfg.Group, err)
 		}
-		results[i] = outcomes
+		results[i], weight = outcomes, weight+len(e.Data)+entryWeight
 		v.appliedBytes.Add(uint64(len(e.Data)))
+		s.replayed.Store(uint64(e.Index))
 	}
-	if err := a.forgetIDs(); err != nil {
-		return nil, err
+	if weight > 0 {
+		a.commit(weight)
 	}
-	if err := a.commit(); err != nil {
-		return nil, err
-	}
-	s.setPosition(a.at)
-	if n := len(entries); n > 0 { // not before it is in the store: see Checkpoint
-		s.replayed.Store(uint64(entries[n-1].Index))
-	}
-	s.compactor.due.Ring()
 	return results, nil
 }
 
-// next applies an entry, unless the store is known to hold all of it.
-func (a *applier) next(e consensus.Entry) ([]outcome, error) {
-	switch {
-	case e.Index <= a.state.barrier: // a replay: nobody waits for outcomes
-		return nil, nil
-	case holdsBarrier(e):
-		return a.barrier(e)
-	}
-	if err := a.makeRoom(len(e.Data)); err != nil {
-		return nil, err
-	}
-	return a.entry(e)
-}
+// entryWeight is what an entry costs a replay beside its data, counted in bytes of data.
+const entryWeight = 256
 
-const (
-	// transactionBytes is what one transaction takes. Badger takes a sixth more,
-	// which is enough for the position and the ids that are forgotten.
-	transactionBytes = 2 << 20
-	// leastRecordBytes is the least that an entry spends on a record that it
-	// writes: a block of one value has four bytes and a length.
-	leastRecordBytes = 5
-)
-
-// makeRoom commits what there is, if an entry may not fit beside it: so that a
-// view of the store shows entries wholly or not at all. What an entry writes is
-// at most twice as long as itself; the longest, which is about long blocks, is
-// alone in its transaction and hardly longer than itself. (Badger bounds the
-// records of a transaction, too. Only one statement about more than some 25,000
-// tables exceeds that alone.)
-func (a *applier) makeRoom(entryBytes int) error {
-	most := int(a.b.db.MaxBatchCount()) - forgetAtOnce - 2
-	if a.b.records == 0 || a.b.bytes+2*entryBytes <= transactionBytes && a.b.records+entryBytes/leastRecordBytes <= most {
-		return nil
+// commit ends a call of Apply.
+func (a *applier) commit(weight int) {
+	s := a.state
+	s.store.Set([]byte{keyApplied}, a.at.append(nil))
+	if s.setPosition(a.at); a.redefined {
+		s.redefined.Add(1)
 	}
-	return a.nextBatch()
-}
-
-// nextBatch commits the batch and begins another.
-func (a *applier) nextBatch() error {
-	if err := a.commit(); err != nil {
-		return err
+	if !s.settled() {
+		return
 	}
-	a.b = newBatch(a.state.db)
-	return nil
-}
-
-// commit puts the batch into the store, with the position that it reaches.
-func (a *applier) commit() error {
-	err := a.b.set([]byte{keyApplied}, a.at.append(nil))
-	if err == nil {
-		err = a.b.commit()
+	s.catalog.forgetTombstones()
+	for _, index := range s.dedup.Forget(a.at.dedupFrom, forgetAtOnce+weight/entryWeight) {
+		s.store.Delete(objectKey(keyDedup, objectID(index)))
 	}
-	if err != nil {
-		return fmt.Errorf("apply to group %d: %w", a.state.cfg.Group, err)
-	}
-	return nil
+	s.store.Commit(a.at.index, int64(weight), s.cfg.oldest(a.at))
 }
 
 // entry applies one entry. Its effects are the same whatever later effects the
@@ -127,6 +82,9 @@ func (a *applier) entry(e consensus.Entry) ([]outcome, error) {
 	a.head = d.entryHead()
 	if d.err != nil {
 		return nil, d.err
+	}
+	if e.Index > a.state.floor { // one that was made before a change of leader may ask for ids that are forgotten
+		a.head.dedupFrom = max(a.head.dedupFrom, a.at.dedupFrom)
 	}
 	outcomes := make([]outcome, a.head.count)
 	a.ids, a.last = nil, StatementID{}
@@ -164,11 +122,10 @@ func (a *applier) entry(e consensus.Entry) ([]outcome, error) {
 	a.at.stamp = max(a.at.stamp, a.head.first+hlc.Stamp(a.head.count-1))
 	a.at.age(before)
 	a.at.dedupFrom = max(a.at.dedupFrom, a.head.dedupFrom)
-	if len(a.ids) == 0 {
-		return outcomes, nil
+	if len(a.ids) > 0 {
+		a.state.store.Set(objectKey(keyDedup, objectID(e.Index)), a.ids)
 	}
-	key := binary.BigEndian.AppendUint64(append(a.b.key(), keyDedup), uint64(e.Index))
-	return outcomes, a.b.set(key, a.ids)
+	return outcomes, nil
 }
 
 // places is how many places in the log a statement takes.
@@ -194,20 +151,8 @@ func (a *applier) record(place objectID, who StatementID, out outcome) {
 	a.state.dedup.Add(a.head.first, who, r)
 }
 
-// forgetAtOnce bounds how many old records one Apply deletes.
+// forgetAtOnce bounds how many more records of ids one Apply deletes than it may have added.
 const forgetAtOnce = 256
-
-// forgetIDs deletes the records of ids that no entry after the last checkpoint
-// asks for: a replay starts there.
-func (a *applier) forgetIDs() error {
-	for _, index := range a.state.dedup.Forget(id.Index(a.state.forgettable.Load()), forgetAtOnce) {
-		key := binary.BigEndian.AppendUint64(append(a.b.key(), keyDedup), uint64(index))
-		if err := a.b.delete(key); err != nil {
-			return err
-		}
-	}
-	return nil
-}
 
 // statement carries one statement out. A statement that can't be carried out is
 // an outcome; an error means that the entry is not what this version writes.
@@ -231,14 +176,14 @@ func (a *applier) statement(kind opKind, body []byte) (outcome, error) {
 	if err := d.end(); err != nil {
 		return outcome{}, err
 	}
-	return a.op(op)
+	return a.op(op), nil
 }
 
 // op carries out a statement about tables, or a note.
-func (a *applier) op(op Op) (outcome, error) {
+func (a *applier) op(op Op) outcome {
 	switch op := op.(type) {
 	case CreateStable:
-		return a.once(op.Numbered, func() (outcome, error) { return a.createStable(op) })
+		return a.once(op.Numbered, func() outcome { return a.createStable(op) })
 	case CreateTable:
 		o := object{kind: objectPlain, name: op.Name, schema: newSchema(op.Columns, a.pos)}
 		return a.createTable(&o, nil, op.IfNotExists)
@@ -246,22 +191,23 @@ func (a *applier) op(op Op) (outcome, error) {
 		stable, tombstone := a.stable(op.Using.Stable)
 		switch fault := misplaced(stable, tombstone, op.under); {
 		case fault != faultNone:
-			return outcome{fault: fault}, nil
+			return outcome{fault: fault}
 		case tombstone != nil:
-			return outcome{}, a.markChildDropped(op.Name, tombstone)
+			a.markChildDropped(op.Name, tombstone)
+			return outcome{}
 		}
 		o := object{kind: objectChild, name: op.Name, values: tagValues{op.Using.Tags, a.pos}}
 		return a.createTable(&o, stable, op.IfNotExists)
 	case DropTable:
 		return a.dropTable(op)
 	case DropStable:
-		return a.once(op.Numbered, func() (outcome, error) { return a.dropStable(op) })
+		return a.once(op.Numbered, func() outcome { return a.dropStable(op) })
 	case Trash:
-		return a.once(op.Numbered, func() (outcome, error) { return a.trash(op) })
+		return a.once(op.Numbered, func() outcome { return a.trash(op) })
 	case Undrop:
-		return a.once(op.Numbered, func() (outcome, error) { return a.undrop(op) })
+		return a.once(op.Numbered, func() outcome { return a.undrop(op) })
 	case Purge:
-		return a.once(op.Numbered, func() (outcome, error) { return a.purge(op) })
+		return a.once(op.Numbered, func() outcome { return a.purge(op) })
 	case AddColumn:
 		return a.addColumn(op)
 	case DropColumn:
@@ -269,8 +215,8 @@ func (a *applier) op(op Op) (outcome, error) {
 	case SetTags:
 		return a.setTags(op)
 	case Note:
-		key := append([]byte{keyNote}, op.Key...)
-		return outcome{}, a.b.set(key, op.Value)
+		a.state.store.Set(append([]byte{keyNote}, op.Key...), op.Value)
+		return outcome{}
 	}
 	panic("vnode: statement of an unknown kind")
 }

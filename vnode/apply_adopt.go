@@ -10,7 +10,7 @@ import "cmp"
 // admits reports whether a shipment was not overtaken.
 func (s *splitState) admits(t ticket) bool { return t.round > s.closed && !t.before(s.last) }
 
-// adoptTables is a barrier, and one transaction. The objects that it adds take the places
+// adoptTables is a barrier. The objects that it adds take the places
 // behind its own, which is its outcome.
 func (a *applier) adoptTables(d *decoder) (outcome, error) {
 	in, added := d.tablesShipment()
@@ -25,42 +25,41 @@ func (a *applier) adoptTables(d *decoder) (outcome, error) {
 		return outcome{fault: faultLateShipment}, nil
 	}
 	for _, of := range in.remove {
-		if err := a.removeAdopted(of); err != nil {
-			return outcome{}, err
-		}
+		a.removeAdopted(of)
 	}
 	stables := a.state.catalog.stablesByID()
 	for i := range added {
-		if o := &added[i]; o.kind == objectChild && stables[o.stable] == nil {
+		o := &added[i]
+		if o.kind == objectChild && stables[o.stable] == nil {
 			return outcome{fault: faultNoStable}, nil
-		} else if err := a.adopt(a.pos+1+objectID(i), o, stables[o.stable]); err != nil {
-			return outcome{}, err
 		}
+		a.adopt(a.pos+1+objectID(i), o, stables[o.stable])
 	}
 	// Later writes win over all that the sender has, and rows are as old as they are there.
 	a.at.stamp, a.at.aged = max(a.at.stamp, in.stamp), cmp.Or(in.aged, a.at.aged)
 	if s.last, s.place = in.ticket, a.pos; in.closes {
 		s.closed = in.round
 	}
-	return outcome{place: a.pos}, a.putSplit(s)
+	a.putSplit(s)
+	return outcome{place: a.pos}, nil
 }
 
 // removeAdopted ends an object, whether it is live or in the trash.
-func (a *applier) removeAdopted(of objectID) error {
+func (a *applier) removeAdopted(of objectID) {
 	c := a.state.catalog
 	gone := &Trashed{Table: c.stored(of), place: a.pos}
 	if gone.Table == nil {
 		if gone.Stable = c.stablesByID()[of]; gone.Stable == nil {
-			return nil // with its super table
+			return // with its super table
 		}
 		gone.Name = gone.Stable.Name
 	}
 	c.addTrashed(gone)
-	return a.purgeTrashed(gone)
+	a.purgeTrashed(gone)
 }
 
 // adopt adds an object as its record has it.
-func (a *applier) adopt(as objectID, o *object, under *Stable) error {
+func (a *applier) adopt(as objectID, o *object, under *Stable) {
 	if o.values.set = as; o.schema != nil {
 		o.schema.changed = as
 	}
@@ -72,13 +71,14 @@ func (a *applier) adopt(as objectID, o *object, under *Stable) error {
 	}
 	switch {
 	case o.trashed != 0:
-		return a.putTrashed(t)
+		a.putTrashed(t)
 	case t.Stable != nil:
 		c.addStable(t.Stable)
-		return a.putObject(as, appendStable(nil, t.Stable))
+		a.putObject(as, appendStable(nil, t.Stable))
+	default:
+		c.addBeneath(t.Table)
+		a.putObject(as, appendTable(nil, t.Table))
 	}
-	c.addBeneath(t.Table)
-	return a.putObject(as, appendTable(nil, t.Table))
 }
 
 // addBeneath adds a table, hidden if its super table is in the trash.
@@ -118,14 +118,13 @@ func (a *applier) adoptRows(d *decoder) (out outcome, err error) {
 		return outcome{fault: faultLateShipment}, nil
 	}
 	for i := range blocks {
-		a.pos++ // an undrop may join the blocks of two tables: their keys must differ
 		b := &blocks[i]
 		t := a.state.catalog.stored(b.table)
 		if t == nil || b.head.schema > t.Schema().Version {
 			out.fault = faultNoTable // a replay, in which a client has dropped it since, goes on
 			continue
 		}
-		if err := a.state.putRows(a.b, &a.dir, t, b.newest, a.pos, b.block, &b.head); err != nil {
+		if err := a.putRows(t, b.newest, b.oldest(), b.block, &b.head); err != nil {
 			return out, err
 		}
 	}

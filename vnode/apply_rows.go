@@ -1,5 +1,10 @@
 package vnode
 
+import (
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
+)
+
 // What inserts do: the blocks of the log become those of the store.
 
 // insert stores the blocks of an insert, all of them or none: a caller that is refused may
@@ -16,10 +21,7 @@ func (a *applier) insert(d *decoder) (outcome, error) {
 			break
 		}
 		a.pos++
-		t, err := a.target(&in)
-		if err != nil {
-			return out, err
-		}
+		t := a.target(&in)
 		for ; in.blocks > 0 && d.err == nil; in.blocks-- {
 			block := d.bytes()
 			if d.err != nil || t == nil {
@@ -82,16 +84,17 @@ func (a *applier) refusal(in *insertTable) fault {
 // target is the table that the rows of an insert go to, which was not refused,
 // made if need be. There is none where a replay is about rows that were dropped
 // since.
-func (a *applier) target(in *insertTable) (*Table, error) {
+func (a *applier) target(in *insertTable) *Table {
 	if in.id != 0 {
-		return a.state.catalog.tableOf(in.id), nil
+		return a.state.catalog.tableOf(in.id)
 	}
 	if t, tombstone := a.table(in.name); t != nil || tombstone != nil {
-		return t, nil
+		return t
 	}
 	s, tombstone := a.stable(in.stable)
 	if tombstone != nil {
-		return nil, a.markChildDropped(in.name, tombstone)
+		a.markChildDropped(in.name, tombstone)
+		return nil
 	}
 	return a.newTable(&object{kind: objectChild, name: in.name, values: tagValues{in.tags, a.pos}}, s)
 }
@@ -108,12 +111,25 @@ func (a *applier) block(t *Table, in *insertTable, block []byte) (rows int, err 
 	if h.schema > t.Schema().Version {
 		return 0, corruptf("block of schema version %d of table %d, which is at %d", h.schema, t.id, t.Schema().Version)
 	}
-	v, place := a.me, objectID(0)
+	v := a.me
 	if in.foreign {
 		// What is written here from now on must win over these rows.
-		v, place = in.own, a.pos
+		v = in.own
 		a.at.stamp = max(a.at.stamp, v.stamp)
 	}
 	a.state.changes.note(t.id, Range{From: h.first, To: h.last + 1}, v.stamp)
-	return h.rows, a.state.putRows(a.b, &a.dir, t, v, place, block, &h)
+	return h.rows, a.putRows(t, v, v.stamp, block, &h)
+}
+
+// putRows stores a block. No value of it is newer than v, or has a stamp below oldest.
+func (a *applier) putRows(t *Table, v version, oldest hlc.Stamp, block []byte, h *blockHead) error {
+	s := a.state
+	b := store.Block{
+		Series: store.Series(t.id), First: h.first, Last: h.last, Rows: h.rows,
+		Stamp: v.stamp, Origin: v.origin, Oldest: oldest, Size: len(block), Data: block,
+	}
+	return s.store.Add(&b, func(r *store.Reader, of store.Series, emit func(*store.Block) error) error {
+		s.tails.b.width = s.cfg.window(a.at)
+		return s.tails.pack(seriesFeed{source: r, of: of}, t.Schema(), Range{}.whole(), emit)
+	})
 }

@@ -52,63 +52,65 @@ func (a *applier) taken(name string) fault {
 // created reports whether what the statement at hand creates under a name needs
 // not be created, which only a replay finds: because it is there, or because it
 // came and went. later is who has the name now, zero if nobody.
-func (a *applier) created(name string, stable bool, under, later objectID) (bool, error) {
+func (a *applier) created(name string, stable bool, under, later objectID) bool {
 	switch {
 	case later == a.pos, a.state.catalog.wasDropped(a.pos):
-		return true, nil
+		return true
 	case later == 0:
-		return false, nil
+		return false
 	}
 	// It was dropped before its namesake came. That drop is still to be
 	// replayed, and moves the end to where it was.
-	return true, a.markDropped(&tombstone{id: a.pos, name: name, stable: stable, under: under, dropped: later})
+	a.markDropped(&tombstone{id: a.pos, name: name, stable: stable, under: under, dropped: later})
+	return true
 }
 
 // markChildDropped notes a child as dropped that the statement at hand creates of a
 // super table which was dropped later.
-func (a *applier) markChildDropped(name string, stable *tombstone) error {
-	if a.taken(name) != faultNone || a.state.catalog.wasDropped(a.pos) {
-		return nil
+func (a *applier) markChildDropped(name string, stable *tombstone) {
+	if a.taken(name) == faultNone && !a.state.catalog.wasDropped(a.pos) {
+		a.markDropped(&tombstone{id: a.pos, name: name, under: stable.id, dropped: stable.dropped})
 	}
-	return a.markDropped(&tombstone{id: a.pos, name: name, under: stable.id, dropped: stable.dropped})
 }
 
-func (a *applier) putObject(of objectID, record []byte) error {
-	return a.b.set(appendObjectKey(a.b.key(), keyObject, of), record)
+func (a *applier) putObject(of objectID, record []byte) {
+	a.redefined = true
+	a.state.store.Set(objectKey(keyObject, of), record)
 }
 
-func (a *applier) createStable(op CreateStable) (outcome, error) {
+func (a *applier) createStable(op CreateStable) outcome {
 	if fault := a.taken(op.Name); fault == faultStableExists && op.IfNotExists {
-		return outcome{result: Result{Existed: true}}, nil
+		return outcome{result: Result{Existed: true}}
 	} else if fault != faultNone {
-		return outcome{fault: fault}, nil
+		return outcome{fault: fault}
 	}
 	var later objectID
 	if s := a.state.catalog.stable(op.Name); s != nil {
 		later = s.id
 	}
-	if done, err := a.created(op.Name, true, 0, later); done {
-		return outcome{}, err
+	if a.created(op.Name, true, 0, later) {
+		return outcome{}
 	}
 	o := object{kind: objectStable, created: a.me.stamp, name: op.Name, schema: newSchema(op.Columns, a.pos), tags: op.Tags}
 	s := newStable(a.pos, &o)
 	a.state.catalog.addStable(s)
-	return outcome{}, a.putObject(s.id, appendStable(nil, s))
+	a.putObject(s.id, appendStable(nil, s))
+	return outcome{}
 }
 
-func (a *applier) createTable(o *object, stable *Stable, ifNotExists bool) (outcome, error) {
+func (a *applier) createTable(o *object, stable *Stable, ifNotExists bool) outcome {
 	if fault := a.taken(o.name); fault == faultTableExists && ifNotExists {
-		return outcome{result: Result{Existed: true}}, nil
+		return outcome{result: Result{Existed: true}}
 	} else if fault != faultNone {
-		return outcome{fault: fault}, nil
+		return outcome{fault: fault}
 	}
-	_, err := a.newTable(o, stable)
-	return outcome{}, err
+	a.newTable(o, stable)
+	return outcome{}
 }
 
 // newTable creates a table under a name that is free. In a replay there is none
 // if it came and went.
-func (a *applier) newTable(o *object, stable *Stable) (*Table, error) {
+func (a *applier) newTable(o *object, stable *Stable) *Table {
 	var later, under objectID
 	old := a.state.catalog.table(o.name)
 	if old != nil {
@@ -117,110 +119,109 @@ func (a *applier) newTable(o *object, stable *Stable) (*Table, error) {
 	if stable != nil {
 		under = stable.id
 	}
-	if done, err := a.created(o.name, false, under, later); done {
+	if a.created(o.name, false, under, later) {
 		if later == a.pos {
-			return old, err
+			return old
 		}
-		return nil, err
+		return nil
 	}
 	o.created = a.me.stamp
 	t := newTable(a.pos, o, stable)
 	a.state.catalog.addTable(t)
-	return t, a.putObject(t.id, appendTable(nil, t))
+	a.putObject(t.id, appendTable(nil, t))
+	return t
 }
 
-func (a *applier) dropTable(op DropTable) (outcome, error) {
+func (a *applier) dropTable(op DropTable) outcome {
 	t, earlier := a.table(op.Name)
 	switch {
 	case earlier != nil:
-		return outcome{}, a.markDroppedEarlier(op.Name, false)
+		a.markDroppedEarlier(op.Name, false)
+		return outcome{}
 	case t == nil && op.IfExists:
-		return outcome{result: Result{Existed: true}}, nil
+		return outcome{result: Result{Existed: true}}
 	case t == nil:
-		return outcome{fault: faultNoTable}, nil
+		return outcome{fault: faultNoTable}
 	}
 	stone := &tombstone{id: t.id, name: t.Name, under: t.under(), dropped: a.pos}
 	a.state.catalog.dropTable(t, stone)
-	return outcome{}, a.markDropped(stone)
+	a.markDropped(stone)
+	return outcome{}
 }
 
-func (a *applier) dropStable(op DropStable) (outcome, error) {
+func (a *applier) dropStable(op DropStable) outcome {
 	s, earlier := a.stable(op.Name)
 	switch {
 	case earlier != nil:
-		return outcome{}, a.markDroppedEarlier(op.Name, true)
+		a.markDroppedEarlier(op.Name, true)
+		return outcome{}
 	case s == nil && op.IfExists:
-		return outcome{result: Result{Existed: true}}, nil
+		return outcome{result: Result{Existed: true}}
 	case s == nil:
-		return outcome{fault: faultNoStable}, nil
+		return outcome{fault: faultNoStable}
 	}
 	stone := &tombstone{id: s.id, name: s.Name, stable: true, dropped: a.pos}
-	// The children's own records go in the background: without the super
-	// table's they count for nothing.
 	for _, child := range a.state.catalog.dropStable(s, stone) {
-		a.state.compactor.drop(child)
+		a.markDropped(child)
 	}
-	return outcome{}, a.markDropped(stone)
+	a.markDropped(stone)
+	return outcome{}
 }
 
-// markDropped ends an object, and has its rows removed.
-func (a *applier) markDropped(stone *tombstone) error {
-	err := a.putTombstone(stone)
-	a.state.compactor.drop(stone)
-	return err
-}
-
-// putTombstone replaces an object's record by its tombstone.
-func (a *applier) putTombstone(stone *tombstone) error {
+// markDropped ends an object. Without a record its rows are garbage.
+func (a *applier) markDropped(stone *tombstone) {
 	a.state.catalog.addTombstone(stone)
-	if err := a.b.delete(appendObjectKey(a.b.key(), keyObject, stone.id)); err != nil {
-		return err
+	a.redefined = true
+	s := a.state.store
+	for _, of := range appendSeries(nil, s.Records(), stone.id) {
+		s.Delete(joinedKey(stone.id, objectID(of)))
+		s.Delete(objectKey(keyErased, objectID(of)))
 	}
-	return a.b.set(appendObjectKey(a.b.key(), keyDropped, stone.id), stone.append(nil))
+	s.Delete(objectKey(keyObject, stone.id))
+	s.Litter()
 }
 
 // markDroppedEarlier corrects when something was dropped that a power cut had let come
 // back, and that loading had taken for dropped when its namesake was created.
-func (a *applier) markDroppedEarlier(name string, stable bool) error {
+func (a *applier) markDroppedEarlier(name string, stable bool) {
 	for _, stone := range a.state.catalog.dropEarlier(name, stable, a.pos) {
-		if err := a.markDropped(stone); err != nil {
-			return err
-		}
+		a.markDropped(stone)
 	}
-	return nil
 }
 
 // alter replaces the schema of a super table or a plain table.
-func (a *applier) alter(name string, change func(*Schema) (*Schema, fault)) (outcome, error) {
+func (a *applier) alter(name string, change func(*Schema) (*Schema, fault)) outcome {
 	s, stableTombstone := a.stable(name)
 	t, tableTombstone := a.table(name)
 	var now *Schema
 	switch {
 	case stableTombstone != nil || tableTombstone != nil:
-		return outcome{}, nil
+		return outcome{}
 	case s != nil:
 		now = s.Schema()
 	case t != nil && t.Stable == nil:
 		now = t.Schema()
 	default:
-		return outcome{fault: faultNoTable}, nil
+		return outcome{fault: faultNoTable}
 	}
 	if now.changed >= a.pos { // a replay: it was altered since
-		return outcome{}, nil
+		return outcome{}
 	}
 	next, fault := change(now)
 	if next == nil {
-		return outcome{fault: fault}, nil
+		return outcome{fault: fault}
 	}
 	if s != nil {
 		s.schema.Store(next)
-		return outcome{}, a.putObject(s.id, appendStable(nil, s))
+		a.putObject(s.id, appendStable(nil, s))
+		return outcome{}
 	}
 	t.schema.Store(next)
-	return outcome{}, a.putObject(t.id, appendTable(nil, t))
+	a.putObject(t.id, appendTable(nil, t))
+	return outcome{}
 }
 
-func (a *applier) addColumn(op AddColumn) (outcome, error) {
+func (a *applier) addColumn(op AddColumn) outcome {
 	return a.alter(op.Name, func(s *Schema) (*Schema, fault) {
 		if _, ok := s.live(op.Column.Name); ok || op.Column.Name == s.Time.Name {
 			return nil, faultColumnExists
@@ -232,7 +233,7 @@ func (a *applier) addColumn(op AddColumn) (outcome, error) {
 	})
 }
 
-func (a *applier) dropColumn(op DropColumn) (outcome, error) {
+func (a *applier) dropColumn(op DropColumn) outcome {
 	return a.alter(op.Name, func(s *Schema) (*Schema, fault) {
 		if _, ok := s.live(op.Column); !ok {
 			return nil, faultNoColumn
@@ -244,26 +245,27 @@ func (a *applier) dropColumn(op DropColumn) (outcome, error) {
 	})
 }
 
-func (a *applier) setTags(op SetTags) (outcome, error) {
+func (a *applier) setTags(op SetTags) outcome {
 	t, tombstone := a.table(op.Table)
 	switch {
 	case tombstone != nil:
-		return outcome{}, nil
+		return outcome{}
 	case t == nil || t.Stable == nil:
-		return outcome{fault: faultNoTable}, nil
+		return outcome{fault: faultNoTable}
 	}
 	old := t.tags.Load()
 	next := tagValues{values: slices.Clone(old.values), set: max(old.set, a.pos)}
 	for i, name := range op.Names {
 		at := slices.IndexFunc(t.Stable.Tags, func(c sql.Column) bool { return c.Name == name })
 		if at < 0 || at >= len(next.values) {
-			return outcome{fault: faultNoTag}, nil
+			return outcome{fault: faultNoTag}
 		}
 		next.values[at] = op.Tags[i]
 	}
 	if old.set >= a.pos { // a replay: they were set again since
-		return outcome{}, nil
+		return outcome{}
 	}
 	t.tags.Store(&next)
-	return outcome{}, a.putObject(t.id, appendTable(nil, t))
+	a.putObject(t.id, appendTable(nil, t))
+	return outcome{}
 }

@@ -3,8 +3,6 @@ package vnode
 import (
 	"encoding/binary"
 
-	"github.com/tarbitrator/tarbitrator/internal/hlc"
-	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -16,14 +14,17 @@ import (
 // order.)
 const (
 	blockVersion = 1
-	versionMask  = 0x0f
+	// partialVersion is that of a block with absent values, or older ones than their row
+	// (level.Files).
+	partialVersion = 2
+	versionMask    = 0x0f
 
 	flagOneRow = 0x10 // a single row, without directory
 	flagStamps = 0x20 // rows carry stamps of their own: a merged block
 	flagNulls  = 0x40 // one row only: some column is NULL
 
 	// maxBlockRows bounds what a decoder allocates for a block, maxBlockBytes
-	// the value of one key in Badger.
+	// a block in the log, and each part of any.
 	maxBlockRows  = 1 << 13
 	maxBlockBytes = 512 << 10
 
@@ -45,33 +46,13 @@ const (
 	codecTexts      = 5 // packed lengths, bytes
 	codecDictionary = 6 // distinct texts, packed numbers
 	codecNothing    = 7 // all NULL
+	codecAbsent     = 8 // all absent
 
 	codecMask      = 0x0f
+	codecCells     = 0x20 // the versions of the values come first
 	codecAggregate = 0x40
 	codecNulls     = 0x80
 )
-
-// rowStamps is the stamp and origin of each row of a merged block.
-type rowStamps struct {
-	stamps  []int64 // hlc.Stamp
-	origins []int64 // id.Cluster
-}
-
-// version is which write a row comes from. Of two rows of one table with the
-// same timestamp the one with the larger version exists.
-type version struct {
-	stamp  hlc.Stamp
-	origin id.Cluster
-}
-
-func (v version) above(o version) bool {
-	return v.stamp > o.stamp || v.stamp == o.stamp && v.origin > o.origin
-}
-
-// at is the version of row i.
-func (s *rowStamps) at(i int) version {
-	return version{stamp: hlc.Stamp(s.stamps[i]), origin: id.Cluster(s.origins[i])}
-}
 
 // blockHead is what can be known of a block from its first bytes.
 type blockHead struct {
@@ -80,6 +61,7 @@ type blockHead struct {
 	first, last int64
 	oneRow      bool
 	stamped     bool
+	partial     bool
 	nulls       bool // one row only
 
 	size        int    // of the whole block, in bytes
@@ -92,8 +74,8 @@ type blockHead struct {
 func parseHead(src []byte) (blockHead, error) {
 	d := decoder{src: src}
 	flags := d.byte()
-	if d.err == nil {
-		if err := checkVersion("block", flags&versionMask, blockVersion); err != nil {
+	if d.err == nil && flags&versionMask != blockVersion {
+		if err := checkVersion("block", flags&versionMask, partialVersion); err != nil {
 			return blockHead{}, err
 		}
 	}
@@ -101,6 +83,7 @@ func parseHead(src []byte) (blockHead, error) {
 		rows:    1,
 		oneRow:  flags&flagOneRow != 0,
 		stamped: flags&flagStamps != 0,
+		partial: flags&versionMask == partialVersion,
 		nulls:   flags&flagNulls != 0,
 	}
 	if h.oneRow && h.stamped { // nobody writes it: its stamp would be nowhere
@@ -136,6 +119,7 @@ type columnHead struct {
 	codec     uint8
 	nulls     int  // how many values are NULL
 	exact     bool // aggregates are there
+	cells     bool // values have versions of their own
 	min, max  scalar
 	first     scalar
 	lastValue scalar
@@ -147,7 +131,7 @@ type columnHead struct {
 // directory is the columns of a block that has more than one row.
 type directory struct {
 	columns []columnHead
-	rest    []byte // what follows the directory: the values, unless they lie apart
+	rest    []byte // what follows the directory: the values
 
 	// See find:
 	times  []byte
@@ -168,7 +152,7 @@ func (dir *directory) parse(h *blockHead, columns []sql.Column) error {
 	for i := range dir.columns {
 		c := &dir.columns[i]
 		flags := d.byte()
-		*c = columnHead{codec: flags & codecMask, exact: flags&codecAggregate != 0, size: d.size()}
+		*c = columnHead{codec: flags & codecMask, exact: flags&codecAggregate != 0, cells: flags&codecCells != 0, size: d.size()}
 		if flags&codecNulls != 0 {
 			c.nulls = int(d.uvarint())
 			if c.nulls > h.rows {

@@ -298,7 +298,7 @@ func BenchmarkBlockDecode(b *testing.B) {
 			for b.Loop() {
 				h, err := parseHead(src)
 				if err == nil {
-					err = d.decode(dst, nil, &h, sensorColumns, want)
+					err = d.decode(dst, &rowStamps{}, &h, sensorColumns, want)
 				}
 				if err != nil {
 					b.Fatal(err)

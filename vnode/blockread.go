@@ -37,12 +37,13 @@ func project(from []int, n int) projection {
 }
 
 // decode replaces what is in dst by the rows of a block. dst has the projected
-// columns; columns are those of the block's schema version. stamps, unless nil,
-// gets the rows' own stamps if the block is a merged one.
+// columns; columns are those of the block's schema version. stamps has the version
+// of the block, and gets those of rows and values that have their own.
 func (b *blockDecoder) decode(dst *sql.Rows, stamps *rowStamps, h *blockHead, columns []sql.Column, want projection) error {
 	dst.Reset()
+	stamps.reset()
 	if h.oneRow {
-		return decodeOneRow(dst, h, columns, want)
+		return decodeOneRow(dst, stamps, h, columns, want)
 	}
 	if err := b.dir.parse(h, columns); err != nil {
 		return err
@@ -54,18 +55,24 @@ func (b *blockDecoder) decode(dst *sql.Rows, stamps *rowStamps, h *blockHead, co
 	if err := b.times(dst.Timestamps, h); err != nil {
 		return err
 	}
-	if h.stamped && stamps != nil {
+	if h.stamped {
 		if err := b.stamps(stamps, h.rows); err != nil {
 			return err
 		}
 	}
 	for j, place := range want.from {
 		v := &dst.Columns[j]
-		if place < 0 {
+		if place < 0 || b.dir.columns[place].codec == codecAbsent {
 			allNull(v, h.rows)
+			clear(stamps.own(j, h.rows))
 			continue
 		}
-		if err := b.values(v, &b.dir.columns[place], columns[place].Type, h.rows); err != nil {
+		c := &b.dir.columns[place]
+		d := decoder{src: c.body}
+		if c.cells {
+			b.cells(&d, stamps.own(j, h.rows))
+		}
+		if err := b.values(v, d, c, columns[place].Type, h.rows); err != nil {
 			return err
 		}
 	}
@@ -104,8 +111,7 @@ func (b *blockDecoder) stamps(dst *rowStamps, rows int) error {
 }
 
 // values appends one column of the block to v, which is empty.
-func (b *blockDecoder) values(v *sql.Values, c *columnHead, stored sql.Type, rows int) error {
-	d := decoder{src: c.body}
+func (b *blockDecoder) values(v *sql.Values, d decoder, c *columnHead, stored sql.Type, rows int) error {
 	if c.codec == codecNothing {
 		allNull(v, rows)
 		return d.end()
@@ -274,22 +280,30 @@ func (b *blockDecoder) textColumn(d *decoder, v *sql.Values, codec uint8, rows, 
 	}
 }
 
-// decodeOneRow appends the row of a block of one row to dst.
-func decodeOneRow(dst *sql.Rows, h *blockHead, columns []sql.Column, want projection) error {
+// decodeOneRow appends the row of a block of one row to dst. stamps, those of this row alone, are
+// needed if a wanted value may be absent.
+func decodeOneRow(dst *sql.Rows, stamps *rowStamps, h *blockHead, columns []sql.Column, want projection) error {
 	d := decoder{src: h.body}
 	dst.Timestamps = append(dst.Timestamps, h.first)
-	var nulls []byte
+	var nulls, missing []byte
+	if h.partial {
+		missing = d.take((len(columns) + 7) / 8)
+	}
 	if h.nulls {
 		nulls = d.take((len(columns) + 7) / 8)
 	}
 	for j, place := range want.from {
-		if place < 0 {
+		if place < 0 || hasBit(missing, place) {
 			dst.Columns[j].AppendNull()
+			clear(stamps.own(j, 1))
 		}
 	}
 	for place, c := range columns {
 		into := want.to[place]
-		if place>>3 < len(nulls) && nulls[place>>3]&(1<<(place&7)) != 0 {
+		if hasBit(missing, place) {
+			continue
+		}
+		if hasBit(nulls, place) {
 			if into >= 0 {
 				dst.Columns[into].AppendNull()
 			}
@@ -312,6 +326,8 @@ func decodeOneRow(dst *sql.Rows, h *blockHead, columns []sql.Column, want projec
 	}
 	return d.end()
 }
+
+func hasBit(set []byte, i int) bool { return i>>3 < len(set) && set[i>>3]&(1<<(i&7)) != 0 }
 
 // allNull appends rows NULLs.
 func allNull(v *sql.Values, rows int) {

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"math"
 	"math/bits"
+	"slices"
 	"sync"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -25,15 +26,18 @@ var encoders = sync.Pool{New: func() any { return new(encoder) }}
 
 // appendBlock appends rows [from, to) as one block. They are at least one, at
 // most maxBlockRows, in strictly rising order of time, and have the columns of
-// that version of the schema. stamps is nil unless the block is a merged one;
-// it then has one stamp for each row of the block.
+// that version of the schema. stamps, unless nil, are those of the block's rows.
 func (e *encoder) appendBlock(dst []byte, rows *sql.Rows, from, to int, schema uint32, stamps *rowStamps) []byte {
 	return e.appendPlaced(dst, &placed{rows: rows}, len(rows.Columns), from, to, schema, stamps)
 }
 
 // appendPlaced is appendBlock for rows that have some of so many columns.
 func (e *encoder) appendPlaced(dst []byte, p *placed, columns, from, to int, schema uint32, stamps *rowStamps) []byte {
-	if to-from == 1 && stamps == nil {
+	if stamps == nil {
+		stamps = &rowStamps{}
+	}
+	stamped := len(stamps.stamps) > 0
+	if to-from == 1 && !stamped && len(stamps.cells) == 0 {
 		return appendOneRow(dst, p, columns, from, schema)
 	}
 	n, rows := to-from, p.rows
@@ -41,19 +45,25 @@ func (e *encoder) appendPlaced(dst []byte, p *placed, columns, from, to int, sch
 	times := rows.Timestamps[from:to]
 	e.bodies = e.appendTimes(e.bodies[:0], times)
 	timesBytes := len(e.bodies)
-	if stamps != nil {
+	if stamped {
 		e.bodies = e.appendStamps(e.bodies, stamps)
 	}
 	stampsBytes := len(e.bodies) - timesBytes
-	next := 0
-	for i := range rows.Columns {
-		e.appendNothing(p.place(i)-next, n)
-		next = p.place(i) + 1
-		e.appendValues(&rows.Columns[i], from, to)
+	next, unnamed := 0, byte(codecNothing)
+	if p.partial {
+		unnamed = codecAbsent
 	}
-	e.appendNothing(columns-next, n)
+	for i := range rows.Columns {
+		e.appendEmpty(unnamed, p.place(i)-next, n)
+		next = p.place(i) + 1
+		e.appendValues(&rows.Columns[i], from, to, stamps, i)
+	}
+	e.appendEmpty(unnamed, columns-next, n)
 	flags := byte(blockVersion)
-	if stamps != nil {
+	if p.lacks(columns) || len(stamps.cells) > 0 {
+		flags = partialVersion
+	}
+	if stamped {
 		flags |= flagStamps
 	}
 	dst = append(dst, flags)
@@ -62,7 +72,7 @@ func (e *encoder) appendPlaced(dst []byte, p *placed, columns, from, to int, sch
 	dst = binary.AppendVarint(dst, times[0])
 	dst = binary.AppendUvarint(dst, uint64(times[n-1]-times[0]))
 	dst = binary.AppendUvarint(dst, uint64(timesBytes))
-	if stamps != nil {
+	if stamped {
 		dst = binary.AppendUvarint(dst, uint64(stampsBytes))
 	}
 	dst = append(dst, e.directory...)
@@ -98,15 +108,18 @@ func (e *encoder) appendStamps(dst []byte, s *rowStamps) []byte {
 	return appendInts(dst, s.origins)
 }
 
-// appendValues appends one column to the directory and to the bodies.
-func (e *encoder) appendValues(v *sql.Values, from, to int) {
+// appendValues appends column j to the directory and to the bodies.
+func (e *encoder) appendValues(v *sql.Values, from, to int, stamps *rowStamps, j int) {
 	nulls := countNulls(v.Nulls, from, to)
-	at := len(e.bodies)
-	if nulls == to-from {
-		e.appendNothing(1, nulls)
+	at, own := len(e.bodies), stamps.column(j)
+	if len(own) > 0 && !slices.ContainsFunc(own, func(v version) bool { return v != absent }) {
+		e.appendEmpty(codecAbsent, 1, nulls)
 		return
 	}
-	if nulls > 0 {
+	if len(own) > 0 {
+		e.bodies = e.appendCells(e.bodies, stamps, j)
+	}
+	if nulls > 0 && nulls < to-from {
 		e.bodies = appendNulls(e.bodies, v.Nulls, from, to)
 	}
 	codecAt := len(e.directory)
@@ -114,14 +127,19 @@ func (e *encoder) appendValues(v *sql.Values, from, to int) {
 	var codec byte
 	var tail [80]byte // aggregates, which stand behind the length
 	extra := tail[:0]
-	switch v.Type.Storage() {
-	case sql.StoreInts:
+	switch storage := v.Type.Storage(); {
+	case nulls == to-from:
+		codec = codecNothing
+	case storage == sql.StoreInts:
 		codec, extra = e.appendIntColumn(present(&e.ints, v.Ints, v.Nulls, from, to, nulls), extra, v.Type)
-	case sql.StoreFloats:
+	case storage == sql.StoreFloats:
 		single := v.Type == sql.TypeFloat
 		codec, extra = e.appendFloatColumn(present(&e.floats, v.Floats, v.Nulls, from, to, nulls), extra, single)
 	default:
 		codec = e.appendTextColumn(v, from, to)
+	}
+	if len(own) > 0 {
+		codec |= codecCells
 	}
 	if len(extra) > 0 {
 		codec |= codecAggregate
@@ -137,10 +155,10 @@ func (e *encoder) appendValues(v *sql.Values, from, to int) {
 	e.directory = append(e.directory, extra...)
 }
 
-// appendNothing appends columns of which every row is NULL to the directory.
-func (e *encoder) appendNothing(columns, rows int) {
+// appendEmpty appends columns without values to the directory.
+func (e *encoder) appendEmpty(codec byte, columns, rows int) {
 	for range columns {
-		e.directory = append(e.directory, codecNothing|codecNulls, 0)
+		e.directory = append(e.directory, codec|codecNulls, 0)
 		e.directory = binary.AppendUvarint(e.directory, uint64(rows))
 	}
 }
@@ -372,21 +390,17 @@ func appendOneRow(dst []byte, p *placed, columns, row int, schema uint32) []byte
 	dst = append(dst, blockVersion|flagOneRow)
 	dst = binary.AppendUvarint(dst, uint64(schema))
 	dst = binary.AppendVarint(dst, rows.Timestamps[row])
-	missing := len(rows.Columns) < columns
-	for i := range rows.Columns {
-		missing = missing || rows.Columns[i].Nulls.Get(row)
+	if p.lacks(columns) {
+		dst[start] = partialVersion | flagOneRow
+		dst = p.appendUnless(dst, columns, func(*sql.Values) bool { return true })
 	}
-	if missing {
+	nulls := len(rows.Columns) < columns && !p.partial
+	for i := range rows.Columns {
+		nulls = nulls || rows.Columns[i].Nulls.Get(row)
+	}
+	if nulls {
 		dst[start] |= flagNulls
-		at := len(dst)
-		for i := 0; i < columns; i += 8 {
-			dst = append(dst, byte(1<<min(8, columns-i)-1))
-		}
-		for i := range rows.Columns {
-			if place := p.place(i); !rows.Columns[i].Nulls.Get(row) {
-				dst[at+place/8] &^= 1 << (place & 7)
-			}
-		}
+		dst = p.appendUnless(dst, columns, func(c *sql.Values) bool { return !c.Nulls.Get(row) })
 	}
 	for i := range rows.Columns {
 		c := &rows.Columns[i]

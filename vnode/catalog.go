@@ -7,12 +7,10 @@ import (
 	"maps"
 	"slices"
 	"sync"
-	"sync/atomic"
-
-	"github.com/dgraph-io/badger/v4"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
 // catalog is the tables of a shard in memory. Apply changes it, everybody
@@ -284,7 +282,7 @@ func newStable(of objectID, o *object) *Stable {
 }
 
 func newTable(of objectID, o *object, stable *Stable) *Table {
-	t := &Table{Name: o.name, Stable: stable, Created: createdAt(o.created), id: of, span: new(atomic.Uint32)}
+	t := &Table{Name: o.name, Stable: stable, Created: createdAt(o.created), id: of}
 	if stable == nil {
 		t.schema.Store(o.schema)
 	} else {
@@ -298,15 +296,14 @@ func newTable(of objectID, o *object, stable *Stable) *Table {
 // namesake. (A power cut may lose the removal of a record and keep what came
 // after.) They get tombstones; rest is the records of children whose super table is
 // not known at all.
-func loadCatalog(txn *badger.Txn) (c *catalog, rest []objectID, err error) {
+func loadCatalog(records store.Records) (c *catalog, rest []objectID, err error) {
 	c = newCatalog()
-	if err := loadTombstones(txn, c); err != nil {
+	if err := loadTombstones(records, c); err != nil {
 		return nil, nil, err
 	}
 	var tables []*loadedTable
 	stables := make(map[objectID]*Stable)
-	err = walk(txn, []byte{keyObject}, func(key, value []byte) error { // in order of id
-		of := objectID(binary.BigEndian.Uint64(key[1:]))
+	err = walkObjects(records, []byte{keyObject}, func(of objectID, value []byte) error { // in order of id
 		o, err := parseObject(value)
 		if err != nil {
 			return fmt.Errorf("read table %d: %w", of, err)
@@ -342,7 +339,7 @@ func loadCatalog(txn *badger.Txn) (c *catalog, rest []objectID, err error) {
 		}
 		c.loadTable(newTable(t.id, &t.object, stable), &t.object)
 	}
-	return c, rest, loadSpans(txn, c)
+	return c, rest, nil
 }
 
 // loadTable adds a table to a catalog that nobody else sees yet.
@@ -364,31 +361,4 @@ func (c *catalog) loadTable(t *Table, record *object) {
 type loadedTable struct {
 	id objectID
 	object
-}
-
-func loadSpans(txn *badger.Txn, c *catalog) error {
-	return walk(txn, []byte{keySpan}, func(key, _ []byte) error {
-		if len(key) != tableKeyBytes+1 {
-			return corruptf("key %x", key)
-		}
-		if t := c.stored(objectID(binary.BigEndian.Uint64(key[1:]))); t != nil {
-			t.widen(uint32(key[tableKeyBytes]))
-		}
-		return nil
-	})
-}
-
-// walk calls do for every key with this prefix. Key and value are valid until
-// do returns.
-func walk(txn *badger.Txn, prefix []byte, do func(key, value []byte) error) error {
-	opts := badger.IteratorOptions{Prefix: prefix}
-	it := txn.NewIterator(opts)
-	defer it.Close()
-	for it.Rewind(); it.Valid(); it.Next() {
-		item := it.Item()
-		if err := item.Value(func(value []byte) error { return do(item.Key(), value) }); err != nil {
-			return err
-		}
-	}
-	return nil
 }

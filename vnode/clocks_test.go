@@ -105,9 +105,7 @@ func TestAClockThatLeapsRemovesNothing(t *testing.T) {
 	put := func(ts time.Time) {
 		t.Helper()
 		write(t, v, Insert{Tables: []TableRows{{Table: "x", Rows: numbers(at(ts), 1, 1)}}})
-		if err := v.current.Load().compactor.work(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		mergeAll(t, v)
 	}
 	put(now.AddDate(0, 0, -8))
 	put(now)
@@ -120,7 +118,7 @@ func TestAClockThatLeapsRemovesNothing(t *testing.T) {
 		fmt.Sprintf("x %.0f 1 1", at(now)), fmt.Sprintf("x %.0f 1 1", at(testNow.AddDate(1, 0, 0))),
 	}
 	wantLines(t, scanText(t, v, ScanRequest{Table: "x"}), want...)
-	if n := countKeys(t, v, keyBlock); n != 4 {
+	if n := countBlocks(t, v); n != 4 {
 		t.Errorf("got %d blocks, want 4", n)
 	}
 }

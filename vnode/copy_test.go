@@ -20,7 +20,7 @@ import (
 
 // TestCopyGolden keeps the formats of a copy.
 func TestCopyGolden(t *testing.T) {
-	golden.Promise(t, "progress.golden", progress{snapshot: consensus.SnapshotID{1, 2, 3}, image: imageOf(900), tables: 300, after: []byte("d-key")}.append(nil))
+	golden.Promise(t, "progress5.golden", progress{snapshot: consensus.SnapshotID{1, 2, 3}, image: imageOf(900), files: []byte("files"), hashed: []byte("hash"), after: []byte("d-key")}.append(nil))
 	golden.Promise(t, "piece.golden", appendRecord(appendRecord(nil, []byte("a"), []byte("position")), []byte("w-key"), nil))
 }
 
@@ -31,7 +31,7 @@ func FuzzPiece(f *testing.F) {
 	f.Fuzz(func(t *testing.T, piece, after []byte) {
 		var again []byte
 		last := after
-		err := eachRecord(piece, after, func(key, value []byte) error {
+		err := eachRecord(piece, after, func(key, value, _ []byte) error {
 			if bytes.Compare(key, last) <= 0 {
 				t.Fatalf("key %x behind %x", key, last)
 			}
@@ -43,7 +43,7 @@ func FuzzPiece(f *testing.F) {
 			return
 		}
 		var third []byte
-		err = eachRecord(again, after, func(key, value []byte) error {
+		err = eachRecord(again, after, func(key, value, _ []byte) error {
 			third = appendRecord(third, key, value)
 			return nil
 		})
@@ -55,7 +55,7 @@ func FuzzPiece(f *testing.F) {
 
 // FuzzProgress: what is accepted is written and read as the same again.
 func FuzzProgress(f *testing.F) {
-	f.Add(progress{snapshot: consensus.SnapshotID{1}, image: imageOf(5), tables: 2, after: []byte("k")}.append(nil))
+	f.Add(progress{snapshot: consensus.SnapshotID{1}, image: imageOf(5), files: []byte("files"), hashed: []byte("hash"), after: []byte("k")}.append(nil))
 	f.Fuzz(func(t *testing.T, src []byte) {
 		p, err := parseProgress(src)
 		if err != nil {
@@ -78,7 +78,7 @@ func TestDieAtEveryStep(t *testing.T) {
 	n := mustSnapshot(t, from)
 	v := openTest(t, testConfig(t.TempDir()), nil)
 	applyCuts(t, v, 1, old)
-	if _, err := v.Checkpoint(t.Context()); err != nil {
+	if _, err := checkpoint(v); err != nil {
 		t.Fatal(err)
 	}
 	want := map[id.Index]Digest{old: mustDigest(t, v), index: mustDigest(t, from)}
@@ -139,7 +139,7 @@ func TestDieAtEveryStep(t *testing.T) {
 		t.Fatal(err)
 	}
 	after("old state discarded", index)
-	gone, err := filepath.Glob(filepath.Join(v.cfg.Dir, gonePrefix+"*", "MANIFEST"))
+	gone, err := filepath.Glob(filepath.Join(v.cfg.Dir, gonePrefix+"*", "store.manifest"))
 	if err != nil || len(gone) != 1 {
 		t.Fatalf("discarded are %v, %v", gone, err)
 	}
@@ -314,18 +314,15 @@ func cutPowerAtCopy(t *testing.T, dir string) {
 	applyCuts(t, from, 1, cutIndex)
 	v := openTest(t, testConfig(dir), nil)
 	applyCuts(t, v, 1, cutOld)
-	if _, err := v.Checkpoint(t.Context()); err != nil {
+	if _, err := checkpoint(v); err != nil {
 		t.Fatal(err)
 	}
 	n, c := mustSnapshot(t, from), mustReceive(t, v, 1, cutIndex)
 	step := os.Getenv(copyCutStep)
 	switch step {
 	case "under way":
-		in := c.(*incoming)
-		for in.kept == nil {
-			in.load.bytes = loadTableBytes // so that the next piece ends a table
-			pieces(t, n, c, 1)
-		}
+		pieces(t, n, c, 3)
+		must(t, c.(*incoming).sync())
 		pieces(t, n, c, 5)
 	case "broken off":
 		pieces(t, n, c, 10)

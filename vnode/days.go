@@ -15,7 +15,7 @@ type Day struct {
 	Number int64 // counts days of UTC from 1970
 	Rows   uint64
 	// Digest is of the timestamp and the version of each row, and of the identity, columns
-	// and tags of its table. A version names one write, so the values need not be read. How
+	// and tags of its table. A version names one write, so the values need not be hashed. How
 	// rows lie in blocks makes no difference: all replicas of a group agree.
 	//
 	// "Newer than the last backup" would be cheaper and wrong: restored rows and tables that
@@ -30,7 +30,7 @@ func (e *Export) Days(ctx context.Context, read func(bytes int) error) ([]Day, e
 	e.spans = make([]Range, len(e.Tables))
 	for i, t := range e.Tables {
 		s.begin(t, &e.spans[i])
-		err := e.runs(ctx, t, e.span, false, func(r run) error {
+		err := e.runs(ctx, t, e.span, func(r run) error {
 			s.add(r)
 			return read(surveyCost(r))
 		})
@@ -51,7 +51,7 @@ func (e *Export) Days(ctx context.Context, read func(bytes int) error) ([]Day, e
 func surveyCost(r run) int {
 	const eachRun, eachRow = 64, 3
 	rows := r.hi - r.lo
-	return eachRun + max(eachRow*rows, len(r.block.raw)*rows/r.block.rows.Len())
+	return eachRun + max(eachRow*rows, r.block.Size*rows/r.block.Rows)
 }
 
 // survey carries one Days.
@@ -98,6 +98,7 @@ func (s *survey) add(r run) {
 			s.buf = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(s.buf, uint64(v.stamp)), uint64(v.origin))
 			s.version = v
 		}
+		s.buf = r.block.stamps.appendOlder(s.buf, row)
 		s.last = ts
 		s.day.rows++
 	}

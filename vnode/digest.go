@@ -28,54 +28,25 @@ type Digest struct {
 // blocks, and which rows were overwritten, makes no difference. It is a
 // snapshot: rows, tables and Applied belong together. While the replica is
 // replaying its log it fails with ErrReplaying.
-func (v *Vnode) Digest(ctx context.Context) (Digest, error) {
-	s, err := v.enter()
-	if err != nil {
-		return Digest{}, err
-	}
-	defer s.leave()
-	if !s.settled() {
-		return Digest{}, ErrReplaying
-	}
-	ctx, done := s.during(ctx)
-	defer done()
-	txn, err := s.view(ctx)
-	if err != nil {
-		return Digest{}, err
-	}
-	defer txn.Discard()
-	p, err := readPosition(txn)
-	if err != nil {
-		return Digest{}, err
-	}
-	tables, _, err := loadCatalog(txn) // that of the view
-	if err != nil {
-		return Digest{}, err
-	}
-	rows, err := s.newScan(ctx, txn, &ScanRequest{}, nil)
-	if err != nil {
-		return Digest{}, err
-	}
-	defer rows.close()
-	d := digester{hash: sha256.New()}
-	list := tables.all()
-	slices.SortFunc(list, func(a, b *Table) int { return cmp.Compare(a.Name, b.Name) })
-	for _, t := range list {
-		schema := t.Schema()
-		d.table(t, schema)
-		rows.r.want(schema, schema.liveColumns())
-		err := rows.forward(t, rows.span, func(r run) error {
-			d.rows(r.block.rows, r.lo, r.hi)
-			return nil
-		})
-		if err != nil {
-			return Digest{}, fmt.Errorf("digest of group %d: %w", v.cfg.Group, err)
+func (v *Vnode) Digest(ctx context.Context) (sum Digest, err error) {
+	err = v.Export(ctx, func(ctx context.Context, e *Export) error {
+		d := digester{hash: sha256.New()}
+		slices.SortFunc(e.Tables, func(a, b *Table) int { return cmp.Compare(a.Name, b.Name) })
+		for _, t := range e.Tables {
+			d.table(t, t.Schema())
+			err := e.runs(ctx, t, e.span, func(r run) error {
+				d.rows(r.block.rows, r.lo, r.hi)
+				return nil
+			})
+			if err != nil {
+				return fmt.Errorf("digest of group %d: %w", v.cfg.Group, err)
+			}
+			d.flush()
 		}
-		d.flush()
-	}
-	sum := Digest{Applied: p.index, Tables: len(list), Rows: d.count}
-	d.hash.Sum(sum.Sum[:0])
-	return sum, nil
+		sum = Digest{Applied: e.Index, Tables: len(e.Tables), Rows: d.count, Sum: [sha256.Size]byte(d.hash.Sum(nil))}
+		return nil
+	})
+	return sum, err
 }
 
 // digester hashes tables and rows, each in a form of its own that no other

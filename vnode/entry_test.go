@@ -100,7 +100,7 @@ func TestNewerBytesAreNamed(t *testing.T) {
 	d.entryHead()
 	unknown := decoder{}
 	unknown.op(99)
-	_, block := parseHead([]byte{blockVersion + 1, 1})
+	_, block := parseHead([]byte{partialVersion + 1, 1})
 	_, table := parseObject([]byte{trashedVersion + 1, objectPlain})
 	_, dropped := parseTombstone(1, []byte{tombstoneVersion + 1})
 	for what, err := range map[string]error{
@@ -144,10 +144,9 @@ func FuzzEntry(f *testing.F) {
 
 // FuzzStore: no bytes in the store make the decoders of its records panic.
 func FuzzStore(f *testing.F) {
-	f.Add([]byte("d0000000000000000000000000"), []byte{1})
-	f.Fuzz(func(_ *testing.T, key, value []byte) {
-		_, _ = parseBlockKey(key, testCluster)
-		_, _ = storedHead(value)
+	f.Add([]byte{1})
+	f.Fuzz(func(_ *testing.T, value []byte) {
+		_, _ = parseErasures(value)
 		_, _ = parseObject(value)
 		_, _ = parsePosition(value)
 		_, _ = parseTombstone(1, value)

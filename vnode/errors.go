@@ -3,6 +3,8 @@ package vnode
 import (
 	"errors"
 	"fmt"
+
+	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
 // The reasons why a statement can't be carried out. Nothing of it was stored
@@ -43,9 +45,9 @@ var (
 	errLateShipment = errors.New("shipment was overtaken by a later one")
 	// ErrCorrupt means that stored or received bytes are not what this version
 	// writes.
-	ErrCorrupt = errors.New("corrupt data")
+	ErrCorrupt = store.ErrCorrupt
 	// ErrDamaged means that a disk does not return what was written to it.
-	ErrDamaged = errors.New("the disk does not return what was written to it")
+	ErrDamaged = store.ErrDamaged
 	// ErrNewer means that a newer version wrote what this one can't read. Its
 	// replica stops: going on without it would make it differ from the others.
 	ErrNewer = errors.New("a newer version of tnode wrote it: upgrade this host")

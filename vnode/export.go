@@ -8,8 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/dgraph-io/badger/v4"
-
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -24,16 +22,12 @@ type Export struct {
 	Stables []*Stable // by name
 	Tables  []*Table  // oldest first
 
-	txn   *badger.Txn
+	r     *reader
 	local id.Cluster
 	group id.Group
 	day   int64   // its length, in the precision of the database
 	span  Range   // what is kept
 	spans []Range // where each of Tables has rows, once Days has looked
-
-	r      *reader
-	given  int  // runs of r
-	values bool // r decodes them
 }
 
 // Export calls read with an export, which is valid until it returns. Its ctx ends when the
@@ -49,61 +43,37 @@ func (v *Vnode) Export(ctx context.Context, read func(context.Context, *Export) 
 	}
 	ctx, done := on.during(ctx)
 	defer done()
-	txn, err := on.view(ctx)
-	if err != nil {
-		return err
-	}
-	defer txn.Discard()
-	at, err := readPosition(txn)
+	view := on.view()
+	defer view.Close()
+	at, err := readPosition(view.Records)
 	if err != nil {
 		return err
 	}
 	// The tables of the view: those in memory may be altered or dropped by now.
-	tables, _, err := loadCatalog(txn)
-	if err != nil {
-		return err
-	}
-	span, err := on.visible(txn, Range{})
+	tables, _, err := loadCatalog(view.Records)
 	if err != nil {
 		return err
 	}
 	e := &Export{
 		Index: at.index, Stamp: at.stamp, Tables: tables.all(),
 		Stables: slices.SortedFunc(maps.Values(tables.stables), func(a, b *Stable) int { return cmp.Compare(a.Name, b.Name) }),
-		txn:     txn, local: v.cfg.Cluster, group: v.cfg.Group, day: int64(24 * time.Hour / v.cfg.Precision.Unit()), span: span,
+		r:       newReader(view), local: v.cfg.Cluster, group: v.cfg.Group, day: int64(24 * time.Hour / v.cfg.Precision.Unit()), span: v.cfg.kept(at, Range{}),
 	}
 	defer e.close()
 	return read(ctx, e)
 }
 
-// readerRuns is how many runs one reader gives, and then the table at hand: its
-// iterator keeps files that nobody else needs any more.
-const readerRuns = 1024
+func (e *Export) close() { e.r.close() }
 
-func (e *Export) close() {
-	if e.r != nil {
-		e.r.close()
-		e.r = nil
-	}
-}
-
-// runs gives the rows of a table in a range, decoded with their values or without.
-func (e *Export) runs(ctx context.Context, t *Table, span Range, values bool, take func(run) error) error {
-	if e.r == nil || e.given >= readerRuns || e.values != values {
-		e.close()
-		e.r, e.given, e.values = newReader(e.txn, e.local), 0, values
-	}
-	switch schema := t.Schema(); {
-	case schema == e.r.schema:
-	case values:
+// runs gives the rows of a table in a range, decoded.
+func (e *Export) runs(ctx context.Context, t *Table, span Range, take func(run) error) error {
+	if schema := t.Schema(); schema != e.r.schema {
 		e.r.want(schema, schema.liveColumns())
-	default:
-		e.r.want(schema, nil)
 	}
 	if err := e.r.seek(t, span); err != nil {
 		return err
 	}
-	for ; ctx.Err() == nil; e.given++ {
+	for ctx.Err() == nil {
 		r, ok, err := e.r.next()
 		if err != nil || !ok {
 			return err
@@ -135,7 +105,7 @@ func (e *Export) Rows(ctx context.Context, day int64, take func(*Table, *Version
 			continue
 		}
 		b.begin(t)
-		err := e.runs(ctx, t, span, true, b.add)
+		err := e.runs(ctx, t, span, b.add)
 		if err == nil {
 			err = b.flush()
 		}

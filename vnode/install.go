@@ -32,7 +32,7 @@ func (v *Vnode) openInstalled(index id.Index) (*state, error) {
 	if err := v.dirs.install(index); err != nil {
 		return nil, err
 	}
-	return v.openState(index)
+	return v.openState(v.dirs.state(index), index)
 }
 
 // sweepStates closes states that were replaced, and removes what is of no use
@@ -76,8 +76,6 @@ func (v *Vnode) removeState(s *state) error {
 	v.mu.Lock()
 	v.mu.ended = v.mu.ended[1:]
 	v.mu.Unlock()
-	if err := s.close(); err != nil {
-		return err
-	}
+	s.close()
 	return v.dirs.discard(s.dir)
 }

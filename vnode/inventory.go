@@ -21,7 +21,7 @@ type item struct {
 	drop, under *Trashed // the drops of table and of stable
 }
 
-// items lists the catalog in no order. The caller holds state.applying.
+// items lists the catalog in no order. The caller holds the store's lock.
 func (c *catalog) items() []item {
 	stables := c.stablesByID()
 	c.mu.RLock()
@@ -108,13 +108,13 @@ func (it item) fingerprint() fingerprint {
 
 // frozen is the item's table for a reader, with the columns of the item's moment.
 func (it item) frozen() *Table {
-	t := &Table{Name: it.table.Name, id: it.table.id, span: it.table.span}
+	t := &Table{Name: it.table.Name, id: it.table.id}
 	t.schema.Store(it.schema)
 	return t
 }
 
 // stretch sums up neighbouring rows of a table by their times and versions. A version names
-// one write, so the values need not be read.
+// one write, so the values need not be hashed.
 type stretch struct {
 	Range
 	rows int
@@ -135,6 +135,7 @@ func (s *stretch) add(r run) error {
 		for _, n := range [...]uint64{uint64(times[row]), uint64(v.stamp), uint64(v.origin)} {
 			s.buf = binary.BigEndian.AppendUint64(s.buf, n)
 		}
+		s.buf = r.block.stamps.appendOlder(s.buf, row)
 	}
 	_, err := s.hash.Write(s.buf)
 	return err
@@ -193,9 +194,9 @@ const listedItems = 1 << 16
 
 // listItems gives id and fingerprint of the next items after one.
 func (s *state) listItems(after objectID) (answer []byte) {
-	s.applying.Lock()
+	s.store.Lock()
 	list := s.catalog.items()
-	s.applying.Unlock()
+	s.store.Unlock()
 	list = slices.DeleteFunc(list, func(it item) bool { return it.id() <= after })
 	slices.SortFunc(list, func(a, b item) int { return cmp.Compare(a.id(), b.id()) })
 	for _, it := range list[:min(len(list), listedItems)] {
@@ -207,8 +208,9 @@ func (s *state) listItems(after objectID) (answer []byte) {
 
 // compareRows gives a byte for each stretch: 1 if this replica has the same rows there.
 func (s *state) compareRows(ctx context.Context, d *decoder) (answer []byte, err error) {
-	e := &Export{txn: s.db.NewTransaction(false), local: s.cfg.Cluster}
-	defer e.txn.Discard()
+	view := s.view()
+	defer view.Close()
+	e := &Export{r: newReader(view)}
 	defer e.close()
 	here := newStretch()
 	for len(d.src) > 0 {
@@ -216,7 +218,7 @@ func (s *state) compareRows(ctx context.Context, d *decoder) (answer []byte, err
 		if d.err != nil || t == nil {
 			return nil, cmp.Or(d.err, ErrNoTable)
 		}
-		if err := e.runs(ctx, t, span, false, here.add); err != nil {
+		if err := e.runs(ctx, t, span, here.add); err != nil {
 			return nil, err
 		}
 		answer = appendBool(answer, here.end() == fingerprint(want))

@@ -18,7 +18,7 @@ func TestWhatLevelZeroReads(t *testing.T) {
 		}
 	}
 	for what, version := range map[string]struct{ now, level0 byte }{
-		"entry": {entryVersion, 3}, "block": {blockVersion, 1}, "values that lie apart": {apartVersion, 2},
+		"entry": {entryVersion, 3}, "block": {blockVersion, 1},
 		"table": {objectVersion, 1}, "dropped table": {tombstoneVersion, 1}, "executed definition": {executedVersion, 1},
 	} {
 		if version.now != version.level0 {

@@ -8,8 +8,6 @@ import (
 	"maps"
 	"math"
 	"math/rand/v2"
-	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"testing"
@@ -19,6 +17,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sample"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
 // More seeds: go test ./vnode -run TestModel -first 100 -seeds 50.
@@ -36,8 +35,25 @@ type model struct {
 }
 
 type modelRow struct {
-	v      version
+	v      version // of its newest write
 	values map[string]sql.Value
+	cells  map[string]version // of the values
+}
+
+// with is the row after another write to it.
+func (r modelRow) with(o modelRow) modelRow {
+	if r.values == nil {
+		return o
+	}
+	if o.v.above(r.v) {
+		r.v = o.v
+	}
+	for name, value := range o.values {
+		if _, has := r.values[name]; !has || !r.cells[name].above(o.cells[name]) {
+			r.values[name], r.cells[name] = value, o.cells[name]
+		}
+	}
+	return r
 }
 
 // generator makes random statements for a shard and keeps the model in step.
@@ -204,22 +220,26 @@ func (g *generator) insert() {
 	if g.rng.IntN(5) == 0 {
 		in.Stamp, in.Origin = hlc.At(testNow)+hlc.Stamp(g.rng.Int64N(1<<32))-1<<31, testCluster+id.Cluster(g.rng.IntN(3))
 	}
-	in.Rows = g.rows(g.columnsOf(in.Table))
-	write(g.t, g.v, Insert{Tables: []TableRows{in}})
+	var op Insert
+	for range 1 + g.rng.IntN(4)/3 { // now and then twice, with other columns
+		in.Rows = g.rows(g.columnsOf(in.Table))
+		op.Tables = append(op.Tables, in)
+	}
+	write(g.t, g.v, op)
 	v := version{in.Stamp, in.Origin}
 	if in.Origin == 0 {
 		v = version{g.v.position().stamp, testCluster}
 	}
 	table := g.tables[in.Table]
-	for i, ts := range in.Rows.Timestamps {
-		if old, ok := table[ts]; ok && old.v.above(v) {
-			continue
+	for _, in := range op.Tables {
+		for i, ts := range in.Rows.Timestamps {
+			row := modelRow{v: v, values: map[string]sql.Value{}, cells: map[string]version{}}
+			for j := range in.Rows.Columns {
+				c := &in.Rows.Columns[j]
+				row.values[c.Name], row.cells[c.Name] = c.Value(i), v
+			}
+			table[ts] = table[ts].with(row)
 		}
-		row := modelRow{v: v, values: map[string]sql.Value{}}
-		for j := range in.Rows.Columns {
-			row.values[in.Rows.Columns[j].Name] = in.Rows.Columns[j].Value(i)
-		}
-		table[ts] = row
 	}
 }
 
@@ -227,11 +247,14 @@ func (g *generator) insert() {
 func (g *generator) rows(columns []sql.Column) *sql.Rows {
 	columns = slices.DeleteFunc(slices.Clone(columns), func(sql.Column) bool { return g.rng.IntN(8) == 0 })
 	n := 1
-	if g.rng.IntN(3) == 0 {
-		n = 1 + g.rng.IntN(700)
+	if g.rng.IntN(2) == 0 {
+		n += g.rng.IntN([]int{60, 700}[g.rng.IntN(2)])
 	}
 	r := sql.NewRows(columns, n)
 	ts := testNow.UnixMilli() + g.rng.Int64N(20_000)
+	if g.rng.IntN(2) == 0 {
+		ts -= ts % 4000 // where others are
+	}
 	for range n {
 		r.Timestamps = append(r.Timestamps, ts)
 		if ts += 1 + g.rng.Int64N(40); g.rng.IntN(50) == 0 {
@@ -272,7 +295,6 @@ func (m *model) lines(table string, span Range, descending bool) []string {
 // check compares everything that can be read with the model.
 func (g *generator) check(v *Vnode) {
 	g.t.Helper()
-	checkApart(g.t, v)
 	g.checkTrash(v)
 	g.checkExport(v)
 	for _, name := range slices.Sorted(maps.Keys(g.tables)) {
@@ -395,20 +417,12 @@ func (g *generator) together(groups []Group) []Group {
 	return []Group{one}
 }
 
-// mergeAll merges every table, whether it is due or not.
+// mergeAll flushes, and does all that the background would.
 func mergeAll(t testing.TB, v *Vnode) {
 	t.Helper()
-	if !v.current.Load().settled() {
-		return
-	}
-	if err := v.current.Load().compactor.work(context.Background()); err != nil {
-		t.Fatal(err)
-	}
-	for _, table := range v.current.Load().catalog.all() {
-		if err := v.current.Load().compactor.merge(context.Background(), table.id); err != nil {
-			t.Fatal(err)
-		}
-	}
+	s := v.current.Load().store
+	must(t, s.Flush(context.Background()))
+	must(t, s.Compact(context.Background()))
 }
 
 func mustDigest(t testing.TB, v *Vnode) Digest {
@@ -422,7 +436,7 @@ func mustDigest(t testing.TB, v *Vnode) Digest {
 
 // TestModel compares a shard with the model while blocks are merged at random
 // moments, and with replicas that applied the same log in other portions, with
-// other merges, replayed, and with holes such as a power cut leaves.
+// other merges, replayed, killed and copied.
 func TestModel(t *testing.T) {
 	for _, seed := range sample.Of(t, *firstSeed, *seeds) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
@@ -430,7 +444,7 @@ func TestModel(t *testing.T) {
 			v, l := leader(t, testConfig(t.TempDir()))
 			g := newGenerator(t, seed, v)
 			step := g.step
-			if seed%3 == 2 { // not all: barriers leave little room for holes
+			if seed%3 == 2 {
 				step = g.stepTrash
 			}
 			for range 300 {
@@ -444,7 +458,7 @@ func TestModel(t *testing.T) {
 			g.check(v)
 			want := mustDigest(t, v)
 
-			cfg := testConfig(t.TempDir())
+			cfg := g.config()
 			follower := openTest(t, cfg, nil)
 			feed(t, g.rng, follower, l.entries)
 			if got := mustDigest(t, follower); got != want {
@@ -460,8 +474,8 @@ func TestModel(t *testing.T) {
 				t.Errorf("replayed from %d: %+v, want %+v", from, got, want)
 			}
 			g.check(follower)
-			for range 3 {
-				testHole(t, g, l.entries, want)
+			for range 2 {
+				testKill(t, g, l.entries, want)
 			}
 			testCopy(t, g, l.entries, want)
 		})
@@ -477,81 +491,32 @@ func feed(t testing.TB, rng *rand.Rand, v *Vnode, entries []consensus.Entry) {
 			t.Fatal(err)
 		}
 		entries = entries[n:]
-		if rng.IntN(8) == 0 {
+		if rng.IntN(2) == 0 {
 			mergeAll(t, v)
 		}
 	}
 }
 
-// testHole loses the effects of some entries, keeps those of later ones, opens
-// the store again and replays from the checkpoint.
-func testHole(t *testing.T, g *generator, entries []consensus.Entry, want Digest) {
+// testKill kills a replica with rows in memory, and replays from a checkpoint that the log may have.
+func testKill(t *testing.T, g *generator, entries []consensus.Entry, want Digest) {
 	t.Helper()
-	cfg := testConfig(t.TempDir())
-	v := openTest(t, cfg, nil)
-	splits := []int{g.rng.IntN(len(entries)), g.rng.IntN(len(entries)), g.rng.IntN(len(entries)), g.rng.IntN(len(entries))}
-	slices.Sort(splits)
-	if end := beforeBarrier(entries, splits[1]); end < splits[3] { // its sync closes every hole
-		splits[2], splits[3] = (splits[1]+end)/2, end
-	}
-	feed(t, g.rng, v, entries[:splits[0]])
-	for range 2 { // so that a replay can't start earlier
-		if _, err := v.Checkpoint(t.Context()); err != nil {
-			t.Fatal(err)
+	v := openTest(t, g.config(), nil)
+	feed(t, g.rng, v, entries[:g.rng.IntN(len(entries))])
+	durable, err := v.Checkpoint(t.Context())
+	must(t, err)
+	die(t, v, durable, func(left *Vnode) {
+		feed(t, g.rng, left, entries[g.rng.IntN(int(durable)+1):])
+		if got := mustDigest(t, left); got != want {
+			t.Errorf("killed at %d, durable up to %d: %+v, want %+v", v.Applied(), durable, got, want)
 		}
-	}
-	feed(t, g.rng, v, entries[splits[0]:splits[1]])
-	a := applier{state: v.current.Load(), b: newBatch(v.current.Load().db), at: v.position()}
-	for _, e := range entries[splits[1]:splits[2]] {
-		if _, err := a.entry(e); err != nil {
-			t.Fatal(err)
-		}
-	}
-	a.b.discard() // lost
-	v.current.Load().setPosition(a.at)
-	feed(t, g.rng, v, entries[splits[2]:splits[3]])
-	// The checkpoint that Close leaves would say that all is well.
-	if err := v.Close(); err != nil {
-		t.Fatal(err)
-	}
-	v = openTest(t, cfg, nil)
-	v.current.Load().whole = false
-	if splits[3] > splits[2] {
-		if _, err := v.Digest(t.Context()); !errors.Is(err, ErrReplaying) {
-			t.Errorf("digest of a store with holes: got %v, want %v", err, ErrReplaying)
-		}
-	}
-	feed(t, g.rng, v, entries[splits[0]:])
-	if got := mustDigest(t, v); got != want {
-		t.Errorf("with a hole at %v: %+v, want %+v", splits, got, want)
-	}
-	g.check(v)
+		g.check(left)
+	})
 }
 
-// TestCheckpointSurvivesACopy: what a checkpoint promised is there when only
-// the files as they were then are left.
-func TestCheckpointSurvivesACopy(t *testing.T) {
-	v, l := leader(t, testConfig(t.TempDir()))
-	g := newGenerator(t, 77, v)
-	for range 100 {
-		g.step()
-	}
-	n, err := v.Checkpoint(t.Context())
-	if err != nil || int(n) != len(l.entries) {
-		t.Fatalf("got checkpoint %d, %v, want %d", n, err, len(l.entries))
-	}
-	copied := t.TempDir()
-	if err := os.CopyFS(copied, os.DirFS(v.cfg.Dir)); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Remove(filepath.Join(copied, filepath.Base(v.current.Load().dir), "LOCK")); err != nil && !errors.Is(err, os.ErrNotExist) {
-		t.Fatal(err)
-	}
-	cfg := v.cfg
-	cfg.Dir = copied
-	other := openTest(t, cfg, nil)
-	feed(t, g.rng, other, l.entries[n-1:])
-	if got, want := mustDigest(t, other), mustDigest(t, v); got != want {
-		t.Errorf("got %+v, want %+v", got, want)
-	}
+// config is that of another replica. Its disk may be so small that files have a few blocks.
+func (g *generator) config() Config {
+	cfg, size := g.v.cfg, uint64(1)<<(18+g.rng.IntN(12))
+	cfg.Dir, cfg.Disk = g.t.TempDir(), store.NewDisk(func() (uint64, uint64) { return 1 << 40, size })
+	cfg.Disk.SetTight(g.rng.IntN(2) == 0)
+	return cfg
 }

@@ -5,9 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/dgraph-io/badger/v4"
-
-	"github.com/tarbitrator/tarbitrator/vnode/dedup"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
 // Numbered marks a statement that all groups of a database carry out, each once,
@@ -47,9 +45,9 @@ func parseExecuted(number uint64, src []byte) (executed, error) {
 	return x, d.end()
 }
 
-func loadExecuted(txn *badger.Txn) (list []executed, err error) {
-	err = walk(txn, []byte{keyExecuted}, func(key, value []byte) error {
-		d, err := parseExecuted(binary.BigEndian.Uint64(key[1:]), value)
+func loadExecuted(records store.Records) (list []executed, err error) {
+	err = walkObjects(records, []byte{keyExecuted}, func(number objectID, value []byte) error {
+		d, err := parseExecuted(uint64(number), value)
 		if err != nil {
 			return fmt.Errorf("read numbered statement: %w", err)
 		}
@@ -61,7 +59,7 @@ func loadExecuted(txn *badger.Txn) (list []executed, err error) {
 
 // once runs a numbered statement unless it was carried out at an earlier place of the
 // log, or has ended. A replay, which may find later places in the store, runs it again.
-func (a *applier) once(n Numbered, run func() (outcome, error)) (outcome, error) {
+func (a *applier) once(n Numbered, run func() outcome) outcome {
 	if n.Number == 0 {
 		return run()
 	}
@@ -69,40 +67,25 @@ func (a *applier) once(n Numbered, run func() (outcome, error)) (outcome, error)
 		switch {
 		case d.place >= a.pos:
 		case d.Number == n.Number:
-			return d.outcome, nil
+			return d.outcome
 		case d.Floor > n.Number:
-			return outcome{result: Result{Existed: true}}, nil
+			return outcome{result: Result{Existed: true}}
 		}
 	}
-	out, err := run()
-	if err != nil {
-		return out, err
-	}
-	return out, a.addExecuted(executed{n, a.pos, out})
+	out := run()
+	a.addExecuted(executed{n, a.pos, out})
+	return out
 }
 
-// addExecuted notes what was executed, and forgets those that no replay asks for: they are below
-// a floor that stands before every place where one may start.
-func (a *applier) addExecuted(d executed) error {
-	final := a.state.final.Load()
-	old := func(d executed) bool { return uint64(dedup.Place(d.place).Index()) <= final }
-	floor := uint64(0)
-	for _, x := range a.state.executed {
-		if old(x) {
-			floor = max(floor, x.Floor)
-		}
-	}
-	var err error
+// addExecuted notes what was executed, and forgets those below its floor.
+func (a *applier) addExecuted(d executed) {
 	a.state.executed = slices.DeleteFunc(a.state.executed, func(x executed) bool {
-		gone := x.Number == d.Number || old(x) && x.Number < floor
-		if gone && x.Number != d.Number && err == nil {
-			err = a.b.delete(appendObjectKey(a.b.key(), keyExecuted, objectID(x.Number)))
+		gone := x.Number == d.Number || x.Number < d.Floor
+		if gone {
+			a.state.store.Delete(objectKey(keyExecuted, objectID(x.Number)))
 		}
 		return gone
 	})
-	if err != nil {
-		return err
-	}
 	a.state.executed = append(a.state.executed, d)
-	return a.b.set(appendObjectKey(a.b.key(), keyExecuted, objectID(d.Number)), d.append(nil))
+	a.state.store.Set(objectKey(keyExecuted, objectID(d.Number)), d.append(nil))
 }

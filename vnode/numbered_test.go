@@ -33,7 +33,7 @@ func TestNumbered(t *testing.T) {
 		if err := try(stable("plain", 1, 1)); !errors.Is(err, ErrTableExists) {
 			t.Errorf("a name that is taken: got %v", err)
 		}
-		if err := try(stable("st", 2, 2)); err != nil || v.Stable("st") == nil {
+		if err := try(stable("st", 2, 1)); err != nil || v.Stable("st") == nil {
 			t.Errorf("created: got %v", err)
 		}
 	}
@@ -44,8 +44,8 @@ func TestNumbered(t *testing.T) {
 	}
 	write(t, v, stable("st", 2, 2))
 	gone("created late")
-	for n := range uint64(4) { // what ended before the checkpoint before the last is forgotten
-		if _, err := v.Checkpoint(t.Context()); err != nil {
+	for n := range uint64(4) { // what has ended is forgotten
+		if _, err := checkpoint(v); err != nil {
 			t.Fatal(err)
 		}
 		write(t, v, stable("other", 4+n, 4+n).lenient())

@@ -1,6 +1,7 @@
 package vnode
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -8,11 +9,14 @@ import (
 )
 
 // placed is rows that have some of the columns of a schema, in its order; all others
-// are NULL and take no memory. So a statement costs what it names, however wide the
-// table is.
+// take no memory. So a statement costs what it names, however wide the table is.
 type placed struct {
 	rows   *sql.Rows
 	places []int // of each column of rows in the schema, rising; nil: all are there
+	// partial says that what is not named is absent. Below level.Files it is NULL.
+	partial bool
+	// unnamed has for each column the rows that do not name it; nil: all name the same.
+	unnamed []sql.Bitmap
 }
 
 // arrangeRows puts the columns of rows into the order of a schema. Rows that have
@@ -91,6 +95,83 @@ func (p *placed) column(place int) *sql.Values {
 	return &p.rows.Columns[i]
 }
 
+// lacks reports whether some of so many columns are absent.
+func (p *placed) lacks(columns int) bool { return p.partial && len(p.rows.Columns) < columns }
+
+// isAbsent reports whether a row leaves column i of the rows as it is.
+func (p *placed) isAbsent(i, row int) bool {
+	return p.partial && p.unnamed != nil && p.unnamed[i].Get(row)
+}
+
+// appendUnless appends a bit for each of so many columns: set, unless the rows have it and it is so.
+func (p *placed) appendUnless(dst []byte, columns int, is func(*sql.Values) bool) []byte {
+	at := len(dst)
+	for i := 0; i < columns; i += 8 {
+		dst = append(dst, byte(1<<min(8, columns-i)-1))
+	}
+	for i := range p.rows.Columns {
+		if place := p.place(i); is(&p.rows.Columns[i]) {
+			dst[at+place/8] &^= 1 << (place & 7)
+		}
+	}
+	return dst
+}
+
+// stamps says which values of rows [from, to) are absent; nil if none is.
+func (p *placed) stamps(from, to int) *rowStamps {
+	if p.unnamed == nil {
+		return nil
+	}
+	s := &rowStamps{all: version{stamp: 1}} // any: a block has only how values differ from it
+	for i := range p.unnamed {
+		for row := from; row < to; row++ {
+			if p.isAbsent(i, row) {
+				s.own(i, to-from)[row-from] = absent
+			}
+		}
+	}
+	return s
+}
+
+// ascend puts the rows into strictly rising order of time. Those of one timestamp become one: for
+// each column the last that names it counts.
+func (p *placed) ascend() {
+	times, ordered := p.rows.Timestamps, true
+	for i := 1; i < len(times); i++ {
+		ordered = ordered && times[i-1] < times[i]
+	}
+	if ordered {
+		return
+	}
+	order := make([]int, len(times))
+	for i := range order {
+		order[i] = i
+	}
+	slices.SortFunc(order, func(a, b int) int { return cmp.Or(cmp.Compare(times[a], times[b]), a-b) })
+	sorted := &sql.Rows{Timestamps: slices.Compact(slices.Sorted(slices.Values(times))), Columns: make([]sql.Values, len(p.rows.Columns))}
+	for j := range sorted.Columns {
+		c, from := &sorted.Columns[j], &p.rows.Columns[j]
+		c.Column = from.Column
+		var unnamed sql.Bitmap
+		for lo, hi := 0, 0; lo < len(order); lo = hi {
+			row := order[lo]
+			for ; hi < len(order) && times[order[hi]] == times[row]; hi++ {
+				if !p.isAbsent(j, order[hi]) {
+					row = order[hi]
+				}
+			}
+			if p.isAbsent(j, row) {
+				unnamed.Set(c.Len())
+			}
+			c.Append(from, row, row+1)
+		}
+		if p.unnamed != nil {
+			p.unnamed[j] = unnamed
+		}
+	}
+	p.rows = sorted
+}
+
 // The NULLs that come of naming other columns each time: so many are always allowed,
 // and so many for each value that is there.
 const (
@@ -122,7 +203,7 @@ func joined(list []placed, s *Schema) (placed, error) {
 	if nulls := rows*len(places) - values; nulls > freeNulls+nullsPerValue*values {
 		return placed{}, fmt.Errorf("%w: %d rows name other columns each time, %d in all; send them in several statements", ErrTooLarge, rows, len(places))
 	}
-	all := sql.NewRows(columns, rows)
+	all, unnamed := sql.NewRows(columns, rows), make([]sql.Bitmap, len(columns))
 	for p := range list {
 		from := &list[p]
 		n := from.rows.Len()
@@ -130,10 +211,13 @@ func joined(list []placed, s *Schema) (placed, error) {
 		for i, at := range places {
 			if c := from.column(at); c != nil {
 				all.Columns[i].Append(c, 0, n)
-			} else {
-				all.Columns[i].AppendNulls(n)
+				continue
+			}
+			all.Columns[i].AppendNulls(n)
+			for row := all.Len() - n; row < all.Len(); row++ {
+				unnamed[i].Set(row)
 			}
 		}
 	}
-	return placed{all, places}, nil
+	return placed{rows: all, places: places, unnamed: unnamed}, nil
 }

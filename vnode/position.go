@@ -2,18 +2,14 @@ package vnode
 
 import (
 	"encoding/binary"
-	"errors"
-	"fmt"
 	"time"
-
-	"github.com/dgraph-io/badger/v4"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// position is how far a log is applied. It is written in the transaction of
-// the entry's effects.
+// position is how far a log is applied.
 type position struct {
 	index     id.Index
 	stamp     hlc.Stamp // the largest stamp given to a statement up to here
@@ -56,19 +52,10 @@ func parsePosition(src []byte) (position, error) {
 	return p, d.end()
 }
 
-// readPosition is how far a view of the store is applied.
-func readPosition(txn *badger.Txn) (position, error) {
-	var p position
-	item, err := txn.Get([]byte{keyApplied})
-	if errors.Is(err, badger.ErrKeyNotFound) {
-		return p, nil
+// readPosition is how far some records are applied.
+func readPosition(records store.Records) (position, error) {
+	if record := records.Get([]byte{keyApplied}); record != nil {
+		return parsePosition(record)
 	}
-	if err != nil {
-		return p, fmt.Errorf("read applied index: %w", err)
-	}
-	err = item.Value(func(value []byte) (err error) {
-		p, err = parsePosition(value)
-		return err
-	})
-	return p, err
+	return position{}, nil
 }

@@ -74,7 +74,7 @@ func runUntilCut(t *testing.T, dir string) {
 	due := make(chan struct{}, 1)
 	go func() {
 		for range due {
-			if n, err := v.Checkpoint(context.Background()); err == nil {
+			if n, err := checkpoint(v); err == nil {
 				fmt.Println("checkpoint", n)
 			}
 		}

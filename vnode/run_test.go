@@ -25,7 +25,7 @@ func TestRun(t *testing.T) {
 	})
 	v.LeaderChanged(1, id.UUID{1}, true)
 	write(t, v, CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}})
-	const writers, each = 8, 4 * mergeAfter
+	const writers, each = 8, 1024
 	var writing sync.WaitGroup
 	for w := range writers {
 		writing.Go(func() {
@@ -49,7 +49,7 @@ func TestRun(t *testing.T) {
 			default:
 			}
 			_, err1 := v.Digest(t.Context())
-			_, err2 := v.Checkpoint(t.Context())
+			_, err2 := checkpoint(v)
 			groups, err3 := v.Aggregate(t.Context(), AggregateRequest{Table: "st", Columns: []string{"n"}, Group: func(t *Table) string { return t.Name }})
 			if err := errors.Join(err1, err2, err3); err != nil {
 				t.Error(err)
@@ -79,33 +79,7 @@ func TestRun(t *testing.T) {
 	if err := v.Scan(t.Context(), ScanRequest{Table: "st"}, nil); !errors.Is(err, ErrClosed) {
 		t.Errorf("scan of a closed replica: got %v", err)
 	}
-	if blocks := countKeys(t, openTest(t, v.cfg, nil), keyBlock); blocks >= writers*each/2 {
+	if blocks := countBlocks(t, openTest(t, v.cfg, nil)); blocks >= writers*each/2 {
 		t.Errorf("%d blocks for %d rows: nothing was merged", blocks, writers*each)
-	}
-}
-
-// TestMergesAreSpread: tables that get a block each at the same moments are not all
-// merged at the same moment.
-func TestMergesAreSpread(t *testing.T) {
-	const tables = 256
-	c := newCompactor(&state{})
-	h := blockHead{rows: 1}
-	total, most := 0, 0
-	for range 2 * mergeAfter {
-		for i := range objectID(tables) {
-			c.noteBlock(&Table{id: (i + 1) << positionBits}, &h)
-		}
-		due := len(c.mu.ready)
-		for _, of := range c.mu.ready {
-			c.takeSmall(of)
-		}
-		c.mu.ready = nil
-		total, most = total+due, max(most, due)
-	}
-	if total != 2*tables {
-		t.Errorf("%d merges, want two of each table", total)
-	}
-	if most > tables/32 {
-		t.Errorf("%d of %d tables are merged at once", most, tables)
 	}
 }

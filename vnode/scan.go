@@ -4,45 +4,13 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
-
-	"github.com/dgraph-io/badger/v4"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
 // errEnough ends a scan of one table early.
 var errEnough = errors.New("enough rows")
-
-// targets is the tables that a request is about and the columns that it wants
-// of them. The view that they are read from is opened before: a block in a view
-// may not name a schema that is newer than the one at hand.
-func (s *state) targets(name string, pick func(*Table) bool, columns []string) ([]*Table, *Schema, []Column, error) {
-	var tables []*Table
-	var schema *Schema
-	if t := s.catalog.table(name); t != nil {
-		tables, schema = []*Table{t}, t.Schema()
-	} else if st := s.catalog.stable(name); st != nil {
-		tables, schema = s.catalog.childrenOf(st), st.Schema()
-	} else {
-		return nil, nil, nil, fmt.Errorf("%w: %s", ErrNoTable, name)
-	}
-	if pick != nil {
-		tables = slices.DeleteFunc(tables, func(t *Table) bool { return !pick(t) })
-	}
-	if columns == nil {
-		return tables, schema, schema.liveColumns(), nil
-	}
-	wanted := make([]Column, len(columns))
-	for i, c := range columns {
-		var ok bool
-		if wanted[i], ok = schema.live(c); !ok {
-			return nil, nil, nil, fmt.Errorf("%w: %s of %s", ErrNoColumn, c, name)
-		}
-	}
-	return tables, schema, wanted, nil
-}
 
 // Scan gives the rows that a request asks for to yield. It shows what this
 // replica has applied; take the read barrier first (Read) for more. Its memory
@@ -58,22 +26,17 @@ func (v *Vnode) Scan(ctx context.Context, req ScanRequest, yield Yield) error {
 	}
 	ctx, done := on.during(ctx)
 	defer done()
-	txn := on.db.NewTransaction(false)
-	defer txn.Discard()
-	tables, schema, columns, err := on.targets(req.Table, req.Tables, req.Columns)
+	in, err := on.read(req.Table, req.Tables, req.Columns, req.Range)
 	if err != nil {
 		return err
 	}
-	slices.SortFunc(tables, func(a, b *Table) int { return cmp.Compare(a.Name, b.Name) })
-	s, err := on.newScan(ctx, txn, &req, yield)
-	if err != nil {
-		return err
-	}
-	defer s.close()
-	s.r.want(schema, columns)
+	defer in.view.Close()
+	slices.SortFunc(in.tables, func(a, b *Table) int { return cmp.Compare(a.Name, b.Name) })
+	s := &scan{ctx: ctx, req: &req, r: in.reader(), span: in.span, yield: yield}
+	defer s.r.close()
 	s.out = sql.NewRows(s.r.wanted, 0)
 	s.batch = batchRows(s.r.wanted)
-	for _, t := range tables {
+	for _, t := range in.tables {
 		s.table, s.left = t, req.Limit
 		if req.Descending {
 			err = s.backward(t)
@@ -93,12 +56,9 @@ func (v *Vnode) Scan(ctx context.Context, req ScanRequest, yield Yield) error {
 // scan carries one Scan.
 type scan struct {
 	ctx   context.Context //nolint:containedctx // as long as the call that carries it
-	txn   *badger.Txn
-	state *state
 	req   *ScanRequest
 	r     *reader
-	batch int              // the most rows that are handed over at once
-	back  *badger.Iterator // against the order of time; nil until needed
+	batch int // the most rows that are handed over at once
 	span  Range
 	yield Yield
 
@@ -122,26 +82,6 @@ func batchRows(columns []sql.Column) int {
 		}
 	}
 	return min(max(batchBytes/width, 16), BatchRows)
-}
-
-func (s *state) newScan(ctx context.Context, txn *badger.Txn, req *ScanRequest, yield Yield) (*scan, error) {
-	span, err := s.visible(txn, req.Range)
-	if err != nil {
-		return nil, err
-	}
-	r := newReader(txn, s.cfg.Cluster)
-	return &scan{ctx: ctx, txn: txn, state: s, req: req, r: r, span: span, yield: yield}, nil
-}
-
-// visible is r without what is no longer kept at the moment of the view.
-func (s *state) visible(txn *badger.Txn, r Range) (Range, error) {
-	p, err := readPosition(txn)
-	if err != nil {
-		return r, err
-	}
-	r = r.whole()
-	r.From = max(r.From, s.cfg.oldest(p.aged))
-	return r, nil
 }
 
 // forward reads a range of a table in order of time.
@@ -248,7 +188,7 @@ func (s *scan) backward(t *Table) error {
 	to := s.span.To
 	window, shrunk := uint64(0), false
 	for to > s.span.From {
-		first, ok, err := s.lastBlock(t, to)
+		first, ok, err := s.r.latest(t, Range{From: s.span.From, To: to})
 		if err != nil || !ok {
 			return err
 		}
@@ -338,32 +278,6 @@ func appendReversed(dst, src *sql.Rows, from, to int) {
 		for i := to - 1; i >= from && len(c.Floats) > 0; i-- {
 			d.Floats = append(d.Floats, c.Floats[i])
 		}
-	}
-}
-
-// lastBlock is where the last block starts that starts before to, if there is
-// one that may have rows in the range of the scan.
-func (s *scan) lastBlock(t *Table, to int64) (first int64, ok bool, err error) {
-	if s.back == nil {
-		s.back = s.txn.NewIterator(badger.IteratorOptions{Reverse: true, Prefix: []byte{keyBlock}})
-	}
-	// The key of a block that starts at to is longer, so it lies behind.
-	s.back.Seek(appendTimeKey(nil, t.id, to))
-	if !s.back.Valid() {
-		return 0, false, nil
-	}
-	key, err := parseBlockKey(s.back.Item().Key(), s.state.cfg.Cluster)
-	if err != nil || key.table != t.id {
-		return 0, false, err
-	}
-	return key.first, key.first >= spanStart(s.span.From, t.span.Load()), nil
-}
-
-// close lets go of the view.
-func (s *scan) close() {
-	s.r.close()
-	if s.back != nil {
-		s.back.Close()
 	}
 }
 

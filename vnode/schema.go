@@ -62,19 +62,6 @@ func (s *Schema) All() []sql.Column { return s.all }
 // must not be changed.
 func (s *Schema) Live() []sql.Column { return s.all[1:] }
 
-// at is the columns of a version, the timestamp not among them. It must not be
-// changed.
-func (s *Schema) at(version uint32) []sql.Column {
-	if version == s.Version {
-		return s.Live()
-	}
-	var columns []sql.Column
-	for c := range s.of(version) {
-		columns = append(columns, c.Column)
-	}
-	return columns
-}
-
 // of is the columns of a version in the order in which its blocks have them,
 // the timestamp not among them.
 func (s *Schema) of(version uint32) iter.Seq[Column] {
@@ -171,14 +158,11 @@ type Table struct {
 	id     objectID
 	schema atomic.Pointer[Schema]    // plain tables only; written by Apply only
 	tags   atomic.Pointer[tagValues] // child tables only; written by Apply only
-	// span is the class of the longest block: no row lies 2^span or more behind
-	// the first of its block. It only grows. It belongs to the id: see movedTo.
-	span *atomic.Uint32
 }
 
-// movedTo is the same child under another super table. A merge may still use t.
+// movedTo is the same child under another super table. A reader may still use t.
 func (t *Table) movedTo(s *Stable) *Table {
-	moved := &Table{Name: t.Name, Stable: s, Created: t.Created, id: t.id, span: t.span}
+	moved := &Table{Name: t.Name, Stable: s, Created: t.Created, id: t.id}
 	moved.tags.Store(t.tags.Load())
 	return moved
 }
@@ -189,19 +173,6 @@ func (t *Table) under() objectID {
 		return 0
 	}
 	return t.Stable.id
-}
-
-// widen makes span at least class, and reports whether it was less.
-func (t *Table) widen(class uint32) bool {
-	for {
-		old := t.span.Load()
-		if old >= class {
-			return false
-		}
-		if t.span.CompareAndSwap(old, class) {
-			return true
-		}
-	}
 }
 
 // tagValues is the tags of a child table and which statement set them.

@@ -1,7 +1,7 @@
 package vnode
 
 import (
-	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,10 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
-
-	"github.com/dgraph-io/badger/v4"
-	"github.com/dgraph-io/badger/v4/table"
 
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 )
@@ -31,42 +27,16 @@ func (v *Vnode) Scrub(ctx context.Context, rest func(ctx context.Context, bytes 
 	defer s.leave()
 	ctx, done := s.during(ctx)
 	defer done()
-	var r tableReader
-	for _, t := range s.db.Tables() {
-		err := r.scrub(table.NewFilename(t.ID, s.dir), func(bytes int) error { return rest(ctx, bytes) })
-		if ctx.Err() != nil {
-			return context.Cause(ctx)
-		}
-		if err != nil && s.has(t.ID) {
-			if errors.Is(err, ErrDamaged) {
-				s.setDamage(err.Error())
-			}
-			return err
-		}
+	view := s.view()
+	defer view.Close()
+	err = view.Check(func(bytes int) error { return cmp.Or(rest(ctx, bytes), context.Cause(ctx)) })
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
 	}
-	return nil
-}
-
-// scrub checks a whole table.
-func (r *tableReader) scrub(path string, rest func(bytes int) error) error {
-	content, free, err := readDisk(path, rest)
-	if err == nil {
-		err = r.check(bytes.NewReader(content), int64(len(content)), true)
-		free()
+	if errors.Is(err, ErrDamaged) {
+		s.setDamage(err.Error())
 	}
-	return tableError(path, err)
-}
-
-// tableError says which table it is. One that is not there, or can't be read, is
-// damaged; other errors, such as too many open files, prove nothing.
-func tableError(path string, err error) error {
-	switch {
-	case err == nil:
-		return nil
-	case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.EIO):
-		err = fmt.Errorf("%w: %w", ErrDamaged, err)
-	}
-	return fmt.Errorf("%s: %w", path, err)
+	return err
 }
 
 // Damage is what a scrub has found wrong with what this replica has stored, in this run
@@ -78,8 +48,7 @@ func (v *Vnode) Damage() string {
 	return ""
 }
 
-// damageName is the file that says what is wrong with a state. It outlasts the damage:
-// when Badger merges a table what has changed in it gets a checksum that is right.
+// damageName is the file that says what is wrong with a state.
 const damageName = "damaged"
 
 // setDamage notes that something is wrong with the state, for as long as there is one.
@@ -104,51 +73,4 @@ func (s *state) loadDamage() error {
 	text := strings.TrimSpace(string(b))
 	s.damage.Store(&text)
 	return nil
-}
-
-// has reports whether a table is still part of the store. Badger merges tables, and
-// cuts the old ones to nothing while somebody may be reading them.
-func (s *state) has(table uint64) bool {
-	for _, t := range s.db.Tables() {
-		if t.ID == table {
-			return true
-		}
-	}
-	return false
-}
-
-// checkTables checks as much of each table of a store that nobody has open as is read to
-// open it. Otherwise one that is damaged would end the process, with all other replicas
-// of this host.
-func checkTables(dir string, opts badger.Options) error {
-	f, err := os.Open(filepath.Join(dir, badger.ManifestFilename))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil // a new store
-	}
-	if err != nil {
-		return err
-	}
-	manifest, _, err := badger.ReplayManifestFile(f, opts.ExternalMagicVersion, opts)
-	if err := errors.Join(err, f.Close()); err != nil {
-		return fmt.Errorf("read %s: %w", f.Name(), err)
-	}
-	var r tableReader
-	for number := range manifest.Tables {
-		if err := r.checkFile(table.NewFilename(number, dir)); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (r *tableReader) checkFile(path string) error {
-	f, err := os.Open(path)
-	if err != nil {
-		return tableError(path, err)
-	}
-	info, err := f.Stat()
-	if err == nil {
-		err = r.check(f, info.Size(), false)
-	}
-	return tableError(path, errors.Join(err, f.Close()))
 }

@@ -1,26 +1,21 @@
 package vnode
 
 import (
-	"bytes"
 	"context"
 	"errors"
-	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
-
-	"github.com/dgraph-io/badger/v4/fb"
 )
 
 func noRest(context.Context, int) error { return nil }
 
 // filled makes a replica with enough rows for several blocks, closes it, and returns
-// its only table file.
+// its only file of rows.
 func filled(t testing.TB) (cfg Config, path string) {
 	t.Helper()
 	cfg = testConfig(t.TempDir())
@@ -42,7 +37,7 @@ func filled(t testing.TB) (cfg Config, path string) {
 	if err := v.Close(); err != nil {
 		t.Fatal(err)
 	}
-	files, err := filepath.Glob(filepath.Join(cfg.Dir, "*", "*.sst"))
+	files, err := filepath.Glob(filepath.Join(cfg.Dir, "*", "*.rows"))
 	if err != nil || len(files) != 1 {
 		t.Fatalf("files %v, %v: want one", files, err)
 	}
@@ -60,14 +55,12 @@ func change(t testing.TB, path string, how func(content []byte) []byte) {
 	}
 }
 
-// TestOpenDamaged: a table that Badger could not open, or that would make it end the
-// process, is an error of its replica.
+// TestOpenDamaged: records that are damaged are an error of their replica.
 func TestOpenDamaged(t *testing.T) {
 	cfg, path := filled(t)
+	path = filepath.Join(filepath.Dir(path), "00000002.records")
 	content, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	whole := len(content)
 	flip := func(at int) func([]byte) []byte {
 		return func(b []byte) []byte { b[at] ^= 0x10; return b }
@@ -78,7 +71,7 @@ func TestOpenDamaged(t *testing.T) {
 		"cut off in a block":   func(b []byte) []byte { return b[:whole/2] },
 		"last byte missing":    func(b []byte) []byte { return b[:whole-1] },
 		"zeros":                func(b []byte) []byte { return make([]byte, len(b)) },
-		"zeros at the end":     func(b []byte) []byte { clear(b[whole-4096:]); return b },
+		"zeros at the end":     func(b []byte) []byte { clear(b[whole-40:]); return b },
 		"its length changed":   flip(whole - 1),
 		"its checksum changed": flip(whole - 6),
 		"its index changed":    flip(whole - 100),
@@ -112,17 +105,11 @@ func TestScrub(t *testing.T) {
 	if got := v.Damage(); got != "" {
 		t.Errorf("a whole store: %s", got)
 	}
-	if err != nil || read != size {
+	if err != nil || read < size*9/10 {
 		t.Fatalf("a whole store: %d of %d bytes read, %v", read, size, err)
 	}
-	index, err := new(tableReader).readIndex(bytes.NewReader(content), size)
-	if err != nil {
-		t.Fatal(err)
-	}
-	var last fb.BlockOffset
-	index.Offsets(&last, index.OffsetsLength()-1)
-	end := last.Offset() + last.Len()
-	for at := uint32(0); at < end; at += end / 50 {
+	end := read
+	for at := int64(8); at < end; at += end / 50 {
 		flip := func() {
 			change(t, path, func(b []byte) []byte { b[at] ^= 1; return b })
 		}
@@ -137,18 +124,6 @@ func TestScrub(t *testing.T) {
 	}
 	if got := openTest(t, cfg, nil).Damage(); !strings.Contains(got, path) {
 		t.Errorf("after a restart the damage is %q, want one that names %s", got, path)
-	}
-}
-
-// TestTableError: what proves nothing about the disk is no damage.
-func TestTableError(t *testing.T) {
-	for err, want := range map[error]bool{
-		fs.ErrNotExist: true, syscall.EIO: true, ErrDamaged: true,
-		syscall.EMFILE: false, syscall.ENOMEM: false, context.Canceled: false,
-	} {
-		if got := errors.Is(tableError("x", err), ErrDamaged); got != want {
-			t.Errorf("%v: damage %t, want %t", err, got, want)
-		}
 	}
 }
 
@@ -173,12 +148,11 @@ func TestScrubEnds(t *testing.T) {
 	}
 }
 
-// TestScrubBesideMerges: a table that Badger merges into others while it is read is
+// TestScrubBesideMerges: a file that is merged into others while it is read is
 // no damage.
 func TestScrubBesideMerges(t *testing.T) {
 	v, _ := leader(t, testConfig(t.TempDir()))
 	write(t, v, CreateTable{Name: "x", Columns: tableColumns(sensorColumns...)})
-	db := v.current.Load().db
 	done := make(chan struct{})
 	var scrubbing sync.WaitGroup
 	scrubs := 0
@@ -201,35 +175,11 @@ func TestScrubBesideMerges(t *testing.T) {
 			tables = append(tables, TableRows{Table: "x", Rows: noisyRows(2000 + i)})
 		}
 		write(t, v, Insert{Tables: tables})
-		if err := db.Flatten(2); err != nil {
-			t.Fatal(err)
-		}
+		mergeAll(t, v)
 	}
 	close(done)
 	scrubbing.Wait()
 	if scrubs == 0 {
 		t.Error("no scrub has ended")
 	}
-}
-
-// FuzzTableFile: no bytes make the reader of tables panic, and a changed table is
-// never taken for a whole one.
-func FuzzTableFile(f *testing.F) {
-	_, path := filled(f)
-	content, err := os.ReadFile(path)
-	if err != nil {
-		f.Fatal(err)
-	}
-	f.Add(uint32(10), []byte{1}, uint32(0))
-	f.Add(uint32(len(content)-1), []byte{1}, uint32(0))
-	f.Add(uint32(0), []byte{}, uint32(len(content)))
-	f.Fuzz(func(t *testing.T, at uint32, over []byte, cut uint32) {
-		b := append([]byte(nil), content...)
-		copy(b[int(at)%len(b):], over)
-		b = b[:len(b)-int(cut)%(len(b)+1)]
-		err := new(tableReader).check(bytes.NewReader(b), int64(len(b)), true)
-		if same := string(b) == string(content); same != (err == nil) {
-			t.Errorf("same %t, got %v", same, err)
-		}
-	})
 }

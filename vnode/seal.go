@@ -4,9 +4,8 @@ import (
 	"context"
 	"encoding/binary"
 
-	"github.com/dgraph-io/badger/v4"
-
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
 // A vgroup that is split stands still while the last changes go to its successors.
@@ -43,9 +42,9 @@ func (s *splitState) append(dst []byte) []byte {
 	return binary.AppendUvarint(binary.AppendUvarint(s.last.append(dst), uint64(s.place)), s.closed)
 }
 
-func loadSplit(txn *badger.Txn) (*splitState, error) {
+func loadSplit(records store.Records) (*splitState, error) {
 	s := &splitState{}
-	return s, walk(txn, []byte{keySplit}, func(_, record []byte) error {
+	return s, records.Walk([]byte{keySplit}, func(_, record []byte) error {
 		d := decoder{src: record}
 		if v := d.byte(); d.err == nil {
 			d.stop(checkVersion("record of a split", v, splitVersion))
@@ -55,9 +54,9 @@ func loadSplit(txn *badger.Txn) (*splitState, error) {
 	})
 }
 
-func (a *applier) putSplit(s splitState) error {
+func (a *applier) putSplit(s splitState) {
 	a.state.split.Store(&s)
-	return a.b.set([]byte{keySplit}, s.append(nil))
+	a.state.store.Set([]byte{keySplit}, s.append(nil))
 }
 
 // seal applies Seal and Unseal, which may come twice and in any order.
@@ -68,7 +67,8 @@ func (a *applier) seal(d *decoder) (outcome, error) {
 		return outcome{}, err
 	}
 	s.round, s.sealed = round, sealed
-	return outcome{}, a.putSplit(s)
+	a.putSplit(s)
+	return outcome{}, nil
 }
 
 // Seal stops the group for a round of a split, unless that round is over. It needs

@@ -4,6 +4,8 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
+
+	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
 // cargo carries the rows of one pass to one successor.
@@ -11,8 +13,7 @@ type cargo struct {
 	to     *successor
 	moment *moment
 	from   *Export
-	batch  exportBatch
-	enc    encoder
+	batch  builder
 	blocks []byte // of the next shipment
 	count  int    // how many these are
 	work   int    // bytes since the last pause
@@ -29,9 +30,8 @@ const (
 )
 
 func (s *successor) newCargo(m *moment) *cargo {
-	kept := Range{}.whole()
-	kept.From = s.v.cfg.oldest(m.aged)
-	return &cargo{to: s, moment: m, from: &Export{txn: m.txn, local: s.v.cfg.Cluster, span: kept}}
+	from := &Export{r: newReader(m.view), span: s.v.cfg.kept(m.position, Range{})}
+	return &cargo{to: s, moment: m, from: from, batch: builder{width: s.v.cfg.window(m.position)}}
 }
 
 // pause gives way to writes after so much work.
@@ -46,13 +46,12 @@ func (c *cargo) pause(ctx context.Context, bytes int) error {
 // load ships the rows of a table that a change covers.
 func (c *cargo) load(ctx context.Context, it item, x *changed) error {
 	t := it.frozen()
-	c.batch.begin(t)
-	c.batch.take = func(_ *Table, rows *VersionedRows) error { return c.pack(ctx, it, rows) }
+	c.batch.begin(store.Series(c.to.has[it]), it.schema, func(b *store.Block) error { return c.pack(ctx, b) })
 	for _, span := range x.spans {
 		if span.From = max(span.From, c.from.span.From); span.From >= span.To {
 			continue
 		}
-		err := c.from.runs(ctx, t, span, true, func(r run) error {
+		err := c.from.runs(ctx, t, span, func(r run) error {
 			if err := c.addChanged(r, x); err != nil {
 				return err
 			}
@@ -78,38 +77,13 @@ func (c *cargo) addChanged(r run, x *changed) error {
 	return nil
 }
 
-// pack makes blocks of rows, and sends the shipments that they fill.
-func (c *cargo) pack(ctx context.Context, it item, rows *VersionedRows) error {
-	splits := c.to.v.cfg.splits(rows.Rows, len(rows.Rows.Columns))
-	for i, to := range splits[1:] {
-		newest, own := rows.versions(splits[i], to)
-		c.enc.block = c.enc.appendBlock(c.enc.block[:0], rows.Rows, splits[i], to, it.schema.Version, own)
-		b := shippedBlock{table: c.to.has[it], newest: newest, block: c.enc.block}
-		if c.blocks, c.count = b.append(c.blocks), c.count+1; len(c.blocks) < shipmentBytes && c.count < shipmentItems {
-			continue
-		}
-		if err := c.send(ctx); err != nil {
-			return err
-		}
+// pack adds a block to the next shipment, and sends that if it is full.
+func (c *cargo) pack(ctx context.Context, b *store.Block) error {
+	shipped := shippedBlock{table: objectID(b.Series), newest: versionOf(b), block: b.Data}
+	if c.blocks, c.count = shipped.append(c.blocks), c.count+1; len(c.blocks) < shipmentBytes && c.count < shipmentItems {
+		return nil
 	}
-	return nil
-}
-
-// versions is the newest version of some rows, and that of each unless all have the same.
-func (r *VersionedRows) versions(from, to int) (newest version, own *rowStamps) {
-	newest, own = version{r.Stamps[from], r.Origins[from]}, &rowStamps{}
-	same := true
-	for i := from; i < to; i++ {
-		v := version{r.Stamps[i], r.Origins[i]}
-		if same = same && v == newest; v.above(newest) {
-			newest = v
-		}
-		own.stamps, own.origins = append(own.stamps, int64(v.stamp)), append(own.origins, int64(v.origin))
-	}
-	if same {
-		return newest, nil
-	}
-	return newest, own
+	return c.send(ctx)
 }
 
 // send ships the blocks that are packed.
@@ -147,7 +121,7 @@ func (c *cargo) survey(ctx context.Context, tables []item) (changes, error) {
 		if c.to.has[it] == 0 {
 			continue
 		}
-		err := c.from.runs(ctx, it.frozen(), c.from.span, false, func(r run) error {
+		err := c.from.runs(ctx, it.frozen(), c.from.span, func(r run) error {
 			if s.rows >= stretchRows {
 				if err := x.add(ctx, it, s); err != nil {
 					return err

@@ -102,3 +102,11 @@ func (d *decoder) rowsShipment() (t ticket, blocks []shippedBlock) {
 	}
 	return t, blocks
 }
+
+// oldest is a stamp that no value of the block is older than.
+func (b *shippedBlock) oldest() hlc.Stamp {
+	if b.head.stamped || b.head.partial {
+		return 0
+	}
+	return b.newest.stamp
+}

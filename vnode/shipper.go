@@ -5,10 +5,9 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/dgraph-io/badger/v4"
-
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
 // Route says where the tables of a vgroup that is split go. Several goroutines call its
@@ -50,8 +49,8 @@ func (v *Vnode) NewShipper(route Route) *Shipper {
 
 // Close ends the noting of changes.
 func (s *Shipper) Close() {
-	s.state.applying.Lock()
-	defer s.state.applying.Unlock()
+	s.state.store.Lock()
+	defer s.state.store.Unlock()
 	s.state.changes = nil
 }
 
@@ -64,7 +63,7 @@ func (s *Shipper) Progress() (done, tables, bytes int64) {
 // moment is a replica between two entries.
 type moment struct {
 	position
-	txn     *badger.Txn
+	view    *store.View
 	items   []item
 	changes changes // since the moment before
 	round   uint64
@@ -72,11 +71,11 @@ type moment struct {
 }
 
 func (s *state) moment(round uint64) *moment {
-	s.applying.Lock()
-	defer s.applying.Unlock()
+	s.store.Lock()
+	defer s.store.Unlock()
 	split := s.split.Load()
 	m := &moment{
-		position: s.position(), txn: s.db.NewTransaction(false), items: s.catalog.items(), changes: s.changes,
+		position: s.position(), view: s.store.View(nil, store.Always), items: s.catalog.items(), changes: s.changes,
 		round: round, final: split.sealed && split.round == round,
 	}
 	s.changes = changes{}
@@ -99,7 +98,7 @@ func (s *Shipper) Pass(ctx context.Context, round uint64) (final bool, err error
 	ctx, done := s.state.during(ctx)
 	defer done()
 	m := s.state.moment(round)
-	defer m.txn.Discard()
+	defer m.view.Close()
 	stables, tables := s.deal(m.items)
 
 	ctx, fail := context.WithCancelCause(ctx)

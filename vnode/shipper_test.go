@@ -84,16 +84,18 @@ func holdings(t *testing.T, replicas ...*Vnode) map[string]string {
 	all := map[string]string{}
 	for _, v := range replicas {
 		s := v.current.Load()
-		e := &Export{txn: s.db.NewTransaction(false), local: testCluster}
+		view := s.view()
+		e := &Export{r: newReader(view)}
 		for _, it := range s.catalog.items() {
 			name, rows := fmt.Sprintf("%q", it.record(0)), []byte{}
 			if it.table != nil {
 				rows = fmt.Append(rows, v.Table(it.table.Name) == it.table)
-				err := e.runs(t.Context(), it.table, Range{}.whole(), true, func(r run) error {
+				err := e.runs(t.Context(), it.table, Range{}.whole(), func(r run) error {
 					for i := r.lo; i < r.hi; i++ {
 						rows = fmt.Append(rows, r.block.rows.Timestamps[i], r.block.version(i))
 						for c := range r.block.rows.Columns {
 							rows = append(rows, valueText(r.block.rows.Columns[c].Value(i))...)
+							rows = fmt.Append(rows, r.block.stamps.cell(c, i).stamp%1000)
 						}
 					}
 					return nil
@@ -105,7 +107,7 @@ func holdings(t *testing.T, replicas ...*Vnode) map[string]string {
 			all[name] += string(rows)
 		}
 		e.close()
-		e.txn.Discard()
+		view.Close()
 	}
 	return all
 }
@@ -147,7 +149,7 @@ func TestShippingModel(t *testing.T) {
 			}
 			s.echo(t.Context(), g.rng)
 			g.check(g.v)
-			testHole(t, g, s.logs[0].entries, mustDigest(t, g.v))
+			testKill(t, g, s.logs[0].entries, mustDigest(t, g.v))
 		})
 	}
 }

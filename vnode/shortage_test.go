@@ -2,10 +2,9 @@ package vnode
 
 import (
 	"os"
+	"path/filepath"
 	"syscall"
 	"testing"
-
-	"github.com/dgraph-io/badger/v4/table"
 )
 
 // TestCopyOutlivesAShortage: a whole copy that can't become a store, as the process
@@ -20,8 +19,7 @@ func TestCopyOutlivesAShortage(t *testing.T) {
 	c := mustReceive(t, to, 1, index)
 	pieces(t, n, c, -1)
 	must(t, c.(*incoming).sync())
-	// Two are enough for what is written beside the store.
-	err = withDescriptors(t, 2, func() error { return c.Finish(t.Context(), digest) })
+	err = withDescriptors(t, 0, func() error { return c.Finish(t.Context(), digest) })
 	if err == nil {
 		t.Fatal("the copy is finished without descriptors")
 	}
@@ -49,20 +47,21 @@ func TestUnreadableCopyBeginsAgain(t *testing.T) {
 	c := mustReceive(t, to, 1, index)
 	pieces(t, n, c, -1)
 	must(t, c.Close())
-	name := table.NewFilename(1, to.dirs.copy())
+	name := filepath.Join(to.dirs.copy(), "00000001.rows")
 	content, err := os.ReadFile(name)
 	must(t, err)
-	content[len(content)-6] ^= 1 // of a checksum
+	content[len(content)/2] ^= 1
 	must(t, os.WriteFile(name, content, 0o600))
 	for try := 1; ; try++ {
 		c := mustReceive(t, to, 1, index)
 		if c.After() == nil {
-			if try != openTries+1 {
-				t.Errorf("the copy begins again at try %d, want %d", try, openTries+1)
+			if try != 2 {
+				t.Errorf("the copy begins again at try %d, want %d", try, 2)
 			}
 			finish(t, n, c)
 			break
 		}
+		pieces(t, n, c, -1)
 		if err := c.Finish(t.Context(), digest); err == nil {
 			t.Fatal("a damaged table is a copy")
 		}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/sha256"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"hash"
@@ -11,19 +12,19 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
 var _ consensus.Snapshotter = (*Vnode)(nil)
 
-// snapshot is a view of the store: all of its records, in order of their keys,
-// but those that are about this store alone. Apply and the compactor go on
-// beside it; a view shows nothing of what they do.
+// snapshot is a view of the store. Apply, flushes and merges go on beside it; it shows
+// nothing of what they do.
 //
 // It does not keep its state from ending. What is asked after that is refused.
 type snapshot struct {
 	state *state
 	index id.Index
-	read  pieceReader
+	dump  *store.Dump
 	sum   summary
 }
 
@@ -37,7 +38,7 @@ func (v *Vnode) Snapshot() (consensus.Snapshot, error) {
 	if !s.settled() { // it may have holes, and what comes later in the log
 		return nil, ErrReplaying
 	}
-	n := &snapshot{state: s, index: s.position().index, read: newPieceReader(s.db), sum: newSummary()}
+	n := &snapshot{state: s, index: s.position().index, dump: s.view().Dump(), sum: summary{hash: sha256.New()}}
 	s.use.Lock()
 	defer s.use.Unlock()
 	s.use.snapshots[n] = struct{}{}
@@ -61,7 +62,7 @@ func (n *snapshot) Bytes() uint64 {
 		return 0
 	}
 	defer n.state.leave()
-	return n.read.size(n.state.db)
+	return n.dump.Bytes()
 }
 
 // Read implements consensus.Snapshot. A position is the key of the last record
@@ -71,12 +72,25 @@ func (n *snapshot) Read(after []byte) (piece, next []byte, err error) {
 		return nil, nil, err
 	}
 	defer n.state.leave()
-	piece, next, err = n.read.piece(after, nil)
-	n.sum.add(after, piece, next, err)
-	if err != nil && !errors.Is(err, io.EOF) {
-		err = fmt.Errorf("read snapshot: %w", err)
+	piece, next = make([]byte, 0, pieceBytes), bytes.Clone(after)
+	err = n.dump.Walk(n.state.life, after, func(key, value []byte) error {
+		at := len(piece)
+		if at > 0 && at+len(key)+len(value)+2*binary.MaxVarintLen32 > pieceBytes {
+			return errEnough
+		}
+		piece = appendRecord(piece, key, value)
+		n.sum.add(next, key, piece[at:])
+		next = append(next[:0], key...)
+		return nil
+	})
+	switch {
+	case err != nil && !errors.Is(err, errEnough):
+		return nil, nil, fmt.Errorf("read snapshot: %w", err)
+	case len(piece) == 0:
+		n.sum.whole = n.sum.whole || bytes.Equal(after, n.sum.after)
+		return nil, nil, io.EOF
 	}
-	return piece, next, err
+	return piece, next, nil
 }
 
 // Digest implements consensus.Snapshot: SHA-256 of all records as they are in
@@ -86,33 +100,25 @@ func (n *snapshot) Digest(ctx context.Context) ([]byte, error) {
 		if ctx.Err() != nil {
 			return nil, context.Cause(ctx)
 		}
-		if _, _, err := n.Read(n.sum.after); err != nil && !errors.Is(err, io.EOF) {
+		if _, _, err := n.Read(bytes.Clone(n.sum.after)); err != nil && !errors.Is(err, io.EOF) {
 			return nil, err
 		}
 	}
 	return n.sum.hash.Sum(nil), nil
 }
 
-// summary is the digest of the pieces that were read in order.
+// summary is the digest of the records that were read in order.
 type summary struct {
 	hash  hash.Hash
 	after []byte // the position behind them
 	whole bool   // these are all
 }
 
-func newSummary() summary { return summary{hash: sha256.New()} }
-
-// add takes what was read after a position, if that is the next one.
-func (s *summary) add(after, piece, next []byte, err error) {
-	if s.whole || !bytes.Equal(after, s.after) {
-		return
-	}
-	switch {
-	case errors.Is(err, io.EOF):
-		s.whole = true
-	case err == nil:
-		s.hash.Write(piece)
-		s.after = bytes.Clone(next)
+// add takes the record that was read after a position, if that is the next one.
+func (s *summary) add(after, key, record []byte) {
+	if bytes.Equal(after, s.after) {
+		s.hash.Write(record)
+		s.after = append(s.after[:0], key...)
 	}
 }
 
@@ -122,7 +128,7 @@ func (n *snapshot) Close() error {
 		return nil // with its state
 	}
 	defer n.state.leave()
-	n.read.close()
+	n.dump.Close()
 	n.state.use.Lock()
 	defer n.state.use.Unlock()
 	delete(n.state.use.snapshots, n)

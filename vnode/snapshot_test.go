@@ -3,6 +3,7 @@ package vnode
 import (
 	"bytes"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"io"
 	"log/slog"
@@ -100,10 +101,10 @@ func testCopy(t *testing.T, g *generator, entries []consensus.Entry, want Digest
 	t.Helper()
 	has, sent := g.rng.IntN(len(entries)), 1+g.rng.IntN(len(entries)-1)
 	has = min(has, sent)
-	sender := openTest(t, testConfig(t.TempDir()), nil)
+	sender := openTest(t, g.config(), nil)
 	feed(t, g.rng, sender, entries[:sent])
 	from := mustSnapshot(t, sender)
-	cfg := testConfig(t.TempDir())
+	cfg := g.config()
 	receiver := openTest(t, cfg, nil)
 	feed(t, g.rng, receiver, entries[:has])
 	index := id.Index(sent) + id.Index(g.rng.IntN(3)) // entries without data for Apply
@@ -194,7 +195,9 @@ func TestCopyOfNothing(t *testing.T) {
 // piece, and the digest does not depend on where they are cut.
 func TestSnapshotPieces(t *testing.T) {
 	v := openTest(t, testConfig(t.TempDir()), nil)
-	applyCuts(t, v, 1, 70)
+	applyCuts(t, v, 1, 66)
+	mergeAll(t, v) // of rows in memory it is not known how many were overwritten
+	applyCuts(t, v, 67, 70)
 	n := mustSnapshot(t, v)
 	var after, all []byte
 	total := 0
@@ -221,33 +224,14 @@ func TestSnapshotPieces(t *testing.T) {
 		t.Errorf("about %d bytes, there were %d", about, len(all))
 	}
 	got, err := n.Digest(t.Context())
-	sum := newSummary()
-	sum.add(nil, all, []byte{0xff}, nil)
-	if want := sum.hash.Sum(nil); err != nil || !bytes.Equal(got, want) {
+	sum := sha256.Sum256(all)
+	if want := sum[:]; err != nil || !bytes.Equal(got, want) {
 		t.Errorf("digest %x, %v, want %x", got, err, want)
 	}
-	fresh := &snapshot{state: v.current.Load(), read: n.(*snapshot).read, sum: newSummary()} // read by nobody
+	fresh := &snapshot{state: v.current.Load(), dump: n.(*snapshot).dump, sum: summary{hash: sha256.New()}} // read by nobody
 	if again, err := fresh.Digest(t.Context()); err != nil || !bytes.Equal(got, again) {
 		t.Errorf("digest %x, %v when nothing was read, want %x", again, err, got)
 	}
-}
-
-// TestNoSnapshotOfHoles: a replica that has not replayed its log has no state
-// that anybody else could use.
-func TestNoSnapshotOfHoles(t *testing.T) {
-	cfg := testConfig(t.TempDir())
-	v := openTest(t, cfg, nil)
-	applyCuts(t, v, 1, 10)
-	if err := v.Close(); err != nil {
-		t.Fatal(err)
-	}
-	forgetMark(t, v.current.Load().dir)
-	v = openTest(t, cfg, nil)
-	if _, err := v.Snapshot(); !errors.Is(err, ErrReplaying) {
-		t.Errorf("got %v, want %v", err, ErrReplaying)
-	}
-	applyCuts(t, v, 1, 10)
-	mustSnapshot(t, v)
 }
 
 // TestBrokenCopy: a copy that is not what was sent is refused and removed; the
@@ -278,7 +262,7 @@ func TestBrokenCopy(t *testing.T) {
 	for name, bad := range map[string][]byte{
 		"cut":       piece[:len(piece)-1],
 		"backwards": append(appendRecord(nil, []byte("b"), nil), appendRecord(nil, []byte("a"), nil)...),
-		"local":     appendRecord(nil, []byte{keyCheckpoint}, make([]byte, 8)),
+		"no block":  appendRecord(appendRecord(nil, []byte{1}, []byte{1}), []byte{2, 0, 0, 0, 0, 0, 0, 0, 0}, nil),
 	} {
 		c := mustReceive(t, to, 2, 60)
 		if err := c.Write(bad, next); !errors.Is(err, ErrCorrupt) {
@@ -319,7 +303,7 @@ func TestFullDisk(t *testing.T) {
 	n := mustSnapshot(t, from)
 	cfg := testConfig(t.TempDir())
 	full := errors.New("disk nearly full")
-	left := 2 // tables
+	left := 2 // pieces
 	cfg.Room = func() error {
 		if left--; left < 0 {
 			return full
@@ -333,7 +317,6 @@ func TestFullDisk(t *testing.T) {
 	var err error
 	for err == nil {
 		var piece, next []byte
-		c.(*incoming).load.bytes = loadTableBytes // the next piece ends a table
 		if piece, next, err = n.Read(c.After()); err == nil {
 			err = c.Write(piece, next)
 		}
@@ -371,11 +354,11 @@ func TestOvertaken(t *testing.T) {
 	applyCuts(t, to, 51, 80)
 	dir := to.dirs.dir
 	to.dirs.dir = filepath.Join(dir, "nowhere") // the finished copy can't be put out of the way
-	if at, err := to.Checkpoint(t.Context()); err == nil || to.current.Load().checkpointed.Load().index != 0 {
+	if at, err := checkpoint(to); err == nil {
 		t.Errorf("with a finished copy in the way the checkpoint is %d, %v", at, err)
 	}
 	to.dirs.dir = dir
-	at, err := to.Checkpoint(t.Context())
+	at, err := checkpoint(to)
 	if err != nil || at != 80 {
 		t.Fatalf("got checkpoint %d, %v", at, err)
 	}
@@ -385,7 +368,7 @@ func TestOvertaken(t *testing.T) {
 	late := mustReceive(t, to, 2, 90)
 	pieces(t, n, late, -1)
 	applyCuts(t, to, 81, 100)
-	if at, err = to.Checkpoint(t.Context()); err != nil || at != 100 {
+	if at, err = checkpoint(to); err != nil || at != 100 {
 		t.Fatalf("got checkpoint %d, %v", at, err)
 	}
 	digest, _ := n.Digest(t.Context())

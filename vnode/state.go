@@ -1,17 +1,16 @@
 package vnode
 
 import (
+	"cmp"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
 	"sync/atomic"
 
-	"github.com/dgraph-io/badger/v4"
-
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
 // state is what a replica holds: a store, and what is kept in memory of it. A
@@ -24,34 +23,21 @@ type state struct {
 	log   *slog.Logger
 	dir   string
 	start id.Index // of a copy: everything up to here was in it; zero for a state that began empty
-	db    *badger.DB
-	sync  func() error // makes all that db has committed durable
-	floor id.Index     // applied when the store was opened
-	whole bool         // the store was closed well, or is a copy: nothing below floor is missing
+	// store is locked by Apply, and for a moment by who needs catalog and store as of one entry.
+	store *store.Store
 
-	catalog      *catalog      // written by Apply
-	dedup        *dedupWindow  // written by Apply
-	executed     []executed    // owned by Apply
-	barrier      id.Index      // owned by Apply: see barrier.go
-	barrierEdges atomic.Uint64 // counts begins and ends of barriers: odd while one is applied
-	compactor    *compactor
+	catalog   *catalog                   // written by Apply
+	redefined atomic.Uint64              // counts the calls of Apply that have changed the catalog
+	dedup     *dedupWindow               // written by Apply
+	executed  []executed                 // owned by Apply
+	tails     packer                     // owned by Apply
+	changes   changes                    // guarded by the store's lock
+	split     atomic.Pointer[splitState] // written by Apply
+	applied   atomic.Pointer[position]   // written by Apply
 
-	// applying is held by Apply, and for a moment by who needs catalog and store as of one entry.
-	applying sync.Mutex
-	changes  changes                    // guarded by applying
-	split    atomic.Pointer[splitState] // written by Apply
-
-	// applied is written by Apply, and read by everybody.
-	applied  atomic.Pointer[position]
-	replayed atomic.Uint64 // last index that Apply has put into the store since it was opened
-	// checkpointed is the last checkpoint; written by Checkpoint.
-	checkpointed atomic.Pointer[position]
-	// forgettable is from which entry on ids had to be known at the checkpoint
-	// before the last; written by Checkpoint, read by Apply.
-	forgettable atomic.Uint64
-	// final is the checkpoint before the last: no replay begins earlier. Written by
-	// Checkpoint, read by Apply.
-	final atomic.Uint64
+	whole    id.Index      // the store lacked nothing up to here when it was opened: a replay skips it
+	floor    id.Index      // and it held nothing beyond
+	replayed atomic.Uint64 // last index that Apply has met since
 
 	damage atomic.Pointer[string] // what is wrong with the store; written by Scrub; nil: nothing is known
 
@@ -66,94 +52,54 @@ type state struct {
 	}
 }
 
-// openState opens the state that began as a copy of index start, or empty.
-func (v *Vnode) openState(start id.Index) (*state, error) {
-	dir := v.dirs.state(start)
-	db, err := openStore(dir, v.log)
-	if err != nil {
+// openState opens the state in a directory, which began as a copy of index start, or empty.
+func (v *Vnode) openState(dir string, start id.Index) (_ *state, err error) {
+	s := &state{cfg: v.cfg, log: v.log, dir: dir, start: start, dedup: newDedupWindow(), idle: make(chan struct{})}
+	s.use.snapshots = make(map[*snapshot]struct{})
+	if s.store, err = store.Open(store.Config{Dir: dir, Disk: s.cfg.Disk, Catalog: s.cfg.storeCatalog, Log: s.log}); err != nil {
 		return nil, err
 	}
-	s := newState(v.cfg, db, dir, start, v.log)
-	if err := errors.Join(s.load(), s.loadDamage()); err != nil {
-		s.finish(err)
-		return nil, errors.Join(fmt.Errorf("open state in %s: %w", dir, err), db.Close())
+	if err := errors.Join(s.load(s.store.Records()), s.loadDamage()); err != nil {
+		s.close()
+		return nil, fmt.Errorf("open state in %s: %w", dir, err)
 	}
+	s.life, s.finish = context.WithCancelCause(context.Background())
 	return s, nil
 }
 
-func newState(cfg Config, db *badger.DB, dir string, start id.Index, log *slog.Logger) *state {
-	s := &state{cfg: cfg, log: log, dir: dir, start: start, db: db, dedup: newDedupWindow(), idle: make(chan struct{})}
-	s.life, s.finish = context.WithCancelCause(context.Background())
-	s.use.snapshots = make(map[*snapshot]struct{})
-	s.sync = func() error { return syncStore(dir) }
-	s.compactor = newCompactor(s)
-	return s
-}
-
-// load reads what is kept in memory from the store.
-func (s *state) load() error {
-	txn := s.db.NewTransaction(false)
-	defer txn.Discard()
-	p, err := readPosition(txn)
+// load reads what is kept in memory from the records, and proves that the others can be read.
+func (s *state) load(records store.Records) error {
+	p, err := readPosition(records)
 	if err != nil {
 		return err
 	}
+	if durable, err := s.store.Durable(); err != nil || durable < s.start {
+		return cmp.Or(err, fmt.Errorf("%w: the manifest is gone", ErrDamaged))
+	}
+	s.whole, s.floor = p.index, p.index
 	// Entries without data for a state machine may stand before the copy's index.
 	p.index = max(p.index, s.start)
 	s.setPosition(p)
-	s.floor = p.index
-	s.checkpointed.Store(&position{})
-	checkpointed, err := readIndex(txn, keyCheckpoint)
-	if err != nil {
-		return err
-	}
-	s.whole = max(checkpointed, s.start) == p.index
-	if err := s.loadBarrier(txn, checkpointed); err != nil {
-		return err
-	}
-	split, err := loadSplit(txn)
+	split, err := loadSplit(records)
 	if err != nil {
 		return err
 	}
 	s.split.Store(split)
-	var rest []objectID
-	if s.catalog, rest, err = loadCatalog(txn); err != nil {
+	if s.catalog, _, err = loadCatalog(records); err != nil {
 		return err
 	}
-	for _, stone := range s.catalog.allTombstones() {
-		s.compactor.drop(stone)
-	}
-	for _, of := range rest {
-		s.compactor.drop(&tombstone{id: of, name: fmt.Sprintf("table %d", of)})
-	}
-	if s.executed, err = loadExecuted(txn); err != nil {
+	if s.executed, err = loadExecuted(records); err != nil {
 		return err
 	}
-	err = walk(txn, []byte{keyDedup}, func(key, record []byte) error {
-		return s.dedup.load(id.Index(binary.BigEndian.Uint64(key[1:])), record)
-	})
-	if err != nil {
-		return fmt.Errorf("read statement ids: %w", err)
-	}
-	return nil
-}
-
-// readIndex reads a record that is one index; zero if there is none.
-func readIndex(txn *badger.Txn, key byte) (id.Index, error) {
-	item, err := txn.Get([]byte{key})
-	if errors.Is(err, badger.ErrKeyNotFound) {
-		return 0, nil
-	}
-	if err != nil {
-		return 0, fmt.Errorf("read record %c: %w", key, err)
-	}
-	var index id.Index
-	err = item.Value(func(value []byte) error {
-		d := decoder{src: value}
-		index = id.Index(d.uint64())
-		return d.end()
-	})
-	return index, err
+	_, err = readJoins(records, []byte{keyJoined})
+	return errors.Join(err,
+		walkObjects(records, []byte{keyErased}, func(_ objectID, record []byte) error {
+			_, err := parseErasures(record)
+			return err
+		}),
+		walkObjects(records, []byte{keyDedup}, func(index objectID, record []byte) error {
+			return s.dedup.load(id.Index(index), record)
+		}))
 }
 
 // enter uses the current state, until leave.
@@ -214,14 +160,11 @@ func (s *state) during(ctx context.Context) (during context.Context, done func()
 }
 
 // close closes the store of a state that has ended and is idle.
-func (s *state) close() error {
+func (s *state) close() {
 	for snap := range s.use.snapshots {
-		snap.read.close()
+		snap.dump.Close()
 	}
-	if err := s.db.Close(); err != nil {
-		return fmt.Errorf("close state in %s: %w", s.dir, err)
-	}
-	return nil
+	s.store.Close()
 }
 
 // position is how far the log is applied.
@@ -232,56 +175,5 @@ func (s *state) setPosition(p position) { s.applied.Store(&p) }
 // settled reports whether the store is what the log makes of it: nothing below
 // Applied is missing, and nothing is being applied a second time.
 func (s *state) settled() bool {
-	replayed := id.Index(s.replayed.Load())
-	return replayed >= s.floor || s.whole && replayed == 0
-}
-
-// checkpoint makes everything applied so far last. announce is called with the
-// index when it does, before anything is forgotten that a replay from the
-// checkpoint before this one needs: after an error that one is still the last.
-func (s *state) checkpoint(ctx context.Context, announce func(id.Index) error) (id.Index, error) {
-	if err := ctx.Err(); err != nil {
-		return 0, err
-	}
-	// The position is read before the sync: that much the sync makes durable.
-	at, before := s.position(), *s.checkpointed.Load()
-	if !s.settled() {
-		// The store reaches at, but with holes.
-		at = position{index: id.Index(s.replayed.Load())}
-	}
-	gone := s.compactor.obsolete(before.index)
-	if err := s.sync(); err != nil {
-		return 0, fmt.Errorf("checkpoint of group %d: %w", s.cfg.Group, err)
-	}
-	b := newBatch(s.db)
-	defer b.discard()
-	if err := b.set([]byte{keyCheckpoint}, binary.BigEndian.AppendUint64(nil, uint64(at.index))); err != nil {
-		return 0, err
-	}
-	for _, stone := range gone {
-		if err := b.delete(appendObjectKey(b.key(), keyDropped, stone.id)); err != nil {
-			return 0, err
-		}
-	}
-	if err := b.commit(); err != nil {
-		return 0, err
-	}
-	// The record must last before the log knows of the checkpoint: a log with
-	// nothing to replay could not tell this replica that nothing is missing.
-	if err := s.sync(); err != nil {
-		return 0, fmt.Errorf("note checkpoint of group %d: %w", s.cfg.Group, err)
-	}
-	if err := announce(at.index); err != nil {
-		return 0, fmt.Errorf("announce checkpoint of group %d: %w", s.cfg.Group, err)
-	}
-	s.compactor.forget(gone)
-	for _, stone := range gone {
-		s.catalog.forget(stone)
-	}
-	// The host may not get to note this index: a replay starts there or at the
-	// one before.
-	s.forgettable.Store(uint64(before.dedupFrom))
-	s.final.Store(uint64(before.index))
-	s.checkpointed.Store(&at)
-	return at.index, nil
+	return max(s.whole, id.Index(s.replayed.Load())) >= s.floor
 }

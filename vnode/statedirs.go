@@ -44,7 +44,6 @@ type stateDirs struct {
 	finished consensus.Image // of the whole copy that the log has not named, as far as is known here; zero: none
 	coming   id.Index        // of the copy on its way, open or left; zero: none
 	open     bool            // somebody is writing it
-	tries    int             // to open it as a store, in vain
 }
 
 // openStateDirs makes the directory, if there is none, and finds the current state by
@@ -153,22 +152,8 @@ func (d *stateDirs) receive(index id.Index) error {
 	if err := d.discardFinished(); err != nil {
 		return err
 	}
-	if d.coming != index {
-		d.tries = 0
-	}
 	d.open, d.coming = true, index
 	return nil
-}
-
-// openTries is how often a whole copy is opened before it counts as damaged: over
-// two minutes, with the time that consensus leaves between them.
-const openTries = 8
-
-// worthAnotherTry counts that the copy on its way could not be opened.
-func (d *stateDirs) worthAnotherTry() bool {
-	defer d.take()()
-	d.tries = (d.tries + 1) % openTries
-	return d.tries > 0
 }
 
 // closeCopy lets go of the copy on its way.

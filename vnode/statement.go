@@ -84,7 +84,7 @@ type (
 	}
 
 	// Trash drops a table, or a super table with its children, so that Undrop can bring
-	// it back. It needs level.Trash, and costs every replica some syncs of its store.
+	// it back. It needs level.Trash.
 	Trash struct {
 		Name     string
 		Stable   bool
@@ -124,7 +124,7 @@ type (
 		Tags  []sql.Value
 	}
 
-	// Insert stores rows, replacing those of equal timestamps.
+	// Insert stores rows. In a row of an equal timestamp it replaces the columns that it names.
 	Insert struct{ Tables []TableRows }
 
 	// Note keeps a small value under a key, in the same commit as whatever else

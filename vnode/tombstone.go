@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/dgraph-io/badger/v4"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
 // tombstone is what is left of a dropped table or super table: who lived from which
@@ -43,9 +43,8 @@ func parseTombstone(of objectID, src []byte) (*tombstone, error) {
 	return stone, d.end()
 }
 
-func loadTombstones(txn *badger.Txn, c *catalog) error {
-	return walk(txn, []byte{keyDropped}, func(key, value []byte) error {
-		of := objectID(binary.BigEndian.Uint64(key[1:]))
+func loadTombstones(records store.Records, c *catalog) error {
+	return walkObjects(records, []byte{keyDropped}, func(of objectID, value []byte) error {
 		stone, err := parseTombstone(of, value)
 		if err != nil {
 			return fmt.Errorf("read dropped table: %w", err)
@@ -130,24 +129,11 @@ func (c *catalog) moveLocked(stone *tombstone, at objectID) *tombstone {
 	return &earlier
 }
 
-// forget removes a tombstone that no replay can ask for.
-func (c *catalog) forget(stone *tombstone) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	delete(c.dropped, stone.id)
-	list := slices.DeleteFunc(c.tombstones[stone.name], func(o *tombstone) bool { return o.id == stone.id })
-	if c.tombstones[stone.name] = list; len(list) == 0 {
-		delete(c.tombstones, stone.name)
+// forgetTombstones removes them all: no entry that is to come asks for one. Only Apply calls it.
+func (c *catalog) forgetTombstones() {
+	if len(c.dropped) > 0 {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.dropped, c.tombstones = map[objectID]*tombstone{}, map[string][]*tombstone{}
 	}
-}
-
-// allTombstones is every tombstone, in no order.
-func (c *catalog) allTombstones() []*tombstone {
-	c.mu.RLock()
-	defer c.mu.RUnlock()
-	list := make([]*tombstone, 0, len(c.dropped))
-	for _, stone := range c.dropped {
-		list = append(list, stone)
-	}
-	return list
 }

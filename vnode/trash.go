@@ -3,7 +3,6 @@ package vnode
 import (
 	"cmp"
 	"encoding/binary"
-	"fmt"
 	"slices"
 )
 
@@ -57,35 +56,6 @@ func (t *Trashed) record() (record []byte) {
 
 // Trashed lists the trash in the order of the drops.
 func (v *Vnode) Trashed() []*Trashed { return v.current.Load().catalog.trashed() }
-
-// UndropBytes is how much op would copy on every replica: the blocks of what has its name now.
-// Apply can't refuse for want of room, so the proposer asks first.
-func (v *Vnode) UndropBytes(op Undrop) (bytes uint64, err error) {
-	s, err := v.enter()
-	if err != nil {
-		return 0, err
-	}
-	defer s.leave()
-	var namesakes []*Table
-	if t := s.catalog.table(op.Name); t != nil {
-		namesakes = []*Table{t}
-	} else if stable := s.catalog.stable(op.Name); stable != nil {
-		namesakes = s.catalog.childrenOf(stable)
-	}
-	txn := s.db.NewTransaction(false)
-	defer txn.Discard()
-	for _, t := range namesakes {
-		err := walk(txn, appendObjectKey(nil, keyBlock, t.id), func(key, record []byte) error {
-			h, err := storedHead(record)
-			bytes += uint64(len(key) + h.size)
-			return err
-		})
-		if err != nil {
-			return 0, fmt.Errorf("measure table %s: %w", t.Name, err)
-		}
-	}
-	return bytes, nil
-}
 
 func (c *catalog) trashed() []*Trashed {
 	c.mu.RLock()

@@ -1,15 +1,12 @@
 package vnode
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"testing"
-	"time"
 
-	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/golden"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
@@ -120,9 +117,7 @@ func (m *model) undrop(t *modelTrashed) error {
 		}
 	default:
 		for ts, row := range namesake {
-			if old, both := t.rows[ts]; !both || row.v.above(old.v) {
-				t.rows[ts] = row
-			}
+			t.rows[ts] = t.rows[ts].with(row)
 		}
 		if m.tables[t.name] = t.rows; namesake == nil && t.stable != "" {
 			m.stables[t.stable] = append(m.stables[t.stable], t.name)
@@ -174,7 +169,7 @@ func droppedAndMadeAnew(t *testing.T) (*Vnode, *testLog) {
 	return v, l
 }
 
-// TestUndropInterrupted ends a replica at each sync of a log with barriers. The replay comes
+// TestUndropInterrupted kills a replica that has flushed after each entry of a log with undrops. The replay comes
 // to the same tables and rows.
 func TestUndropInterrupted(t *testing.T) {
 	t.Parallel()
@@ -186,50 +181,30 @@ func TestUndropInterrupted(t *testing.T) {
 	if want.Tables != 3 || want.Rows != 3020 {
 		t.Fatalf("got %d tables with %d rows, want 3 with 3020", want.Tables, want.Rows)
 	}
-	killed := errors.New("killed")
-	for at := 1; ; at++ {
-		cfg, syncs := testConfig(t.TempDir()), 0
-		follower := openTest(t, cfg, nil)
-		follower.current.Load().sync = func() error {
-			if syncs++; syncs == at {
-				return killed
-			}
-			return nil
-		}
-		if _, err := follower.Apply(l.entries); err == nil {
-			follower.current.Load().sync = func() error { return nil } // for Close
-			return
-		} else if !errors.Is(err, killed) || follower.Close() != nil {
-			t.Fatal(err)
-		}
-		follower = openTest(t, cfg, nil)
-		if _, err := follower.Apply(l.entries); err != nil {
-			t.Fatal(err)
-		}
+	follower := openTest(t, testConfig(t.TempDir()), nil)
+	for at := range l.entries {
+		_, err := follower.Apply(l.entries[at : at+1])
+		must(t, err)
 		mergeAll(t, follower)
-		checkApart(t, follower)
-		if got := mustDigest(t, follower); got != want || len(follower.Trashed()) > 0 {
-			t.Errorf("killed at sync %d: got %+v and %d in the trash, want %+v and none", at, got, len(follower.Trashed()), want)
-		}
+		die(t, follower, 0, func(left *Vnode) {
+			_, err := left.Apply(l.entries)
+			must(t, err)
+			mergeAll(t, left)
+			if got := mustDigest(t, left); got != want || len(left.Trashed()) > 0 {
+				t.Errorf("killed after entry %d: got %+v and %d in the trash, want %+v and none", at+1, got, len(left.Trashed()), want)
+			}
+		})
 	}
 }
 
 func TestPurgeRemovesBlocks(t *testing.T) {
 	v, _ := droppedAndMadeAnew(t)
 	write(t, v, DropStable{Name: "s"})
-	blocks := func() int {
-		mergeAll(t, v)
-		keys, err := v.current.Load().compactor.findKeys([]byte{keyBlock}, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return len(keys)
-	}
-	if got := blocks(); got != 3 {
+	if got := countBlocks(t, v); got != 3 {
 		t.Errorf("the trash keeps %d blocks, want 3", got)
 	}
 	write(t, v, Purge{Name: "s", Dropped: 1})
-	if got := blocks(); got != 0 {
+	if got := countBlocks(t, v); got != 0 {
 		t.Errorf("%d blocks are left, want none", got)
 	}
 }
@@ -258,14 +233,6 @@ func TestBarrierIsAloneInItsEntry(t *testing.T) {
 	}
 }
 
-// beforeBarrier is the place of the first barrier from a place on, or the end.
-func beforeBarrier(entries []consensus.Entry, from int) int {
-	if i := slices.IndexFunc(entries[from:], holdsBarrier); i >= 0 {
-		return from + i
-	}
-	return len(entries)
-}
-
 func TestTrashFormats(t *testing.T) {
 	grace, number := Grace{Dropped: 1_700_000_000_000, Until: 1_700_086_400_000}, Numbered{Number: 300, Floor: 299}
 	for name, op := range map[string]Op{
@@ -282,58 +249,5 @@ func TestTrashFormats(t *testing.T) {
 	o, err := parseObject(golden.Promise(t, "trashed.golden", (&Trashed{Table: table, Grace: grace, place: 9}).record()))
 	if err != nil || o.name != "t" || o.trashed != 9 || o.grace != grace {
 		t.Errorf("got %+v, %v", o, err)
-	}
-}
-
-// TestNoViewOfHalfABarrier asks for a digest at each sync of a barrier: it has to wait.
-func TestNoViewOfHalfABarrier(t *testing.T) {
-	v, _ := droppedAndMadeAnew(t)
-	s := v.current.Load()
-	sync := s.sync
-	s.sync = func() error {
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
-		defer cancel()
-		if d, err := v.Digest(ctx); err == nil {
-			t.Errorf("got %+v in the middle of an undrop", d)
-		}
-		return sync()
-	}
-	write(t, v, Undrop{Name: "s", Dropped: 1})
-	s.sync = sync
-}
-
-// meanwhile is a context that does something whenever it is asked whether it has ended.
-type meanwhile struct {
-	context.Context //nolint:containedctx // it is one
-	do              func()
-}
-
-func (m meanwhile) Err() error {
-	m.do()
-	return m.Context.Err()
-}
-
-// TestDropDuringAMerge: the merge is given up, and the table comes back. After a restart
-// readers must look for blocks as long as inserts have taken for granted.
-func TestDropDuringAMerge(t *testing.T) {
-	v, _ := leader(t, testConfig(t.TempDir()))
-	write(t, v, CreateTable{Name: "t", Columns: tableColumns(sensorColumns...)})
-	for i := range int64(mergeBlocks) {
-		write(t, v, Insert{Tables: []TableRows{{Table: "t", Rows: sensorRows(1, testNow.UnixMilli()+i*60_000, 0)}}})
-	}
-	s, table := v.current.Load(), v.Table("t")
-	drop := func() { write(t, v, Trash{Name: "t", IfExists: true}) }
-	if err := s.compactor.merge(meanwhile{t.Context(), drop}, table.id); err != nil {
-		t.Fatal(err)
-	}
-	write(t, v, Undrop{Name: "t"})
-	txn := s.db.NewTransaction(false)
-	defer txn.Discard()
-	stored, _, err := loadCatalog(txn)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got, want := stored.table("t").span.Load(), table.span.Load(); got != want {
-		t.Errorf("the store has span class %d, inserts rely on %d", got, want)
 	}
 }

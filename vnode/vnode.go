@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
-	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
 var _ consensus.StateMachine = (*Vnode)(nil)
@@ -43,10 +43,10 @@ type Config struct {
 	// refused with consensus.ErrBusy. Default 64 MiB.
 	QueueBytes int
 	// Room says why there is no room on the disk for more of a copy, nil if
-	// there is. It is asked for every megabyte: the stores map their files into
-	// memory, so a full disk would not be an error but the end of the process.
-	// Nil: there always is.
+	// there is. It is asked for every piece. Nil: there always is.
 	Room func() error
+	// Disk is shared by the replicas of a host. Nil: one without an end.
+	Disk *store.Disk
 	// Level says what all replicas can read, and every program that starts on this directory.
 	// It only rises. Nil: level.Newest.
 	Level func() level.Level
@@ -81,7 +81,7 @@ func (c Config) Check() error {
 // takes the place of the old one as a whole: a reader goes on with the one that
 // it began with until that ends, and fails then.
 //
-// Lock order: state.applying first; no other lock below it is held while another is taken.
+// Lock order: that of the store first; no other lock below it is held while another is taken.
 type Vnode struct {
 	cfg     Config
 	rep     Replicator
@@ -96,6 +96,7 @@ type Vnode struct {
 	leads      atomic.Uint64 // the term; zero: it does not
 	shipments  atomic.Uint64 // counts those of all Shippers
 	superseded atomic.Bool
+	abandoned  atomic.Bool
 
 	stop    context.CancelFunc // ends what runs for this replica
 	stopped context.Context
@@ -112,14 +113,16 @@ type Vnode struct {
 // Open opens the replica in cfg.Dir, making it if there is none. checkpointed
 // is what the log of the group says is durable here (consensus.Stored.Checkpoint), zero for
 // a new replica: it decides whether a copy that was finished just before the last
-// stop has become the state. now is the wall clock of this host; the log says
-// how the store's own messages are handed on.
+// stop has become the state. now is the wall clock of this host.
 func Open(cfg Config, checkpointed id.Index, rep Replicator, now func() time.Time, log *slog.Logger) (*Vnode, error) {
 	if err := cfg.Check(); err != nil {
 		return nil, fmt.Errorf("open replica: %w", err)
 	}
 	if cfg.Keep == 0 {
 		cfg.Keep = DefaultKeep
+	}
+	if cfg.Disk == nil {
+		cfg.Disk = store.NewDisk(nil)
 	}
 	if cfg.Level == nil {
 		cfg.Level = func() level.Level { return level.Newest }
@@ -133,7 +136,7 @@ func Open(cfg Config, checkpointed id.Index, rep Replicator, now func() time.Tim
 		return nil, fmt.Errorf("open replica: %w", err)
 	}
 	v := &Vnode{cfg: cfg, rep: rep, now: now, log: log, dirs: dirs}
-	first, err := v.openState(start)
+	first, err := v.openState(dirs.state(start), start)
 	if err != nil {
 		return nil, fmt.Errorf("open replica: %w", err)
 	}
@@ -174,21 +177,21 @@ func (v *Vnode) Run(ctx context.Context) error {
 	defer context.AfterFunc(v.stopped, cancel)()
 	var workers sync.WaitGroup
 	workers.Go(func() { v.batcher.run(ctx) })
-	workers.Go(func() { v.runCompactor(ctx) })
+	workers.Go(func() { v.runStore(ctx) })
 	workers.Go(func() { v.sweepStates(ctx) })
 	workers.Wait()
 	return context.Cause(ctx)
 }
 
-// runCompactor compacts the current state, and the one after it when it is replaced.
-func (v *Vnode) runCompactor(ctx context.Context) {
+// runStore flushes and compacts the current state, and the one after it when it is replaced.
+func (v *Vnode) runStore(ctx context.Context) {
 	for ctx.Err() == nil {
 		s, err := v.enter()
 		if err != nil {
 			return
 		}
 		during, done := s.during(ctx)
-		s.compactor.run(during)
+		s.store.Run(during)
 		done()
 		s.leave()
 	}
@@ -202,14 +205,17 @@ func (v *Vnode) ReadOn(ctx context.Context) error {
 	return nil
 }
 
-// Checkpoint implements consensus.StateMachine.
-func (v *Vnode) Checkpoint(ctx context.Context) (id.Index, error) {
-	s, err := v.enter()
-	if err != nil {
-		return 0, err
+// Checkpoint implements consensus.StateMachine. It reports the last flush: the store knows best
+// when one is due.
+func (v *Vnode) Checkpoint(context.Context) (id.Index, error) {
+	index, err := v.current.Load().store.Durable()
+	if err == nil {
+		err = v.overtake(index)
 	}
-	defer s.leave()
-	return s.checkpoint(ctx, v.overtake)
+	if err != nil {
+		return 0, fmt.Errorf("checkpoint of group %d: %w", v.cfg.Group, err)
+	}
+	return index, nil
 }
 
 // overtake puts copies out of the way that a checkpoint at index has passed: once
@@ -247,23 +253,44 @@ func (v *Vnode) Close() error {
 	last.end(ErrClosed)
 	v.runs.Wait()
 	<-last.idle
-	_, err := last.checkpoint(context.Background(), v.overtake)
-	err = errors.Join(err, last.close())
+	var err error
+	if !v.abandoned.Load() { // so that the next start has nothing to replay
+		if err = last.store.Flush(context.Background()); store.IsShortage(err) {
+			err = nil // the log has it all
+		}
+	}
+	last.close()
 	for _, s := range v.mu.ended { // nobody else is left who touches it
 		<-s.idle
-		err = errors.Join(err, s.close())
+		s.close()
 	}
 	return err
 }
 
+// Abandon says that the replica is about to be removed: Close flushes nothing.
+func (v *Vnode) Abandon() { v.abandoned.Store(true) }
+
 // Drop closes the replica and removes its directory.
 func (v *Vnode) Drop() error {
+	v.Abandon()
 	return errors.Join(v.Close(), os.RemoveAll(v.cfg.Dir))
 }
 
-// oldest is the smallest timestamp that is kept at a moment of the log
-// (position.aged). Rows before it do not exist, whether or not they are still in
-// the store.
-func (c *Config) oldest(at hlc.Stamp) int64 {
-	return c.Precision.Of(at.Time().Add(-c.Keep))
+// oldest is the smallest timestamp that is kept at a position of the log. Rows before it do not
+// exist, whether or not they are still in the store.
+func (c *Config) oldest(at position) int64 {
+	return c.Precision.Of(at.aged.Time().Add(-c.Keep))
+}
+
+// kept is r without what is no longer kept.
+func (c *Config) kept(at position, r Range) Range {
+	r = r.whole()
+	r.From = max(r.From, c.oldest(at))
+	return r
+}
+
+// window is how much time a file covers. Files go as a whole, so the disk holds a sixteenth more
+// than is kept; and a query over a year meets a few dozen windows.
+func (c *Config) window(position) int64 {
+	return max(1, int64(min(c.Keep/16, 10*24*time.Hour)/c.Precision.Unit()))
 }

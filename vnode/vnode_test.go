@@ -349,7 +349,7 @@ func TestStatementIDsSurvive(t *testing.T) {
 	}
 	wantLines(t, scanText(t, v, ScanRequest{Table: "d"}), "d 1 0 0")
 	for range 2 {
-		if _, err := v.Checkpoint(t.Context()); err != nil {
+		if _, err := checkpoint(v); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -457,6 +457,7 @@ func TestKeep(t *testing.T) {
 	v.now = func() time.Time { return now }
 	write(t, v, CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
 	write(t, v, Insert{Tables: []TableRows{{Table: "d", Rows: numbers(0, 1, 1)}}})
+	mergeAll(t, v)
 	now = now.Add(time.Hour + time.Minute)
 	wantLines(t, scanText(t, v, ScanRequest{Table: "d"}), "d 0 1 1")
 	write(t, v, Insert{Tables: []TableRows{{Table: "d", Rows: numbers(3_600_000, 2, 2)}}})
@@ -465,31 +466,28 @@ func TestKeep(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := v.current.Load().compactor.work(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	mergeAll(t, v)
 	after, err := v.Digest(t.Context())
 	if err != nil || before != after {
 		t.Errorf("got %+v, %v after rows went away, want %+v", after, err, before)
 	}
-	if n := countKeys(t, v, keyBlock); n != 1 {
+	if n := countBlocks(t, v); n != 1 {
 		t.Errorf("got %d blocks, want 1", n)
 	}
 }
 
 func countKeys(t testing.TB, v *Vnode, prefix byte) int {
 	t.Helper()
-	txn := v.current.Load().db.NewTransaction(false)
-	defer txn.Discard()
+	view := v.current.Load().view()
+	defer view.Close()
 	n := 0
-	if err := walk(txn, []byte{prefix}, func(_, _ []byte) error { n++; return nil }); err != nil {
+	if err := view.Walk([]byte{prefix}, func(_, _ []byte) error { n++; return nil }); err != nil {
 		t.Fatal(err)
 	}
 	return n
 }
 
-// TestDroppedTablesGo: the blocks of dropped tables are removed, and the tombstones
-// once that lasts.
+// TestDroppedTablesGo: the blocks of dropped tables are removed.
 func TestDroppedTablesGo(t *testing.T) {
 	cfg := testConfig(t.TempDir())
 	v, l := leader(t, cfg)
@@ -498,27 +496,16 @@ func TestDroppedTablesGo(t *testing.T) {
 	for _, name := range []string{"a", "b", "c"} {
 		write(t, v, Insert{Tables: []TableRows{{Table: name, Using: using, Rows: numbers(1, 1, 1, 2, 2, 2)}}})
 	}
+	mergeAll(t, v)
 	write(t, v, DropTable{Name: "a"})
 	write(t, v, DropStable{Name: "st"})
 	if err := v.Close(); err != nil { // the rest is found again
 		t.Fatal(err)
 	}
 	v = openTest(t, cfg, l)
-	if err := v.current.Load().compactor.work(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	if n := countKeys(t, v, keyBlock) + countKeys(t, v, keyObject); n != 0 {
+	mergeAll(t, v)
+	if n := countBlocks(t, v) + countKeys(t, v, keyObject); n != 0 {
 		t.Errorf("got %d blocks and tables, want none", n)
 	}
-	if n := countKeys(t, v, keyDropped); n != 4 {
-		t.Errorf("got %d tombstones before the checkpoint, want 4", n)
-	}
-	for range 2 {
-		if _, err := v.Checkpoint(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if n := countKeys(t, v, keyDropped) + len(v.current.Load().catalog.dropped) + len(v.current.Load().catalog.tombstones); n != 0 {
-		t.Errorf("got %d tombstones after two checkpoints, want none", n)
-	}
+
 }

@@ -1,7 +1,6 @@
 package vnode
 
 import (
-	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -10,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -310,19 +310,21 @@ func (v *Vnode) appendTarget(body []byte, e *encoder, p *target) ([]byte, error)
 	if err != nil {
 		return nil, err
 	}
-	rows := ascending(all.rows)
+	all.partial = v.cfg.Level().Has(level.Files)
+	all.ascend()
+	rows := all.rows
 	if rows.Len() > 0 {
 		if err := v.checkTimes(rows.Timestamps); err != nil {
 			return nil, err
 		}
 	}
 	columns := len(p.schema.Live())
-	splits := v.cfg.splits(rows, columns)
+	splits := splits(rows, columns, v.cfg.window(v.position()))
 	p.blocks = len(splits) - 1
 	body = appendInsertTable(body, &p.insertTable)
 	block := e.block[:0]
 	for i := 1; i < len(splits); i++ {
-		block = e.appendPlaced(block[:0], &placed{rows, all.places}, columns, splits[i-1], splits[i], p.schema.Version, nil)
+		block = e.appendPlaced(block[:0], &all, columns, splits[i-1], splits[i], p.schema.Version, all.stamps(splits[i-1], splits[i]))
 		if len(block) > maxBlockBytes {
 			return nil, fmt.Errorf("%d rows of %d bytes: %w", splits[i]-splits[i-1], len(block), ErrTooLarge)
 		}
@@ -351,37 +353,6 @@ func checkValues(want sql.Column, c *sql.Values, rows int) error {
 	return nil
 }
 
-// ascending is rows in strictly rising order of time: of equal timestamps the
-// last row is kept. Rows that are in order are returned as they are.
-func ascending(rows *sql.Rows) *sql.Rows {
-	ordered := true
-	for i, ts := range rows.Timestamps[min(1, rows.Len()):] {
-		ordered = ordered && ts > rows.Timestamps[i]
-	}
-	if ordered {
-		return rows
-	}
-	order := make([]int, rows.Len())
-	for i := range order {
-		order[i] = i
-	}
-	slices.SortStableFunc(order, func(a, b int) int {
-		return cmp.Compare(rows.Timestamps[a], rows.Timestamps[b])
-	})
-	columns := make([]sql.Column, len(rows.Columns))
-	for i := range columns {
-		columns[i] = rows.Columns[i].Column
-	}
-	sorted := sql.NewRows(columns, rows.Len())
-	for i, row := range order {
-		if i+1 < len(order) && rows.Timestamps[order[i+1]] == rows.Timestamps[row] {
-			continue
-		}
-		sorted.Append(rows, row, row+1)
-	}
-	return sorted
-}
-
 // latest is the latest timestamp that is accepted, by precision.
 var latest = [...]int64{
 	sql.Millisecond: time.Date(2970, 1, 1, 0, 0, 0, 0, time.UTC).Unix() * 1e3,
@@ -394,8 +365,8 @@ var latest = [...]int64{
 // nobody would ever see.
 func (v *Vnode) checkTimes(times []int64) error {
 	oldest := v.cfg.Precision.Of(v.now().Add(-v.cfg.Keep))
-	if aged := v.position().aged; aged > 0 {
-		oldest = max(oldest, v.cfg.oldest(aged))
+	if at := v.position(); at.aged > 0 {
+		oldest = max(oldest, v.cfg.oldest(at))
 	}
 	if first, last := times[0], times[len(times)-1]; first < oldest || last > latest[v.cfg.Precision] {
 		return fmt.Errorf("%w: %d to %d, kept are %d to %d", ErrOutOfRange, first, last, oldest, latest[v.cfg.Precision])
@@ -403,20 +374,16 @@ func (v *Vnode) checkTimes(times []int64) error {
 	return nil
 }
 
-// maxSpan bounds how much time a block covers. A scan starts that much before
-// the range that it wants, so an outlier must not make it start years before.
-func (cfg *Config) maxSpan() int64 { return int64(36 * time.Hour / cfg.Precision.Unit()) }
-
 // roughBlockBytes is how many bytes of values go into one block. Encoded they
 // are rarely more.
 const roughBlockBytes = maxBlockBytes / 2
 
 // splits says where rows are split into blocks: the first element is 0, the last
-// one the number of rows.
+// one the number of rows. None covers more time than maxSpan.
 //
 // Of the columns of the table rows may lack some, which are NULL. Those take little in
 // a block, but their place in memory once it is read.
-func (cfg *Config) splits(rows *sql.Rows, columns int) []int {
+func splits(rows *sql.Rows, columns int, maxSpan int64) []int {
 	splits := make([]int, 1, 2)
 	if rows.Len() == 0 {
 		return splits
@@ -431,7 +398,6 @@ func (cfg *Config) splits(rows *sql.Rows, columns int) []int {
 		}
 	}
 	start, size := 0, 0
-	maxSpan := cfg.maxSpan()
 	for i, ts := range rows.Timestamps {
 		more := fixed
 		for _, c := range texts {

@@ -59,6 +59,16 @@ func Decode(magic Magic, b []byte) ([]byte, error) {
 	return content, nil
 }
 
+// Cut is Decode for the first of several contents that were wrapped one after the other.
+func Cut(magic Magic, b []byte) (content, rest []byte, err error) {
+	n := len(b)
+	if n >= headerBytes {
+		n = min(n, headerBytes+int(min(binary.LittleEndian.Uint32(b[8:]), MaxBytes)))
+	}
+	content, err = Decode(magic, b[:n])
+	return content, b[n:], err
+}
+
 // Read returns the content of path; fs.ErrNotExist when there is none.
 func Read(path string, magic Magic) ([]byte, error) {
 	info, err := os.Stat(path)

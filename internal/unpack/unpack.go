@@ -96,6 +96,12 @@ func (r *Reader) Uvarint() uint64 {
 	return v
 }
 
+// Varint reads a number with a sign, as binary.AppendVarint writes it.
+func (r *Reader) Varint() int64 {
+	n := r.Uvarint()
+	return int64(n>>1) ^ -int64(n&1)
+}
+
 // UpTo is Uvarint that refuses a number above limit.
 func (r *Reader) UpTo(limit uint64) uint64 {
 	n := r.Uvarint()

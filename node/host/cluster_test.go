@@ -515,8 +515,10 @@ func (s *toy) Applied() id.Index                            { return 0 }
 func (s *toy) Checkpoint(context.Context) (id.Index, error) { return 0, nil }
 func (s *toy) LeaderChanged(id.Term, id.UUID, bool)         {}
 func (s *toy) Counts() (tables, stables int)                { return 1, 0 }
-func (s *toy) Size() (stored, applied uint64)               { return 0, 0 }
-func (s *toy) Close() error                                 { close(s.closed); return nil }
+func (s *toy) Abandon()                                     {}
+
+func (s *toy) Size() (stored, applied uint64) { return 0, 0 }
+func (s *toy) Close() error                   { close(s.closed); return nil }
 func (s *toy) Run(ctx context.Context) error {
 	select {
 	case <-ctx.Done():

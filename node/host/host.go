@@ -118,6 +118,8 @@ type Shard interface {
 	Counts() (tables, stables int)
 	// Size returns the bytes that it stores, and those of all entries that it has applied.
 	Size() (stored, applied uint64)
+	// Abandon says that it is about to be removed: Close need not save anything.
+	Abandon()
 }
 
 // Spec says which shard to open.

@@ -247,6 +247,9 @@ func (h *Host) remove(ctx context.Context, r replica) (done bool) {
 			// it holds no vote any more.
 			h.log.Info("this host is no mnode any more")
 		}
+		if r.open.shard != nil {
+			r.open.shard.Abandon()
+		}
 		r = r.step(dropped)
 		if err = h.record.put(r.replicaRecord); err == nil {
 			h.replicas.put(r)

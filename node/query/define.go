@@ -63,9 +63,6 @@ func (e *Engine) defineHere(ctx context.Context, g id.Group, body []byte) (*part
 	if !ok {
 		return nil, consensus.ErrNoGroup
 	}
-	if err := e.roomFor(v, op); err != nil { // no refusal: other groups may have done their part
-		return nil, fmt.Errorf("%w: %s", consensus.ErrDiskFull, err.Error())
-	}
 	_, err = v.Write(ctx, vnode.Statement{Op: op})
 	return &part{}, err
 }

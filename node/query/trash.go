@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/level"
@@ -135,9 +134,6 @@ func (e *Engine) untrashPart(ctx context.Context, v *vnode.Vnode, who vnode.Stat
 	if len(found) > 1 && u.ID == 0 {
 		return nil, u.ambiguous("TABLES", len(found), last.Dropped)
 	}
-	if err := e.roomFor(v, u.op(vnode.Numbered{})); err != nil {
-		return nil, err
-	}
 	if u.ID = last.Dropped; last.Stable != nil {
 		t := newTable(column("id", sql.TypeBigInt))
 		t.add(integer(u.ID))
@@ -145,36 +141,6 @@ func (e *Engine) untrashPart(ctx context.Context, v *vnode.Vnode, who vnode.Stat
 	}
 	_, err = v.Write(ctx, vnode.Statement{ID: who, Op: u.op(vnode.Numbered{})})
 	return &part{}, err
-}
-
-// undropRoom is how many times the bytes that an undrop copies must be free: the store writes
-// them again as it merges, and clients write on.
-const undropRoom = 4
-
-// roomFor refuses an undrop whose copy could fill the disk of a member of v's group.
-func (e *Engine) roomFor(v *vnode.Vnode, op vnode.Op) error {
-	undrop, ok := op.(vnode.Undrop)
-	if !ok {
-		return nil
-	}
-	bytes, err := v.UndropBytes(undrop)
-	if err != nil || bytes == 0 {
-		return err
-	}
-	o := e.cluster.Overview()
-	g, _ := o.View.Group(v.Group())
-	if v.Stable(undrop.Name) != nil { // all vgroups copy at once
-		bytes *= uint64(len(o.View.Vgroups(g.Database)))
-	}
-	for _, d := range o.Dnodes {
-		member := slices.ContainsFunc(g.Data(), func(m mnode.Member) bool { return m.Dnode == d.ID })
-		if member && d.FreeBytes > 0 && d.FreeBytes < undropRoom*bytes {
-			return &mnode.Error{Code: mnode.CodeConflict, Text: fmt.Sprintf(
-				"to join the dropped %s with the one of today dnode %d needs %d MiB on its disk, and has %d: make room there, and type this again",
-				undrop.Name, d.ID, undropRoom*bytes>>20, d.FreeBytes>>20)}
-		}
-	}
-	return nil
 }
 
 var droppedColumns = []sql.Column{

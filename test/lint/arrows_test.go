@@ -49,7 +49,7 @@ var never = map[string][]string{
 	"mnode":          {module + "vnode"},
 	"consensus/peer": {module + "consensus"},
 	"client":         {module},
-	"balance":        {module + "internal/wal", module + "internal/sql", module + "internal/conf"},
+	"balance":        {module + "internal/wal", "vnode/store", module + "internal/sql", module + "internal/conf"},
 }
 
 // only names the packages that may import an engine directly.

@@ -1,13 +1,10 @@
-package vnode
+package store
 
 import (
 	"os"
 
 	"golang.org/x/sys/unix"
 )
-
-// pastCache is the flag that opens a file so that reads go to the disk.
-const pastCache = unix.O_DIRECT
 
 // writeOut sends n written bytes of a file to the disk and waits until it has
 // taken them. They are not durable by that: a sync comes later, and finds little

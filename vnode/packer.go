@@ -1,0 +1,128 @@
+package vnode
+
+import (
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
+)
+
+// builder makes long blocks of runs that come in order of time. Every value keeps its version.
+type builder struct {
+	width  int64 // how much time a block may cover
+	schema *Schema
+	emit   func(*store.Block) error
+	block  store.Block
+	rows   *sql.Rows
+	stamps rowStamps
+	enc    encoder
+}
+
+// begin turns to a series. Its runs have all columns of the schema.
+func (b *builder) begin(of store.Series, schema *Schema, emit func(*store.Block) error) {
+	if schema != b.schema {
+		b.schema, b.rows = schema, sql.NewRows(schema.Live(), 0)
+	}
+	b.block.Series, b.emit = of, emit
+}
+
+// add takes a run that is decoded.
+func (b *builder) add(r run) error {
+	for r.lo < r.hi {
+		hi := min(r.hi, r.lo+blockRows-b.rows.Len())
+		b.rows.Append(r.block.rows, r.lo, hi)
+		b.stamps.append(&r.block.stamps, r.lo, hi)
+		if err := b.flushIfFull(); err != nil {
+			return err
+		}
+		r.lo = hi
+	}
+	return nil
+}
+
+func (b *builder) flushIfFull() error {
+	size := 8 * b.rows.Len() * len(b.rows.Columns)
+	for i := range b.rows.Columns {
+		size += len(b.rows.Columns[i].Data)
+	}
+	if b.rows.Len() < blockRows && size < batchBytes {
+		return nil
+	}
+	return b.flush()
+}
+
+// flush emits what was added.
+func (b *builder) flush() error {
+	if b.rows.Len() == 0 {
+		return nil
+	}
+	defer b.rows.Reset()
+	defer b.stamps.reset()
+	at := splits(b.rows, len(b.rows.Columns), b.width)
+	for i, hi := range at[1:] {
+		lo := at[i]
+		own, oldest := b.stamps.slice(lo, hi)
+		b.enc.block = b.enc.appendBlock(b.enc.block[:0], b.rows, lo, hi, b.schema.Version, &own)
+		b.block = store.Block{
+			Series: b.block.Series, First: b.rows.Timestamps[lo], Last: b.rows.Timestamps[hi-1], Rows: hi - lo,
+			Stamp: own.all.stamp, Origin: own.all.origin, Oldest: oldest, Size: len(b.enc.block), Data: b.enc.block,
+		}
+		if err := b.emit(&b.block); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// packer does what a store.Packer does, for one series after the other.
+type packer struct {
+	r reader
+	b builder
+}
+
+// pack emits the rows of a series that exist in a range.
+func (p *packer) pack(from seriesFeed, schema *Schema, span Range, emit func(*store.Block) error) error {
+	if schema != p.r.schema {
+		p.r.want(schema, schema.liveColumns())
+	}
+	p.b.begin(from.of, schema, emit)
+	if err := p.r.seekSeries(from, span); err != nil {
+		return err
+	}
+	for {
+		r, ok, err := p.r.next()
+		if err != nil {
+			return err
+		}
+		if !ok {
+			return p.b.flush()
+		}
+		if err := p.add(r); err != nil {
+			return err
+		}
+	}
+}
+
+func (p *packer) add(r run) error {
+	c := r.block
+	if !r.whole {
+		return p.b.add(r)
+	}
+	switch err := p.r.load(c); {
+	case err != nil:
+		return err
+	case c.Long(): // as it is
+		if err := p.b.flush(); err != nil {
+			return err
+		}
+		return p.b.emit(&c.Block)
+	case c.head.oneRow && !c.head.partial && !c.from.lacking: // what most sites write
+		p.b.stamps.add(versionOf(&c.Block))
+		if err := decodeOneRow(p.b.rows, nil, &c.head, c.from.columns, c.from.want); err != nil {
+			return c.failed(err)
+		}
+		return p.b.flushIfFull()
+	}
+	if err := p.r.decode(c); err != nil {
+		return err
+	}
+	return p.b.add(r)
+}

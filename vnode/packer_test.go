@@ -1,0 +1,129 @@
+package vnode
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+)
+
+// checkpoint flushes a replica, and is what the log is told then.
+func checkpoint(v *Vnode) (id.Index, error) {
+	if err := v.current.Load().store.Flush(context.Background()); err != nil {
+		return 0, err
+	}
+	return v.Checkpoint(context.Background())
+}
+
+// countBlocks is how many blocks the files of a replica have once it is flushed and compacted.
+func countBlocks(t testing.TB, v *Vnode) (n int) {
+	t.Helper()
+	mergeAll(t, v)
+	dump := v.current.Load().view().Dump()
+	defer dump.Close()
+	must(t, dump.Walk(t.Context(), nil, func(key, _ []byte) error {
+		if key[0] == 2 { // docs/format/store.md
+			n++
+		}
+		return nil
+	}))
+	return n
+}
+
+// longBytes makes a block long.
+const longBytes = 4 << 10
+
+// longRows is rows with texts.
+func longRows(texts ...string) *sql.Rows {
+	rows := sql.NewRows([]sql.Column{{Name: "s", Type: sql.TypeVarchar, Length: 4 * longBytes}}, len(texts))
+	for i, text := range texts {
+		rows.Timestamps = append(rows.Timestamps, testNow.UnixMilli()+int64(i))
+		rows.Columns[0].AppendValue(sql.Value{Type: sql.TypeVarchar, Text: text})
+	}
+	return rows
+}
+
+// TestLongBlocks: blocks of one row and of several are read again, where one
+// overwrites the other, and their values go with the table.
+func TestLongBlocks(t *testing.T) {
+	v, _ := leader(t, testConfig(t.TempDir()))
+	write(t, v, CreateTable{Name: "x", Columns: tableColumns(longRows().Columns[0].Column)})
+	a, b := strings.Repeat("a", longBytes), strings.Repeat("b", 2*longBytes)
+	for _, rows := range []*sql.Rows{longRows(a), longRows(b, a, b)} {
+		write(t, v, Insert{Tables: []TableRows{{Table: "x", Rows: rows}}})
+	}
+	want := []string{"x 0 " + b, "x 1 " + a, "x 2 " + b}
+	if got := scanText(t, v, ScanRequest{Table: "x"}); !slices.Equal(got, want) {
+		t.Errorf("got %.20q, want %.20q", got, want)
+	}
+	if n := countBlocks(t, v); n != 1 {
+		t.Errorf("got %d blocks, want 1", n)
+	}
+	write(t, v, DropTable{Name: "x"})
+	mergeAll(t, v)
+	if n := countBlocks(t, v); n != 0 {
+		t.Errorf("%d blocks are left of a dropped table", n)
+	}
+}
+
+// TestWrittenAgain: of large blocks that are written again and again the store does
+// not keep all that they ever were.
+func TestWrittenAgain(t *testing.T) {
+	texts := make([]string, 512)
+	for i := range texts {
+		texts[i] = fmt.Sprintf("text number %d", i)
+	}
+	for name, rows := range map[string]*sql.Rows{
+		"a long row": longRows(strings.Repeat("a", longBytes)),
+		"many rows":  longRows(texts...),
+	} {
+		t.Run(name, func(t *testing.T) {
+			v, _ := leader(t, testConfig(t.TempDir()))
+			write(t, v, CreateTable{Name: "x", Columns: tableColumns(longRows().Columns[0].Column)})
+			const times = 32
+			for range times {
+				write(t, v, Insert{Tables: []TableRows{{Table: "x", Rows: rows}}})
+				mergeAll(t, v)
+			}
+			if n := countBlocks(t, v); n == 0 || n > times/4 {
+				t.Errorf("%d of %d blocks are left", n, times)
+			}
+		})
+	}
+}
+
+// TestLongestRow: a row that just fits into a block is read again when the rows that
+// it overwrites were merged.
+func TestLongestRow(t *testing.T) {
+	v, _ := leader(t, testConfig(t.TempDir()))
+	blob := sql.Column{Name: "b", Type: sql.TypeBlob}
+	write(t, v, CreateTable{Name: "x", Columns: tableColumns(blob)})
+	put := func(size int) error {
+		rows := sql.NewRows([]sql.Column{blob}, 1)
+		rows.Timestamps = append(rows.Timestamps, testNow.UnixMilli())
+		rows.Columns[0].AppendValue(sql.Value{Type: sql.TypeBlob, Text: strings.Repeat("a", size)})
+		_, err := v.Write(t.Context(), Statement{Op: Insert{Tables: []TableRows{{Table: "x", Rows: rows}}}})
+		return err
+	}
+	for range 8 {
+		if err := put(1); err != nil {
+			t.Fatal(err)
+		}
+	}
+	size := maxBlockBytes
+	for err := put(size); err != nil; err = put(size) {
+		if !errors.Is(err, ErrTooLarge) {
+			t.Fatal(err)
+		}
+		size--
+	}
+	mergeAll(t, v)
+	if got := scanText(t, v, ScanRequest{Table: "x"}); len(got) != 1 || len(got[0]) != len("x 0 ")+size {
+		t.Errorf("got %.20q, want a row of %d bytes", got, size)
+	}
+}

@@ -1,0 +1,256 @@
+package vnode
+
+import (
+	"container/heap"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
+)
+
+// reader gives the rows that exist of one table after the other, in order of time. It takes
+// blocks in order of their first timestamp, and holds only those that overlap. Queries, flushes
+// and merges all read by it, so they agree on what exists.
+//
+// A reader belongs to one goroutine.
+type reader struct {
+	selection
+	view    *store.View     // nil: see seekSeries
+	plain   bool            // the view has neither erasures nor joined series
+	sources []*store.Reader // of the view, one for each feed
+
+	// Of the table at hand:
+	span   Range
+	feeds  []seriesFeed
+	ahead  *cursor   // the next block, not yet begun
+	active byTime    // blocks that have begun
+	taken  []*cursor // those of the last run, which are not in active
+}
+
+// selection is the columns that a reader gives, with memory for them.
+type selection struct {
+	schema *Schema
+	wanted []sql.Column
+	ids    []uint16 // of the wanted columns
+	plans  []*plan
+	dec    blockDecoder
+	free   []*cursor
+	unused []*sql.Rows // of cursors that were let go of
+}
+
+// seriesFeed is the blocks of one series of a table.
+type seriesFeed struct {
+	source *store.Reader
+	of     store.Series
+	erased erasures
+	next   *store.Block // nil: there are no more
+}
+
+// run is rows [lo, hi) of a block, all of which exist. Nobody else has rows between them. whole
+// says that they are the block as it is stored, which then may be neither loaded nor decoded.
+type run struct {
+	block  *cursor
+	lo, hi int
+	whole  bool
+}
+
+func newReader(view *store.View) *reader {
+	return &reader{view: view, plain: !hasAny(view.Records, keyErased) && !hasAny(view.Records, keyJoined)}
+}
+
+func (r *reader) close() {
+	for _, source := range r.sources {
+		source.Close()
+	}
+}
+
+// want says which columns the runs have, for all tables of that schema.
+func (r *reader) want(s *Schema, columns []Column) {
+	r.selection = selection{schema: s, dec: r.dec}
+	for _, c := range columns {
+		r.wanted, r.ids = append(r.wanted, c.Column), append(r.ids, c.ID)
+	}
+	r.ahead, r.active, r.taken = nil, nil, nil // they have the columns of before
+}
+
+// seek begins with the rows of a table in a range.
+func (r *reader) seek(t *Table, span Range) error {
+	r.feedFrom(t)
+	return r.start(span)
+}
+
+// seekSeries is seek for a reader without a view.
+func (r *reader) seekSeries(f seriesFeed, span Range) error {
+	r.feeds = append(r.feeds[:0], f)
+	return r.start(span)
+}
+
+func (r *reader) feedFrom(t *Table) {
+	series := []store.Series{store.Series(t.id)}
+	if r.feeds = r.feeds[:0]; !r.plain {
+		series = appendSeries(nil, r.view.Records, t.id)
+	}
+	for i, of := range series {
+		if i == len(r.sources) {
+			r.sources = append(r.sources, r.view.Reader())
+		}
+		if r.feeds = append(r.feeds, seriesFeed{source: r.sources[i], of: of}); !r.plain {
+			r.feeds[i].erased = erasuresOf(r.view.Records, of)
+		}
+	}
+}
+
+func (r *reader) start(span Range) (err error) {
+	for _, c := range append(r.taken, r.active...) {
+		r.release(c)
+	}
+	r.span, r.active, r.taken = span, r.active[:0], r.taken[:0]
+	for i := range r.feeds {
+		f := &r.feeds[i]
+		f.source.Begin(f.of, store.Span(span))
+		if f.next, err = f.source.Next(); err != nil {
+			return err
+		}
+	}
+	return r.advance()
+}
+
+// latest is where the last block of a table begins that reaches into a range.
+func (r *reader) latest(t *Table, span Range) (first int64, ok bool, err error) {
+	r.feedFrom(t)
+	for _, f := range r.feeds {
+		at, found, err := f.source.Latest(f.of, store.Span(span))
+		if err != nil {
+			return 0, false, err
+		}
+		if found && (!ok || at > first) {
+			first, ok = at, true
+		}
+	}
+	return first, ok, nil
+}
+
+// advance makes ahead the next block that is not erased as a whole.
+func (r *reader) advance() (err error) {
+	for r.ahead = nil; r.ahead == nil && err == nil; {
+		var f *seriesFeed
+		for i := range r.feeds {
+			if x := &r.feeds[i]; x.next != nil && (f == nil || x.next.First < f.next.First) {
+				f = x
+			}
+		}
+		if f == nil {
+			return nil
+		}
+		if erased := f.erased.within(f.next.First, f.next.Last); !erased.cover(f.next) {
+			r.ahead = r.acquire()
+			if r.ahead.Block, r.ahead.source = *f.next, f.source; erased.touch(f.next) {
+				r.ahead.erased = erased
+			}
+		}
+		f.next, err = f.source.Next()
+	}
+	return err
+}
+
+// next gives the next run, until ok is false. The run is valid until the next call.
+func (r *reader) next() (_ run, ok bool, err error) {
+	for _, c := range r.taken {
+		r.putBack(c)
+	}
+	r.taken = r.taken[:0]
+	for r.ahead != nil && (len(r.active) == 0 || r.ahead.First <= r.active[0].time()) {
+		c := r.ahead
+		if err := r.advance(); err != nil {
+			return run{}, false, err
+		}
+		if c.erased == nil && c.First >= r.span.From && c.Last < r.limit() {
+			c.at, c.end, r.taken = 0, 0, append(r.taken, c)
+			return run{block: c, hi: c.Rows, whole: true}, true, nil
+		}
+		if err := r.begin(c); err != nil {
+			return run{}, false, err
+		}
+	}
+	if len(r.active) == 0 {
+		return run{}, false, nil
+	}
+	return r.earliest(), true, nil
+}
+
+// limit is the first timestamp that a block may have which is not at hand, or the end of the range.
+func (r *reader) limit() int64 {
+	limit := r.span.To
+	if r.ahead != nil {
+		limit = min(limit, r.ahead.First)
+	}
+	if len(r.active) > 0 {
+		limit = min(limit, r.active[0].time())
+	}
+	return limit
+}
+
+// begin decodes a block and makes it active, before its first row in the range.
+func (r *reader) begin(c *cursor) error {
+	if err := r.decode(c); err != nil {
+		return err
+	}
+	if c.erased != nil {
+		r.withoutErased(c)
+	}
+	c.at, _ = slices.BinarySearch(c.rows.Timestamps, r.span.From)
+	c.end, _ = slices.BinarySearch(c.rows.Timestamps, r.span.To)
+	r.putBack(c)
+	return nil
+}
+
+// putBack makes a block active, if it has rows left.
+func (r *reader) putBack(c *cursor) {
+	if c.at < c.end {
+		heap.Push(&r.active, c)
+	} else {
+		r.release(c)
+	}
+}
+
+// earliest is the run that begins with the earliest row of the active blocks.
+func (r *reader) earliest() run {
+	newest := r.active[0]
+	for ts := newest.time(); len(r.active) > 0 && r.active[0].time() == ts; {
+		c := r.active[0]
+		heap.Pop(&r.active)
+		if r.taken = append(r.taken, c); c.version(c.at).above(newest.version(newest.at)) {
+			newest = c
+		}
+	}
+	if lo := newest.at; len(r.taken) == 1 { // it goes on until another block has a row
+		more, _ := slices.BinarySearch(newest.rows.Timestamps[lo+1:newest.end], r.limit())
+		newest.at += 1 + more
+		return run{block: newest, lo: lo, hi: newest.at}
+	}
+	row := run{block: newest, lo: newest.at, hi: newest.at + 1}
+	if !newest.stamps.complete(newest.at) {
+		c := r.scratch()
+		c.combine(newest, r.taken, absent)
+		c.Block, c.at, c.end = newest.Block, 0, 1
+		row, r.taken = run{block: c, hi: 1}, append(r.taken, c)
+	}
+	for _, c := range r.taken {
+		c.at++
+	}
+	return row
+}
+
+// byTime is a heap of cursors by their next row.
+type byTime []*cursor
+
+func (h *byTime) Len() int           { return len(*h) }
+func (h *byTime) Less(i, j int) bool { return (*h)[i].time() < (*h)[j].time() }
+func (h *byTime) Swap(i, j int)      { (*h)[i], (*h)[j] = (*h)[j], (*h)[i] }
+func (h *byTime) Push(c any)         { *h = append(*h, c.(*cursor)) }
+
+func (h *byTime) Pop() any {
+	last := (*h)[len(*h)-1]
+	*h = (*h)[:len(*h)-1]
+	return last
+}

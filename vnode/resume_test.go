@@ -1,0 +1,77 @@
+package vnode
+
+import (
+	"fmt"
+	"testing"
+)
+
+// TestCopyBrokenOffOften: each loader goes on behind the files of the one before.
+func TestCopyBrokenOffOften(t *testing.T) {
+	const index, breaks = 120, 18
+	from := openTest(t, testConfig(t.TempDir()), nil)
+	applyCuts(t, from, 1, index)
+	v, n := openTest(t, testConfig(t.TempDir()), nil), mustSnapshot(t, from)
+	for i := range breaks {
+		c := mustReceive(t, v, 1, index)
+		if i > 0 && c.After() == nil {
+			t.Fatalf("the copy begins again after break %d", i)
+		}
+		if pieces(t, n, c, 1) {
+			t.Fatalf("the copy is whole after %d pieces", i)
+		}
+		if err := c.Close(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	finish(t, n, mustReceive(t, v, 1, index))
+	if err := v.Install(index); err != nil {
+		t.Fatal(err)
+	}
+	applyCuts(t, from, index+1, index+20)
+	applyCuts(t, v, index+1, index+20)
+	if got, want := mustDigest(t, v), mustDigest(t, from); got != want {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+}
+
+// TestCopyWrittenTwice: files that were synced and not noted before the process
+// died are fetched again.
+func TestCopyWrittenTwice(t *testing.T) {
+	const index = 120
+	from := openTest(t, testConfig(t.TempDir()), nil)
+	applyCuts(t, from, 1, index)
+	v, n := openTest(t, testConfig(t.TempDir()), nil), mustSnapshot(t, from)
+	c := mustReceive(t, v, 1, index)
+	in := c.(*incoming)
+	pieces(t, n, c, 3)
+	must(t, in.sync())
+	pieces(t, n, c, 1)
+	kept := fmt.Sprintf("%x", in.kept)
+	// The files reach the disk, the note of them does not.
+	if _, err := in.load.Cut(); err != nil {
+		t.Fatal(err)
+	}
+	die(t, v, 0, func(left *Vnode) {
+		c := mustReceive(t, left, 1, index)
+		if got := fmt.Sprintf("%x", c.After()); got != kept {
+			t.Errorf("the copy goes on from %s, noted is %s", got, kept)
+		}
+		finish(t, n, c)
+		if err := left.Install(index); err != nil {
+			t.Fatal(err)
+		}
+		if got, want := mustDigest(t, left), mustDigest(t, from); got != want {
+			t.Errorf("got %+v, want %+v", got, want)
+		}
+	})
+	if err := c.Close(); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}

@@ -1,0 +1,105 @@
+package store
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"fmt"
+	"slices"
+)
+
+// A store travels as pairs of key and value, in order of their keys:
+//
+//	1                 ──▶ version
+//	2 run, number     ──▶ window, entry, data: a block of a file or of the head
+//	a letter, ...     ──▶ a record
+const (
+	dumpStart     = 1
+	dumpBlock     = 2
+	dumpVersion   = 1
+	blockKeyBytes = 1 + 4 + 4
+)
+
+// Dump is a view of all series on its way to another host. It belongs to one goroutine.
+type Dump struct {
+	view       *View
+	reader     *Reader // of the files, the oldest first
+	recent     []*run  // the heads; nil until they are packed
+	data       []byte  // memory
+	key, value []byte  // likewise
+}
+
+// Dump begins to read a view. Closing the dump closes the view.
+func (v *View) Dump() *Dump {
+	r := newReader(nil, slices.SortedFunc(slices.Values(v.files), byAge))
+	r.sequential = true
+	return &Dump{view: v, reader: r}
+}
+
+// Close may be called twice.
+func (d *Dump) Close() {
+	d.reader.Close()
+	d.view.Close()
+}
+
+// Bytes is about how much there is to read.
+func (d *Dump) Bytes() uint64 {
+	all := sizeOf(d.view.files) + d.view.bytes
+	for _, h := range d.view.heads {
+		for _, x := range h {
+			all += int64(len(x.tail))
+			for i := range x.blocks {
+				all += int64(x.blocks[i].Size)
+			}
+		}
+	}
+	return uint64(all)
+}
+
+// Walk calls do for the pairs behind a key, all if it is empty, until do fails. They are valid
+// until it returns. Every block is checked.
+func (d *Dump) Walk(ctx context.Context, after []byte, do func(key, value []byte) error) error {
+	var run, n int
+	switch {
+	case len(after) == 0:
+		if err := do([]byte{dumpStart}, []byte{dumpVersion}); err != nil {
+			return err
+		}
+	case after[0] > dumpBlock:
+		return d.view.walkFrom(append(bytes.Clone(after), 0), nil, do)
+	case len(after) == blockKeyBytes:
+		run, n = int(binary.BigEndian.Uint32(after[1:])), int(binary.BigEndian.Uint32(after[5:]))+1
+	case len(after) > 1:
+		return fmt.Errorf("%w: position %x of a copy", ErrCorrupt, after)
+	}
+	files := d.reader.files
+	for ; run < len(files); run, n = run+1, 0 {
+		if err := files[run].each(n, func(n int, b *Block) error { return d.give(run, n, files[run].window, b, do) }); err != nil {
+			return err
+		}
+	}
+	if s := d.view.store; d.recent == nil {
+		var err error
+		if d.recent, err = s.packHeads(d.view.heads, d.view.Records, newPacer(ctx, s.cfg.Disk.tight.Load)); err != nil {
+			return err
+		}
+	}
+	for ; run-len(files) < len(d.recent); run, n = run+1, 0 {
+		for r := d.recent[run-len(files)]; n < len(r.blocks); n++ {
+			if err := d.give(run, n, r.window, r.blocks[n], do); err != nil {
+				return err
+			}
+		}
+	}
+	return d.view.Walk(nil, do)
+}
+
+func (d *Dump) give(run, n int, window Span, b *Block, do func(key, value []byte) error) error {
+	if err := d.reader.Load(b, &d.data); err != nil {
+		return err
+	}
+	d.key = binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(append(d.key[:0], dumpBlock), uint32(run)), uint32(n))
+	d.value = binary.AppendVarint(binary.AppendVarint(d.value[:0], window.From), window.To)
+	d.value = append(b.appendEntry(d.value, base{}), b.Data...)
+	return do(d.key, d.value)
+}

@@ -1,0 +1,194 @@
+package store
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+)
+
+// generation is a head that takes no more blocks, with the records of its last entry.
+type generation struct {
+	index   id.Index
+	garbage id.Index // as in pending
+	head    head
+	records Records
+	weight  int64
+	number  uint64 // of the file of the records
+}
+
+const (
+	// flushEvery bounds for how long rows are in the log alone.
+	flushEvery = 10 * time.Minute
+	// litterEvery is that for a head that has made garbage, which stays until it is flushed.
+	litterEvery = 2 * time.Second
+	// backlog is how many times its measure a head may weigh while the one before is flushed.
+	backlog = 2
+)
+
+// flushIsDue reports whether there is a reason to flush now.
+func (s *Store) flushIsDue() bool {
+	s.Lock()
+	defer s.Unlock()
+	p, d := &s.pending, s.cfg.Disk
+	switch age := time.Since(p.since); {
+	case s.frozen != nil: // the last try has failed
+		return true
+	case p.weight == 0:
+		return false
+	case age >= flushEvery, d.tight.Load(), d.clock.Load()-p.clock >= d.flushBytes():
+		return true
+	case age >= litterEvery:
+		return p.garbage > s.saved.index || slices.ContainsFunc(s.files, func(f *file) bool { return f.last < p.oldest })
+	}
+	return false
+}
+
+func (s *Store) flushIfDue(ctx context.Context) error {
+	if !s.flushIsDue() {
+		return nil
+	}
+	d := s.cfg.Disk
+	began := d.clock.Load()
+	return s.flush(newPacer(ctx, func() bool { return d.tight.Load() || d.clock.Load()-began > d.flushBytes()/2 }))
+}
+
+// Flush makes everything durable that was committed, without a rest.
+func (s *Store) Flush(ctx context.Context) error {
+	p := newPacer(ctx, always)
+	if err := s.flush(p); err != nil { // what an earlier one has left, if anything
+		return err
+	}
+	return s.flush(p)
+}
+
+// Throttle waits for the flush under way if the head has grown too much meanwhile. While flushes
+// fail it does not wait: the statement that frees room must get through.
+func (s *Store) Throttle() {
+	s.Lock()
+	behind := s.failed == nil && s.pending.weight >= backlog*s.cfg.Disk.flushBytes()
+	s.Unlock()
+	if behind {
+		s.flushing <- struct{}{}
+		<-s.flushing
+	}
+}
+
+// flush writes one generation.
+func (s *Store) flush(p *pacer) error {
+	s.flushing <- struct{}{}
+	defer func() { <-s.flushing }()
+	g := s.freeze()
+	if g == nil {
+		return nil
+	}
+	err := s.save(g, p)
+	if err != nil {
+		err = fmt.Errorf("flush up to entry %d: %w", g.index, err)
+	} else {
+		s.cfg.Disk.heads.Add(-g.weight)
+		s.mergeDue.Ring()
+	}
+	if p.ctx.Err() == nil {
+		s.Lock()
+		s.failed = err
+		s.Unlock()
+	}
+	return err
+}
+
+// freeze is the generation to be written; nil if there is none. A new head takes rows at once.
+func (s *Store) freeze() *generation {
+	s.Lock()
+	defer s.Unlock()
+	if p := &s.pending; s.frozen == nil && p.weight > 0 && !p.open {
+		s.frozen = &generation{index: p.index, garbage: p.garbage, head: s.head, records: s.records.clone(), weight: p.weight}
+		s.head, p.weight = head{}, 0
+	}
+	return s.frozen
+}
+
+// overhead is the room that a flush or a merge takes beside blocks and records: the manifest, and
+// what a file system rounds up.
+const overhead = 256 << 10
+
+func (s *Store) save(g *generation, p *pacer) error {
+	runs, err := s.packHeads([]head{g.head}, g.records, p)
+	if err != nil {
+		return err
+	}
+	need := g.records.bytes + overhead
+	for _, r := range runs {
+		need += r.bytes
+	}
+	release, err := s.cfg.Disk.reserve(need, 0)
+	if err != nil {
+		return err
+	}
+	defer release()
+	w := s.newWriter(fileInfo{swept: g.index})
+	for _, r := range runs {
+		if err := r.write(w, p); err != nil {
+			return errors.Join(err, w.discard())
+		}
+	}
+	g.number = s.number.Add(1)
+	path := numbered(s.cfg.Dir, g.number, recordsSuffix)
+	if err := g.records.write(path, p); err != nil {
+		return errors.Join(err, w.discard())
+	}
+	s.cfg.Disk.written.Add(g.records.bytes)
+	if err = s.replace(nil, w, g); err != nil && !errors.Is(err, errInDoubt) {
+		s.bury(path)
+	}
+	return err
+}
+
+// run is what becomes one file: blocks of one window, in order.
+type run struct {
+	window Span
+	blocks []*Block
+	bytes  int64 // with their index
+}
+
+func (r *run) write(w *writer, p *pacer) error {
+	w.like.window = r.window
+	for _, b := range r.blocks {
+		if err := cmp.Or(w.add(b), p.step()); err != nil {
+			return err
+		}
+	}
+	return w.cut()
+}
+
+// packHeads makes long blocks of the rows of some heads, and sorts them into windows.
+func (s *Store) packHeads(heads []head, records Records, p *pacer) ([]*run, error) {
+	catalog, err := s.cfg.Catalog(records)
+	if err != nil {
+		return nil, err
+	}
+	var series []Series
+	for _, h := range heads {
+		series = slices.AppendSeq(series, maps.Keys(h))
+	}
+	slices.Sort(series)
+	var blocks []*Block
+	r := newReader(heads, nil)
+	for _, of := range slices.Compact(series) {
+		err := catalog.Pack(r, of, func(b *Block) error {
+			own := b.clone()
+			blocks = append(blocks, &own)
+			return p.step()
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	_, width := catalog.Kept()
+	return intoWindows(blocks, width), nil
+}

@@ -1,0 +1,111 @@
+package store
+
+import (
+	"bytes"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
+)
+
+// head is the blocks that no file has yet.
+type head map[Series]*recent
+
+// recent is those of one series. A copy of it is a snapshot: both slices are only appended
+// to, unless nobody has a copy.
+type recent struct {
+	blocks []Block
+	tail   []byte // short blocks as they came, each its entry and its data
+	base   base   // of these entries
+	due    int32  // rows until the tail is packed
+	shared bool   // a view has the tail
+}
+
+const (
+	// tailRows is after how many rows a tail is packed. A reader decodes so many short
+	// blocks of a table at most, in some 30 us.
+	tailRows = 256
+	// What blocks weigh beside their bytes in the log: each its entry, and one that lies over
+	// others its rows, as a reader holds them all decoded.
+	blockWeight   = 16
+	overlapWeight = 32
+	// overlapLook is with how many blocks a new one is compared.
+	overlapLook = 16
+)
+
+// firstTail is after how many rows a series packs its tail first. Tables that are written
+// alike, as a plant's are, would all be due in one entry otherwise.
+func firstTail(of Series) int32 {
+	const golden = 0x9e3779b97f4a7c15 // 2^64 by the golden ratio: neighbours come far apart
+	return tailRows/4 + int32(uint64(of)*golden>>32%tailRows)
+}
+
+// Add stores a copy of a block. Now and then it has pack join the short ones of the series.
+// The caller holds the lock.
+func (s *Store) Add(b *Block, pack Packer) error {
+	s.pending.open = true
+	s.pending.extra += blockWeight
+	x := s.head[b.Series]
+	if x == nil {
+		x = &recent{due: firstTail(b.Series)}
+		s.head[b.Series] = x
+	}
+	if b.Rows >= tailRows/4 || b.Long() {
+		s.pending.extra += x.add(b)
+		return nil
+	}
+	if len(x.tail) == 0 {
+		x.base = b.base()
+	}
+	x.tail = append(b.appendEntry(x.tail, x.base), b.Data...)
+	if x.due -= int32(b.Rows); x.due > 0 {
+		return nil
+	}
+	return s.packTail(b.Series, x, pack)
+}
+
+func (s *Store) packTail(of Series, x *recent, pack Packer) error {
+	s.tails.heads = append(s.tails.heads[:0], head{of: {tail: x.tail, base: x.base}})
+	err := pack(&s.tails, of, func(b *Block) error {
+		s.pending.extra += x.add(b)
+		return nil
+	})
+	if x.tail, x.due = x.tail[:0], tailRows; x.shared {
+		x.tail, x.shared = make([]byte, 0, cap(x.tail)), false
+	}
+	return err
+}
+
+// add keeps a copy of a block as it is, and returns what it weighs for lying over others.
+func (x *recent) add(b *Block) (weight int64) {
+	for i := max(0, len(x.blocks)-overlapLook); i < len(x.blocks); i++ {
+		if o := &x.blocks[i]; o.First <= b.Last && b.First <= o.Last {
+			weight = overlapWeight * int64(b.Rows)
+		}
+	}
+	x.blocks = append(x.blocks, b.clone())
+	return weight
+}
+
+func (b *Block) clone() Block {
+	own := *b
+	own.Data, own.in = bytes.Clone(b.Data), nil
+	return own
+}
+
+// appendBlocks appends those that have rows in a span, in no order.
+func (x *recent) appendBlocks(list []Block, span Span) []Block {
+	for i := range x.blocks {
+		if b := &x.blocks[i]; span.meets(b.First, b.Last) {
+			list = append(list, *b)
+		}
+	}
+	for r := unpack.From(x.tail); len(r.Rest()) > 0; {
+		list = slices.Grow(list, 1)
+		b := &list[:len(list)+1][len(list)]
+		b.readEntry(&r, x.base) // Add wrote it
+		if b.Data = r.Bytes(uint64(b.Size)); span.meets(b.First, b.Last) {
+			list = list[:len(list)+1]
+		}
+	}
+	return list
+}

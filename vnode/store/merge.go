@@ -1,0 +1,172 @@
+package store
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+)
+
+// survey is what is known of the garbage in files.
+type survey struct {
+	garbage map[*file]int64 // bytes; nil: nobody has looked
+	index   id.Index        // as of this entry
+	tight   bool            // the disk was so
+	ended   time.Time
+	took    time.Duration
+	idle    *generation // with it nothing was left to do
+}
+
+const (
+	// surveyEvery is how often files are looked through for rows that have grown old, and
+	// tightSurveyEvery that on a tight disk.
+	surveyEvery      = time.Hour
+	tightSurveyEvery = 10 * time.Second
+	// surveyRests is how many times as long as a survey took there is no other: it reads every
+	// index, a thousandth of the store or more.
+	surveyRests = 10
+	// mergeSpare is what a merge that frees nothing leaves free beside twice Disk.Needed: a
+	// segment of the log.
+	mergeSpare = 64 << 20
+)
+
+// Compact removes files that are too old, sweeps and merges, until nothing is worth it. Run calls
+// it. One store of a host works at a time.
+func (s *Store) Compact(ctx context.Context) error {
+	d := s.cfg.Disk
+	for more := true; more; {
+		select {
+		case d.merging <- struct{}{}:
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+		var err error
+		more, err = s.compactOnce(newPacer(ctx, d.tight.Load))
+		err = errors.Join(err, s.removeDead(ctx)) // the next step may need the room
+		<-d.merging
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// compactOnce takes the most urgent step, if there is one. Nobody else takes files away.
+func (s *Store) compactOnce(p *pacer) (did bool, err error) {
+	s.Lock()
+	files, saved := s.files, s.saved
+	s.Unlock()
+	d, tight := s.cfg.Disk, s.cfg.Disk.tight.Load()
+	look := s.survey.isDue(saved, tight)
+	if len(files) == 0 || s.survey.idle == saved && !look {
+		return false, nil
+	}
+	s.survey.idle = nil
+	catalog, err := s.cfg.Catalog(saved.records)
+	if err != nil {
+		return false, err
+	}
+	oldest, _ := catalog.Kept()
+	if gone := slices.DeleteFunc(slices.Clone(files), func(f *file) bool { return f.last >= oldest }); len(gone) > 0 {
+		return true, s.replace(gone, &writer{}, nil)
+	}
+	if look {
+		if err := s.survey.take(files, catalog, saved.index, tight, p); err != nil {
+			return false, fmt.Errorf("look for garbage: %w", err)
+		}
+	}
+	var need, spare int64
+	if f := s.survey.dirtiest(files, tight); f != nil {
+		files, need = []*file{f}, f.size-s.survey.garbage[f]
+	} else if files = chooseMerge(files, d.fileBytes(), s.number.Load()); files == nil {
+		s.survey.idle = saved
+		return false, nil
+	} else if need = sizeOf(files); need > mergeMost*smallFile { // a tight disk makes many small files
+		spare = 2*int64(d.Needed()) + mergeSpare
+	}
+	release, err := d.reserve(need+overhead, spare)
+	if err != nil && spare > 0 {
+		return false, nil // it can wait
+	} else if err != nil {
+		return false, err
+	}
+	defer release()
+	return true, s.merge(files, catalog, saved.index, p)
+}
+
+// merge writes the rows that exist of some files of one window again, the oldest file first.
+func (s *Store) merge(files []*file, catalog Catalog, index id.Index, p *pacer) error {
+	w := s.newWriter(fileInfo{window: files[0].window, born: files[0].born, swept: index})
+	w.limit = math.MaxInt64 // fewer files, or merges would never end
+	r := newReader(nil, slices.SortedFunc(slices.Values(files), byFirst))
+	defer r.Close()
+	r.sequential = true
+	of, err := r.after(0)
+	for err == nil && of != 0 {
+		if err = catalog.Pack(r, of, func(b *Block) error { return cmp.Or(w.add(b), p.step()) }); err == nil {
+			of, err = r.after(of)
+		}
+	}
+	if err == nil {
+		err = w.cut()
+	}
+	if err != nil {
+		return fmt.Errorf("merge %d files: %w", len(files), errors.Join(err, w.discard()))
+	}
+	return s.replace(files, w, nil)
+}
+
+func (v *survey) isDue(saved *generation, tight bool) bool {
+	switch rested := time.Since(v.ended); {
+	case v.garbage == nil, tight && !v.tight:
+		return true
+	case saved.garbage > v.index:
+		return tight || v.took < time.Second/surveyRests || rested >= surveyRests*v.took
+	default:
+		return saved.index > v.index && (rested >= surveyEvery || tight && rested >= tightSurveyEvery)
+	}
+}
+
+// take looks through the indexes of all files.
+func (v *survey) take(files []*file, catalog Catalog, index id.Index, tight bool, p *pacer) error {
+	found, began := map[*file]int64{}, time.Now()
+	oldest, width := catalog.Kept()
+	r := newReader(nil, files)
+	defer r.Close()
+	for i, f := range files {
+		expired := Span{From: math.MinInt64, To: oldest}
+		if f.last-2*width < oldest && !tight { // it will soon go as a whole
+			expired.To = math.MinInt64
+		}
+		var all, dead float64
+		err := r.files[i].each(0, func(_ int, b *Block) error {
+			erased, err := catalog.Garbage(b, f.swept)
+			all, dead = all+float64(b.Size), dead+float64(max(erased, b.Share(expired)))
+			return cmp.Or(err, p.step())
+		})
+		if err != nil && !errors.Is(err, ErrDamaged) { // the file is marked, and the others have their turn
+			return err
+		}
+		if err == nil && dead > 0 {
+			found[f] = int64(float64(f.size) * (dead / all))
+		}
+	}
+	*v = survey{garbage: found, index: index, tight: tight, ended: time.Now(), took: time.Since(began)}
+	return nil
+}
+
+// dirtiest is the file that frees most for what has to be written; nil if none is worth it.
+func (v *survey) dirtiest(files []*file, tight bool) (best *file) {
+	share := func(f *file) float64 { return float64(v.garbage[f]) / float64(f.size) }
+	for _, f := range files {
+		if worthSweeping(f.size, v.garbage[f], tight) && !f.damaged.Load() && (best == nil || share(f) > share(best)) {
+			best = f
+		}
+	}
+	return best
+}

@@ -1,0 +1,240 @@
+package store
+
+import (
+	"cmp"
+	"math"
+	"os"
+	"slices"
+)
+
+// View is a store as of one entry. Any number of goroutines may read it. Its files stay on the
+// disk until it is closed.
+type View struct {
+	Records
+	store *Store
+	heads []head
+	files []*file // in order of their first timestamp
+}
+
+// View opens a view of some series, or of all if there is no list, in a span. The caller holds
+// the lock.
+func (s *Store) View(series []Series, span Span) *View {
+	v := &View{Records: s.records.clone(), store: s}
+	n := len(s.head)
+	if series != nil {
+		n = min(n, len(series))
+	}
+	seen, copies := make(head, n), make([]recent, 0, n)
+	see := func(of Series, x *recent) {
+		x.shared, copies = true, append(copies, *x)
+		seen[of] = &copies[len(copies)-1]
+	}
+	if series == nil {
+		for of, x := range s.head {
+			see(of, x)
+		}
+	}
+	for _, of := range series {
+		if x := s.head[of]; x != nil {
+			see(of, x)
+		}
+	}
+	if v.heads = []head{seen}; s.frozen != nil {
+		v.heads = append(v.heads, s.frozen.head)
+	}
+	for _, f := range s.files {
+		if span.meets(f.first, f.last) {
+			f.users.Add(1)
+			v.files = append(v.files, f)
+		}
+	}
+	return v
+}
+
+// Close ends a view whose readers are closed. It may be called twice.
+func (v *View) Close() {
+	v.store.release(v.files)
+	v.files = nil
+}
+
+// Reader gives the blocks of one series after the other, in order of their first timestamp.
+// Its memory does not grow with their number. It belongs to one goroutine.
+type Reader struct {
+	heads      []head
+	files      []fileCursor
+	opened     []*fileCursor
+	sequential bool   // most blocks are wanted
+	page       []byte // memory
+
+	of     Series
+	span   Span
+	recent []Block       // of the heads
+	given  int           // of these
+	begun  int           // of files
+	active []*fileCursor // begun, and not at their end
+}
+
+// Reader makes a reader, which the caller closes.
+func (v *View) Reader() *Reader { return newReader(v.heads, v.files) }
+
+func newReader(heads []head, files []*file) *Reader {
+	r := &Reader{heads: heads, files: make([]fileCursor, len(files))}
+	for i, f := range files {
+		r.files[i] = fileCursor{file: f, reader: r}
+	}
+	return r
+}
+
+// maxOpen bounds the descriptors of one reader. Nobody else keeps a file open.
+const maxOpen = mergeMost
+
+func (r *Reader) open(c *fileCursor) (*os.File, error) {
+	if len(r.opened) == maxOpen {
+		r.opened[0].release()
+		r.opened = slices.Delete(r.opened, 0, 1)
+	}
+	fd, err := os.Open(c.path)
+	if err == nil {
+		r.opened = append(r.opened, c)
+	}
+	return fd, err
+}
+
+// Close closes the files that the reader has opened.
+func (r *Reader) Close() {
+	for _, c := range r.opened {
+		c.release()
+	}
+	r.opened = nil
+}
+
+// Begin stands before the blocks of a series that have rows in a span.
+func (r *Reader) Begin(of Series, span Span) {
+	r.of, r.span, r.recent, r.given, r.begun, r.active = of, span, r.recent[:0], 0, 0, r.active[:0]
+	for _, h := range slices.Backward(r.heads) { // the older first: most come in order
+		if x := h[of]; x != nil {
+			r.recent = x.appendBlocks(r.recent, span)
+		}
+	}
+	for i := 1; i < len(r.recent); i++ {
+		if r.recent[i].First < r.recent[i-1].First {
+			slices.SortFunc(r.recent, func(a, b Block) int { return cmp.Compare(a.First, b.First) })
+			break
+		}
+	}
+}
+
+// Next is the next block, nil if there is none. It is valid until the next call; a copy of it
+// for as long as the reader.
+func (r *Reader) Next() (next *Block, err error) {
+	if r.given < len(r.recent) {
+		next = &r.recent[r.given]
+	}
+	var from *fileCursor
+	for i := 0; ; {
+		if i == len(r.active) {
+			if err := r.beginFile(next); err != nil {
+				return nil, err
+			}
+			if i == len(r.active) {
+				break
+			}
+		}
+		b, err := r.active[i].peek(r.of, r.span)
+		switch {
+		case err != nil:
+			return nil, err
+		case b == nil:
+			r.active = slices.Delete(r.active, i, i+1)
+			continue
+		case next == nil || b.First < next.First:
+			next, from = b, r.active[i]
+		}
+		i++
+	}
+	if from != nil {
+		from.next++
+	} else if next != nil {
+		r.given++
+	}
+	return next, nil
+}
+
+// beginFile makes one more file active, if there is one that may have a block before next.
+func (r *Reader) beginFile(next *Block) error {
+	for r.begun < len(r.files) && (next == nil || r.files[r.begun].first < next.First) {
+		c := &r.files[r.begun]
+		if r.begun++; r.span.meets(c.first, c.last) {
+			r.active = append(r.active, c)
+			return c.seek(r.of)
+		}
+	}
+	return nil
+}
+
+// Load gives a block of this reader its Data, in *memory if it has to be read. The error is a
+// *DamageError if the disk has lost it.
+func (r *Reader) Load(b *Block, memory *[]byte) (err error) {
+	if b.Data == nil {
+		*memory, err = b.in.read(b.part(), *memory)
+		b.Data = *memory
+	}
+	return err
+}
+
+// Latest is where the last block of a series begins that has rows in a span. Next needs a Begin
+// after it.
+func (r *Reader) Latest(of Series, span Span) (first int64, ok bool, err error) {
+	first = math.MinInt64
+	if r.Begin(of, span); len(r.recent) > 0 {
+		first, ok = r.recent[len(r.recent)-1].First, true
+	}
+	for i := len(r.files) - 1; i >= 0; i-- {
+		if c := &r.files[i]; c.last >= first && span.meets(c.first, c.last) {
+			b, err := c.latest(of, span)
+			if err != nil {
+				return 0, false, err
+			}
+			if b != nil {
+				first, ok = max(first, b.First), true
+			}
+		}
+	}
+	return first, ok, nil
+}
+
+// after is the first series behind one that the files have; zero if there is none.
+func (r *Reader) after(of Series) (next Series, err error) {
+	for i := range r.files {
+		x, err := r.files[i].after(of)
+		if err != nil {
+			return 0, err
+		}
+		if x != 0 && (next == 0 || x < next) {
+			next = x
+		}
+	}
+	return next, nil
+}
+
+// Check reads every block of the view's files. After each, rest is called with its bytes.
+func (v *View) Check(rest func(bytes int) error) error { return check(v.files, rest) }
+
+func check(files []*file, rest func(bytes int) error) error {
+	r := newReader(nil, files)
+	defer r.Close()
+	r.sequential = true
+	var memory []byte
+	for i := range r.files {
+		err := r.files[i].each(0, func(_ int, b *Block) error {
+			if err := r.Load(b, &memory); err != nil {
+				return err
+			}
+			return rest(b.Size)
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}

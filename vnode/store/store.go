@@ -1,0 +1,228 @@
+package store
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"math"
+	"os"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/checkfile"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
+)
+
+// Config says what a store is. All of it is needed.
+type Config struct {
+	Dir     string // it exists; files of other kinds in it are left alone
+	Disk    *Disk
+	Catalog func(Records) (Catalog, error)
+	Log     *slog.Logger
+}
+
+// Store is the blocks and records of one replica. Whoever applies the log holds its lock from the
+// first change of a batch to Commit, so a view and a flush see entries wholly or not at all.
+//
+// Lock order: flushing or Disk.merging, naming, the lock, dead. Locks are never held over I/O.
+type Store struct {
+	sync.Mutex
+	contents // guarded by the lock
+
+	cfg      Config
+	number   atomic.Uint64 // of the last file that was begun
+	flushing chan struct{} // holds a token during a flush
+	naming   chan struct{} // and while the manifest is replaced
+	flushDue loop.Bell
+	mergeDue loop.Bell
+	survey   survey // owned by who has the turn to merge
+	dead     struct {
+		sync.Mutex
+		paths []string // that nobody needs any more
+	}
+}
+
+type contents struct {
+	records Records
+	head    head
+	pending pending
+	frozen  *generation // on its way to the disk; nil: none is
+	saved   *generation // what the manifest names
+	files   []*file     // likewise, in order of their first timestamp; replaced, never changed
+	failed  error       // of the last flush
+	tails   Reader      // memory
+}
+
+// pending describes what was applied since the head began.
+type pending struct {
+	index   id.Index
+	oldest  int64    // timestamp that is kept
+	garbage id.Index // the last entry that made some
+	weight  int64    // zero: there is nothing to flush
+	clock   int64    // of the disk, when it began
+	since   time.Time
+	records int64 // bytes that the disk knows of
+
+	// Since the last Commit:
+	open     bool // something was changed
+	littered bool
+	extra    int64 // weight
+}
+
+// Open opens the store in a directory, or begins one. It writes nothing, and reads no rows.
+func Open(cfg Config) (*Store, error) {
+	s := &Store{
+		cfg: cfg, flushing: make(chan struct{}, 1), naming: make(chan struct{}, 1),
+		flushDue: loop.NewBell(), mergeDue: loop.NewBell(), contents: contents{records: newRecords(), head: head{}},
+	}
+	m, err := readManifest(cfg.Dir)
+	if err == nil && m.records != 0 {
+		s.records, err = readRecords(numbered(cfg.Dir, m.records, recordsSuffix))
+		err = errors.Join(err, checkfile.SyncDir(cfg.Dir)) // who wrote the manifest may have died before
+	}
+	var highest uint64
+	if err == nil {
+		s.dead.paths, highest, err = m.orphans(cfg.Dir)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("open store: %w", err) // it names a file there
+	}
+	s.number.Store(highest)
+	s.files, s.pending = m.open(cfg.Dir), pending{index: m.index, oldest: math.MinInt64, records: s.records.bytes}
+	s.saved = &generation{index: m.index, records: s.records.clone(), number: m.records}
+	cfg.Disk.records.Add(s.records.bytes)
+	return s, nil
+}
+
+// Litter says that the batch at hand drops or erases rows: their room is freed soon. The caller
+// holds the lock.
+func (s *Store) Litter() { s.pending.littered = true }
+
+// Commit ends a batch: the store holds the entries up to index. weight is what they cost to keep
+// in the log and to replay, in bytes; oldest is the smallest timestamp that is kept. Changes
+// without a Commit are never flushed. The caller holds the lock.
+func (s *Store) Commit(index id.Index, weight, oldest int64) {
+	p, d := &s.pending, s.cfg.Disk
+	if p.weight == 0 {
+		p.clock, p.since = d.clock.Load(), time.Now()
+	}
+	if p.littered {
+		p.garbage = index
+	}
+	weight += p.extra
+	d.heads.Add(weight)
+	d.records.Add(s.records.bytes - p.records)
+	p.index, p.oldest, p.weight, p.records = index, oldest, p.weight+weight, s.records.bytes
+	p.open, p.littered, p.extra = false, false, 0
+	if d.clock.Add(weight)-p.clock >= d.flushBytes() && s.failed == nil {
+		s.flushDue.Ring()
+	}
+}
+
+// Durable is the index up to which the store needs no log. The error says why it can't get
+// further, unless that is a shortage.
+func (s *Store) Durable() (id.Index, error) {
+	s.Lock()
+	defer s.Unlock()
+	if IsShortage(s.failed) {
+		return s.saved.index, nil
+	}
+	return s.saved.index, s.failed
+}
+
+// Size is how many bytes the files take, and about how many the head will.
+func (s *Store) Size() uint64 {
+	s.Lock()
+	defer s.Unlock()
+	return uint64(sizeOf(s.files) + s.unflushedLocked())
+}
+
+func (s *Store) unflushedLocked() int64 {
+	if s.frozen != nil {
+		return s.frozen.weight + s.pending.weight
+	}
+	return s.pending.weight
+}
+
+// Run flushes, merges, sweeps and removes files until ctx ends.
+func (s *Store) Run(ctx context.Context) {
+	var both sync.WaitGroup
+	both.Go(func() { s.repeat(ctx, "flush", s.flushDue, s.flushIfDue) })
+	both.Go(func() { s.repeat(ctx, "merge", s.mergeDue, s.Compact) })
+	both.Wait()
+}
+
+// repeat works every second, and when a bell rings. After a failure the data is safe.
+func (s *Store) repeat(ctx context.Context, name string, bell loop.Bell, work func(context.Context) error) {
+	ticker := time.NewTicker(time.Second)
+	defer ticker.Stop()
+	for failing := false; ; {
+		err := errors.Join(s.removeDead(ctx), work(ctx))
+		switch {
+		case ctx.Err() != nil:
+			return
+		case err != nil && !failing:
+			s.cfg.Log.Warn("background work fails", "work", name, "err", err)
+		case err == nil && failing:
+			s.cfg.Log.Info("background work goes on", "work", name)
+		}
+		failing = err != nil
+		select {
+		case <-ctx.Done():
+			return
+		case <-ticker.C:
+		case <-bell:
+		}
+	}
+}
+
+// Close gives up what was not flushed. Nothing else runs any more.
+func (s *Store) Close() {
+	s.Lock()
+	defer s.Unlock()
+	s.cfg.Disk.heads.Add(-s.unflushedLocked())
+	s.cfg.Disk.records.Add(-s.pending.records)
+	s.head, s.frozen, s.pending = nil, nil, pending{}
+}
+
+func (s *Store) newWriter(like fileInfo) *writer {
+	return &writer{dir: s.cfg.Dir, like: like, limit: s.cfg.Disk.fileBytes(), number: func() uint64 { return s.number.Add(1) }}
+}
+
+// release ends one use of each of some files.
+func (s *Store) release(files []*file) {
+	for _, f := range files {
+		if f.users.Add(-1) == 0 {
+			s.bury(f.path)
+		}
+	}
+}
+
+// bury has a file removed in the background.
+func (s *Store) bury(path string) {
+	s.dead.Lock()
+	defer s.dead.Unlock()
+	s.dead.paths = append(s.dead.paths, path)
+}
+
+// removeDead removes what was buried. What it does not get to goes after the next start.
+func (s *Store) removeDead(ctx context.Context) (failed error) {
+	s.dead.Lock()
+	paths := s.dead.paths
+	s.dead.paths = nil
+	s.dead.Unlock()
+	p := newPacer(ctx, s.cfg.Disk.tight.Load)
+	for _, path := range paths {
+		if err := os.Remove(path); !errors.Is(err, fs.ErrNotExist) {
+			failed = errors.Join(failed, err)
+		}
+		if err := p.step(); err != nil {
+			return err
+		}
+	}
+	return failed
+}

@@ -1,0 +1,189 @@
+package vnode
+
+import (
+	"encoding/binary"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
+)
+
+// version is which write a value comes from. Of two values of one table, timestamp and column
+// the one with the larger version exists. So a row is the same in whatever order its parts
+// arrive, and however they were merged.
+type version struct {
+	stamp  hlc.Stamp
+	origin id.Cluster
+}
+
+// absent is the version of a value that was never written. It reads as NULL, and hides nothing.
+var absent version
+
+func (v version) above(o version) bool {
+	return v.stamp > o.stamp || v.stamp == o.stamp && v.origin > o.origin
+}
+
+// versionOf is the newest version of a block: that of all its rows, unless they carry their own.
+func versionOf(b *store.Block) version { return version{b.Stamp, b.Origin} }
+
+// rowStamps is the versions of some rows. That of a row is that of its newest write.
+type rowStamps struct {
+	all     version // of every row, if there are no stamps
+	stamps  []int64 // hlc.Stamp
+	origins []int64 // id.Cluster
+	// cells has for each column the version of each value, or nothing if that is the row's
+	// everywhere. It is empty if all columns are so.
+	cells [][]version
+}
+
+func (s *rowStamps) reset() {
+	s.stamps, s.origins, s.cells = s.stamps[:0], s.origins[:0], s.cells[:0]
+}
+
+// at is the version of a row.
+func (s *rowStamps) at(row int) version {
+	if len(s.stamps) == 0 {
+		return s.all
+	}
+	return version{stamp: hlc.Stamp(s.stamps[row]), origin: id.Cluster(s.origins[row])}
+}
+
+// column is the versions of the values of a column, unless they are those of their rows.
+func (s *rowStamps) column(j int) []version {
+	if j < len(s.cells) {
+		return s.cells[j]
+	}
+	return nil
+}
+
+// cell is the version of a value.
+func (s *rowStamps) cell(j, row int) version {
+	if own := s.column(j); len(own) > 0 {
+		return own[row]
+	}
+	return s.at(row)
+}
+
+// complete reports whether a row was last written as a whole.
+func (s *rowStamps) complete(row int) bool {
+	for _, own := range s.cells {
+		if len(own) > 0 && own[row] != s.at(row) {
+			return false
+		}
+	}
+	return true
+}
+
+// own gives the values of a column versions of their own, for so many rows. Those that had none
+// get that of their row.
+func (s *rowStamps) own(j, rows int) []version {
+	for len(s.cells) <= j {
+		s.cells = slices.Grow(s.cells, 1)[:len(s.cells)+1]
+		s.cells[len(s.cells)-1] = s.cells[len(s.cells)-1][:0] // its memory is used again
+	}
+	for row := len(s.cells[j]); row < rows; row++ {
+		s.cells[j] = append(s.cells[j], s.at(row))
+	}
+	return s.cells[j]
+}
+
+// add appends a row that was written as a whole.
+func (s *rowStamps) add(v version) {
+	s.stamps, s.origins = append(s.stamps, int64(v.stamp)), append(s.origins, int64(v.origin))
+	for j, own := range s.cells {
+		if len(own) > 0 {
+			s.cells[j] = append(own, v)
+		}
+	}
+}
+
+// append appends rows [lo, hi) of src.
+func (s *rowStamps) append(src *rowStamps, lo, hi int) {
+	at := len(s.stamps)
+	for row := lo; row < hi; row++ {
+		s.add(src.at(row))
+	}
+	for j, own := range src.cells {
+		if len(own) > 0 {
+			copy(s.own(j, len(s.stamps))[at:], own[lo:hi])
+		}
+	}
+}
+
+// slice is rows [lo, hi) of rows with stamps, in the shortest form. Its all is their newest
+// version, and no value has a stamp below oldest.
+func (s *rowStamps) slice(lo, hi int) (part rowStamps, oldest hlc.Stamp) {
+	part.all, oldest = s.at(lo), s.at(lo).stamp
+	for row := lo + 1; row < hi; row++ {
+		if v := s.at(row); v != part.all {
+			part.stamps, part.origins, oldest = s.stamps[lo:hi], s.origins[lo:hi], min(oldest, v.stamp)
+			if v.above(part.all) {
+				part.all = v
+			}
+		}
+	}
+	for j, own := range s.cells {
+		for row := lo; row < min(hi, len(own)); row++ {
+			if own[row] == s.at(row) {
+				continue
+			}
+			if part.cells == nil {
+				part.cells = make([][]version, len(s.cells))
+			}
+			if part.cells[j] = own[lo:hi]; own[row] != absent {
+				oldest = min(oldest, own[row].stamp)
+			}
+		}
+	}
+	return part, oldest
+}
+
+// appendOlder appends, for a hash, the column and version of each value that is older than its row.
+// Each begins with a one, as nothing else in the digest of a day does.
+func (s *rowStamps) appendOlder(dst []byte, row int) []byte {
+	for j, own := range s.cells {
+		if len(own) > 0 && own[row] != absent && own[row] != s.at(row) {
+			dst = binary.AppendUvarint(append(dst, 1), uint64(j))
+			dst = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(dst, uint64(own[row].stamp)), uint64(own[row].origin))
+		}
+	}
+	return dst
+}
+
+// appendCells appends the versions of the values of a column, each as it differs from that of its
+// row: docs/format/block.md.
+func (e *encoder) appendCells(dst []byte, s *rowStamps, j int) []byte {
+	own := s.column(j)
+	e.ints = resize(e.ints, 3*len(own))
+	clear(e.ints)
+	ages, counts, origins := thirds(e.ints)
+	for row, v := range own {
+		if of := s.at(row); v != absent {
+			ages[row] = 1 + int64(of.stamp>>stampShift-v.stamp>>stampShift)
+			counts[row] = int64((v.stamp ^ of.stamp) & (1<<stampShift - 1))
+			origins[row] = int64(v.origin ^ of.origin)
+		}
+	}
+	return appendInts(appendInts(appendInts(dst, ages), counts), origins)
+}
+
+// cells reads what appendCells wrote. own has the versions of the rows, and gets those of the values.
+func (b *blockDecoder) cells(d *decoder, own []version) {
+	b.ints = resize(b.ints, 3*len(own))
+	ages, counts, origins := thirds(b.ints)
+	d.ints(ages)
+	d.ints(counts)
+	d.ints(origins)
+	for row, of := range own {
+		if own[row] = absent; ages[row] != 0 {
+			stamp := of.stamp - hlc.Stamp(ages[row]-1)<<stampShift
+			own[row] = version{stamp ^ hlc.Stamp(counts[row]), of.origin ^ id.Cluster(origins[row])}
+		}
+	}
+}
+
+func thirds(s []int64) (a, b, c []int64) {
+	n := len(s) / 3
+	return s[:n], s[n : 2*n], s[2*n:]
+}

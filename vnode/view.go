@@ -1,0 +1,107 @@
+package vnode
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/vnode/store"
+)
+
+// reading is what a query reads: tables, their columns and their rows as of one entry.
+type reading struct {
+	view    *store.View // the query closes it
+	span    Range       // without what is no longer kept
+	tables  []*Table
+	schema  *Schema
+	columns []Column
+}
+
+// read opens a table, or those children of a super table that pick wants, for some columns; nil
+// means all.
+func (s *state) read(name string, pick func(*Table) bool, columns []string, span Range) (*reading, error) {
+	// Picking may take long, so Apply goes on beside it. If that changes the catalog, all
+	// children are opened and picked from afterwards.
+	r, before := &reading{}, s.redefined.Load()
+	r.tables, r.schema = s.catalog.targets(name)
+	r.keep(pick)
+	s.store.Lock()
+	again := s.redefined.Load() != before
+	if again {
+		r.tables, r.schema = s.catalog.targets(name)
+	}
+	r.span = s.cfg.kept(s.position(), span)
+	r.view = s.store.View(seriesOf(s.store.Records(), r.tables), store.Span(r.span))
+	s.store.Unlock()
+	if again {
+		r.keep(pick)
+	}
+	slices.SortFunc(r.tables, byObject) // as they lie in files
+	if err := r.choose(name, columns); err != nil {
+		r.view.Close()
+		return nil, err
+	}
+	return r, nil
+}
+
+// targets is the table of a name or the children of the super table, in no order. Without either
+// there is no schema.
+func (c *catalog) targets(name string) ([]*Table, *Schema) {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	if t := c.tables[name]; t != nil {
+		return []*Table{t}, t.Schema()
+	}
+	if s := c.stables[name]; s != nil {
+		return slices.Collect(maps.Values(c.children[s.id])), s.Schema()
+	}
+	return nil, nil
+}
+
+func (r *reading) keep(pick func(*Table) bool) {
+	if pick != nil {
+		r.tables = slices.DeleteFunc(r.tables, func(t *Table) bool { return !pick(t) })
+	}
+}
+
+func (r *reading) choose(name string, columns []string) error {
+	if r.schema == nil {
+		return fmt.Errorf("%w: %s", ErrNoTable, name)
+	}
+	if columns == nil {
+		r.columns = r.schema.liveColumns()
+	}
+	for _, wanted := range columns {
+		c, ok := r.schema.live(wanted)
+		if !ok {
+			return fmt.Errorf("%w: %s of %s", ErrNoColumn, wanted, name)
+		}
+		r.columns = append(r.columns, c)
+	}
+	return nil
+}
+
+func (r *reading) reader() *reader {
+	rows := newReader(r.view)
+	rows.want(r.schema, r.columns)
+	return rows
+}
+
+func seriesOf(records store.Records, tables []*Table) []store.Series {
+	list, joined := make([]store.Series, 0, len(tables)), hasAny(records, keyJoined)
+	for _, t := range tables {
+		if joined {
+			list = appendSeries(list, records, t.id)
+		} else {
+			list = append(list, store.Series(t.id))
+		}
+	}
+	return list
+}
+
+// view opens everything as of one entry. The caller closes it.
+func (s *state) view() *store.View {
+	s.store.Lock()
+	defer s.store.Unlock()
+	return s.store.View(nil, store.Always)
+}
