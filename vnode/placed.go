@@ -95,6 +95,38 @@ func (p *placed) column(place int) *sql.Values {
 	return &p.rows.Columns[i]
 }
 
+// checkLengths refuses texts in rows [from, to) that are too long for their columns.
+func (p *placed) checkLengths(s *Schema, from, to int) error {
+	for i := range p.rows.Columns {
+		c := &p.rows.Columns[i]
+		if c.Type.Storage() != sql.StoreBytes {
+			continue
+		}
+		most := bytesOf(s.Live()[p.place(i)])
+		for row := from; row < to; row++ {
+			if n := len(c.Bytes(row)); n > most {
+				return fmt.Errorf("column %s, row %d: %d bytes, at most %d: %w", c.Name, row-from+1, n, most, ErrTooLong)
+			}
+		}
+	}
+	return nil
+}
+
+// cut is rows [from, to) of rows that all name the same columns. Unless that is all, they are
+// copied to memory.
+func (p *placed) cut(from, to int, memory *sql.Rows) placed {
+	if to-from == p.rows.Len() {
+		return *p
+	}
+	memory.Columns = slices.Grow(memory.Columns[:0], len(p.rows.Columns))[:len(p.rows.Columns)]
+	for i := range memory.Columns {
+		memory.Columns[i].Column = p.rows.Columns[i].Column
+	}
+	memory.Reset()
+	memory.Append(p.rows, from, to)
+	return placed{rows: memory, places: p.places, partial: p.partial}
+}
+
 // lacks reports whether some of so many columns are absent.
 func (p *placed) lacks(columns int) bool { return p.partial && len(p.rows.Columns) < columns }
 

@@ -151,6 +151,8 @@ type TableRows struct {
 	Table string
 	Using *Using
 	Rows  *sql.Rows
+	// From and To say which of Rows are this table's, where several share them. To zero: all.
+	From, To int
 	// Shape is what Rows and the tags were laid out by. If the table has another
 	// one the statement is refused with ErrSchemaChanged.
 	Shape Shape
@@ -158,6 +160,14 @@ type TableRows struct {
 	// stamp that they were given there. Zero means this cluster, now.
 	Stamp  hlc.Stamp
 	Origin id.Cluster
+}
+
+// Span is which of its Rows are the table's: [from, to).
+func (t *TableRows) Span() (from, to int) {
+	if t.To == 0 {
+		return 0, t.Rows.Len()
+	}
+	return t.From, t.To
 }
 
 // Result is what a statement that was carried out has done.

@@ -2,14 +2,12 @@ package vnode
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"math"
 	"slices"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -205,79 +203,6 @@ func (v *Vnode) prepareTags(op SetTags) ([]byte, error) {
 	return appendOp(nil, op), err
 }
 
-// prepareInsert encodes the rows of an insert, once: the bytes of its blocks
-// are those that every replica stores.
-func (v *Vnode) prepareInsert(op Insert) ([]byte, error) {
-	if len(op.Tables) == 0 {
-		return nil, fmt.Errorf("%w: no tables", ErrBadStatement)
-	}
-	targets := make([]*target, 0, len(op.Tables))
-	byName := make(map[string]*target)
-	for i := range op.Tables {
-		p, err := v.targetOf(&op.Tables[i])
-		if err != nil {
-			return nil, err
-		}
-		// One table has one target: two could write the same timestamp under the
-		// same stamp.
-		if len(op.Tables) > 1 {
-			if first := byName[p.name]; first != nil {
-				if err := first.join(p); err != nil {
-					return nil, err
-				}
-				continue
-			}
-			byName[p.name] = p
-		}
-		targets = append(targets, p)
-	}
-	e, _ := encoders.Get().(*encoder)
-	defer encoders.Put(e)
-	body := binary.AppendUvarint(nil, uint64(len(targets)))
-	for _, p := range targets {
-		var err error
-		if body, err = v.appendTarget(body, e, p); err != nil {
-			return nil, fmt.Errorf("table %s: %w", p.name, err)
-		}
-		if len(body) > MaxStatementBytes {
-			return nil, fmt.Errorf("%w: more than %d bytes", ErrTooLarge, MaxStatementBytes)
-		}
-	}
-	return body, nil
-}
-
-// target is one table of an insert, with its rows.
-type target struct {
-	insertTable
-	schema *Schema
-	rows   []placed // as often as the statement names the table
-}
-
-// maxAhead is how far the clock of another cluster may be ahead of ours.
-const maxAhead = time.Hour
-
-// targetOf finds the table that rows are for.
-func (v *Vnode) targetOf(in *TableRows) (*target, error) {
-	p := &target{insertTable: insertTable{name: in.Table, own: version{in.Stamp, in.Origin}, foreign: in.Origin != 0}}
-	if p.foreign && in.Stamp.Ahead(v.now().UnixNano()) > maxAhead {
-		return nil, fmt.Errorf("rows stamped %s by cluster %d: more than %s ahead: %w", in.Stamp, in.Origin, maxAhead, ErrOutOfRange)
-	}
-	if t := v.Table(in.Table); t != nil {
-		p.id, p.schema = t.id, t.Schema()
-	} else if err := v.create(p, in); err != nil {
-		return nil, err
-	}
-	if in.Shape != 0 && in.Shape != p.schema.Shape() {
-		return nil, fmt.Errorf("table %s: %w", in.Table, ErrSchemaChanged)
-	}
-	rows, err := arrangeRows(p.schema, in.Rows)
-	if err != nil {
-		return nil, fmt.Errorf("table %s: %w", in.Table, err)
-	}
-	p.rows = []placed{rows}
-	return p, nil
-}
-
 // create says how the table of a target is to be created.
 func (v *Vnode) create(p *target, in *TableRows) error {
 	if in.Using == nil {
@@ -296,59 +221,12 @@ func (v *Vnode) create(p *target, in *TableRows) error {
 	return err
 }
 
-// join adds the rows of another target for the same table.
-func (p *target) join(o *target) error {
-	if p.own != o.own || p.schema != o.schema {
-		return fmt.Errorf("table %s twice in one statement: %w", p.name, ErrBadStatement)
-	}
-	p.rows = append(p.rows, o.rows...)
-	return nil
-}
-
-func (v *Vnode) appendTarget(body []byte, e *encoder, p *target) ([]byte, error) {
-	all, err := joined(p.rows, p.schema)
-	if err != nil {
-		return nil, err
-	}
-	all.partial = v.cfg.Level().Has(level.Files)
-	all.ascend()
-	rows := all.rows
-	if rows.Len() > 0 {
-		if err := v.checkTimes(rows.Timestamps); err != nil {
-			return nil, err
-		}
-	}
-	columns := len(p.schema.Live())
-	splits := splits(rows, columns, v.cfg.window(v.position()))
-	p.blocks = len(splits) - 1
-	body = appendInsertTable(body, &p.insertTable)
-	block := e.block[:0]
-	for i := 1; i < len(splits); i++ {
-		block = e.appendPlaced(block[:0], &all, columns, splits[i-1], splits[i], p.schema.Version, all.stamps(splits[i-1], splits[i]))
-		if len(block) > maxBlockBytes {
-			return nil, fmt.Errorf("%d rows of %d bytes: %w", splits[i]-splits[i-1], len(block), ErrTooLarge)
-		}
-		body = appendBytes(body, block)
-	}
-	e.block = block
-	return body, nil
-}
-
 func checkValues(want sql.Column, c *sql.Values, rows int) error {
 	if c.Type != want.Type {
 		return fmt.Errorf("column %s is %s, not %s: %w", want.Name, want.Type, c.Type, ErrWrongType)
 	}
 	if c.Len() != rows {
 		return fmt.Errorf("column %s has %d values for %d rows: %w", want.Name, c.Len(), rows, ErrBadStatement)
-	}
-	if want.Type.Storage() != sql.StoreBytes {
-		return nil
-	}
-	most := bytesOf(want)
-	for i := range rows {
-		if n := len(c.Bytes(i)); n > most {
-			return fmt.Errorf("column %s, row %d: %d bytes, at most %d: %w", want.Name, i+1, n, most, ErrTooLong)
-		}
 	}
 	return nil
 }
@@ -360,18 +238,15 @@ var latest = [...]int64{
 	sql.Nanosecond:  math.MaxInt64 - int64(24*time.Hour), // the year 2262
 }
 
-// checkTimes refuses rows that are older than what is kept, or far too new. What
+// oldestTaken is the oldest timestamp that is accepted. What
 // is kept is asked of this host's clock, and of the log: what it takes for too old
 // nobody would ever see.
-func (v *Vnode) checkTimes(times []int64) error {
+func (v *Vnode) oldestTaken() int64 {
 	oldest := v.cfg.Precision.Of(v.now().Add(-v.cfg.Keep))
 	if at := v.position(); at.aged > 0 {
 		oldest = max(oldest, v.cfg.oldest(at))
 	}
-	if first, last := times[0], times[len(times)-1]; first < oldest || last > latest[v.cfg.Precision] {
-		return fmt.Errorf("%w: %d to %d, kept are %d to %d", ErrOutOfRange, first, last, oldest, latest[v.cfg.Precision])
-	}
-	return nil
+	return oldest
 }
 
 // roughBlockBytes is how many bytes of values go into one block. Encoded they

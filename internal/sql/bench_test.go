@@ -27,7 +27,8 @@ func sensorInsert(rows int, extra string) string {
 
 func benchmarkInsert(b *testing.B, table []Column, rows int, statement string) {
 	m := Moment{Now: time.Unix(1714550400, 0), Zone: time.UTC}
-	into := NewRows(table[1:], rows)
+	var batches Batches
+	var into *Rows
 	b.SetBytes(int64(len(statement)))
 	b.ReportAllocs()
 	for b.Loop() {
@@ -36,8 +37,9 @@ func benchmarkInsert(b *testing.B, table []Column, rows int, statement string) {
 			b.Fatal(err)
 		}
 		insert := s.(*Insert)
+		batches.Reset()
 		for insert.Next() {
-			if err := insert.Read(table, m, Millisecond, into); err != nil {
+			if into, _, err = insert.Read(table, m, Millisecond, &batches); err != nil {
 				b.Fatal(err)
 			}
 		}
@@ -51,6 +53,10 @@ func benchmarkInsert(b *testing.B, table []Column, rows int, statement string) {
 func BenchmarkInsert(b *testing.B) {
 	text := append(sensorTable[:3:3], Column{Name: "s", Type: TypeVarchar, Length: 32})
 	b.Run("1000", func(b *testing.B) { benchmarkInsert(b, sensorTable, 1000, sensorInsert(1000, "")) })
+	b.Run("tables", func(b *testing.B) { benchmarkInsert(b, sensorTable, 1000, tablesInsert(1000, "")) })
+	b.Run("using", func(b *testing.B) {
+		benchmarkInsert(b, sensorTable, 1000, tablesInsert(1000, "USING d.m TAGS (7, 'quay') "))
+	})
 	b.Run("1", func(b *testing.B) { benchmarkInsert(b, sensorTable, 1, sensorInsert(1, "")) })
 	b.Run("1000-varchar", func(b *testing.B) { benchmarkInsert(b, text, 1000, sensorInsert(1000, ",'roof east'")) })
 	b.Run("1000-null", func(b *testing.B) { benchmarkInsert(b, text, 1000, sensorInsert(1000, ", NULL")) })

@@ -4,6 +4,7 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 	"unicode/utf8"
@@ -29,11 +30,18 @@ func (m Moment) Scalar(e Expr, c Column, p Precision) (Value, error) {
 // TagValues is what u says about these tags of its super table, one value for
 // each; NULL for those that it does not name.
 func (m Moment) TagValues(u Using, tags []Column, p Precision) ([]Value, error) {
+	return m.AppendTagValues(nil, &u, tags, p)
+}
+
+// AppendTagValues appends them to dst.
+func (m Moment) AppendTagValues(dst []Value, u *Using, tags []Column, p Precision) ([]Value, error) {
 	if len(u.Tags) == 0 && len(u.Values) != len(tags) {
 		return nil, errorf(CodeTagCount, "Tags number not matched: %d values for %d tags of %s", len(u.Values), len(tags), u.Table)
 	}
-	values := make([]Value, len(tags))
-	given := make([]bool, len(tags))
+	first := len(dst)
+	for range tags {
+		dst = append(dst, Value{})
+	}
 	for i, e := range u.Values {
 		at := i
 		if len(u.Tags) > 0 {
@@ -41,18 +49,17 @@ func (m Moment) TagValues(u Using, tags []Column, p Precision) ([]Value, error) 
 			if at < 0 {
 				return nil, errorf(CodeColumnName, "Invalid column name: %s is no tag of %s", u.Tags[i], u.Table)
 			}
+			if slices.Contains(u.Tags[:i], u.Tags[i]) {
+				return nil, errorf(CodeColumnName, "Invalid column name: %s stands twice", tags[at].Name)
+			}
 		}
-		if given[at] {
-			return nil, errorf(CodeColumnName, "Invalid column name: %s stands twice", tags[at].Name)
-		}
-		given[at] = true
 		v, err := m.Scalar(e, tags[at], p)
 		if err != nil {
 			return nil, err
 		}
-		values[at] = v
+		dst[first+at] = v
 	}
-	return values, nil
+	return dst, nil
 }
 
 func indexOf(columns []Column, name string) int {

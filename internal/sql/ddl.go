@@ -271,19 +271,26 @@ func (p *parser) childTables(first ChildTable) Statement {
 
 // using reads USING st [(tag, ...)] TAGS (v, ...).
 func (p *parser) using() Using {
+	u, _ := p.usingAt()
+	return u
+}
+
+// usingAt is using that also says where in the text the values begin.
+func (p *parser) usingAt() (u Using, values int) {
 	p.expect("using")
-	u := Using{Table: p.tableName()}
+	u.Table = p.tableName()
 	if p.isSymbol("(") {
 		u.Tags = p.idents(maxColumnName)
 	}
 	p.expect("tags")
 	p.expectSymbol("(")
+	values = p.last
 	u.Values = p.exprs()
 	p.expectSymbol(")")
 	if len(u.Tags) > 0 && len(u.Tags) != len(u.Values) && p.err == nil {
 		p.fail(errorf(CodeTagCount, "Tags number not matched: %d values for %d tags", len(u.Values), len(u.Tags)))
 	}
-	return u
+	return u, values
 }
 
 // columns reads (name type, ...), at most limit of them.

@@ -2,7 +2,6 @@ package sql
 
 import (
 	"math"
-	"slices"
 	"strings"
 )
 
@@ -11,19 +10,19 @@ import (
 //	for insert.Next() {
 //		target := insert.Target()
 //		// find the columns of target.Table, or of target.Using.Table
-//		err := insert.Read(columns, moment, precision, rows)
+//		rows, first, err := insert.Read(columns, moment, precision, batches)
 //	}
 //	err := insert.Err()
 //
 // The statement may turn out to be wrong at its last byte, so nothing may be
 // written before Err has said that it is not.
 type Insert struct {
-	p      parser
-	target Target
-	tables int  // targets so far
-	unread bool // the values of target
-	plan   []slot
-	named  []Column
+	p        parser
+	target   Target
+	tables   int       // targets so far
+	unread   bool      // the values of target
+	head     head      // how target was written
+	literals []Literal // memory for its tags
 }
 
 // Target is one table of an Insert.
@@ -39,8 +38,9 @@ func (s *Insert) String() string { return s.p.src }
 // Err is what is wrong with the statement, as far as it was read.
 func (s *Insert) Err() error { return s.p.err.orNil() }
 
-// Target is the table that Next found.
-func (s *Insert) Target() Target { return s.target }
+// Target is the table that Next found. It is valid until Next; of a copy, all but the values
+// of its tags stay so.
+func (s *Insert) Target() *Target { return &s.target }
 
 // Next moves to the next table. It is false at the end of the statement and at
 // the first error. The values of the table before must have been read.
@@ -56,158 +56,28 @@ func (s *Insert) Next() bool {
 		p.finish()
 		return false
 	}
-	s.tables++
-	s.target = Target{Table: p.tableName()}
-	for p.err == nil && !p.is("values") {
-		switch {
-		case p.isSymbol("(") && s.target.Columns == nil:
-			s.target.Columns = p.idents(maxColumnName)
-		case p.is("using") && s.target.Using == nil:
-			u := p.using()
-			s.target.Using = &u
-		default:
-			p.unsupported("INSERT ... ", []string{"select", "file"})
-			p.unexpected()
-		}
+	if s.tables++; s.tables == 1 || !s.sameHead() {
+		s.newHead()
 	}
 	s.unread = p.err == nil
 	return s.unread
 }
 
-// slot is where the values at one place of the groups go.
-type slot struct {
-	column *Column
-	values *Values  // nil: the timestamp
-	ints   *[]int64 // where integers go
-	form   Storage
-	stop   byte  // what follows the value: a comma, or the closing parenthesis
-	single bool  // round to 32 bits
-	limit  int   // bytes of a VARCHAR, -1 for all others
-	min    int64 // of integers
-	max    int64
-}
-
-// Read reads the value groups of the current table into rows, which it empties
-// first. table is all columns of the table, the timestamp first; rows gets those that
-// the statement names, in its order, so that it takes no more memory than the text
-// calls for. Times are read at m in precision p. After an error rows holds nothing of
-// use.
-func (s *Insert) Read(table []Column, m Moment, p Precision, rows *Rows) error {
+// Read appends the value groups of the current table to one of the batches: they are its rows
+// from first on. table is all columns of the table, the timestamp first, and must not change;
+// rows has those that the statement names, in its order, so that it takes no more memory than
+// the text calls for. Times are read at m in precision p. After an error the batches hold
+// nothing of use.
+func (s *Insert) Read(table []Column, m Moment, p Precision, into *Batches) (rows *Rows, first int, err error) {
 	s.unread = false
-	if err := s.makePlan(table, rows); err != nil {
-		s.p.fail(err)
-		return s.Err()
+	b, wrong := into.batchFor(table, s.target.Columns)
+	if wrong != nil {
+		s.p.fail(wrong)
+		return nil, 0, s.Err()
 	}
-	r := reader{p: &s.p, plan: s.plan, rows: rows, moment: m, precision: p}
+	r := reader{p: &s.p, plan: b.plan, rows: &b.rows, first: b.rows.Len(), moment: m, precision: p}
 	r.groups()
-	return s.Err()
-}
-
-// makePlan finds the column of every value of a group.
-func (s *Insert) makePlan(table []Column, rows *Rows) *Error {
-	s.plan = slices.Grow(s.plan[:0], max(len(s.target.Columns), 1))
-	if len(s.target.Columns) == 0 {
-		s.plan = slices.Grow(s.plan, len(table))
-		rows.Init(table[1:])
-		for i := range table {
-			s.plan = append(s.plan, newSlot(&table[i], i-1, rows))
-		}
-	} else if err := s.planNamed(table, rows); err != nil {
-		return err
-	}
-	for i := range s.plan {
-		s.plan[i].stop = ','
-	}
-	s.plan[len(s.plan)-1].stop = ')'
-	return nil
-}
-
-func (s *Insert) planNamed(table []Column, rows *Rows) *Error {
-	places, err := placesOf(table, s.target.Columns)
-	if err != nil {
-		return err
-	}
-	s.named = s.named[:0]
-	for _, i := range places {
-		if i > 0 {
-			s.named = append(s.named, table[i])
-		}
-	}
-	rows.Init(s.named)
-	at := 0
-	for _, i := range places {
-		if i == 0 {
-			s.plan = append(s.plan, newSlot(&table[0], -1, rows))
-			continue
-		}
-		s.plan = append(s.plan, newSlot(&table[i], at, rows))
-		at++
-	}
-	return nil
-}
-
-// fewNames is how many names are looked up one by one: a map of all columns would
-// cost more.
-const fewNames = 16
-
-// placesOf is where the columns of these names stand in a table. Each is there once,
-// the timestamp among them.
-func placesOf(table []Column, names []string) ([]int, *Error) {
-	find := func(name string) int {
-		return slices.IndexFunc(table, func(c Column) bool { return c.Name == name })
-	}
-	if len(names) > fewNames {
-		at := make(map[string]int, len(table))
-		for i, c := range table {
-			at[c.Name] = i
-		}
-		find = func(name string) int {
-			if i, ok := at[name]; ok {
-				return i
-			}
-			return -1
-		}
-	}
-	places := make([]int, len(names))
-	seen := make(Bitmap, (len(table)+63)/64)
-	for k, name := range names {
-		i := find(name)
-		if i < 0 && name == "tbname" {
-			return nil, errorf(CodeNotSupported, "INSERT with tbname among the columns is not supported in this version: write INSERT INTO child USING st TAGS (...)")
-		}
-		if i < 0 {
-			return nil, errorf(CodeColumnName, "Invalid column name: %s", name)
-		}
-		if seen.Get(i) {
-			return nil, errorf(CodeColumnName, "Invalid column name: %s stands twice", name)
-		}
-		seen.Set(i)
-		places[k] = i
-	}
-	if !seen.Get(0) {
-		return nil, errorf(CodeColumnName, "Invalid column name: %s, the timestamp, must be among the columns", table[0].Name)
-	}
-	return places, nil
-}
-
-// newSlot is where the values of a column go: into column i of rows, or, if that is
-// negative, into the timestamps.
-func newSlot(c *Column, i int, rows *Rows) slot {
-	info := &types[c.Type]
-	sl := slot{column: c, form: info.storage, min: info.min, max: info.max, single: c.Type == TypeFloat, limit: -1}
-	if c.Type == TypeUBigInt {
-		sl.max = math.MaxInt64 // more takes the slow way
-	}
-	if c.Type == TypeVarchar {
-		sl.limit = c.Length
-	}
-	if i < 0 {
-		sl.ints = &rows.Timestamps
-		return sl
-	}
-	sl.values = &rows.Columns[i]
-	sl.ints = &sl.values.Ints
-	return sl
+	return r.rows, r.first, s.Err()
 }
 
 // reader reads the value groups of one table. What is common, plain numbers with
@@ -217,6 +87,7 @@ type reader struct {
 	p         *parser
 	plan      []slot
 	rows      *Rows
+	first     int // of rows, that is of this table
 	moment    Moment
 	precision Precision
 }
@@ -224,10 +95,11 @@ type reader struct {
 // groups reads (v, ...) (v, ...) ... from behind the word VALUES on.
 func (r *reader) groups() {
 	p := r.p
-	p.advance()
-	if !p.isSymbol("(") {
-		p.unexpected()
-		return
+	if !p.skipText(" (") && !p.skipText("(") {
+		if p.advance(); !p.isSymbol("(") {
+			p.unexpected()
+			return
+		}
 	}
 	s, i := p.src, p.pos
 	for {
@@ -375,7 +247,7 @@ func (r *reader) row() int {
 			n = min(n, len(r.rows.Timestamps))
 		}
 	}
-	return n + 1
+	return n - r.first + 1
 }
 
 // badStop says what is wrong behind a value that began at first.

@@ -37,18 +37,18 @@ var testMoment = Moment{
 
 // readAll reads an INSERT whose tables all have the columns of everyType. It
 // returns the rows of each table, and the targets.
-func readAll(statement string) (targets []Target, batches []*Rows, err error) {
+func readAll(statement string) (targets []string, batches []*Rows, err error) {
 	s, err := Parse(statement)
 	if err != nil {
 		return nil, nil, err
 	}
 	insert := s.(*Insert)
 	for insert.Next() {
-		rows := &Rows{}
-		if err := insert.Read(everyType, testMoment, Millisecond, rows); err != nil {
+		rows, _, err := insert.Read(everyType, testMoment, Millisecond, &Batches{})
+		if err != nil {
 			return nil, nil, err
 		}
-		targets = append(targets, insert.Target())
+		targets = append(targets, printTarget(insert.Target()))
 		batches = append(batches, rows)
 	}
 	return targets, batches, insert.Err()
@@ -255,7 +255,7 @@ func TestInsertForms(t *testing.T) {
 			targets, batches, err := readAll(tt.sql)
 			var parts []string
 			for i, target := range targets {
-				parts = append(parts, printTarget(target)+" "+strconv.Itoa(batches[i].Len()))
+				parts = append(parts, target+" "+strconv.Itoa(batches[i].Len()))
 			}
 			got := strings.Join(parts, ", ")
 			if err != nil {
@@ -268,7 +268,7 @@ func TestInsertForms(t *testing.T) {
 	}
 }
 
-func printTarget(t Target) string {
+func printTarget(t *Target) string {
 	out := t.Table.String()
 	if len(t.Columns) > 0 {
 		out += "(" + strings.Join(t.Columns, ",") + ")"
@@ -302,9 +302,10 @@ func TestInsertCostsWhatItNames(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		insert, rows := s.(*Insert), &Rows{}
+		insert := s.(*Insert)
 		insert.Next()
-		if err := insert.Read(wide, testMoment, Millisecond, rows); err != nil {
+		rows, _, err := insert.Read(wide, testMoment, Millisecond, &Batches{})
+		if err != nil {
 			t.Fatal(err)
 		}
 		var got []string
@@ -322,7 +323,7 @@ func TestInsertCostsWhatItNames(t *testing.T) {
 
 // TestInsertReusesRows: a Rows that held another table holds nothing of it.
 func TestInsertReusesRows(t *testing.T) {
-	rows := &Rows{}
+	var batches Batches
 	for range 2 {
 		for _, sql := range []string{"INSERT INTO t (ts, s) VALUES (1, NULL) (2, 'long text')", "INSERT INTO t (ts, i8) VALUES (3, 4)"} {
 			s, err := Parse(sql)
@@ -331,7 +332,9 @@ func TestInsertReusesRows(t *testing.T) {
 			}
 			insert := s.(*Insert)
 			insert.Next()
-			if err := insert.Read(everyType, testMoment, Millisecond, rows); err != nil {
+			batches.Reset()
+			rows, _, err := insert.Read(everyType, testMoment, Millisecond, &batches)
+			if err != nil {
 				t.Fatal(err)
 			}
 			_, fresh, err := readAll(sql)
@@ -348,15 +351,16 @@ func TestInsertReusesRows(t *testing.T) {
 func TestInsertAllocatesNothingPerRow(t *testing.T) {
 	allocations := func(rows int) float64 {
 		statement := sensorInsert(rows, "")
-		into := NewRows(sensorTable[1:], rows)
+		into := &Batches{}
 		return testing.AllocsPerRun(20, func() {
+			into.Reset()
 			s, err := Parse(statement)
 			if err != nil {
 				t.Fatal(err)
 			}
 			insert := s.(*Insert)
 			for insert.Next() {
-				if err := insert.Read(sensorTable, testMoment, Millisecond, into); err != nil {
+				if _, _, err := insert.Read(sensorTable, testMoment, Millisecond, into); err != nil {
 					t.Fatal(err)
 				}
 			}

@@ -118,6 +118,15 @@ func (l *lexer) rest(start int) token {
 	return token{kind: broken, text: l.src[start:], pos: start}
 }
 
+// skipText moves over these very bytes, if they come next.
+func (l *lexer) skipText(s string) bool {
+	if !strings.HasPrefix(l.src[l.pos:], s) {
+		return false
+	}
+	l.pos += len(s)
+	return true
+}
+
 // skipWord returns the end of the letters, digits and underscores at i.
 func (l *lexer) skipWord(i int) int {
 	for i < len(l.src) && classes[l.src[i]]&(classLetter|classDigit) != 0 {

@@ -247,11 +247,19 @@ var reserved = func() map[string]bool {
 	return m
 }()
 
-func isReserved(s string) bool { return reserved[s] }
+// isReserved spares the names of numbered tables a look into the map.
+func isReserved(s string) bool { return s != "" && !isDigit(s[len(s)-1]) && reserved[s] }
 
 // ident reads a name of at most limit bytes: folded if it stands without quotes,
 // as it is in back quotes.
 func (p *parser) ident(limit int) string {
+	name := p.identHere(limit)
+	p.advance()
+	return name
+}
+
+// identHere is ident without moving on.
+func (p *parser) identHere(limit int) string {
 	name := p.tok.text
 	switch p.tok.kind {
 	case word:
@@ -273,7 +281,6 @@ func (p *parser) ident(limit int) string {
 		p.fail(errorf(CodeIdentifier, "Invalid identifier name: %s: %d bytes, at most %d", clip(name), len(name), limit))
 		return ""
 	}
-	p.advance()
 	return name
 }
 

@@ -66,7 +66,7 @@ const maxReadings = 8
 func (e *Engine) readAll(ctx context.Context, s Session, q *sql.Insert, m sql.Moment, work *insertion) error {
 	for n := 0; q.Next(); n++ {
 		if n == len(work.mentions) {
-			work.mentions = append(work.mentions, mention{target: q.Target()})
+			work.mentions = append(work.mentions, mention{target: *q.Target()})
 		}
 		if err := e.readTable(ctx, s, q, m, work, n); err != nil {
 			return err
@@ -77,39 +77,35 @@ func (e *Engine) readAll(ctx context.Context, s Session, q *sql.Insert, m sql.Mo
 
 // readTable reads the rows of the statement's current table, its nth.
 func (e *Engine) readTable(ctx context.Context, s Session, q *sql.Insert, m sql.Moment, work *insertion, n int) error {
-	p := &work.mentions[n]
-	target := &p.target
-	work.needs[0] = target.Need()
-	if err := e.Allow(ctx, s, q, work.needs[:]...); err != nil {
-		return err
-	}
-	db, err := e.databaseFor(ctx, work, inDatabase(s, target.Table))
+	p, target := &work.mentions[n], q.Target()
+	to, err := e.destinationOf(ctx, s, q, work)
 	if err != nil {
 		return err
 	}
-	g := shardOf(target.Table.Name, db.Groups)
+	r := e.routeOf(work, to, target.Table.Name)
 	if !p.asked && !p.stored {
-		if p.shape, err = e.columnsOf(ctx, db, g, target); err != nil {
+		if p.shape, err = e.columnsOf(ctx, &to.db, r, target); err != nil {
 			return err
 		}
 	}
 	p.doubt = misfit // until it has been read
-	t := vnode.TableRows{Table: target.Table.Name, Rows: work.nextRows(), Shape: p.shape.id}
-	if err := q.Read(p.shape.columns, m, precisionOf(db), t.Rows); err != nil {
+	t := vnode.TableRows{Table: target.Table.Name, Shape: p.shape.id}
+	if t.Rows, t.From, err = q.Read(p.shape.columns, m, to.precision, &work.rows); err != nil {
 		return err
 	}
+	t.To = t.Rows.Len()
 	if u := target.Using; u != nil {
-		if u.Table.Database != "" && u.Table.Database != db.Name {
+		if u.Table.Database != "" && u.Table.Database != to.db.Name {
 			return &sql.Error{Code: sql.CodeInvalid, Text: "Invalid parameters: " + u.Table.String() + " is in another database than " + target.Table.String()}
 		}
-		values, err := m.TagValues(*u, p.shape.tags, precisionOf(db))
-		if err != nil {
+		first := len(work.tags)
+		if work.tags, err = m.AppendTagValues(work.tags, u, p.shape.tags, to.precision); err != nil {
 			return err
 		}
-		t.Using = &vnode.Using{Stable: u.Table.Name, Tags: values}
+		t.Using = work.using(u.Table.Name, first)
 	}
 	if p.doubt = none; !p.stored {
-		work.add(g, t, n)
+		work.add(r, t, n)
 	}
 	return nil
 }

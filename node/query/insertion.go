@@ -8,20 +8,32 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
 // insertion is the memory of one INSERT, used again by the next.
 type insertion struct {
-	rows      []*sql.Rows // one per table, in use up to used
-	used      int
-	batches   []batch
-	mentions  []mention
-	databases []mnode.Database // as this reading found them
-	stored    int64            // rows
-	needs     [1]sql.Need      // of the table that is read
+	rows sql.Batches
+	usings
+	batches      []batch
+	mentions     []mention
+	destinations []destination // as this reading found them
+	routes       []route       // of all of them
+	stored       int64         // rows
+	needs        [1]sql.Need   // of the table that is read
+}
+
+// usings is the memory for the USING clauses of all tables of a statement.
+type usings struct {
+	clauses []vnode.Using
+	tags    []sql.Value
+}
+
+// using makes a clause of the tags from first on.
+func (u *usings) using(stable string, first int) *vnode.Using {
+	u.clauses = append(u.clauses, vnode.Using{Stable: stable, Tags: slices.Clip(u.tags[first:])})
+	return &u.clauses[len(u.clauses)-1]
 }
 
 // batch is the rows of one INSERT for one group.
@@ -63,39 +75,38 @@ func (p *pool) get() *insertion {
 }
 
 // maxPooledTables bounds what an insertion keeps for the next.
-const maxPooledTables = 64
+const maxPooledTables = 1 << 14
 
 func (p *pool) put(i *insertion) {
-	if len(i.rows) > maxPooledTables {
+	if len(i.mentions) > maxPooledTables {
 		return
 	}
 	for n := range i.batches {
 		b := &i.batches[n]
-		clear(b.tables)
-		*b = batch{tables: b.tables[:0], places: b.places[:0]}
+		*b = batch{tables: emptied(b.tables), places: b.places[:0]}
 	}
-	clear(i.mentions)
-	*i = insertion{rows: i.rows, batches: i.batches[:0], mentions: i.mentions[:0], databases: i.databases[:0]}
+	i.rows.Reset()
+	*i = insertion{
+		rows: i.rows, usings: usings{emptied(i.clauses), emptied(i.tags)}, batches: i.batches[:0],
+		mentions: emptied(i.mentions), destinations: emptied(i.destinations), routes: emptied(i.routes),
+	}
 	p.p.Put(i)
 }
 
-func (i *insertion) nextRows() *sql.Rows {
-	if i.used == len(i.rows) {
-		i.rows = append(i.rows, &sql.Rows{})
-	}
-	i.used++
-	return i.rows[i.used-1]
+// emptied is the memory of a list, which keeps nothing else alive.
+func emptied[T any](list []T) []T {
+	clear(list)
+	return list[:0]
 }
 
-// add puts the rows of the nth table of the statement into the batch of a group.
-func (i *insertion) add(g id.Group, t vnode.TableRows, n int) {
-	at := slices.IndexFunc(i.batches, func(b batch) bool { return b.group == g })
-	if at < 0 {
-		at = len(i.batches)
-		i.batches = slices.Grow(i.batches, 1)[:at+1] // with the memory of an earlier one
-		i.batches[at].group = g
+// add puts the rows of the nth table of the statement into the batch of its route.
+func (i *insertion) add(r *route, t vnode.TableRows, n int) {
+	if r.batch == noBatch {
+		r.batch = len(i.batches)
+		i.batches = slices.Grow(i.batches, 1)[:r.batch+1] // with the memory of an earlier one
+		i.batches[r.batch].group = r.group
 	}
-	b := &i.batches[at]
+	b := &i.batches[r.batch]
 	b.tables, b.places = append(b.tables, t), append(b.places, n)
 }
 
@@ -108,21 +119,6 @@ func (i *insertion) forgetShapes() {
 	for n := range i.mentions {
 		i.mentions[n].asked, i.mentions[n].doubt = false, none
 	}
-}
-
-// databaseFor finds a database once for a reading: a table that is named twice goes to one
-// group, also if the database gets new ones meanwhile.
-func (e *Engine) databaseFor(ctx context.Context, work *insertion, name string) (mnode.Database, error) {
-	for i := range work.databases {
-		if work.databases[i].Name == name {
-			return work.databases[i], nil
-		}
-	}
-	db, err := e.database(ctx, name)
-	if err == nil {
-		work.databases = append(work.databases, db)
-	}
-	return db, err
 }
 
 // partly is err with what is stored all the same.

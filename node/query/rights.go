@@ -21,9 +21,9 @@ const (
 
 // Allow returns nil if the user of a session may do what is needed. It is the only
 // place that decides that: every statement passes it before anything else is looked
-// at, an INSERT for each table, and so does every handler that shows something without
-// a statement. Hosts that work for each other ask no more: only the host that has
-// let a client in knows who it is. what is named in the refusal.
+// at, an INSERT for each table (but see allowsAllTables), and so does every handler that shows
+// something without a statement. Hosts that work for each other ask no more: only the host
+// that has let a client in knows who it is. what is named in the refusal.
 func (e *Engine) Allow(ctx context.Context, s Session, what fmt.Stringer, needs ...sql.Need) error {
 	err := e.check(ctx, s, what, needs)
 	if err == nil {
@@ -59,6 +59,11 @@ func (e *Engine) check(ctx context.Context, s Session, what fmt.Stringer, needs 
 		}
 	}
 	return nil
+}
+
+// allowsAllTables reports whether Allow lets a session write to whichever table of a database.
+func (e *Engine) allowsAllTables(s Session, database string) bool {
+	return e.userOf(s).MayWrite(database, "", "")
 }
 
 // userOf is the account of a session, one without any right if it is gone.

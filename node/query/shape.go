@@ -21,16 +21,16 @@ type shape struct {
 // columnsOf finds the columns of the table of an INSERT: in this host's replica
 // if there is one, else, or if the replica does not know the table, at the
 // master of the group. What a replica or the cache knows may be old.
-func (e *Engine) columnsOf(ctx context.Context, db mnode.Database, g id.Group, target *sql.Target) (shape, error) {
-	if v, ok := e.cluster.Vnode(g); ok {
-		if s, ok := knownShape(v, target); ok {
+func (e *Engine) columnsOf(ctx context.Context, db *mnode.Database, r *route, target *sql.Target) (shape, error) {
+	if r.replica != nil {
+		if s, ok := knownShape(r.replica, target); ok {
 			return s, nil
 		}
 	}
-	if _, ok := e.filledReplica(g); !ok {
-		return e.cachedColumns(ctx, db, g, target)
+	if _, ok := e.filledReplica(r.group); !ok {
+		return e.cachedColumns(ctx, *db, r.group, target)
 	}
-	return e.askColumns(ctx, db, g, target)
+	return e.askColumns(ctx, *db, r.group, target)
 }
 
 // askColumns finds them at the master: those of the table, or of the super table

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
@@ -196,13 +197,22 @@ func decodePart(b []byte) (*part, error) {
 }
 
 func (r *reader) column(rows int) (v sql.Values) {
-	v.Name = r.Text(maxNameBytes)
+	r.columnInto(&v, rows)
+	return v
+}
+
+// columnInto reads a column into the memory that v has.
+func (r *reader) columnInto(v *sql.Values, rows int) {
+	v.Reset()
+	if name := r.Bytes(r.UpTo(maxNameBytes)); string(name) != v.Name {
+		v.Name = string(name)
+	}
 	v.Type = sql.Type(r.Byte())
 	v.Length = int(r.UpTo(math.MaxInt32))
 	v.Scale = int(r.UpTo(math.MaxInt32))
 	if !v.Type.Valid() {
 		r.fail("type")
-		return v
+		return
 	}
 	words := r.Bytes(8 * r.UpTo(uint64(rows+63)/64))
 	for ; len(words) > 0; words = words[8:] {
@@ -211,22 +221,21 @@ func (r *reader) column(rows int) (v sql.Values) {
 	switch v.Type.Storage() {
 	case sql.StoreInts:
 		if b := r.Bytes(8 * uint64(rows)); r.Err() == nil {
-			v.Ints = make([]int64, rows)
+			v.Ints = slices.Grow(v.Ints, rows)[:rows]
 			for i := range v.Ints {
 				v.Ints[i] = int64(binary.LittleEndian.Uint64(b[8*i:]))
 			}
 		}
 	case sql.StoreFloats:
 		if b := r.Bytes(8 * uint64(rows)); r.Err() == nil {
-			v.Floats = make([]float64, rows)
+			v.Floats = slices.Grow(v.Floats, rows)[:rows]
 			for i := range v.Floats {
 				v.Floats[i] = math.Float64frombits(binary.LittleEndian.Uint64(b[8*i:]))
 			}
 		}
 	default:
-		r.texts(&v, rows)
+		r.texts(v, rows)
 	}
-	return v
 }
 
 // texts reads the values of a column of varying length. NULL columns are of
@@ -236,7 +245,7 @@ func (r *reader) texts(v *sql.Values, rows int) {
 	if r.Err() != nil {
 		return
 	}
-	v.Ends = make([]uint32, rows)
+	v.Ends = slices.Grow(v.Ends, rows)[:rows]
 	last := uint32(0)
 	for i := range v.Ends {
 		v.Ends[i] = binary.LittleEndian.Uint32(b[4*i:])
@@ -246,5 +255,5 @@ func (r *reader) texts(v *sql.Values, rows int) {
 		}
 		last = v.Ends[i]
 	}
-	v.Data = append([]byte(nil), r.Bytes(uint64(last))...)
+	v.Data = append(v.Data, r.Bytes(uint64(last))...)
 }

@@ -140,7 +140,7 @@ func TestForwardedInsertKeepsEverything(t *testing.T) {
 	if c.Using == nil || c.Using.Stable != "st" || len(c.Using.Tags) != 3 || c.Using.Tags[0].Text != "roof" || !c.Using.Tags[1].IsNull() || c.Using.Tags[2].Int != 7 {
 		t.Errorf("tags: got %+v", c.Using)
 	}
-	if c.Rows.Len() != 2 || c.Rows.Columns[0].Name != "v" || !c.Rows.Columns[0].Value(1).IsNull() || c.Rows.Columns[1].Value(0).Text != "x" {
+	if c.To-c.From != 2 || c.Rows.Columns[0].Name != "v" || !c.Rows.Columns[0].Value(c.From+1).IsNull() || c.Rows.Columns[1].Value(c.From).Text != "x" {
 		t.Errorf("rows: got %+v", c.Rows)
 	}
 }

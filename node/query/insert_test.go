@@ -1,0 +1,101 @@
+package query
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode"
+)
+
+// Tables share their memory on the way. Each gets its own rows and tags all the same, and
+// keeps the columns that a statement does not name.
+func TestTablesOfOneInsertStayApart(t *testing.T) {
+	for _, forwarded := range []bool{false, true} {
+		leader := newLaggard(t, nil)
+		asked := leader
+		if forwarded {
+			asked = newLaggard(t, leader)
+		}
+		leader.all(t, "CREATE STABLE m (ts TIMESTAMP, v INT, s VARCHAR(9)) TAGS (k INT)")
+		now := time.Now().UnixMilli()
+		for _, step := range []struct{ table, want string }{ // # is the number of the table, @ a time
+			{"t# USING m TAGS (#) VALUES (@, #, 'a#')", "# # a#"},
+			{"t# (ts, s) VALUES (@, 'b#')", "# # b#"},
+			{"t# (v, ts) VALUES (NULL, @)", "# 0 b#"},
+			{"t# (ts, v) VALUES (@, 1#) t# (ts, s) VALUES (@, 'c#')", "# 1# c#"},
+			{"t# (ts, v) VALUES (@, 2#) t# (ts, s) VALUES (@+1s, 'd#')", "# 2# c#\n# 0 d#"},
+			{"t# (s, v, ts) VALUES (NULL, 3#, @+1s) ('e#', 4#, @)", "# 4# e#\n# 3# 0"},
+			{"t# (ts) VALUES (@)", "# 4# e#\n# 3# 0"},
+		} {
+			of := func(text string, n int) string {
+				return strings.NewReplacer("#", fmt.Sprint(n+1), "@", fmt.Sprint(now)).Replace(text)
+			}
+			const tables = 70 // more than a word of NULLs
+			insert := []string{"INSERT INTO"}
+			for n := range tables {
+				insert = append(insert, of(step.table, n))
+			}
+			asked.all(t, strings.Join(insert, " "))
+			for n := range tables {
+				r, err := leader.run(of("SELECT k, v, s FROM t#", n))
+				if err != nil {
+					t.Fatal(err)
+				}
+				if got, want := lines(r), of(step.want, n); got != want {
+					t.Fatalf("forwarded=%v, %s: got %q, want %q", forwarded, step.table, got, want)
+				}
+				r.Close()
+			}
+		}
+	}
+}
+
+type caughtUp struct{ *laggard }
+
+func (caughtUp) UpToDate(id.Group) bool { return true }
+
+// The right on the first table of a statement says nothing about the others.
+func TestEachTableNeedsItsRight(t *testing.T) {
+	l := newLaggard(t, nil)
+	l.all(t, "CREATE STABLE m (ts TIMESTAMP, v INT) TAGS (k INT); "+createTables(2))
+	l.view.Users = append(l.view.Users,
+		mnode.User{Name: "u1", Grants: []mnode.Grant{{Database: "d", Table: "t0", Write: true}, {Database: "d", Read: true}}},
+		mnode.User{Name: "u2", Grants: []mnode.Grant{{Database: "d", Write: true}}})
+	l.engine.cluster = caughtUp{l}
+	for user, second := range map[string]string{"u1": "d.t1", "u2": "e.t1"} {
+		_, err := l.engine.Run(context.Background(), Session{User: user}, []byte("INSERT INTO d.t0 VALUES (NOW, 1) "+second+" VALUES (NOW, 1)"))
+		if code(err) != CodeDenied || !strings.Contains(err.Error(), "WRITE on "+second) {
+			t.Errorf("%s: got %v, want to be denied %s", user, err, second)
+		}
+	}
+}
+
+// From the text to the entry, a table allocates nothing. Only some lists grow.
+func TestTablesOfAnInsertAllocateNothing(t *testing.T) {
+	const tables = 2000
+	leader := newLaggard(t, nil)
+	leader.view.Databases[0].Groups = []id.Group{2}
+	leader.all(t, "CREATE STABLE m (ts TIMESTAMP, v INT, s VARCHAR(9)) TAGS (k INT); "+createTables(tables))
+	follower := newLaggard(t, leader)
+	follower.view = leader.view
+	follower.catchUp(t)
+	for _, table := range []string{" d.t%d VALUES (NOW, 1, 'x')", " t%[1]d USING m TAGS (%[1]d) (ts, v) VALUES (NOW, 1)"} {
+		insert := []byte("INSERT INTO")
+		for n := range tables {
+			insert = fmt.Appendf(insert, table, n)
+		}
+		for _, asked := range []*laggard{leader, follower} {
+			got := testing.AllocsPerRun(5, func() {
+				asked.engine.seq.Store(1 << 20) // a repetition is not applied: the store is left out
+				asked.all(t, string(insert))
+			})
+			if got > tables/4 {
+				t.Errorf("%s, forwarded=%v: %v allocations for %d tables", table, asked == follower, got, tables)
+			}
+		}
+	}
+}

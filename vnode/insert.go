@@ -1,0 +1,213 @@
+package vnode
+
+import (
+	"encoding/binary"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+)
+
+// inserter makes the body of one insert. Sites send a row of each of thousands of tables, so
+// what is the same for all is found once, and such a table allocates nothing.
+type inserter struct {
+	v       *Vnode
+	tables  []TableRows
+	oldest  int64 // timestamp that is kept
+	window  int64 // the most time that a block covers
+	partial bool  // see placed
+	last    arrangement
+	*insertMemory
+}
+
+// arrangement is where the columns of rows stand in a schema.
+type arrangement struct {
+	of *sql.Rows
+	by *Schema
+	placed
+}
+
+// insertMemory is used again by the next insert.
+type insertMemory struct {
+	encoder
+	body     []byte
+	newest   map[string]int // mention of each name
+	mentions []mention
+	own      sql.Rows // of a table that shares its Rows with others
+}
+
+// mention links the places at which an insert names one table.
+type mention struct {
+	repeats bool // it is not the first
+	next    int  // zero: it is the last
+}
+
+var insertMemories = sync.Pool{New: func() any { return &insertMemory{newest: map[string]int{}} }}
+
+// prepareInsert encodes the rows of an insert, once: the bytes of its blocks
+// are those that every replica stores.
+func (v *Vnode) prepareInsert(op Insert) ([]byte, error) {
+	if len(op.Tables) == 0 {
+		return nil, fmt.Errorf("%w: no tables", ErrBadStatement)
+	}
+	memory, _ := insertMemories.Get().(*insertMemory)
+	defer insertMemories.Put(memory)
+	in := inserter{
+		v: v, tables: op.Tables, insertMemory: memory,
+		oldest: v.oldestTaken(), window: v.cfg.window(v.position()), partial: v.cfg.Level().Has(level.Files),
+	}
+	in.body = binary.AppendUvarint(in.body[:0], uint64(in.link()))
+	for i, m := range in.mentions {
+		if m.repeats {
+			continue
+		}
+		if err := in.table(i); err != nil {
+			return nil, err
+		}
+		if len(in.body) > MaxStatementBytes {
+			return nil, fmt.Errorf("%w: more than %d bytes", ErrTooLarge, MaxStatementBytes)
+		}
+	}
+	return slices.Clone(in.body), nil
+}
+
+// link fills mentions, and counts the tables. Each stands in the body once: twice, it could
+// write the same timestamp under the same stamp.
+func (in *inserter) link() (tables int) {
+	in.mentions = append(in.mentions[:0], make([]mention, len(in.tables))...)
+	if len(in.tables) == 1 {
+		return 1
+	}
+	defer clear(in.newest)
+	for i := range in.tables {
+		if before, ok := in.newest[in.tables[i].Table]; ok {
+			in.mentions[before].next, in.mentions[i].repeats = i, true
+		}
+		in.newest[in.tables[i].Table] = i
+	}
+	return len(in.newest)
+}
+
+// table appends the table of a first mention, with the rows of all its mentions.
+func (in *inserter) table(first int) error {
+	var p target
+	t := &in.tables[first]
+	err := in.v.findTarget(&p, t)
+	if err != nil {
+		return err
+	}
+	if in.mentions[first].next == 0 {
+		err = in.once(&p, t)
+	} else {
+		err = in.repeatedly(&p, first)
+	}
+	if err != nil {
+		return fmt.Errorf("table %s: %w", t.Table, err)
+	}
+	return nil
+}
+
+// once appends a table that has one mention.
+func (in *inserter) once(p *target, t *TableRows) error {
+	rows, err := in.arrange(p.schema, t)
+	if err != nil {
+		return err
+	}
+	from, to := t.Span()
+	if to-from == 1 {
+		return in.blocks(p, rows, []int{from, to})
+	}
+	return in.rows(p, rows.cut(from, to, &in.own))
+}
+
+// repeatedly appends a table that has several.
+func (in *inserter) repeatedly(p *target, first int) error {
+	var list []placed
+	for i := first; i != 0 || list == nil; i = in.mentions[i].next {
+		t := &in.tables[i]
+		if p.own != (version{t.Stamp, t.Origin}) {
+			return fmt.Errorf("twice in one statement: %w", ErrBadStatement)
+		}
+		rows, err := in.arrange(p.schema, t)
+		if err != nil {
+			return err
+		}
+		from, to := t.Span()
+		list = append(list, rows.cut(from, to, &sql.Rows{}))
+	}
+	all, err := joined(list, p.schema)
+	if err != nil {
+		return err
+	}
+	all.partial = in.partial
+	return in.rows(p, all)
+}
+
+// arrange checks the rows of a mention against a schema. It returns all that share its Rows,
+// valid until the next call.
+func (in *inserter) arrange(s *Schema, t *TableRows) (*placed, error) {
+	if t.Shape != 0 && t.Shape != s.Shape() {
+		return nil, ErrSchemaChanged
+	}
+	if in.last.of != t.Rows || in.last.by != s {
+		rows, err := arrangeRows(s, t.Rows)
+		if err != nil {
+			return nil, err
+		}
+		rows.partial = in.partial
+		in.last = arrangement{t.Rows, s, rows}
+	}
+	from, to := t.Span()
+	return &in.last.placed, in.last.checkLengths(s, from, to)
+}
+
+// rows appends a table with rows in any order.
+func (in *inserter) rows(p *target, all placed) error {
+	all.ascend()
+	return in.blocks(p, &all, splits(all.rows, len(p.schema.Live()), in.window))
+}
+
+// blocks appends a table with rising rows, a block from each split to the next.
+func (in *inserter) blocks(p *target, all *placed, splits []int) error {
+	if p.blocks = len(splits) - 1; p.blocks > 0 {
+		first, last := all.rows.Timestamps[splits[0]], all.rows.Timestamps[splits[p.blocks]-1]
+		if newest := latest[in.v.cfg.Precision]; first < in.oldest || last > newest {
+			return fmt.Errorf("%w: %d to %d, kept are %d to %d", ErrOutOfRange, first, last, in.oldest, newest)
+		}
+	}
+	in.body = appendInsertTable(in.body, &p.insertTable)
+	for i := range p.blocks {
+		from, to := splits[i], splits[i+1]
+		in.block = in.appendPlaced(in.block[:0], all, len(p.schema.Live()), from, to, p.schema.Version, all.stamps(from, to))
+		if len(in.block) > maxBlockBytes {
+			return fmt.Errorf("%d rows of %d bytes: %w", to-from, len(in.block), ErrTooLarge)
+		}
+		in.body = appendBytes(in.body, in.block)
+	}
+	return nil
+}
+
+// target is one table of an insert.
+type target struct {
+	insertTable
+	schema *Schema
+}
+
+// maxAhead is how far the clock of another cluster may be ahead of ours.
+const maxAhead = time.Hour
+
+// findTarget finds the table that rows are for.
+func (v *Vnode) findTarget(p *target, in *TableRows) error {
+	p.name, p.own, p.foreign = in.Table, version{in.Stamp, in.Origin}, in.Origin != 0
+	if p.foreign && in.Stamp.Ahead(v.now().UnixNano()) > maxAhead {
+		return fmt.Errorf("rows stamped %s by cluster %d: more than %s ahead: %w", in.Stamp, in.Origin, maxAhead, ErrOutOfRange)
+	}
+	if t := v.Table(in.Table); t != nil {
+		p.id, p.schema = t.id, t.Schema()
+		return nil
+	}
+	return v.create(p, in)
+}
