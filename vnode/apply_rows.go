@@ -11,6 +11,9 @@ import (
 // then repeat the statement as it is. Tables that are gone are passed over.
 func (a *applier) insert(d *decoder) (outcome, error) {
 	n := d.count(3)
+	if rows := a.singleRows(*d, n); len(rows) > 0 {
+		return a.insertSingle(rows)
+	}
 	if fault := a.refused(*d, n); fault != faultNone {
 		return outcome{fault: fault}, nil
 	}
@@ -123,13 +126,16 @@ func (a *applier) block(t *Table, in *insertTable, block []byte) (rows int, err 
 
 // putRows stores a block. No value of it is newer than v, or has a stamp below oldest.
 func (a *applier) putRows(t *Table, v version, oldest hlc.Stamp, block []byte, h *blockHead) error {
-	s := a.state
 	b := store.Block{
 		Series: store.Series(t.id), First: h.first, Last: h.last, Rows: h.rows,
 		Stamp: v.stamp, Origin: v.origin, Oldest: oldest, Size: len(block), Data: block,
 	}
-	return s.store.Add(&b, func(r *store.Reader, of store.Series, emit func(*store.Block) error) error {
-		s.tails.b.width = s.cfg.window(a.at)
-		return s.tails.pack(seriesFeed{source: r, of: of}, t.Schema(), Range{}.whole(), emit)
-	})
+	return a.state.store.Add(&b, a.packTail)
+}
+
+// packTail is the store.Packer of a table that has just got rows.
+func (a *applier) packTail(r *store.Reader, of store.Series, emit func(*store.Block) error) error {
+	s := a.state
+	s.tails.b.width = s.cfg.window(a.at)
+	return s.tails.pack(seriesFeed{source: r, of: of}, s.catalog.stored(objectID(of)).Schema(), Range{}.whole(), emit)
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // TestReadBesideAlter: while a request looks for its tables a column is added,
-// and a row comes that has it. The request shows what was there when it began.
+// and a row comes that has it. The request reads rows and columns of one moment.
 func TestReadBesideAlter(t *testing.T) {
 	for name, read := range map[string]func(v *Vnode, pick func(*Table) bool) (int64, error){
 		"scan": func(v *Vnode, pick func(*Table) bool) (rows int64, err error) {

@@ -1,6 +1,7 @@
 package vnode
 
 import (
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
@@ -61,15 +62,43 @@ func (b *builder) flush() error {
 		lo := at[i]
 		own, oldest := b.stamps.slice(lo, hi)
 		b.enc.block = b.enc.appendBlock(b.enc.block[:0], b.rows, lo, hi, b.schema.Version, &own)
-		b.block = store.Block{
-			Series: b.block.Series, First: b.rows.Timestamps[lo], Last: b.rows.Timestamps[hi-1], Rows: hi - lo,
-			Stamp: own.all.stamp, Origin: own.all.origin, Oldest: oldest, Size: len(b.enc.block), Data: b.enc.block,
+		var err error
+		if hi-lo == 1 && len(b.enc.block) > maxBlockBytes {
+			err = b.emitApart(lo)
+		} else {
+			err = b.emitBlock(lo, hi, own.all, oldest)
 		}
-		if err := b.emit(&b.block); err != nil {
+		if err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// emitBlock emits the block that was encoded last, of rows [lo, hi).
+func (b *builder) emitBlock(lo, hi int, newest version, oldest hlc.Stamp) error {
+	b.block = store.Block{
+		Series: b.block.Series, First: b.rows.Timestamps[lo], Last: b.rows.Timestamps[hi-1], Rows: hi - lo,
+		Stamp: newest.stamp, Origin: newest.origin, Oldest: oldest, Size: len(b.enc.block), Data: b.enc.block,
+	}
+	return b.emit(&b.block)
+}
+
+// emitApart emits a row whose parts together are too long for a block: one for the row, and one for
+// each value.
+func (b *builder) emitApart(row int) error {
+	emit := func(columns []sql.Values, place int, v version) error {
+		p := placed{rows: &sql.Rows{Timestamps: b.rows.Timestamps, Columns: columns}, places: []int{place}, partial: true}
+		b.enc.block = appendOneRow(b.enc.block[:0], &p, len(b.rows.Columns), row, b.schema.Version)
+		return b.emitBlock(row, row+1, v, v.stamp)
+	}
+	err := emit(nil, 0, b.stamps.at(row))
+	for j := range b.rows.Columns {
+		if v := b.stamps.cell(j, row); v != absent && err == nil {
+			err = emit(b.rows.Columns[j:j+1], j, v)
+		}
+	}
+	return err
 }
 
 // packer does what a store.Packer does, for one series after the other.
@@ -84,6 +113,10 @@ func (p *packer) pack(from seriesFeed, schema *Schema, span Range, emit func(*st
 		p.r.want(schema, schema.liveColumns())
 	}
 	p.b.begin(from.of, schema, emit)
+	single, origin := from.source.SingleRows(from.of)
+	if n := len(single); n > 0 && single[0].Time >= span.From && single[n-1].Time < span.To && from.erased == nil && p.b.addSingle(single, origin) {
+		return p.b.flush()
+	}
 	if err := p.r.seekSeries(from, span); err != nil {
 		return err
 	}
@@ -114,7 +147,7 @@ func (p *packer) add(r run) error {
 			return err
 		}
 		return p.b.emit(&c.Block)
-	case c.head.oneRow && !c.head.partial && !c.from.lacking: // what most sites write
+	case c.head.oneRow && !c.head.partial && !c.from.lacking: // straight into the builder
 		p.b.stamps.add(versionOf(&c.Block))
 		if err := decodeOneRow(p.b.rows, nil, &c.head, c.from.columns, c.from.want); err != nil {
 			return c.failed(err)

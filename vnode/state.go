@@ -31,6 +31,7 @@ type state struct {
 	dedup     *dedupWindow               // written by Apply
 	executed  []executed                 // owned by Apply
 	tails     packer                     // owned by Apply
+	single    []singleRow                // likewise: memory
 	changes   changes                    // guarded by the store's lock
 	split     atomic.Pointer[splitState] // written by Apply
 	applied   atomic.Pointer[position]   // written by Apply

@@ -101,8 +101,12 @@ func (s *rowStamps) add(v version) {
 // append appends rows [lo, hi) of src.
 func (s *rowStamps) append(src *rowStamps, lo, hi int) {
 	at := len(s.stamps)
-	for row := lo; row < hi; row++ {
-		s.add(src.at(row))
+	if len(src.stamps) > 0 && len(s.cells) == 0 {
+		s.stamps, s.origins = append(s.stamps, src.stamps[lo:hi]...), append(s.origins, src.origins[lo:hi]...)
+	} else {
+		for row := lo; row < hi; row++ {
+			s.add(src.at(row))
+		}
 	}
 	for j, own := range src.cells {
 		if len(own) > 0 {

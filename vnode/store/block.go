@@ -103,6 +103,6 @@ type Catalog interface {
 	Pack(r *Reader, of Series, emit func(*Block) error) error
 }
 
-// Packer reads a series and emits its rows as few blocks that do not overlap, in order of
+// Packer reads a series and emits its rows as few blocks, in order of
 // time. Each has its Data, which is valid until emit returns.
 type Packer func(r *Reader, of Series, emit func(*Block) error) error

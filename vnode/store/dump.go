@@ -47,7 +47,7 @@ func (d *Dump) Bytes() uint64 {
 	all := sizeOf(d.view.files) + d.view.bytes
 	for _, h := range d.view.heads {
 		for _, x := range h {
-			all += int64(len(x.tail))
+			all += int64(len(x.tail.bytes) / 2)
 			for i := range x.blocks {
 				all += int64(x.blocks[i].Size)
 			}

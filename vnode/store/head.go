@@ -1,11 +1,6 @@
 package store
 
-import (
-	"bytes"
-	"slices"
-
-	"github.com/tarbitrator/tarbitrator/internal/unpack"
-)
+import "bytes"
 
 // head is the blocks that no file has yet.
 type head map[Series]*recent
@@ -14,19 +9,18 @@ type head map[Series]*recent
 // to, unless nobody has a copy.
 type recent struct {
 	blocks []Block
-	tail   []byte // short blocks as they came, each its entry and its data
-	base   base   // of these entries
-	due    int32  // rows until the tail is packed
-	shared bool   // a view has the tail
+	tail   tail
+	due    int32 // rows until the tail is packed
+	shared bool  // a view has the tail
 }
 
 const (
 	// tailRows is after how many rows a tail is packed. A reader decodes so many short
-	// blocks of a table at most, in some 30 us.
+	// blocks of a table at most.
 	tailRows = 256
 	// What blocks weigh beside their bytes in the log: each its entry, and one that lies over
 	// others its rows, as a reader holds them all decoded.
-	blockWeight   = 16
+	blockWeight   = rowHeadBytes
 	overlapWeight = 32
 	// overlapLook is with how many blocks a new one is compared.
 	overlapLook = 16
@@ -53,10 +47,7 @@ func (s *Store) Add(b *Block, pack Packer) error {
 		s.pending.extra += x.add(b)
 		return nil
 	}
-	if len(x.tail) == 0 {
-		x.base = b.base()
-	}
-	x.tail = append(b.appendEntry(x.tail, x.base), b.Data...)
+	x.tail.add(b)
 	if x.due -= int32(b.Rows); x.due > 0 {
 		return nil
 	}
@@ -64,13 +55,13 @@ func (s *Store) Add(b *Block, pack Packer) error {
 }
 
 func (s *Store) packTail(of Series, x *recent, pack Packer) error {
-	s.tails.heads = append(s.tails.heads[:0], head{of: {tail: x.tail, base: x.base}})
+	s.tails.heads = append(s.tails.heads[:0], head{of: {tail: x.tail}})
 	err := pack(&s.tails, of, func(b *Block) error {
 		s.pending.extra += x.add(b)
 		return nil
 	})
-	if x.tail, x.due = x.tail[:0], tailRows; x.shared {
-		x.tail, x.shared = make([]byte, 0, cap(x.tail)), false
+	if x.tail.bytes, x.due = x.tail.bytes[:0], tailRows; x.shared {
+		x.tail.bytes, x.shared = make([]byte, 0, cap(x.tail.bytes)), false
 	}
 	return err
 }
@@ -99,13 +90,5 @@ func (x *recent) appendBlocks(list []Block, span Span) []Block {
 			list = append(list, *b)
 		}
 	}
-	for r := unpack.From(x.tail); len(r.Rest()) > 0; {
-		list = slices.Grow(list, 1)
-		b := &list[:len(list)+1][len(list)]
-		b.readEntry(&r, x.base) // Add wrote it
-		if b.Data = r.Bytes(uint64(b.Size)); span.meets(b.First, b.Last) {
-			list = list[:len(list)+1]
-		}
-	}
-	return list
+	return x.tail.appendBlocks(list, span)
 }

@@ -65,6 +65,7 @@ type Reader struct {
 	opened     []*fileCursor
 	sequential bool   // most blocks are wanted
 	page       []byte // memory
+	rows       []Row  // likewise
 
 	of     Series
 	span   Span

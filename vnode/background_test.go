@@ -1,0 +1,113 @@
+package vnode
+
+import (
+	"os"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/vnode/store"
+)
+
+// What the store does by itself, under fake time.
+
+// running is a leader on a disk, with a table d and all its background work.
+func running(t *testing.T, disk *store.Disk) *Vnode {
+	cfg := testConfig(t.TempDir())
+	cfg.Disk = disk
+	v, _ := leader(t, cfg)
+	var work sync.WaitGroup
+	work.Go(func() { v.runStore(t.Context()) })
+	t.Cleanup(work.Wait)
+	write(t, v, CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
+	return v
+}
+
+// fill writes so many long blocks to d, each behind the one before.
+func fill(t *testing.T, v *Vnode, blocks int) {
+	for range blocks {
+		rows := noisyRows(1000)
+		for i := range rows.Timestamps {
+			rows.Timestamps[i] = testNow.UnixMilli() + int64(v.Applied())*1000 + int64(i)
+		}
+		write(t, v, Insert{Tables: []TableRows{{Table: "d", Rows: rows}}})
+	}
+}
+
+// flushedAfter reports whether a replica needs no log after a while.
+func flushedAfter(t *testing.T, v *Vnode, d time.Duration) bool {
+	time.Sleep(d)
+	synctest.Wait()
+	index, err := v.Checkpoint(t.Context())
+	must(t, err)
+	return index == v.Applied()
+}
+
+// rowBytesAfter is the size of a replica's files of rows after a while.
+func rowBytesAfter(t *testing.T, v *Vnode, d time.Duration) (bytes int64) {
+	flushedAfter(t, v, d)
+	paths, err := filepath.Glob(filepath.Join(v.current.Load().dir, "*.rows"))
+	must(t, err)
+	for _, path := range paths {
+		info, err := os.Stat(path)
+		must(t, err)
+		bytes += info.Size()
+	}
+	return bytes
+}
+
+func TestWhenAHeadIsFlushed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var free atomic.Uint64
+		free.Store(1 << 30)
+		disk := store.NewDisk(func() (uint64, uint64) { return free.Load(), 64 * 100_000 })
+		quiet, busy := running(t, disk), running(t, disk)
+		if flushedAfter(t, quiet, 9*time.Minute) || !flushedAfter(t, quiet, time.Minute) {
+			t.Error("a quiet replica is not flushed after ten minutes")
+		}
+		fill(t, quiet, 1)
+		if fill(t, busy, 20); !flushedAfter(t, quiet, time.Second) {
+			t.Error("a quiet replica holds the log of a busy host")
+		}
+		free.Store(0)
+		disk.SetTight(true)
+		if fill(t, quiet, 60); flushedAfter(t, quiet, time.Minute) { // Apply does not wait for room
+			t.Error("a flush has begun without room")
+		}
+		if free.Store(1 << 30); !flushedAfter(t, quiet, 2*time.Second) || mustDigest(t, quiet).Rows != 61_000 {
+			t.Error("not everything is flushed once there is room")
+		}
+	})
+}
+
+func TestGarbageGoesWithinSeconds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := store.NewDisk(nil)
+		v := running(t, disk)
+		fill(t, v, 20)
+		all := rowBytesAfter(t, v, 10*time.Minute)
+		erase := func(blocks int64) {
+			eraseNow(t, v, "d", Range{From: 1, To: testNow.UnixMilli() + 1000*(1+blocks)}, version{v.Newest(), testCluster})
+		}
+		want := func(when string, blocks int64) {
+			t.Helper()
+			if got := (20*rowBytesAfter(t, v, 4*time.Second) + all/2) / all; got != blocks {
+				t.Errorf("%s the files have the size of %d blocks, want %d", when, got, blocks)
+			}
+		}
+		erase(10)
+		want("with half of it erased", 10)
+		erase(11)
+		want("with little more", 10)
+		disk.SetTight(true)
+		want("on a tight disk", 9)
+		view := v.current.Load().view()
+		write(t, v, DropTable{Name: "d"})
+		want("while somebody reads", 9)
+		view.Close()
+		want("afterwards", 0)
+	})
+}

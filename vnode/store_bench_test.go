@@ -1,0 +1,73 @@
+package vnode
+
+import (
+	"encoding/binary"
+	"fmt"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
+)
+
+// wideEntry is an entry that gives each of some tables the same block.
+func wideEntry(index id.Index, tables []*Table, block []byte) []consensus.Entry {
+	body := binary.AppendUvarint(make([]byte, 0, len(tables)*(len(block)+12)), uint64(len(tables)))
+	for _, t := range tables {
+		body = appendBytes(appendInsertTable(body, &insertTable{id: t.id, blocks: 1}), block)
+	}
+	data := appendEntryHead(nil, entryHead{first: hlc.At(testNow) + hlc.Stamp(index)<<stampShift, origin: testCluster, count: 1})
+	return []consensus.Entry{{Index: index, Term: 1, Data: appendStatement(data, opInsert, StatementID{}, body)}}
+}
+
+// BenchmarkWide is one row of each of 1,000 tables an entry, with flushes and merges.
+func BenchmarkWide(b *testing.B) {
+	v, _ := benchVnode(b, 1000)
+	tables, rows, e := v.Tables(), sensorRows(2000, testNow.UnixMilli(), 0), new(encoder)
+	for b.Loop() {
+		for i := range rows.Len() {
+			rows.Timestamps[i] += 2000 * 1000
+			_, err := v.Apply(wideEntry(v.Applied()+1, tables, e.appendBlock(nil, rows, i, i+1, 1, nil)))
+			must(b, err)
+		}
+		mergeAll(b, v)
+	}
+	all := float64(b.N * rows.Len() * len(tables))
+	stored, _ := v.Size()
+	b.ReportMetric(float64(b.Elapsed())/all, "ns/row")
+	b.ReportMetric(float64(stored)/all, "B/row")
+}
+
+// BenchmarkMerges is how many bytes go to files for each byte that is stored, at 5 MB/s. A day is
+// 432 GB: it has all its flushes and merges, but heads and files are 128 times smaller.
+func BenchmarkMerges(b *testing.B) {
+	for _, c := range []struct {
+		name           string
+		seconds, scale int
+	}{{"day at 1:128", 86_400, 128}, {"ten minutes", 600, 1}} {
+		b.Run(c.name, func(b *testing.B) {
+			cfg := testConfig(b.TempDir())
+			cfg.Disk = store.NewDisk(func() (uint64, uint64) { return 1 << 40, uint64(32 << 30 / c.scale) })
+			v, _ := leader(b, cfg)
+			for i := range 8 {
+				write(b, v, CreateTable{Name: fmt.Sprint("d", i), Columns: tableColumns(sensorColumns...)})
+			}
+			tables, rows, at, head := v.Tables(), noisyRows(1000), testNow.UnixMilli(), 0
+			for left := b.N * c.seconds * 5e6 / c.scale; left > 0; {
+				for i := range rows.Timestamps {
+					rows.Timestamps[i], at = at, at+1
+				}
+				entry := wideEntry(v.Applied()+1, tables, new(encoder).appendBlock(nil, rows, 0, rows.Len(), 1, nil))
+				_, err := v.Apply(entry)
+				must(b, err)
+				if left, head = left-len(entry[0].Data), head+len(entry[0].Data); head >= 64<<20/c.scale || left <= 0 {
+					head = 0
+					mergeAll(b, v)
+				}
+			}
+			stored, _ := v.Size()
+			b.ReportMetric(float64(cfg.Disk.Written())/float64(stored), "written/B")
+		})
+	}
+}

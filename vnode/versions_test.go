@@ -1,0 +1,167 @@
+package vnode
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/internal/sample"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+)
+
+// eraseNow erases rows of a table up to a version, as an entry would.
+func eraseNow(t *testing.T, v *Vnode, table string, span Range, upTo version) {
+	write(t, v, Note{Key: "the entry"})
+	s := v.current.Load()
+	s.store.Lock()
+	defer s.store.Unlock()
+	a := applier{state: s, at: s.position(), pos: objectID(v.Applied()) << positionBits}
+	a.erase(v.Table(table), span, upTo)
+	a.commit(entryWeight)
+}
+
+// only is rows with one of their columns.
+func only(column int, rows *sql.Rows) *sql.Rows {
+	return &sql.Rows{Timestamps: rows.Timestamps, Columns: rows.Columns[column : column+1]}
+}
+
+func TestNullIsNotAbsent(t *testing.T) {
+	for has, want := range map[level.Level][]string{
+		level.Files:    {"d 1 5 1", "d 2 NULL 2"},
+		level.Balanced: {"d 1 5 NULL", "d 2 NULL NULL"}, // as the other host's program has it
+	} {
+		cfg := testConfig(t.TempDir())
+		cfg.Level = func() level.Level { return has }
+		v, _ := leader(t, cfg)
+		write(t, v, CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
+		write(t, v, Insert{Tables: []TableRows{{Table: "d", Rows: numbers(1, 1, 1, 2, 2, 2)}}})
+		part := only(0, numbers(1, 5, 0, 2, 0, 0))
+		part.Columns[0].Nulls.Set(1)
+		write(t, v, Insert{Tables: []TableRows{{Table: "d", Rows: part}}})
+		wantLines(t, scanText(t, v, ScanRequest{Table: "d"}), want...)
+		mergeAll(t, v)
+		wantLines(t, scanText(t, v, ScanRequest{Table: "d"}), want...)
+	}
+}
+
+// versionedChange is a write of some columns or an erasure, with its version.
+type versionedChange struct {
+	v    version
+	rows *sql.Rows // nil: it erases
+	span Range
+}
+
+// randomChanges is changes of a few rows in the order of their versions, and what they leave.
+func randomChanges(rng *rand.Rand) (list []versionedChange, want []string) {
+	const times = 12
+	rows := map[int][2]string{}
+	for i := range 150 {
+		c := versionedChange{v: version{hlc.At(testNow) + hlc.Stamp(i/2)*700_000, testCluster + 1 + id.Cluster(i%2)}}
+		from := rng.IntN(times)
+		to := from + 1 + rng.IntN(1+rng.IntN(times-from))
+		kind, triples := rng.IntN(8), []float64{}
+		for ts := from; ts < to; ts++ {
+			row := cmp.Or(rows[ts], [2]string{"NULL", "NULL"})
+			if row[kind%2], triples = fmt.Sprint(i), append(triples, float64(ts), float64(i), float64(i)); kind == 0 {
+				row[1] = row[0]
+			}
+			if rows[ts] = row; kind > 5 {
+				delete(rows, ts)
+			}
+		}
+		switch c.span = (Range{testNow.UnixMilli() + int64(from), testNow.UnixMilli() + int64(to)}); {
+		case kind == 0:
+			c.rows = numbers(triples...)
+		case kind <= 5:
+			c.rows = only(kind%2, numbers(triples...))
+		}
+		list = append(list, c)
+	}
+	for _, ts := range slices.Sorted(maps.Keys(rows)) {
+		want = append(want, fmt.Sprintf("d %d %s %s", ts, rows[ts][0], rows[ts][1]))
+	}
+	return list, want
+}
+
+// Parts of rows and erasures leave the same in whatever order they come, however often, and
+// whatever was merged in between.
+func TestAnyOrderOfArrival(t *testing.T) {
+	t.Parallel()
+	for _, seed := range sample.Of(t, *firstSeed, *seeds) {
+		rng := rand.New(rand.NewPCG(seed, 5))
+		list, want := randomChanges(rng)
+		list = append(list, list[len(list)-20:]...)
+		v, _ := leader(t, testConfig(t.TempDir()))
+		write(t, v, CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
+		for _, i := range rng.Perm(len(list)) {
+			if c := list[i]; c.rows == nil {
+				eraseNow(t, v, "d", c.span, c.v)
+			} else {
+				write(t, v, Insert{Tables: []TableRows{{Table: "d", Rows: c.rows, Stamp: c.v.stamp, Origin: c.v.origin}}})
+			}
+			if rng.IntN(20) == 0 {
+				mergeAll(t, v)
+			}
+		}
+		if got := scanText(t, v, ScanRequest{Table: "d"}); !slices.Equal(got, want) {
+			t.Fatalf("seed %d: got\n%q, want\n%q", seed, got, want)
+		}
+	}
+}
+
+// A row that has grown by parts beyond what a block holds can still be read and copied.
+func TestRowLongerThanABlock(t *testing.T) {
+	v, _ := leader(t, testConfig(t.TempDir()))
+	blobs := []sql.Column{{Name: "a", Type: sql.TypeBlob}, {Name: "b", Type: sql.TypeBlob}, {Name: "c", Type: sql.TypeBlob}}
+	write(t, v, CreateTable{Name: "x", Columns: tableColumns(blobs...)})
+	for i, c := range blobs {
+		rows := sql.NewRows(blobs[i:i+1], 1)
+		rows.Timestamps = append(rows.Timestamps, testNow.UnixMilli())
+		rows.Columns[0].AppendText(strings.Repeat(c.Name, maxBlockBytes-13))
+		write(t, v, Insert{Tables: []TableRows{{Table: "x", Rows: rows}}})
+	}
+	want := mustDigest(t, v)
+	if mergeAll(t, v); mustDigest(t, v) != want {
+		t.Error("a flush has changed the row")
+	}
+	dump := v.current.Load().view().Dump()
+	defer dump.Close()
+	must(t, dump.Walk(t.Context(), nil, func(_, value []byte) error {
+		if len(value) > maxBlockBytes+100 {
+			t.Errorf("a block of %d bytes", len(value))
+		}
+		return nil
+	}))
+}
+
+// Single rows take short cuts. Late ones, repeated ones and a NULL are among them.
+func TestSingleRows(t *testing.T) {
+	v, _ := leader(t, testConfig(t.TempDir()))
+	write(t, v, CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
+	want := make([]string, 2000)
+	put := func(ts, value int) {
+		rows := numbers(float64(ts), float64(value)/4, float64(-value))
+		if want[ts] = fmt.Sprint("d ", ts, float64(value)/4, -value); value == 1500 {
+			rows.Columns[1].Nulls.Set(0)
+			want[ts] = fmt.Sprint("d ", ts, " 375 NULL")
+		}
+		write(t, v, Insert{Tables: []TableRows{{Table: "d", Rows: rows}}})
+	}
+	for i := range want {
+		if put(i^3, i); i == 700 {
+			put(i^3, 7)
+		}
+	}
+	wantLines(t, scanText(t, v, ScanRequest{Table: "d"}), want...)
+	if n := countBlocks(t, v); n != 1 {
+		t.Errorf("got %d blocks, want 1", n)
+	}
+	wantLines(t, scanText(t, v, ScanRequest{Table: "d"}), want...)
+}
