@@ -63,7 +63,7 @@ func cutEntry(index id.Index) consensus.Entry {
 	return consensus.Entry{Index: index, Term: 1, Data: append(appendEntryHead(nil, h), data...)}
 }
 
-// runUntilCut applies entries, with the compactor beside, and says which
+// runUntilCut applies entries, with the store's work beside, and says which
 // checkpoints it has reached, until somebody ends the process.
 func runUntilCut(t *testing.T, dir string) {
 	v, err := Open(testConfig(dir), 0, nil, func() time.Time { return testNow }, slog.New(slog.DiscardHandler))

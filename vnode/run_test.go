@@ -12,7 +12,7 @@ import (
 )
 
 // TestRun lets everything work at once: writers, readers, checkpoints, digests
-// and the compactor, and then closes.
+// and the store's work, and then closes.
 func TestRun(t *testing.T) {
 	l := &testLog{}
 	v := openTest(t, testConfig(t.TempDir()), l)

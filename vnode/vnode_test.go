@@ -87,7 +87,7 @@ func leader(t testing.TB, cfg Config) (*Vnode, *testLog) {
 	return v, l
 }
 
-// lead lets v lead, with a batcher but without a compactor.
+// lead lets v lead, with a batcher but without work in the background.
 func lead(t testing.TB, v *Vnode) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())

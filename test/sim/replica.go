@@ -10,7 +10,7 @@ import (
 )
 
 // replica is the state machine of one group on one host, with its apply worker.
-// Like Badger it may keep more over a death than its last checkpoint, never
+// Like a store it may keep more over a death than its last checkpoint, never
 // less; what it is given again must be the same.
 type replica struct {
 	group   *group

@@ -1,0 +1,48 @@
+package vnode
+
+import (
+	"fmt"
+	"os"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/internal/golden"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+)
+
+// recordedStore writes what testdata/store holds: several files, pages and windows, rows in parts,
+// an erasure and a table that was joined with its namesake.
+func recordedStore(t *testing.T) *Vnode {
+	v, _ := leader(t, testConfig(t.TempDir()))
+	write(t, v, CreateStable{Name: "s", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}})
+	insert := func(table string, rows *sql.Rows) {
+		write(t, v, Insert{Tables: []TableRows{{Table: table, Using: &Using{Stable: "s", Tags: []sql.Value{{}}}, Rows: rows}}})
+	}
+	for i := range 70 {
+		insert(fmt.Sprint("d", i), numbers(1, float64(i), 1))
+	}
+	insert("d0", numbers(-3e9, 0.5, 5, 2, 2, 2, 3, 3, 3))
+	insert("d0", only(1, numbers(2, 0, 22, 4, 0, 44)))
+	mergeAll(t, v)
+	eraseNow(t, v, "d0", Range{testNow.UnixMilli() + 3, testNow.UnixMilli() + 4}, version{v.Newest(), testCluster})
+	write(t, v, Trash{Name: "d0"})
+	insert("d0", only(0, numbers(4, 4.5, 0)))
+	write(t, v, Undrop{Name: "d0"})
+	mergeAll(t, v)
+	return v
+}
+
+// The files of the first version of the store are read for ever. They are never recorded again.
+func TestRecordedStore(t *testing.T) {
+	today, cfg := recordedStore(t), testConfig(t.TempDir())
+	must(t, os.CopyFS((&stateDirs{dir: cfg.Dir}).state(0), os.DirFS("testdata/store")))
+	v := openTest(t, cfg, nil)
+	wantLines(t, scanText(t, v, ScanRequest{Table: "d0"}), "d0 -3000000000 0.5 5", "d0 1 0 1", "d0 2 2 22", "d0 4 4.5 44")
+	if got, want := mustDigest(t, v), mustDigest(t, today); got != want {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+}
+
+// A block of one row in parts is only ever in the log.
+func TestPartialRowGolden(t *testing.T) {
+	golden.Promise(t, "block-part.golden", appendOneRow(nil, &placed{rows: only(1, numbers(1, 0, 7)), places: []int{1}, partial: true}, 2, 0, 1))
+}
