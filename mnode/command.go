@@ -145,8 +145,10 @@ type (
 		Lenient  bool `json:",omitempty"`
 		Text     string
 		First    int
-		Grace    Grace `json:",omitzero" level:"4"`
-		InTrash  bool  `json:",omitempty" level:"4"`
+		Grace    Grace  `json:",omitzero" level:"4"`
+		InTrash  bool   `json:",omitempty" level:"4"`
+		Alter    bool   `json:",omitempty" level:"6"`
+		Delete   Moment `json:",omitzero" level:"6"`
 	}
 
 	// EndDefinition says that every vgroup has, or that the first has refused.

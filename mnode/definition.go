@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -33,8 +34,31 @@ type Definition struct {
 	Text     string
 	First    int // the place of the first vgroup among those of the database
 	Created  time.Time
-	Grace    Grace `json:",omitzero" level:"4"`  // of a drop
-	InTrash  bool  `json:",omitempty" level:"4"` // it undrops or purges
+	Grace    Grace  `json:",omitzero" level:"4"`  // of a drop
+	InTrash  bool   `json:",omitempty" level:"4"` // it undrops or purges
+	Alter    bool   `json:",omitempty" level:"6"`
+	Delete   Moment `json:",omitzero" level:"6"` // zero: it is no DELETE
+}
+
+// Moment gives the times in a statement one meaning for all vgroups, however late.
+type Moment struct {
+	Now  int64 // nanoseconds since 1970
+	Zone string
+}
+
+// what names the kind of a definition in SHOW TRANSACTIONS.
+func (d *Definition) what() string {
+	switch {
+	case d.Drop:
+		return "drop super table"
+	case d.InTrash:
+		return "undrop or purge"
+	case d.Alter:
+		return "alter super table"
+	case d.Delete != Moment{}:
+		return "delete rows"
+	}
+	return "create super table"
 }
 
 // RefusedDefinition is why a definition has ended without effect: whoever waits for it
@@ -61,7 +85,8 @@ type Order struct {
 	// vgroup may refuse.
 	Lenient bool
 	Text    string
-	Grace   Grace `json:",omitzero"`
+	Grace   Grace  `json:",omitzero"`
+	Moment  Moment `json:",omitzero"`
 }
 
 func (c Define) apply(v *View, now time.Time) Result {
@@ -81,7 +106,8 @@ func (c Define) apply(v *View, now time.Time) Result {
 		if size += len(d.Text); d.Database != c.Database || d.Table != c.Table {
 			continue
 		}
-		if d.Drop == c.Drop && d.InTrash == c.InTrash && (c.Lenient || d.Text == c.Text) {
+		// A second DELETE has another moment: it also takes what was written since the first.
+		if d.Drop == c.Drop && d.InTrash == c.InTrash && d.Alter == c.Alter && d.Delete == c.Delete && (c.Lenient || d.Text == c.Text) {
 			return Result{Number: d.Number} // said again while it is under way: wait for that
 		}
 		break
@@ -92,7 +118,7 @@ func (c Define) apply(v *View, now time.Time) Result {
 	v.LastDefinition++
 	v.Definitions = append(v.Definitions, Definition{
 		Number: v.LastDefinition, Database: c.Database, Table: c.Table, Drop: c.Drop, Lenient: c.Lenient, Text: c.Text, First: c.First, Created: now,
-		Grace: c.Grace, InTrash: c.InTrash,
+		Grace: c.Grace, InTrash: c.InTrash, Alter: c.Alter, Delete: c.Delete,
 	})
 	return Result{Number: v.LastDefinition}
 }
@@ -181,17 +207,11 @@ func (p *planner) order(d Definition, n id.Group, first bool) {
 		return
 	}
 	p.defining(d, n, "")
-	p.do(Spread{Group: n, Order: Order{Number: d.Number, Floor: p.v.Definitions[0].Number, Lenient: d.Lenient || !first, Text: d.Text, Grace: d.Grace}})
+	p.do(Spread{Group: n, Order: Order{Number: d.Number, Floor: p.v.Definitions[0].Number, Lenient: d.Lenient || !first, Text: d.Text, Grace: d.Grace, Moment: d.Delete}})
 }
 
 func (p *planner) defining(d Definition, g id.Group, waiting string, args ...any) {
-	what := "create super table"
-	if d.Drop {
-		what = "drop super table"
-	} else if d.InTrash {
-		what = "undrop or purge"
-	}
-	p.task(Group{ID: g}, what, waiting, args...)
+	p.task(Group{ID: g}, d.what(), waiting, args...)
 	t := &p.tasks[len(p.tasks)-1]
 	t.Database, t.Table, t.Since = d.Database, d.Table, d.Created
 }
@@ -223,11 +243,17 @@ func (s *Master) define(ctx context.Context, request Request, c Define) (Result,
 		case <-ctx.Done():
 			return Result{}, fmt.Errorf("define super table %s: %w", c.Table, ctx.Err())
 		case <-late.C:
-			return result, fail(CodeConflict, "Conflict transaction not completed: the statement about %s.%s is accepted and goes on by itself%s; see SHOW TRANSACTIONS",
+			return result, fail(CodeConflict, "Conflict transaction not completed: the statement about %s.%s "+goesOn+"%s; see SHOW TRANSACTIONS",
 				c.Database, c.Table, s.hindrance(c))
 		}
 	}
 }
+
+const goesOn = "is accepted and goes on by itself"
+
+// GoesOn reports whether a statement that has ended with err will be carried out all the same.
+// Only code and text of an error pass between hosts, and its code is that of refusals, too.
+func GoesOn(err error) bool { return err != nil && strings.Contains(err.Error(), goesOn) }
 
 // hindrance says what a definition waits for, if it is known.
 func (s *Master) hindrance(c Define) string {

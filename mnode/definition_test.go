@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/cockroachdb/datadriven"
 
@@ -119,6 +120,28 @@ func TestDefinitionsEndEverywhere(t *testing.T) {
 			if !maps.Equal(w.tables(g.ID), w.tables(groups[0].ID)) || len(w.v.Definitions) > 0 {
 				t.Fatalf("seed %d: %d are unfinished\n%s\nafter\n%s", seed, len(w.v.Definitions), w.listTables(), w.log)
 			}
+		}
+	}
+}
+
+// Only the same statement waits for one that is under way; any other takes its own turn.
+func TestWhichDefinitionIsARepetition(t *testing.T) {
+	alter, create := Define{Alter: true, Text: "add a"}, Define{Lenient: true, Text: "create"}
+	remove := Define{Delete: Moment{Now: 1}, Text: "delete"}
+	for _, c := range []struct {
+		first, second Define
+		want          uint64
+	}{
+		{alter, alter, 1},
+		{alter, Define{Alter: true, Text: "add b"}, 2},
+		{alter, create, 2},
+		{remove, create, 2},
+		{remove, Define{Delete: Moment{Now: 2}, Text: "delete"}, 2},
+	} {
+		v := &View{Databases: []Database{{Groups: []id.Group{2}}}}
+		c.first.apply(v, time.Time{})
+		if got := c.second.apply(v, time.Time{}); got.Number != c.want {
+			t.Errorf("%q after %q: got %+v, want number %d", c.second.Text, c.first.Text, got, c.want)
 		}
 	}
 }
