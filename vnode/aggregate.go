@@ -46,7 +46,7 @@ func (v *Vnode) Aggregate(ctx context.Context, req AggregateRequest) ([]Group, e
 	if req.Columns == nil {
 		req.Columns = []string{}
 	}
-	in, err := s.read(req.Table, req.Tables, req.Columns, req.Range)
+	in, err := s.read(req.Table, req.Shape, req.Tables, req.Columns, req.Range)
 	if err != nil {
 		return nil, err
 	}

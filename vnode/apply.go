@@ -3,9 +3,11 @@ package vnode
 import (
 	"encoding/binary"
 	"fmt"
+	"math"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/dedup"
 )
 
@@ -23,6 +25,7 @@ type applier struct {
 	head      entryHead
 	pos       objectID // of the statement at hand
 	me        version  // its stamp and origin
+	marks     bool     // it is a drop that leaves a mark
 	ids       []byte   // record of the ids of the entry at hand
 	last      StatementID
 	redefined bool // the catalog has changed
@@ -145,7 +148,7 @@ func (a *applier) record(place objectID, who StatementID, out outcome) {
 	if a.ids == nil {
 		a.ids = binary.BigEndian.AppendUint64(nil, uint64(a.head.first))
 	}
-	r := firstOutcome{pos: place, rows: uint32(out.result.Rows), fault: out.fault, extra: out.result.Existed}
+	r := firstOutcome{pos: place, rows: uint32(min(out.result.Rows, math.MaxUint32)), fault: out.fault, extra: out.result.Existed}
 	a.ids = appendFirstOutcome(a.ids, a.last, who, r)
 	a.last = who
 	a.state.dedup.Add(a.head.first, who, r)
@@ -171,8 +174,11 @@ func (a *applier) statement(kind opKind, body []byte) (outcome, error) {
 		return a.adoptTables(&d)
 	case kind == opAdoptRows:
 		return a.adoptRows(&d)
+	case kind == opAdoptErasures:
+		return a.adoptErasures(&d)
 	}
 	op := d.op(kind)
+	a.marks = kind.drops() && len(d.src) > 0 && d.byte() == leavesMark
 	if err := d.end(); err != nil {
 		return outcome{}, err
 	}
@@ -196,7 +202,7 @@ func (a *applier) op(op Op) outcome {
 			a.markChildDropped(op.Name, tombstone)
 			return outcome{}
 		}
-		o := object{kind: objectChild, name: op.Name, values: tagValues{op.Using.Tags, a.pos}}
+		o := object{kind: objectChild, name: op.Name, values: tagValues{values: op.Using.Tags, set: a.pos}}
 		return a.createTable(&o, stable, op.IfNotExists)
 	case DropTable:
 		return a.dropTable(op)
@@ -209,9 +215,15 @@ func (a *applier) op(op Op) outcome {
 	case Purge:
 		return a.once(op.Numbered, func() outcome { return a.purge(op) })
 	case AddColumn:
-		return a.addColumn(op)
+		return a.alterColumn(op.Name, sql.AlterAdd, op.Column)
 	case DropColumn:
-		return a.dropColumn(op)
+		return a.alterColumn(op.Name, sql.AlterDrop, sql.Column{Name: op.Column})
+	case Alter:
+		return a.once(op.Numbered, func() outcome { return a.alter(op) })
+	case Delete:
+		return a.once(op.Numbered, func() outcome { return a.delete(op) })
+	case Foreign:
+		return a.foreign(op)
 	case SetTags:
 		return a.setTags(op)
 	case Note:

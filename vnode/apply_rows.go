@@ -24,7 +24,7 @@ func (a *applier) insert(d *decoder) (outcome, error) {
 			break
 		}
 		a.pos++
-		t := a.target(&in)
+		t := a.heededTarget(&in)
 		for ; in.blocks > 0 && d.err == nil; in.blocks-- {
 			block := d.bytes()
 			if d.err != nil || t == nil {
@@ -65,6 +65,9 @@ func (a *applier) refused(d decoder, n int) fault {
 // refusal is why a table can't take the rows of an insert. A replay that is about
 // rows that were dropped since refuses nothing.
 func (a *applier) refusal(in *insertTable) fault {
+	if dropped, fault := a.rowsDroppedSince(in); dropped || fault != faultNone {
+		return fault
+	}
 	if in.id != 0 {
 		if a.state.catalog.tableOf(in.id) == nil && !a.state.catalog.droppedAfter(in.id, a.pos) {
 			return faultNoTable
@@ -99,7 +102,7 @@ func (a *applier) target(in *insertTable) *Table {
 		a.markChildDropped(in.name, tombstone)
 		return nil
 	}
-	return a.newTable(&object{kind: objectChild, name: in.name, values: tagValues{in.tags, a.pos}}, s)
+	return a.newTable(&object{kind: objectChild, name: in.name, values: tagValues{values: in.tags, set: a.pos}}, s)
 }
 
 // block stores one block of a table.

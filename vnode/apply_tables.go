@@ -1,11 +1,5 @@
 package vnode
 
-import (
-	"slices"
-
-	"github.com/tarbitrator/tarbitrator/internal/sql"
-)
-
 // What statements do to tables. In a replay they meet what later ones have made of
 // them: each asks who had a name at its own place in the log (tombstone).
 
@@ -91,7 +85,8 @@ func (a *applier) createStable(op CreateStable) outcome {
 	if a.created(op.Name, true, 0, later) {
 		return outcome{}
 	}
-	o := object{kind: objectStable, created: a.me.stamp, name: op.Name, schema: newSchema(op.Columns, a.pos), tags: op.Tags}
+	o := object{kind: objectStable, created: a.me.stamp, name: op.Name, schema: newSchema(op.Columns, a.pos), history: a.newHistory()}
+	o.schema.tags = op.Tags
 	s := newStable(a.pos, &o)
 	a.state.catalog.addStable(s)
 	a.putObject(s.id, appendStable(nil, s))
@@ -125,7 +120,7 @@ func (a *applier) newTable(o *object, stable *Stable) *Table {
 		}
 		return nil
 	}
-	o.created = a.me.stamp
+	o.created, o.history = a.me.stamp, a.newHistory()
 	t := newTable(a.pos, o, stable)
 	a.state.catalog.addTable(t)
 	a.putObject(t.id, appendTable(nil, t))
@@ -143,6 +138,7 @@ func (a *applier) dropTable(op DropTable) outcome {
 	case t == nil:
 		return outcome{fault: faultNoTable}
 	}
+	a.noteDrop(t.Name)
 	stone := &tombstone{id: t.id, name: t.Name, under: t.under(), dropped: a.pos}
 	a.state.catalog.dropTable(t, stone)
 	a.markDropped(stone)
@@ -160,6 +156,7 @@ func (a *applier) dropStable(op DropStable) outcome {
 	case s == nil:
 		return outcome{fault: faultNoStable}
 	}
+	a.noteDrop(s.Name)
 	stone := &tombstone{id: s.id, name: s.Name, stable: true, dropped: a.pos}
 	for _, child := range a.state.catalog.dropStable(s, stone) {
 		a.markDropped(child)
@@ -187,85 +184,4 @@ func (a *applier) markDroppedEarlier(name string, stable bool) {
 	for _, stone := range a.state.catalog.dropEarlier(name, stable, a.pos) {
 		a.markDropped(stone)
 	}
-}
-
-// alter replaces the schema of a super table or a plain table.
-func (a *applier) alter(name string, change func(*Schema) (*Schema, fault)) outcome {
-	s, stableTombstone := a.stable(name)
-	t, tableTombstone := a.table(name)
-	var now *Schema
-	switch {
-	case stableTombstone != nil || tableTombstone != nil:
-		return outcome{}
-	case s != nil:
-		now = s.Schema()
-	case t != nil && t.Stable == nil:
-		now = t.Schema()
-	default:
-		return outcome{fault: faultNoTable}
-	}
-	if now.changed >= a.pos { // a replay: it was altered since
-		return outcome{}
-	}
-	next, fault := change(now)
-	if next == nil {
-		return outcome{fault: fault}
-	}
-	if s != nil {
-		s.schema.Store(next)
-		a.putObject(s.id, appendStable(nil, s))
-		return outcome{}
-	}
-	t.schema.Store(next)
-	a.putObject(t.id, appendTable(nil, t))
-	return outcome{}
-}
-
-func (a *applier) addColumn(op AddColumn) outcome {
-	return a.alter(op.Name, func(s *Schema) (*Schema, fault) {
-		if _, ok := s.live(op.Column.Name); ok || op.Column.Name == s.Time.Name {
-			return nil, faultColumnExists
-		}
-		if len(s.Columns)+2 > MaxColumns {
-			return nil, faultBadStatement
-		}
-		return s.withColumn(op.Column, a.pos), faultNone
-	})
-}
-
-func (a *applier) dropColumn(op DropColumn) outcome {
-	return a.alter(op.Name, func(s *Schema) (*Schema, fault) {
-		if _, ok := s.live(op.Column); !ok {
-			return nil, faultNoColumn
-		}
-		if len(s.Live()) == 1 {
-			return nil, faultBadStatement
-		}
-		return s.without(op.Column, a.pos), faultNone
-	})
-}
-
-func (a *applier) setTags(op SetTags) outcome {
-	t, tombstone := a.table(op.Table)
-	switch {
-	case tombstone != nil:
-		return outcome{}
-	case t == nil || t.Stable == nil:
-		return outcome{fault: faultNoTable}
-	}
-	old := t.tags.Load()
-	next := tagValues{values: slices.Clone(old.values), set: max(old.set, a.pos)}
-	for i, name := range op.Names {
-		at := slices.IndexFunc(t.Stable.Tags, func(c sql.Column) bool { return c.Name == name })
-		if at < 0 || at >= len(next.values) {
-			return outcome{fault: faultNoTag}
-		}
-		next.values[at] = op.Tags[i]
-	}
-	if old.set >= a.pos { // a replay: they were set again since
-		return outcome{}
-	}
-	t.tags.Store(&next)
-	a.putObject(t.id, appendTable(nil, t))
-	return outcome{}
 }

@@ -1,7 +1,5 @@
 package vnode
 
-import "slices"
-
 // What statements do to the trash. Each is a barrier: the catalog is as the entry before
 // has left it, or as an interrupted run of the same statement has.
 
@@ -14,6 +12,7 @@ func (a *applier) trash(op Trash) outcome {
 	}
 	switch {
 	case t.Stable != nil, t.Table != nil:
+		a.noteDrop(t.Name)
 		a.putTrashed(t)
 		return outcome{}
 	case op.IfExists:
@@ -66,10 +65,10 @@ func (a *applier) undropStable(old *Trashed) outcome {
 	c := a.state.catalog
 	live := c.stable(old.Name)
 	switch {
-	case c.table(old.Name) != nil, live != nil && (!live.Schema().equal(old.Stable.Schema()) || !slices.Equal(live.Tags, old.Stable.Tags)):
+	case c.table(old.Name) != nil, live != nil && !live.Schema().equal(old.Stable.Schema()):
 		return outcome{fault: faultNameTaken}
 	case live == nil:
-		live = &Stable{Name: old.Name, Tags: old.Stable.Tags, Created: old.Stable.Created, id: a.pos}
+		live = &Stable{Name: old.Name, Created: old.Stable.Created, id: a.pos, history: old.Stable.history}
 		live.schema.Store(old.Stable.Schema())
 		c.addStable(live)
 		a.putObject(live.id, appendStable(nil, live))
@@ -109,6 +108,10 @@ func (a *applier) fits(t *Table) bool {
 func (a *applier) undropTable(t *Table) {
 	if namesake := a.state.catalog.table(t.Name); namesake != nil {
 		a.join(namesake, t)
+		if hasErasures(a.state.store.Records(), t.id) {
+			t = t.movedTo(t.Stable)
+			t.joined = a.me.stamp
+		}
 	}
 	a.state.catalog.unhide(t)
 	a.putObject(t.id, appendTable(nil, t))

@@ -9,7 +9,6 @@ import (
 	"sync"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
@@ -211,14 +210,15 @@ func (d *decoder) schema() *Schema {
 }
 
 func appendStable(dst []byte, s *Stable) []byte {
+	start, schema := len(dst), s.Schema()
 	dst = append(dst, objectVersion, objectStable)
 	dst = binary.BigEndian.AppendUint64(dst, uint64(hlc.At(s.Created)))
 	dst = appendBytes(dst, s.Name)
-	return appendColumns(appendSchema(dst, s.Schema()), s.Tags)
+	return appendHistory(appendColumns(appendSchema(dst, schema), schema.tags), start, s.history, schema, nil)
 }
 
 func appendTable(dst []byte, t *Table) []byte {
-	kind := byte(objectPlain)
+	start, kind := len(dst), byte(objectPlain)
 	if t.Stable != nil {
 		kind = objectChild
 	}
@@ -226,12 +226,12 @@ func appendTable(dst []byte, t *Table) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, uint64(hlc.At(t.Created)))
 	dst = appendBytes(dst, t.Name)
 	if t.Stable == nil {
-		return appendSchema(dst, t.Schema())
+		return appendHistory(appendSchema(dst, t.Schema()), start, t.history, t.Schema(), nil)
 	}
 	tags := t.tags.Load()
 	dst = binary.AppendUvarint(dst, uint64(t.Stable.id))
 	dst = binary.AppendUvarint(dst, uint64(tags.set))
-	return appendValues(dst, tags.values)
+	return appendHistory(appendValues(dst, tags.values), start, t.history, nil, tags)
 }
 
 // object is a record of the catalog, taken apart.
@@ -240,10 +240,10 @@ type object struct {
 	created hlc.Stamp
 	name    string
 	schema  *Schema
-	tags    []sql.Column // stable
-	stable  objectID     // child
-	values  tagValues    // child
-	trashed objectID     // the place of its drop, if it is in the trash
+	history history
+	stable  objectID  // child
+	values  tagValues // child
+	trashed objectID  // the place of its drop, if it is in the trash
 	grace   Grace
 }
 
@@ -253,18 +253,23 @@ func parseObject(src []byte) (object, error) {
 	if d.err == nil && v != objectVersion {
 		d.stop(checkVersion("table record", v, trashedVersion))
 	}
-	o := object{kind: d.byte(), created: hlc.Stamp(d.uint64()), name: d.name()}
+	kind := d.byte()
+	o := object{kind: kind &^ hasHistory, created: hlc.Stamp(d.uint64()), name: d.name()}
 	switch o.kind {
 	case objectStable:
-		o.schema, o.tags = d.schema(), d.columns(MaxTags)
+		o.schema = d.schema()
+		o.schema.tags = d.columns(MaxTags)
 	case objectPlain:
 		o.schema = d.schema()
 	case objectChild:
 		o.stable = objectID(d.uvarint())
 		o.values.set = objectID(d.uvarint())
-		o.values.values = d.values(MaxTags)
+		o.values.values = d.values(maxTagSlots)
 	default:
 		d.fail("bad kind of table")
+	}
+	if kind&hasHistory != 0 {
+		d.history(&o)
 	}
 	if v == trashedVersion {
 		if o.trashed, o.grace = objectID(d.uvarint()), d.grace(); o.trashed == 0 {
@@ -276,13 +281,13 @@ func parseObject(src []byte) (object, error) {
 
 // newStable and newTable make what Apply and loading put into the catalog.
 func newStable(of objectID, o *object) *Stable {
-	s := &Stable{Name: o.name, Tags: o.tags, Created: createdAt(o.created), id: of}
+	s := &Stable{Name: o.name, Created: createdAt(o.created), id: of, history: o.history}
 	s.schema.Store(o.schema)
 	return s
 }
 
 func newTable(of objectID, o *object, stable *Stable) *Table {
-	t := &Table{Name: o.name, Stable: stable, Created: createdAt(o.created), id: of}
+	t := &Table{Name: o.name, Stable: stable, Created: createdAt(o.created), id: of, history: o.history}
 	if stable == nil {
 		t.schema.Store(o.schema)
 	} else {

@@ -2,6 +2,7 @@ package vnode
 
 import (
 	"cmp"
+	"math"
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
@@ -15,6 +16,7 @@ type changes map[objectID]*changed
 type changed struct {
 	spans  []Range   // in order, and apart
 	oldest hlc.Stamp // none of the rows has a smaller stamp
+	erased bool      // the table has erasures to be shipped
 }
 
 // maxSpans bounds the memory of a change. With a single span one late row would have a pass
@@ -47,6 +49,17 @@ func (c changes) note(table objectID, span Range, stamp hlc.Stamp) {
 		x.spans[nearest].To = max(x.spans[nearest].To, x.spans[nearest+1].To)
 		x.spans = slices.Delete(x.spans, nearest+1, nearest+2)
 	}
+}
+
+// noteErasure says that a table has a new erasure.
+func (c changes) noteErasure(table objectID) {
+	if c == nil {
+		return
+	}
+	if c[table] == nil {
+		c[table] = &changed{oldest: math.MaxUint64}
+	}
+	c[table].erased = true
 }
 
 // gap is the time between a span and the next; zero if they touch or overlap.

@@ -66,7 +66,7 @@ func (d *digester) table(t *Table, s *Schema) {
 func appendDefinition(dst []byte, t *Table, s *Schema) []byte {
 	dst = appendColumns(appendBytes(dst, t.Name), s.All())
 	if t.Stable != nil {
-		dst = appendColumns(appendBytes(dst, t.Stable.Name), t.Stable.Tags)
+		dst = appendColumns(appendBytes(dst, t.Stable.Name), s.tags)
 		dst = appendValues(dst, t.Tags())
 	}
 	return dst

@@ -84,21 +84,23 @@ func appendStatement(dst []byte, kind opKind, who StatementID, body []byte) []by
 // The two ways in which an insert names a table, and whether its rows carry a
 // stamp of their own.
 const (
-	refID      = 0x00
-	refUsing   = 0x01
-	refForeign = 0x10
+	refID         = 0x00
+	refUsing      = 0x01
+	refForeign    = 0x10
+	refHeedsDrops = 0x20 // level.Files
 )
 
 // insertTable is the part of an insert that is about one table.
 type insertTable struct {
-	id      objectID // zero: by name, to be created if it does not exist
-	name    string
-	stable  string
-	under   objectID // the id of stable, whose columns the blocks have
-	tags    []sql.Value
-	own     version // zero: that of the statement
-	foreign bool
-	blocks  int // how many follow
+	id         objectID // zero: by name, to be created if it does not exist
+	name       string
+	stable     string
+	under      objectID // the id of stable, whose columns the blocks have
+	tags       []sql.Value
+	own        version // zero: that of the statement
+	foreign    bool
+	heedsDrops bool // foreign rows that a later drop stops: see dropMark
+	blocks     int  // how many follow
 }
 
 func appendInsertTable(dst []byte, t *insertTable) []byte {
@@ -108,6 +110,9 @@ func appendInsertTable(dst []byte, t *insertTable) []byte {
 	}
 	if t.foreign {
 		ref |= refForeign
+	}
+	if t.heedsDrops {
+		ref |= refHeedsDrops
 	}
 	dst = append(dst, ref)
 	if t.id != 0 {
@@ -128,18 +133,18 @@ func appendInsertTable(dst []byte, t *insertTable) []byte {
 func (d *decoder) insertTable() insertTable {
 	var t insertTable
 	ref := d.byte()
-	switch ref &^ refForeign {
+	switch ref &^ (refForeign | refHeedsDrops) {
 	case refID:
 		if t.id = objectID(d.uvarint()); t.id == 0 {
 			d.fail("table 0")
 		}
 	case refUsing:
-		t.name, t.stable, t.under, t.tags = d.name(), d.name(), objectID(d.uvarint()), d.values(MaxTags)
+		t.name, t.stable, t.under, t.tags = d.name(), d.name(), objectID(d.uvarint()), d.values(maxTagSlots)
 	default:
 		d.fail("bad reference to a table")
 	}
 	if ref&refForeign != 0 {
-		t.foreign = true
+		t.foreign, t.heedsDrops = true, ref&refHeedsDrops != 0
 		t.own = version{stamp: hlc.Stamp(d.uint64()), origin: id.Cluster(d.uint64())}
 	}
 	t.blocks = d.count(2)
@@ -195,6 +200,12 @@ func appendOp(dst []byte, op Op) []byte {
 		return appendColumn(appendBytes(dst, op.Name), op.Column)
 	case DropColumn:
 		return appendBytes(appendBytes(dst, op.Name), op.Column)
+	case Alter:
+		return op.append(dst)
+	case Delete:
+		return op.append(dst)
+	case Foreign:
+		return appendOp(op.head(dst), op.Op)
 	case SetTags:
 		dst = binary.AppendUvarint(appendBytes(dst, op.Table), uint64(len(op.Names)))
 		for _, name := range op.Names {
@@ -218,7 +229,7 @@ func (d *decoder) op(kind opKind) Op {
 		return CreateTable{Name: d.name(), IfNotExists: d.byte() != 0, Columns: d.tableColumns()}
 	case opCreateChild:
 		op := CreateChild{Name: d.name(), IfNotExists: d.byte() != 0}
-		op.Using.Stable, op.under, op.Using.Tags = d.name(), objectID(d.uvarint()), d.values(MaxTags)
+		op.Using.Stable, op.under, op.Using.Tags = d.name(), objectID(d.uvarint()), d.values(maxTagSlots)
 		return op
 	case opDropTable:
 		return DropTable{Name: d.name(), IfExists: d.byte() != 0}
@@ -234,6 +245,12 @@ func (d *decoder) op(kind opKind) Op {
 		return AddColumn{Name: d.name(), Column: d.column()}
 	case opDropColumn:
 		return DropColumn{Name: d.name(), Column: d.name()}
+	case opAlter:
+		return d.alter()
+	case opDelete:
+		return d.delete()
+	case opForeign:
+		return d.foreign()
 	case opSetTags:
 		op := SetTags{Table: d.name()}
 		for n := d.count(2); n > 0 && d.err == nil; n-- {

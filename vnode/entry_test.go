@@ -60,11 +60,13 @@ func TestEntryRoundTrip(t *testing.T) {
 
 // TestStoreGolden keeps the formats of the store's records.
 func TestStoreGolden(t *testing.T) {
-	schema := newSchema(tableColumns(allColumns...), 1<<positionBits).without("b", 2<<positionBits)
-	o := object{created: 1 << 60, name: "st", schema: schema, tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}}
+	schema := newSchema(tableColumns(allColumns...), 2<<positionBits)
+	schema.drop("b", false)
+	schema.complete().tags = []sql.Column{{Name: "x", Type: sql.TypeInt}}
+	o := object{created: 1 << 60, name: "st", schema: schema}
 	s := newStable(1<<positionBits, &o)
 	golden.Promise(t, "stable.golden", appendStable(nil, s))
-	o = object{created: 1 << 60, name: "c", values: tagValues{[]sql.Value{{Type: sql.TypeInt, Int: 5}}, 3 << positionBits}}
+	o = object{created: 1 << 60, name: "c", values: tagValues{values: []sql.Value{{Type: sql.TypeInt, Int: 5}}, set: 3 << positionBits}}
 	golden.Promise(t, "child.golden", appendTable(nil, newTable(3<<positionBits, &o, s)))
 	o = object{created: 1 << 60, name: "t", schema: schema}
 	golden.Promise(t, "table.golden", appendTable(nil, newTable(4<<positionBits, &o, nil)))

@@ -15,12 +15,18 @@ var (
 	ErrNoStable     = errors.New("super table does not exist")
 	ErrStableExists = errors.New("super table already exists")
 	ErrNoColumn     = errors.New("column does not exist")
-	ErrColumnExists = errors.New("column already exists")
+	ErrColumnExists = errors.New("a column or tag of that name already exists")
 	ErrNoTag        = errors.New("tag does not exist")
+	// The refusals of Alter.
+	ErrMustStay   = errors.New("the timestamp, the only other column and the only tag can't be dropped: ADD another one first, or RENAME it")
+	ErrNotWider   = errors.New("MODIFY only makes a text longer: for another type or a shorter text, ADD a new column or tag")
+	ErrTableLimit = errors.New("a table has at most 4096 columns, dropped ones included, of 64 KiB together, " +
+		"and 128 tags (1024 with dropped ones) of 16 KiB; JSON is for a single tag only")
+	errTooOld = fmt.Errorf("%w: the write is older than the drops that are remembered, and its table may be one of them", ErrOutOfRange)
 	// The refusals of Undrop and Purge.
 	ErrNotInTrash    = errors.New("no such dropped table is kept: see SHOW DROPPED TABLES")
 	ErrStableInTrash = errors.New("its super table is dropped, too: UNDROP that first")
-	ErrNameTaken     = errors.New("another table has that name now, with other columns or of another super table")
+	ErrNameTaken     = errors.New("another table has that name now, with other columns, other ALTERs behind it, or of another super table: DROP that one first, it is kept as well")
 	// ErrSchemaChanged means that the table's columns were altered while the
 	// statement was on its way. It is safe to repeat it.
 	ErrSchemaChanged = errors.New("table was altered meanwhile")
@@ -73,6 +79,10 @@ const (
 	faultNameTaken
 	faultSealed
 	faultLateShipment
+	faultMustStay
+	faultNotWider
+	faultTableLimit
+	faultTooOld
 )
 
 var faultErrors = [...]error{
@@ -91,6 +101,10 @@ var faultErrors = [...]error{
 	faultNameTaken:     ErrNameTaken,
 	faultSealed:        ErrSealed,
 	faultLateShipment:  errLateShipment,
+	faultMustStay:      ErrMustStay,
+	faultNotWider:      ErrNotWider,
+	faultTableLimit:    ErrTableLimit,
+	faultTooOld:        errTooOld,
 }
 
 // err is the error that a caller sees, nil for faultNone.

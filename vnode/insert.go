@@ -149,7 +149,7 @@ func (in *inserter) repeatedly(p *target, first int) error {
 // arrange checks the rows of a mention against a schema. It returns all that share its Rows,
 // valid until the next call.
 func (in *inserter) arrange(s *Schema, t *TableRows) (*placed, error) {
-	if t.Shape != 0 && t.Shape != s.Shape() {
+	if !t.Shape.fits(s) {
 		return nil, ErrSchemaChanged
 	}
 	if in.last.of != t.Rows || in.last.by != s {
@@ -202,7 +202,8 @@ const maxAhead = time.Hour
 // findTarget finds the table that rows are for.
 func (v *Vnode) findTarget(p *target, in *TableRows) error {
 	p.name, p.own, p.foreign = in.Table, version{in.Stamp, in.Origin}, in.Origin != 0
-	if p.foreign && in.Stamp.Ahead(v.now().UnixNano()) > maxAhead {
+	p.heedsDrops = p.foreign && !in.restored && v.cfg.Level().Has(level.Files)
+	if p.foreign && in.Stamp > v.position().stamp && in.Stamp.Ahead(v.now().UnixNano()) > maxAhead {
 		return fmt.Errorf("rows stamped %s by cluster %d: more than %s ahead: %w", in.Stamp, in.Origin, maxAhead, ErrOutOfRange)
 	}
 	if t := v.Table(in.Table); t != nil {

@@ -73,13 +73,13 @@ func (it item) record(parent objectID) []byte {
 	schema.changed = 0
 	t := Trashed{place: 1}
 	if it.table == nil {
-		t.Stable = &Stable{Name: it.stable.Name, Tags: it.stable.Tags, Created: it.stable.Created}
+		t.Stable = &Stable{Name: it.stable.Name, Created: it.stable.Created, history: it.stable.history}
 		t.Stable.schema.Store(&schema)
 	} else {
-		t.Table = &Table{Name: it.table.Name, Created: it.table.Created}
+		t.Table = &Table{Name: it.table.Name, Created: it.table.Created, history: it.table.history}
 		if t.Table.schema.Store(&schema); it.stable != nil {
 			t.Table.Stable = &Stable{id: parent}
-			t.Table.tags.Store(&tagValues{values: it.tags.values})
+			t.Table.tags.Store(&tagValues{values: it.tags.values, versions: it.tags.versions})
 		}
 	}
 	switch drop := it.trashed(); {
@@ -161,6 +161,8 @@ func (v *Vnode) Adopt(ctx context.Context, request []byte) ([]byte, error) {
 		d.tablesShipment()
 	case opAdoptRows:
 		d.rowsShipment()
+	case opAdoptErasures:
+		d.erasuresShipment()
 	default:
 		d.fail("unknown request of a split")
 	}

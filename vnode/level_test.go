@@ -13,6 +13,9 @@ func TestWhatLevelZeroReads(t *testing.T) {
 		if kind == opTrash || kind == opUndrop || kind == opPurge {
 			continue // level.Trash
 		}
+		if kind == opAlter || kind == opDelete || kind == opForeign {
+			continue // level.Files
+		}
 		if d := (decoder{}); d.op(kind) != nil || !errors.Is(d.err, ErrNewer) {
 			t.Errorf("programs of level 0 stop at a statement of kind %d", kind)
 		}

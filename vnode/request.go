@@ -23,6 +23,9 @@ type ScanRequest struct {
 	// Table is a table or a super table; the rows of a super table come table
 	// by table, in the order of their names.
 	Table string
+	// Shape is what the request was planned by. If the table has another one it fails with
+	// ErrSchemaChanged.
+	Shape Shape
 	// Tables, if set, picks among the child tables of a super table.
 	Tables func(*Table) bool
 	Range  Range
@@ -49,6 +52,7 @@ const BatchRows = 4096
 // AggregateRequest asks for count, min, max, sum, first and last of columns.
 type AggregateRequest struct {
 	Table   string
+	Shape   Shape
 	Tables  func(*Table) bool
 	Range   Range
 	Columns []string // those to aggregate; nil: none, only rows are counted

@@ -26,7 +26,7 @@ func (v *Vnode) Scan(ctx context.Context, req ScanRequest, yield Yield) error {
 	}
 	ctx, done := on.during(ctx)
 	defer done()
-	in, err := on.read(req.Table, req.Tables, req.Columns, req.Range)
+	in, err := on.read(req.Table, req.Shape, req.Tables, req.Columns, req.Range)
 	if err != nil {
 		return err
 	}

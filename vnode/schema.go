@@ -44,15 +44,21 @@ type Schema struct {
 
 	changed objectID     // the statement that made this version
 	all     []sql.Column // see All
+	altered version      // of the newest Alter; zero: there was none
+	tags    []sql.Column // of a super table
+	vacant  []int        // the slots of tags that were dropped, rising: see tags.go
 }
 
-// Shape names the columns of a table: the place in the group's log of the
+// Shape names the columns and tags of a table: the place in the group's log of the
 // statement that made them so. A host that lays rows out by columns that it was told, by
 // another replica or earlier, says by which; zero: by whatever there is.
 type Shape uint64
 
 // Shape is that of the newest version.
 func (s *Schema) Shape() Shape { return Shape(s.changed) }
+
+// fits reports whether what was laid out by a shape means the same by a schema.
+func (h Shape) fits(s *Schema) bool { return h == 0 || h == s.Shape() }
 
 // All is the timestamp and then the columns of the newest version. It must not
 // be changed.
@@ -86,8 +92,10 @@ func (s *Schema) complete() *Schema {
 	return s
 }
 
-// equal reports whether blocks of every version mean the same by both schemas.
-func (s *Schema) equal(o *Schema) bool { return s.Time == o.Time && slices.Equal(s.Columns, o.Columns) }
+// equal reports whether blocks of every version, and tags, mean the same by both schemas.
+func (s *Schema) equal(o *Schema) bool {
+	return s.Time == o.Time && slices.Equal(s.Columns, o.Columns) && slices.Equal(s.tags, o.tags) && slices.Equal(s.vacant, o.vacant)
+}
 
 // liveColumns is Live with what the columns are called inside.
 func (s *Schema) liveColumns() []Column { return slices.Collect(s.of(s.Version)) }
@@ -111,34 +119,14 @@ func newSchema(columns []sql.Column, made objectID) *Schema {
 	return s.complete()
 }
 
-// withColumn is the next version, with one more column.
-func (s *Schema) withColumn(c sql.Column, made objectID) *Schema {
-	next := &Schema{Version: s.Version + 1, Time: s.Time, changed: made}
-	next.Columns = append(append(next.Columns, s.Columns...),
-		Column{Column: c, ID: uint16(len(s.Columns) + 1), Added: s.Version + 1})
-	return next.complete()
-}
-
-// without is the next version, without the column of that name.
-func (s *Schema) without(name string, made objectID) *Schema {
-	next := &Schema{Version: s.Version + 1, Time: s.Time, changed: made}
-	next.Columns = append(next.Columns, s.Columns...)
-	for i, c := range next.Columns {
-		if c.Name == name && c.in(s.Version) {
-			next.Columns[i].Dropped = next.Version
-		}
-	}
-	return next.complete()
-}
-
 // Stable is a super table: columns and tags that its child tables share.
 type Stable struct {
 	Name    string
-	Tags    []sql.Column
 	Created time.Time
 
 	id     objectID
 	schema atomic.Pointer[Schema] // written by Apply only
+	history
 	// children is how many child tables of it this shard holds.
 	children atomic.Int64
 }
@@ -158,11 +146,13 @@ type Table struct {
 	id     objectID
 	schema atomic.Pointer[Schema]    // plain tables only; written by Apply only
 	tags   atomic.Pointer[tagValues] // child tables only; written by Apply only
+	history
 }
 
-// movedTo is the same child under another super table. A reader may still use t.
+// movedTo is a copy of a table, under this super table. A reader may still use t.
 func (t *Table) movedTo(s *Stable) *Table {
-	moved := &Table{Name: t.Name, Stable: s, Created: t.Created, id: t.id}
+	moved := &Table{Name: t.Name, Stable: s, Created: t.Created, id: t.id, history: t.history}
+	moved.schema.Store(t.schema.Load())
 	moved.tags.Store(t.tags.Load())
 	return moved
 }
@@ -175,27 +165,12 @@ func (t *Table) under() objectID {
 	return t.Stable.id
 }
 
-// tagValues is the tags of a child table and which statement set them.
-type tagValues struct {
-	values []sql.Value
-	set    objectID
-}
-
 // Schema is the columns of the table.
 func (t *Table) Schema() *Schema {
 	if t.Stable != nil {
 		return t.Stable.Schema()
 	}
 	return t.schema.Load()
-}
-
-// Tags is the tag values of a child table in the order of its super table's
-// Tags. They must not be changed.
-func (t *Table) Tags() []sql.Value {
-	if tags := t.tags.Load(); tags != nil {
-		return tags.values
-	}
-	return nil
 }
 
 // createdAt is the time that users see as a table's create time.

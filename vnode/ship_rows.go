@@ -113,7 +113,7 @@ type comparison struct {
 }
 
 // survey finds the rows that the successor lacks in the tables that it has. It has none too many:
-// a table loses rows only by KEEP.
+// a table loses rows only by KEEP and by erasures, which it was sent.
 func (c *cargo) survey(ctx context.Context, tables []item) (changes, error) {
 	x, s := &comparison{to: c.to, lacking: changes{}}, newStretch()
 	sortItems(tables) // as they lie in the store

@@ -5,6 +5,8 @@ import (
 	"encoding/binary"
 	"maps"
 	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
 )
 
 // successor is what a Shipper knows of one of the groups that it fills.
@@ -12,6 +14,7 @@ type successor struct {
 	*Shipper
 	number int
 	has    map[item]objectID // with the ids that they have there; nil: it was not asked yet
+	marked hlc.Stamp         // of the last drop mark that it was sent
 }
 
 // pass makes a successor equal to its share of a moment.
@@ -23,6 +26,8 @@ func (s *successor) pass(ctx context.Context, m *moment, stables, tables []item)
 	if s.has != nil {
 		surplus = s.forget(all)
 	} else if surplus, err = s.meet(ctx, m, all); err != nil {
+		return err
+	} else if err = s.erase(ctx, m, tables); err != nil {
 		return err
 	} else if due, err = rows.survey(ctx, tables); err != nil {
 		return err
@@ -41,6 +46,12 @@ func (s *successor) pass(ctx context.Context, m *moment, stables, tables []item)
 			return err
 		}
 	}
+	if err := s.mark(ctx, m); err != nil {
+		return err
+	}
+	if err := s.erase(ctx, m, slices.DeleteFunc(slices.Clone(tables), func(it item) bool { return !work[it].erased })); err != nil {
+		return err
+	}
 	for _, it := range tables {
 		if err := rows.load(ctx, it, work[it]); err != nil {
 			return err
@@ -55,7 +66,7 @@ func (s *successor) pass(ctx context.Context, m *moment, stables, tables []item)
 
 // workOn is the rows to be shipped, of those tables that are new or have any.
 func (s *successor) workOn(tables []item, due changes) map[item]*changed {
-	work, everything := map[item]*changed{}, &changed{spans: []Range{Range{}.whole()}}
+	work, everything := map[item]*changed{}, &changed{spans: []Range{Range{}.whole()}, erased: true}
 	for _, it := range tables {
 		if s.has[it] == 0 {
 			work[it] = everything

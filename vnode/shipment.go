@@ -9,7 +9,7 @@ import (
 
 // What a vgroup that is split sends to a successor: docs/format/split.md. A request is one
 // byte and a body. The byte is a question, or the kind of statement that the body becomes in
-// the successor's log: opAdoptTables, opAdoptRows.
+// the successor's log: opAdoptTables, opAdoptRows, opAdoptErasures.
 const (
 	askObjects = 1 // which tables and super tables are there?
 	askRows    = 2 // which of these stretches of rows are there?

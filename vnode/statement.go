@@ -104,14 +104,13 @@ type (
 	// Purge removes it from the trash for good.
 	Purge Undrop
 
-	// AddColumn adds a column to a super table or a plain table; rows written
-	// before have NULL in it.
+	// AddColumn is the first form of an Alter that adds a column. The format keeps it.
 	AddColumn struct {
 		Name   string
 		Column sql.Column
 	}
 
-	// DropColumn removes a column of a super table or a plain table.
+	// DropColumn is the same for one that drops a column.
 	DropColumn struct {
 		Name   string
 		Column string
@@ -160,6 +159,8 @@ type TableRows struct {
 	// stamp that they were given there. Zero means this cluster, now.
 	Stamp  hlc.Stamp
 	Origin id.Cluster
+
+	restored bool // no drop stops them: see Restore
 }
 
 // Span is which of its Rows are the table's: [from, to).
@@ -194,9 +195,14 @@ const (
 	opUndrop       opKind = 12
 	opPurge        opKind = 13
 	// Those of a split, which are no Op.
-	opSeal        opKind = 14
-	opAdoptTables opKind = 15
-	opAdoptRows   opKind = 16
+	opSeal          opKind = 14
+	opAdoptTables   opKind = 15
+	opAdoptRows     opKind = 16
+	opAdoptErasures opKind = 20
+	// From level.Files on, as is the one above.
+	opAlter   opKind = 17
+	opDelete  opKind = 18
+	opForeign opKind = 19
 )
 
 func (CreateStable) kind() opKind { return opCreateStable }

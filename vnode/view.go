@@ -19,7 +19,7 @@ type reading struct {
 
 // read opens a table, or those children of a super table that pick wants, for some columns; nil
 // means all.
-func (s *state) read(name string, pick func(*Table) bool, columns []string, span Range) (*reading, error) {
+func (s *state) read(name string, shape Shape, pick func(*Table) bool, columns []string, span Range) (*reading, error) {
 	// Picking may take long, so Apply goes on beside it. If that changes the catalog, all
 	// children are opened and picked from afterwards.
 	r, before := &reading{}, s.redefined.Load()
@@ -37,7 +37,7 @@ func (s *state) read(name string, pick func(*Table) bool, columns []string, span
 		r.keep(pick)
 	}
 	slices.SortFunc(r.tables, byObject) // as they lie in files
-	if err := r.choose(name, columns); err != nil {
+	if err := r.choose(name, shape, columns); err != nil {
 		r.view.Close()
 		return nil, err
 	}
@@ -64,9 +64,12 @@ func (r *reading) keep(pick func(*Table) bool) {
 	}
 }
 
-func (r *reading) choose(name string, columns []string) error {
+func (r *reading) choose(name string, shape Shape, columns []string) error {
 	if r.schema == nil {
 		return fmt.Errorf("%w: %s", ErrNoTable, name)
+	}
+	if !shape.fits(r.schema) {
+		return fmt.Errorf("table %s: %w", name, ErrSchemaChanged)
 	}
 	if columns == nil {
 		r.columns = r.schema.liveColumns()

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -81,11 +82,12 @@ func (v *Vnode) prepare(op Op) ([]byte, error) {
 		if stable == nil {
 			return nil, fmt.Errorf("%w: %s", ErrNoStable, op.Using.Stable)
 		}
-		if op.Shape != 0 && op.Shape != stable.Schema().Shape() {
+		schema := stable.Schema()
+		if !op.Shape.fits(schema) {
 			return nil, fmt.Errorf("super table %s: %w", stable.Name, ErrSchemaChanged)
 		}
 		op.under = stable.id
-		tags, err := arrangeTags(stable, &op.Using)
+		tags, err := arrangeTags(schema, &op.Using)
 		if err != nil {
 			return nil, err
 		}
@@ -93,6 +95,17 @@ func (v *Vnode) prepare(op Op) ([]byte, error) {
 		return appendOp(nil, op), checkName(op.Name)
 	case AddColumn:
 		return appendOp(nil, op), checkColumn(op.Column)
+	case Alter:
+		return appendOp(nil, op), op.check()
+	case Delete:
+		err := v.pick(&op)
+		return appendOp(nil, op), err
+	case Foreign:
+		return v.prepareForeign(op)
+	case DropTable, DropStable, Trash:
+		if v.cfg.Level().Has(level.Files) {
+			return append(appendOp(nil, op), leavesMark), nil
+		}
 	case SetTags:
 		return v.prepareTags(op)
 	case Note:
@@ -136,39 +149,6 @@ func checkColumns(columns, tags []sql.Column) error {
 	return nil
 }
 
-// arrangeTags puts tag values into the order of the super table.
-func arrangeTags(s *Stable, u *Using) ([]sql.Value, error) {
-	names := u.TagNames
-	if names == nil {
-		if len(u.Tags) != len(s.Tags) {
-			return nil, fmt.Errorf("%w: %d tags for %s, which has %d", ErrBadStatement, len(u.Tags), s.Name, len(s.Tags))
-		}
-	} else if len(names) != len(u.Tags) {
-		return nil, fmt.Errorf("%w: %d tag names and %d tags", ErrBadStatement, len(names), len(u.Tags))
-	}
-	tags := make([]sql.Value, len(s.Tags))
-	for i, value := range u.Tags {
-		at := i
-		if names != nil {
-			if at = slices.IndexFunc(s.Tags, func(c sql.Column) bool { return c.Name == names[i] }); at < 0 {
-				return nil, fmt.Errorf("%w: %s of %s", ErrNoTag, names[i], s.Name)
-			}
-		}
-		if err := checkTag(s.Tags[at], value); err != nil {
-			return nil, err
-		}
-		tags[at] = value
-	}
-	size := 0
-	for _, t := range tags {
-		size += len(t.Text) + 8
-	}
-	if size > maxTagBytes {
-		return nil, fmt.Errorf("tags of %d bytes, at most %d: %w", size, maxTagBytes, ErrTooLong)
-	}
-	return tags, nil
-}
-
 func checkTag(c sql.Column, v sql.Value) error {
 	switch {
 	case v.IsNull():
@@ -199,7 +179,7 @@ func (v *Vnode) prepareTags(op SetTags) ([]byte, error) {
 	if op.Names == nil {
 		return nil, fmt.Errorf("%w: no tags named", ErrBadStatement)
 	}
-	_, err := arrangeTags(t.Stable, &Using{TagNames: op.Names, Tags: op.Tags})
+	_, err := arrangeTags(t.Schema(), &Using{Stable: t.Stable.Name, TagNames: op.Names, Tags: op.Tags})
 	return appendOp(nil, op), err
 }
 
@@ -216,8 +196,11 @@ func (v *Vnode) create(p *target, in *TableRows) error {
 		return fmt.Errorf("%w: %s", ErrNoStable, in.Using.Stable)
 	}
 	p.schema, p.stable, p.under = stable.Schema(), stable.Name, stable.id
+	if !in.Shape.fits(p.schema) { // before its tags are taken for wrong
+		return fmt.Errorf("super table %s: %w", stable.Name, ErrSchemaChanged)
+	}
 	var err error
-	p.tags, err = arrangeTags(stable, in.Using)
+	p.tags, err = arrangeTags(p.schema, in.Using)
 	return err
 }
 

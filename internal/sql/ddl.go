@@ -80,6 +80,10 @@ func (p *parser) alter() Statement {
 			}
 		}
 		return s
+	case p.accept("table"):
+		return p.alterTable(false)
+	case p.accept("stable"):
+		return p.alterTable(true)
 	case p.accept("cluster", "secret"):
 		return &AlterSecret{}
 	case p.accept("cluster", "arbitrator"):

@@ -37,6 +37,7 @@ const (
 	CodeColumnCount   Code = 0x263F // more or fewer values than columns
 	CodeFirstColumn   Code = 0x2641 // is no TIMESTAMP
 	CodeValueTooLong  Code = 0x2653
+	CodeDeleteWhere   Code = 0x2655 // a condition that DELETE does not take
 	CodeNoWindow      Code = 0x2658 // _wstart and the like without one
 	CodeArgumentType  Code = 0x2802 // of a function that does not take it
 )

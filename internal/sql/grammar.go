@@ -99,6 +99,24 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Examples: []string{"SHOW plant.TABLES LIKE 'p%'"},
 	Later:    []string{"SHOW VNODES ON DNODE 1", "SHOW DNODE 1 VARIABLES", "SHOW ARBGROUPS", "SHOW CREATE STABLE pumps", "SHOW CREATE TABLE p1"},
 }, {
+	Name:   "DELETE",
+	Syntax: "DELETE FROM [db.]{table | stable} [WHERE condition]",
+	Text: "Removes rows for good, and says how many. The condition is one range of time, anything about tags and tbname, or both, joined by AND. " +
+		"The tables stay.",
+	Examples: []string{"DELETE FROM p1 WHERE ts = '2026-12-22T08:00:00Z'", "DELETE FROM pumps WHERE ts < NOW - 30d AND site = 'south'"},
+}, {
+	Name: "ALTER TABLE",
+	Syntax: "ALTER {TABLE | STABLE} [db.]name {ADD | MODIFY} {COLUMN | TAG} name type\n" +
+		"ALTER {TABLE | STABLE} [db.]name DROP {COLUMN | TAG} name\n" +
+		"ALTER {TABLE | STABLE} [db.]name {RENAME | CHANGE} {COLUMN | TAG} old new\n" +
+		"ALTER TABLE [db.]table SET TAG tag = value, ...",
+	Text: "What is added is NULL until it is written; what is dropped is gone for good. MODIFY makes room for longer texts. " +
+		"The tables of a super table change with it. A tag that is set holds for old rows, too.",
+	Examples: []string{
+		"ALTER STABLE pumps ADD COLUMN rpm INT", "ALTER STABLE pumps MODIFY TAG site VARCHAR(40)",
+		"ALTER TABLE notes RENAME COLUMN note remark", "ALTER TABLE p1 SET TAG site = 'east'",
+	},
+}, {
 	Name:     "DROP TABLE",
 	Syntax:   "DROP {TABLE | STABLE} [IF EXISTS] [db.]table, ...",
 	Text:     "A super table takes all its tables with it. UNDROP brings them back for as long as dropGrace says.",

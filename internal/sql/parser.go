@@ -176,6 +176,8 @@ func (p *parser) statement() Statement {
 		return &Purge{p.dropped()}
 	case p.accept("alter"):
 		return p.alter()
+	case p.accept("delete"):
+		return p.delete()
 	case p.accept("grant"):
 		s := &Grant{}
 		s.Privilege, s.On, s.User = p.privilege("to")
@@ -208,13 +210,13 @@ func (p *parser) statement() Statement {
 // whoever types one learns more than that its syntax is wrong.
 var (
 	later = []string{
-		"assign", "compact", "delete", "explain", "flush", "kill", "merge", "pause",
+		"assign", "compact", "explain", "flush", "kill", "merge", "pause",
 		"reset", "restore", "resume", "split", "start", "stop", "sync", "trim",
 	}
 	laterCreate = []string{
 		"function", "index", "mount", "pipe", "qnode", "snode", "sma", "stream", "topic", "tsma", "view", "or",
 	}
-	laterAlter = []string{"cluster", "local", "stable", "table", "topic", "vnode"}
+	laterAlter = []string{"cluster", "local", "topic", "vnode"}
 	laterShow  = []string{
 		"accounts", "apps", "bnodes", "connections", "consumers", "functions", "indexes", "licences",
 		"local", "pipes", "qnodes", "queries", "scores", "snodes", "streams", "subscriptions", "system", "table",

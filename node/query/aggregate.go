@@ -244,7 +244,7 @@ func (p *aggregatePlan) run(ctx context.Context, v *vnode.Vnode, of slice, taken
 		return result, nil
 	}
 	request := vnode.AggregateRequest{
-		Table: p.src.name, Range: of.within(p.where.span), Columns: p.scope.columns, Window: p.window, Memory: taken.More(ctx),
+		Table: p.src.name, Shape: p.src.schema.Shape(), Range: of.within(p.where.span), Columns: p.scope.columns, Window: p.window, Memory: taken.More(ctx),
 	}
 	if request.Range.From >= request.Range.To {
 		return result, nil

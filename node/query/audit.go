@@ -7,6 +7,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 )
 
@@ -37,7 +38,7 @@ func audited(q sql.Statement) bool {
 // drops reports whether a statement takes data away or brings it back: the log has each one.
 func drops(q sql.Statement) bool {
 	switch q.(type) {
-	case *sql.DropDatabase, *sql.DropTable, *sql.Undrop, *sql.Purge:
+	case *sql.DropDatabase, *sql.DropTable, *sql.Undrop, *sql.Purge, *sql.Delete, *sql.AlterTable:
 		return true
 	}
 	return false
@@ -52,7 +53,7 @@ func (e *Engine) audit(s Session, q sql.Statement, err error) {
 	denied := errors.As(err, &refusal) && refusal.Code == CodeDenied
 	drop, _ := q.(*sql.DropTable)
 	several := drop != nil && len(drop.Tables) > 1 // some may be dropped though one is refused
-	if err != nil && !denied && !several && !outcome.MayBeDone(err) {
+	if err != nil && !denied && !several && !mnode.GoesOn(err) && !outcome.MayBeDone(err) {
 		return // nothing was changed, and the client knows why
 	}
 	statement := shorten(q.String(), auditStatement) // without its password

@@ -45,12 +45,13 @@ func (d *ddl) childOp(t *sql.ChildTable) (vnode.Op, error) {
 	if st == nil {
 		return nil, vnode.ErrNoStable
 	}
-	tags, err := d.r.moment.TagValues(t.Using, st.Tags, precisionOf(d.db))
+	schema := st.Schema()
+	tags, err := d.r.moment.TagValues(t.Using, schema.Tags(), precisionOf(d.db))
 	if err != nil {
 		return nil, err
 	}
 	return vnode.CreateChild{
-		Name: t.Table.Name, Using: vnode.Using{Stable: st.Name, Tags: tags}, Shape: st.Schema().Shape(), IfNotExists: t.IfNotExists,
+		Name: t.Table.Name, Using: vnode.Using{Stable: st.Name, Tags: tags}, Shape: schema.Shape(), IfNotExists: t.IfNotExists,
 	}, nil
 }
 

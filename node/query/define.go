@@ -15,7 +15,7 @@ import (
 )
 
 // Super tables are in every group of their database. The mnode's master has all of
-// them carry out what creates or drops one (mnode.Definition); here is what it is asked
+// them carry out what changes one (mnode.Definition); here is what it is asked
 // for, and what a group does.
 
 // createStable creates a super table.
@@ -55,7 +55,7 @@ func (e *Engine) define(ctx context.Context, db mnode.Database, d mnode.Define) 
 // defineHere carries out on this host's replica, which must lead its group, what the
 // mnode's master orders.
 func (e *Engine) defineHere(ctx context.Context, g id.Group, body []byte) (*part, error) {
-	op, err := decodeOrder(body)
+	o, parsed, err := decodeOrder(body)
 	if err != nil {
 		return nil, err
 	}
@@ -63,20 +63,30 @@ func (e *Engine) defineHere(ctx context.Context, g id.Group, body []byte) (*part
 	if !ok {
 		return nil, consensus.ErrNoGroup
 	}
+	var op vnode.Op
+	if q, ok := parsed.(*sql.Delete); ok {
+		op, err = e.orderedDeletion(ctx, v, o, q)
+	} else {
+		op, err = ordered(o, parsed)
+	}
+	if err != nil {
+		return nil, err
+	}
 	_, err = v.Write(ctx, vnode.Statement{Op: op})
 	return &part{}, err
 }
 
 // decodeOrder reads what a group is to do.
-func decodeOrder(body []byte) (vnode.Op, error) {
-	var o mnode.Order
+func decodeOrder(body []byte) (o mnode.Order, parsed sql.Statement, err error) {
 	if err := json.Unmarshal(body, &o); err != nil {
-		return nil, fmt.Errorf("read order of the mnode: %w", err)
+		return o, nil, fmt.Errorf("read order of the mnode: %w", err)
 	}
-	parsed, err := sql.Parse(o.Text)
-	if err != nil {
-		return nil, err
-	}
+	parsed, err = sql.Parse(o.Text)
+	return o, parsed, err
+}
+
+// ordered is the operation of an order that means the same in every group.
+func ordered(o mnode.Order, parsed sql.Statement) (vnode.Op, error) {
 	n := vnode.Numbered{Number: o.Number, Floor: o.Floor}
 	switch q := parsed.(type) {
 	case *sql.CreateTable:
@@ -92,6 +102,8 @@ func decodeOrder(body []byte) (vnode.Op, error) {
 			return vnode.Trash{Name: q.Tables[0].Table.Name, Stable: true, IfExists: o.Lenient, Grace: vnode.Grace(o.Grace), Numbered: n}, nil
 		}
 		return vnode.DropStable{Name: q.Tables[0].Table.Name, IfExists: o.Lenient, Numbered: n}, nil
+	case *sql.AlterTable:
+		return vnode.Alter{Name: q.Table.Name, Stable: true, Alteration: q.Alteration, Numbered: n}, nil
 	case *sql.Undrop, *sql.Purge:
 		if u := untrashOf(q); u.Of.Name != "" {
 			return u.op(n), nil

@@ -123,7 +123,7 @@ func (e *Engine) Run(ctx context.Context, s Session, statement []byte) (*Result,
 	}
 	most := e.config.MaxWait
 	switch parsed.(type) {
-	case *sql.CreateDatabase, *sql.CreateTable, *sql.DropTable, *sql.Undrop, *sql.Purge:
+	case *sql.CreateDatabase, *sql.CreateTable, *sql.DropTable, *sql.Undrop, *sql.Purge, sql.Change:
 		most += createGrace
 	}
 	waiting, cancel := context.WithTimeoutCause(ctx, most, outcome.ErrWaited)
@@ -180,6 +180,8 @@ func (e *Engine) run(ctx context.Context, s Session, parsed sql.Statement, text 
 		return e.tables(ctx, s, parsed, moment, text)
 	case *sql.Undrop, *sql.Purge:
 		return &Result{}, e.untrash(ctx, s, untrashOf(q))
+	case sql.Change:
+		return e.change(ctx, s, q.Changes(), &request{moment: moment, text: text, parsed: q})
 	}
 	return e.administer(ctx, s, parsed)
 }

@@ -70,7 +70,7 @@ func (x *exporter) definitions(ctx context.Context, from *vnode.Export) (err err
 		return err
 	}
 	for _, s := range from.Stables {
-		if err := x.w.Stable(&backup.Stable{Name: s.Name, Columns: s.Schema().All(), Tags: s.Tags}); err != nil {
+		if err := x.w.Stable(&backup.Stable{Name: s.Name, Columns: s.Schema().All(), Tags: s.Schema().Tags()}); err != nil {
 			return err
 		}
 	}
@@ -102,7 +102,7 @@ func (x *exporter) days(ctx context.Context, from *vnode.Export) ([]backup.Day, 
 func (x *exporter) table(ctx context.Context, t *vnode.Table, v *vnode.VersionedRows) error {
 	out := backup.Table{Name: t.Name, Time: t.Schema().Time, Rows: v.Rows, Stamps: v.Stamps, Origins: v.Origins, More: v.Rows.Len() > 0}
 	if t.Stable != nil {
-		out.Stable, out.Tags, out.Values = t.Stable.Name, t.Stable.Tags, t.Tags()
+		out.Stable, out.Tags, out.Values = t.Stable.Name, t.Schema().Tags(), t.Tags()
 	}
 	n, err := x.w.Table(&out)
 	if err != nil {

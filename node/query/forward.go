@@ -236,13 +236,15 @@ func (e *Engine) runPart(ctx context.Context, r *request) (*part, error) {
 	}
 	switch q := r.parsed.(type) {
 	case *sql.Select:
-		return e.selectPart(ctx, v, r, q)
+		return replanned(func() (*part, error) { return e.selectPart(ctx, v, r, q) })
 	case *sql.Describe:
 		return e.describePart(ctx, v, q.Table.Name)
 	case *sql.Show:
 		return e.showPart(ctx, v, q)
 	case *sql.CreateTable, *sql.CreateChildTables, *sql.DropTable:
-		return e.tablesPart(ctx, v, r)
+		return replanned(func() (*part, error) { return e.tablesPart(ctx, v, r) })
+	case sql.Change:
+		return replanned(func() (*part, error) { return changePart(ctx, v, q.Changes(), r) })
 	case *sql.Undrop, *sql.Purge:
 		return e.untrashPart(ctx, v, r.id, untrashOf(q))
 	}

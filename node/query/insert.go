@@ -83,8 +83,12 @@ func (e *Engine) readTable(ctx context.Context, s Session, q *sql.Insert, m sql.
 		return err
 	}
 	r := e.routeOf(work, to, target.Table.Name)
-	if !p.asked && !p.stored {
-		if p.shape, err = e.columnsOf(ctx, &to.db, r, target); err != nil {
+	if p.group = r.group; !p.asked && !p.shared && !p.stored {
+		p.shape, err = e.columnsOf(ctx, &to.db, r, target)
+		if err == nil && work.newer != nil { // this host was wrong about another table
+			err = e.renew(ctx, s, work, p, none)
+		}
+		if err != nil {
 			return err
 		}
 	}

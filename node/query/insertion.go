@@ -22,6 +22,15 @@ type insertion struct {
 	routes       []route       // of all of them
 	stored       int64         // rows
 	needs        [1]sql.Need   // of the table that is read
+	// newer is what masters have said during this statement, by what was believed before. It is
+	// nil until something was in doubt.
+	newer map[belief]shape
+}
+
+// belief is a shape in a group. The children of a super table there share it.
+type belief struct {
+	group id.Group
+	shape vnode.Shape
 }
 
 // usings is the memory for the USING clauses of all tables of a statement.
@@ -52,6 +61,8 @@ type mention struct {
 	target sql.Target
 	shape  shape // by which its values are read
 	asked  bool  // the shape is what the master said during this statement
+	group  id.Group
+	shared bool // it has taken what the master said of another table
 	doubt  doubt
 	stored bool
 }
@@ -112,12 +123,15 @@ func (i *insertion) add(r *route, t vnode.TableRows, n int) {
 
 // again is an insertion that knows what this one has learnt. It has memory of its
 // own: after an error someone may still read the rows.
-func (i *insertion) again() *insertion { return &insertion{mentions: i.mentions, stored: i.stored} }
+func (i *insertion) again() *insertion {
+	return &insertion{mentions: i.mentions, stored: i.stored, newer: i.newer}
+}
 
 // forgetShapes forgets what groups have said that are superseded.
 func (i *insertion) forgetShapes() {
+	i.newer = nil
 	for n := range i.mentions {
-		i.mentions[n].asked, i.mentions[n].doubt = false, none
+		i.mentions[n].asked, i.mentions[n].shared, i.mentions[n].doubt = false, false, none
 	}
 }
 
@@ -154,18 +168,38 @@ func (e *Engine) learn(ctx context.Context, s Session, work *insertion, failed e
 		if why == misfit && p.asked {
 			return failed
 		}
-		now, err := e.shapeNow(ctx, s, p, why)
+		was := p.shape.id
+		err := e.renew(ctx, s, work, p, why)
 		switch {
 		case err != nil && (why == refused || outdated(err)):
 			return err
-		case why == misfit && (err != nil || now.id == p.shape.id):
+		case why == misfit && (err != nil || p.shape.id == was):
 			return failed
 		}
-		p.shape, p.asked = now, true
 	}
 	if !doubts {
 		return failed
 	}
+	return nil
+}
+
+// renew replaces the shape of a mention. After an ALTER a statement may name thousands of tables
+// whose shape is old, so each first tries what the master has said of one that had the same.
+func (e *Engine) renew(ctx context.Context, s Session, work *insertion, p *mention, why doubt) error {
+	was := belief{p.group, p.shape.id}
+	if now, ok := work.newer[was]; ok && !p.shared && !p.asked && why != misfit {
+		p.shape, p.shared = now, true
+		e.shapes.replace(shapeKeyOf(p.group, &p.target), now)
+		return nil
+	}
+	now, err := e.shapeNow(ctx, s, p, why)
+	if err != nil {
+		return err
+	}
+	if work.newer == nil {
+		work.newer = map[belief]shape{}
+	}
+	p.shape, p.asked, work.newer[was] = now, true, now
 	return nil
 }
 

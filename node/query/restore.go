@@ -1,8 +1,10 @@
 package query
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -163,20 +165,45 @@ func (e *Engine) restoreHere(ctx context.Context, g id.Group, body []byte) (*par
 	if len(in.Tables) == 0 {
 		return &part{}, nil
 	}
-	result, err := v.Write(ctx, vnode.Statement{ID: e.next(1), Op: in})
+	rows, err := v.Restore(ctx, in.Tables)
 	if err != nil {
-		return nil, err
+		return nil, alteredSince(v, db.Name, tables, err)
 	}
-	return &part{affected: result.Rows}, nil
+	return &part{affected: rows}, nil
 }
 
-// createPlain creates a table that is made of no super table.
-func createPlain(ctx context.Context, v *vnode.Vnode, t *backup.Table) error {
+// alteredSince adds the next step to err, if it says that a table of a backup does not fit that of today.
+func alteredSince(v *vnode.Vnode, database string, tables []backup.Table, err error) error {
+	misfits := []error{vnode.ErrNoColumn, vnode.ErrNoTag, vnode.ErrTooLong, vnode.ErrWrongType}
+	if !slices.ContainsFunc(misfits, func(misfit error) bool { return errors.Is(err, misfit) }) {
+		return err
+	}
+	err = fmt.Errorf("%w: the table was altered since the backup; --as puts the backup beside it under another name", err)
+	for i := range tables {
+		t := &tables[i]
+		name := sql.TableName{Database: database, Name: cmp.Or(t.Stable, t.Name)}
+		if src, _ := sourceOf(v, &sql.Source{Table: name}); src != nil {
+			today := backup.Stable{Columns: src.schema.All(), Tags: src.tags()}
+			if steps := today.Unite(backup.Stable{Columns: columnsIn(t), Tags: t.Tags}); len(steps) > 0 {
+				return fmt.Errorf("%w. Or make it fit, and restore again: RENAME back what was renamed, else %s", err, &sql.AlterTable{Table: name, Alteration: steps[0]})
+			}
+		}
+	}
+	return err
+}
+
+// columnsIn is the columns of a table of a backup, the timestamp first.
+func columnsIn(t *backup.Table) []sql.Column {
 	columns := []sql.Column{t.Time}
 	for i := range t.Rows.Columns {
 		columns = append(columns, t.Rows.Columns[i].Column)
 	}
-	_, err := v.Write(ctx, vnode.Statement{Op: vnode.CreateTable{Name: t.Name, Columns: columns, IfNotExists: true}})
+	return columns
+}
+
+// createPlain creates a table that is made of no super table.
+func createPlain(ctx context.Context, v *vnode.Vnode, t *backup.Table) error {
+	_, err := v.Write(ctx, vnode.Statement{Op: vnode.CreateTable{Name: t.Name, Columns: columnsIn(t), IfNotExists: true}})
 	return err
 }
 

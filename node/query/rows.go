@@ -241,7 +241,7 @@ func (p *rowPlan) run(ctx context.Context, v *vnode.Vnode, after *place, taken *
 // requests are the scans for what follows after: the rest of a table, and the tables
 // behind it.
 func (p *rowPlan) requests(after *place) []vnode.ScanRequest {
-	all := vnode.ScanRequest{Table: p.src.name, Range: p.where.span, Columns: p.scope.columns, Descending: p.descending}
+	all := vnode.ScanRequest{Table: p.src.name, Shape: p.src.schema.Shape(), Range: p.where.span, Columns: p.scope.columns, Descending: p.descending}
 	if all.Columns == nil {
 		all.Columns = []string{} // nil would mean all
 	}

@@ -26,8 +26,10 @@ func (e *Engine) query(ctx context.Context, s Session, q *sql.Select, m sql.Mome
 	if err != nil {
 		return nil, err
 	}
-	r := &request{group: shardOf(q.From.Table.Name, db.Groups), database: name, moment: m, text: text, parsed: q}
-	return e.answer(ctx, k, q, r, db.Groups)
+	return agreed(ctx, func() (*Result, error) {
+		r := &request{group: shardOf(q.From.Table.Name, db.Groups), database: name, moment: m, text: text, parsed: q}
+		return e.answer(ctx, k, q, r, db.Groups)
+	})
 }
 
 // inTime is err, unless ctx has ended: then expressions may have been given up.

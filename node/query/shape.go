@@ -45,24 +45,18 @@ func (e *Engine) askColumns(ctx context.Context, db mnode.Database, g id.Group, 
 
 func knownShape(v *vnode.Vnode, target *sql.Target) (shape, bool) {
 	if t := v.Table(target.Table.Name); t != nil {
-		s := shapeFrom(t.Schema(), t.Stable)
+		s := shapeFrom(t.Schema())
 		return s, target.Using == nil || t.Stable != nil && t.Stable.Name == target.Using.Table.Name
 	}
 	if target.Using != nil {
 		if st := v.Stable(target.Using.Table.Name); st != nil {
-			return shapeFrom(st.Schema(), st), true
+			return shapeFrom(st.Schema()), true
 		}
 	}
 	return shape{}, false
 }
 
-func shapeFrom(schema *vnode.Schema, stable *vnode.Stable) shape {
-	s := shape{id: schema.Shape(), columns: schema.All()}
-	if stable != nil {
-		s.tags = stable.Tags
-	}
-	return s
-}
+func shapeFrom(s *vnode.Schema) shape { return shape{id: s.Shape(), columns: s.All(), tags: s.Tags()} }
 
 // askShape asks the master of a group for the columns of a table.
 func (e *Engine) askShape(ctx context.Context, db mnode.Database, g id.Group, table string) (shape, error) {

@@ -63,6 +63,13 @@ func (c *shapeCache) put(k shapeKey, s shape) {
 	c.shapes[k] = s
 }
 
+// replace is put for a key that is there.
+func (c *shapeCache) replace(k shapeKey, s shape) {
+	if _, ok := c.get(k); ok {
+		c.put(k, s)
+	}
+}
+
 func (c *shapeCache) forget(k shapeKey) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

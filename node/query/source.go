@@ -18,12 +18,7 @@ type source struct {
 }
 
 // tags are the tags that the rows of the source have, if any.
-func (s *source) tags() []sql.Column {
-	if s.stable == nil {
-		return nil
-	}
-	return s.stable.Tags
-}
+func (s *source) tags() []sql.Column { return s.schema.Tags() }
 
 // names reports whether t in t.c means this source.
 func (s *source) names(t string) bool { return t == "" || t == s.name || t == s.alias }
@@ -80,7 +75,7 @@ func (s *rowScope) ref(r *sql.Ref) (operand, error) {
 	}
 	for i, tag := range s.src.tags() {
 		if tag.Name == r.Name {
-			return operand{column: tag, eval: func(c *cursor) sql.Value { return c.table.Tags()[i] }}, nil
+			return operand{column: tag, eval: func(c *cursor) sql.Value { return s.src.schema.Tag(c.table, i) }}, nil
 		}
 	}
 	return operand{}, noColumn(r)

@@ -91,13 +91,17 @@ func FuzzOrder(f *testing.F) {
 		f.Add(body)
 	}
 	f.Fuzz(func(t *testing.T, body []byte) {
-		op, err := decodeOrder(body)
+		o, parsed, err := decodeOrder(body)
+		if err != nil {
+			return
+		}
+		op, err := ordered(o, parsed)
 		if err != nil {
 			return
 		}
 		create, creates := op.(vnode.CreateStable)
 		drop, drops := op.(vnode.DropStable)
-		if creates && (create.Name == "" || len(create.Tags) == 0 || len(create.Columns) == 0) || drops && drop.Name == "" || !creates && !drops {
+		if creates && (create.Name == "" || len(create.Tags) == 0 || len(create.Columns) == 0) || drops && drop.Name == "" || op == nil {
 			t.Errorf("%q: got %+v", body, op)
 		}
 	})

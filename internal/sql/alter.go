@@ -1,0 +1,161 @@
+package sql
+
+import "strings"
+
+// AlterAction is what ALTER TABLE does to a column or tag. The numbers stand in logs.
+type AlterAction uint8
+
+// The actions.
+const (
+	AlterAdd    AlterAction = 1
+	AlterDrop   AlterAction = 2
+	AlterModify AlterAction = 3
+	AlterRename AlterAction = 4
+)
+
+var alterWords = [...]string{AlterAdd: "ADD", AlterDrop: "DROP", AlterModify: "MODIFY", AlterRename: "RENAME"}
+
+// Alteration is one change of a table's columns or tags.
+type Alteration struct {
+	Action  AlterAction
+	Tag     bool
+	Column  Column // of DROP and RENAME only the name
+	NewName string // of RENAME
+}
+
+// AlterTable is ALTER {TABLE | STABLE} t {ADD | DROP | MODIFY | RENAME} {COLUMN | TAG} ...
+type AlterTable struct {
+	Table  TableName
+	Stable bool // it must be a super table
+	Alteration
+}
+
+// SetTags is ALTER TABLE t SET TAG tag = value, ...
+type SetTags struct {
+	Table  TableName
+	Tags   []string
+	Values []Expr
+}
+
+// Delete is DELETE FROM t [WHERE condition].
+type Delete struct {
+	Table TableName
+	Where Expr // nil: all rows
+}
+
+// alterTable reads what follows ALTER TABLE or ALTER STABLE.
+func (p *parser) alterTable(stable bool) Statement {
+	s := &AlterTable{Table: p.tableName(), Stable: stable}
+	switch {
+	case !stable && p.accept("set", "tag"):
+		return p.setTags(s.Table)
+	case p.accept("add"):
+		s.Action = AlterAdd
+	case p.accept("drop"):
+		s.Action = AlterDrop
+	case p.accept("modify"):
+		s.Action = AlterModify
+	case p.accept("rename"), p.accept("change"):
+		s.Action = AlterRename
+	default:
+		p.unsupported("ALTER TABLE with ", []string{"comment", "keep", "ttl"})
+		p.unexpected()
+	}
+	if s.Tag = p.accept("tag"); !s.Tag {
+		p.expect("column")
+	}
+	switch s.Action {
+	case AlterAdd, AlterModify:
+		s.Column = p.column()
+	case AlterDrop:
+		s.Column.Name = p.ident(maxColumnName)
+	case AlterRename:
+		s.Column.Name, s.NewName = p.ident(maxColumnName), p.ident(maxColumnName)
+	}
+	return s
+}
+
+func (p *parser) setTags(table TableName) Statement {
+	s := &SetTags{Table: table}
+	for {
+		s.Tags = append(s.Tags, p.ident(maxColumnName))
+		p.expectSymbol("=")
+		s.Values = append(s.Values, p.expr())
+		if !p.acceptSymbol(",") {
+			return s
+		}
+	}
+}
+
+// delete reads what follows DELETE.
+func (p *parser) delete() Statement {
+	p.expect("from")
+	s := &Delete{Table: p.tableName()}
+	if p.accept("where") {
+		s.Where = p.expr()
+	}
+	return s
+}
+
+func (a Alteration) String() string {
+	out := alterWords[a.Action] + when(a.Tag, " TAG ") + when(!a.Tag, " COLUMN ")
+	switch a.Action {
+	case AlterDrop:
+		return out + quoteName(a.Column.Name)
+	case AlterRename:
+		return out + quoteName(a.Column.Name) + " " + quoteName(a.NewName)
+	}
+	return out + joinColumns([]Column{a.Column})
+}
+
+func (s *AlterTable) String() string {
+	return "ALTER " + when(s.Stable, "S") + "TABLE " + s.Table.String() + " " + s.Alteration.String()
+}
+
+func (s *SetTags) String() string {
+	pairs := make([]string, len(s.Tags))
+	for i, tag := range s.Tags {
+		pairs[i] = quoteName(tag) + " = " + s.Values[i].String()
+	}
+	return "ALTER TABLE " + s.Table.String() + " SET TAG " + strings.Join(pairs, ", ")
+}
+
+func (s *Delete) String() string {
+	if s.Where == nil {
+		return "DELETE FROM " + s.Table.String()
+	}
+	return "DELETE FROM " + s.Table.String() + " WHERE " + s.Where.String()
+}
+
+// Needs implements Statement.
+func (s *AlterTable) Needs() []Need { return []Need{s.Table.whole(RightWrite)} }
+
+// Needs implements Statement.
+func (s *SetTags) Needs() []Need { return []Need{s.Table.whole(RightWrite)} }
+
+// Needs implements Statement. As with DROP, the account of a gateway that may write one
+// table can't empty it.
+func (s *Delete) Needs() []Need { return []Need{s.Table.whole(RightWrite)} }
+
+// CheckTable says why CREATE would refuse a table with these columns and tags.
+func CheckTable(columns, tags []Column) error {
+	var p parser
+	p.checkTable(&CreateTable{Columns: columns, Tags: tags})
+	return p.err.orNil()
+}
+
+// Change is a statement that changes one table or super table that exists: AlterTable,
+// SetTags or Delete.
+type Change interface {
+	Statement
+	Changes() TableName
+}
+
+// Changes implements Change.
+func (s *AlterTable) Changes() TableName { return s.Table }
+
+// Changes implements Change.
+func (s *SetTags) Changes() TableName { return s.Table }
+
+// Changes implements Change.
+func (s *Delete) Changes() TableName { return s.Table }

@@ -1,0 +1,184 @@
+package query
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/outcome"
+)
+
+// withPumps is a leader with a plain table, and a super table that has t and w in two groups.
+func withPumps(t *testing.T) *laggard {
+	l := newLaggard(t, nil)
+	l.view.Level = level.Files
+	l.all(t, "CREATE TABLE tank (ts TIMESTAMP, v INT, note VARCHAR(4)); CREATE STABLE st (ts TIMESTAMP, v INT) TAGS (site VARCHAR(4), line INT); "+
+		"INSERT INTO tank VALUES (NOW - 2h, 1, 'a') (NOW, 2, 'b') t USING st TAGS ('quay', 1) VALUES (NOW - 2h, 3) (NOW, 4) "+
+		"w USING st TAGS ('mill', 2) VALUES (NOW - 2h, 5) (NOW, 6)")
+	return l
+}
+
+// script runs lines of "statement => answer": rows, how many were affected, or the code of an error.
+func (l *laggard) script(t *testing.T, script string) {
+	t.Helper()
+	for line := range strings.Lines(strings.TrimSpace(script)) {
+		statement, want, _ := strings.Cut(strings.TrimSpace(line), " => ")
+		var got string
+		r, err := l.run(statement)
+		switch {
+		case err != nil:
+			got = fmt.Sprintf("0x%04X", outcome.Coded(err).Code)
+		case r.Columns != nil:
+			got = strings.ReplaceAll(lines(r), "\n", ", ")
+			r.Close()
+		default:
+			got = fmt.Sprint(r.Affected)
+		}
+		if got != want {
+			t.Errorf("%s: got %s (%v), want %s", statement, got, err, want)
+		}
+	}
+}
+
+func TestDelete(t *testing.T) {
+	withPumps(t).script(t, `
+		DELETE FROM tank WHERE v = 1 => 0x2655
+		DELETE FROM st WHERE ts < NOW OR site = 'quay' => 0x2655
+		DELETE FROM st WHERE ts NOT BETWEEN 1 AND 2 => 0x2655
+		DELETE FROM st WHERE nosuch = 1 => 0x2602
+		DELETE FROM nosuch => 0x2603
+		DELETE FROM tank WHERE ts >= 0 AND ts < 0 => 0
+		DELETE FROM tank WHERE 1 = 2 => 0
+		DELETE FROM t WHERE site = 'mill' => 0
+		DELETE FROM st WHERE site = 'none' => 0
+		DELETE FROM tank WHERE ts < NOW - 1h => 1
+		SELECT v FROM tank => 2
+		DELETE FROM st WHERE ts < NOW - 1h AND site = 'mill' => 1
+		SELECT v FROM st ORDER BY v => 3, 4, 6
+		DELETE FROM st => 3
+		SELECT COUNT(*) FROM st => 0
+		INSERT INTO t VALUES (NOW - 2h, 7) => 1
+		SELECT v FROM st => 7`)
+}
+
+func TestAlter(t *testing.T) {
+	withPumps(t).script(t, `
+		ALTER TABLE tank ADD COLUMN v INT => 0x263C
+		ALTER TABLE st ADD COLUMN site INT => 0x263C
+		ALTER TABLE st RENAME TAG site ts => 0x263C
+		ALTER TABLE tank MODIFY COLUMN note VARCHAR(2) => 0x264B
+		ALTER TABLE tank MODIFY COLUMN note NCHAR(9) => 0x264B
+		ALTER TABLE tank MODIFY COLUMN v BIGINT => 0x264B
+		ALTER TABLE tank DROP COLUMN ts => 0x264A
+		ALTER TABLE st DROP COLUMN v => 0x264A
+		ALTER TABLE st DROP COLUMN site => 0x2602
+		ALTER TABLE st ADD TAG j JSON => 0x0118
+		ALTER TABLE tank ADD COLUMN wide VARCHAR(65517) => 0x0118
+		ALTER TABLE t ADD COLUMN x INT => 0x0118
+		ALTER TABLE tank ADD TAG x INT => 0x0118
+		ALTER TABLE st SET TAG line = 1 => 0x0118
+		ALTER TABLE t SET TAG site = 'harbour' => 0x2653
+		ALTER STABLE st MODIFY TAG site VARCHAR(9) => 0
+		ALTER TABLE t SET TAG line = 7, site = 'harbour' => 0
+		SELECT DISTINCT site, line FROM st ORDER BY line => mill 2, harbour 7
+		ALTER STABLE st DROP TAG site => 0
+		ALTER STABLE st DROP TAG line => 0x264A
+		ALTER STABLE st ADD TAG site INT => 0
+		ALTER STABLE st RENAME COLUMN v rpm => 0
+		ALTER STABLE st RENAME COLUMN ts at => 0
+		INSERT INTO u USING st TAGS (3, 9) VALUES (NOW, 8) => 1
+		SELECT SUM(rpm) FROM st WHERE site IS NULL AND at > 0 => 18
+		SELECT rpm, line, site FROM u => 8 3 9`)
+}
+
+func TestChangesWaitForTheLevel(t *testing.T) {
+	l := withPumps(t)
+	l.view.Level = level.Files - 1
+	l.script(t, "DELETE FROM tank => 0x03D3\nALTER TABLE tank DROP COLUMN v => 0x03D3\nSELECT v FROM tank => 1, 2")
+}
+
+// repeater is a host that loses the first answer to whatever it forwards.
+type repeater struct {
+	bystander
+	between func()
+}
+
+func (r *repeater) Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error) {
+	_, _ = r.laggard.Forward(ctx, g, method, body)
+	r.between()
+	return r.laggard.Forward(ctx, g, method, body)
+}
+
+func TestRepeatedChangeRunsOnce(t *testing.T) {
+	leader := withPumps(t)
+	r := &repeater{bystander{laggard: newLaggard(t, leader)}, func() { leader.all(t, "INSERT INTO tank (ts, v) VALUES (TODAY(), 9)") }}
+	r.view, r.engine = leader.view, New(Config{Boot: 77}, r, slog.New(slog.DiscardHandler))
+	r.script(t, "ALTER TABLE tank DROP COLUMN note => 0\nDELETE FROM tank => 3")
+	leader.script(t, "SELECT v FROM tank => 9")
+}
+
+// A gateway's statement names more tables than it is read again, and its host knows the old shape of all.
+func TestManyTablesAfterAnAlter(t *testing.T) {
+	leader := withPumps(t)
+	behind, b := newLaggard(t, leader), &bystander{laggard: newLaggard(t, leader)}
+	b.engine = New(Config{Boot: 77}, b, slog.New(slog.DiscardHandler))
+	insert := func(each string) string {
+		s := "INSERT INTO"
+		for i := range 3 * maxReadings {
+			s += fmt.Sprintf(" c%d %s", i, each)
+		}
+		return s
+	}
+	b.all(t, insert("USING st TAGS ('a', 1) VALUES (NOW, 1)")+"; "+insert("VALUES (NOW, 1)"))
+	behind.catchUp(t)
+	leader.all(t, "ALTER STABLE st ADD COLUMN more INT; ALTER STABLE st DROP TAG site")
+	for _, host := range []*laggard{behind, b.laggard} {
+		host.all(t, insert("VALUES (NOW, 1, 2)")+"; "+insert("USING st TAGS (1) VALUES (NOW, 1, 2)"))
+	}
+}
+
+func TestSelectWaitsForAnAlter(t *testing.T) {
+	leader := withPumps(t)
+	alter := func(g id.Group) {
+		if err := carryOut(t.Context(), leader.engine, g, 10, mnode.Define{Text: "ALTER STABLE st ADD COLUMN more INT"}); err != nil {
+			t.Error(err)
+		}
+	}
+	alter(2)
+	calls := 0
+	r := &repeater{bystander{laggard: newLaggard(t, leader)}, func() {
+		if calls++; calls == 3 { // both groups have answered once
+			alter(3)
+		}
+	}}
+	r.engine = New(Config{Boot: 77}, r, slog.New(slog.DiscardHandler))
+	if got, err := r.run("SELECT * FROM st"); err != nil || len(got.Columns) != 5 {
+		t.Errorf("got %+v, %v, want five columns", got, err)
+	}
+}
+
+// Statements that name what stays feel nothing of tags that come and go before it.
+func TestStatementsBesideAlters(t *testing.T) {
+	l := withPumps(t)
+	for round := range 20 {
+		var all sync.WaitGroup
+		all.Go(func() {
+			l.script(t, "ALTER STABLE st DROP TAG site => 0\nALTER STABLE st ADD TAG site INT => 0\n"+
+				"ALTER STABLE st ADD COLUMN more INT => 0\nALTER STABLE st DROP COLUMN more => 0")
+		})
+		for i := 10 + 3*round; i < 13+3*round; i++ {
+			all.Go(func() {
+				l.script(t, fmt.Sprintf(`INSERT INTO c%[1]d USING st (line) TAGS (%[1]d) (ts, v) VALUES (NOW, 5) => 1
+					CREATE TABLE e%[1]d USING st (line) TAGS (%[1]d) => 0
+					SELECT tbname, v FROM st WHERE line = %[1]d => c%[1]d 5`, i))
+			})
+		}
+		all.Wait()
+	}
+}

@@ -1,0 +1,80 @@
+package query
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/vnode"
+)
+
+// DELETE counts its rows first and erases them then, as Apply reads no rows. What is written
+// in between is erased, and not counted.
+
+// deleteInAll ends a DELETE on a super table, of which the first vgroup has counted its rows.
+// Nothing is deleted unless all the others answer, too.
+func (e *Engine) deleteInAll(ctx context.Context, db mnode.Database, name string, r request, rows int64) (*Result, error) {
+	r.id = vnode.StatementID{} // they only count
+	others, err := e.parts(ctx, &r, slices.DeleteFunc(slices.Clone(db.Groups), func(g id.Group) bool { return g == r.group }))
+	if err != nil {
+		return nil, err
+	}
+	for _, p := range others {
+		rows += p.affected
+	}
+	at := mnode.Moment{Now: r.moment.Now.UnixNano(), Zone: r.moment.Zone.String()}
+	return &Result{Affected: rows}, e.define(ctx, db, mnode.Define{Table: name, Delete: at, Text: r.text})
+}
+
+// deletion is what a DELETE means in one vgroup.
+func deletion(ctx context.Context, src *source, q *sql.Delete, r *request, p sql.Precision) (vnode.Delete, error) {
+	scope := newRowScope(src)
+	k := &compiler{moment: r.moment, precision: p, session: Session{Database: r.database}, gone: goneOf(ctx), scope: scope}
+	w, err := k.where(scope, q.Where)
+	if err != nil {
+		return vnode.Delete{}, err
+	}
+	if len(w.rows) > 0 {
+		return vnode.Delete{}, &sql.Error{Code: sql.CodeDeleteWhere, Text: fmt.Sprintf(
+			"DELETE takes one range of time (%s with <, <=, =, >=, > or BETWEEN) and conditions on tags, joined by AND: "+
+				"find the times with SELECT, and delete each range by itself", src.schema.Time.Name)}
+	}
+	op := vnode.Delete{Table: src.name, Stable: src.table == nil, Shape: src.schema.Shape(), Range: w.span}
+	if !w.anyTable() {
+		op.Tables = w.table
+	}
+	return op, nil
+}
+
+func countedDeletion(ctx context.Context, v *vnode.Vnode, src *source, q *sql.Delete, r *request) (vnode.Op, int64, error) {
+	op, err := deletion(ctx, src, q, r, v.Precision())
+	if err == nil {
+		op.Rows, err = v.Count(ctx, op)
+	}
+	return op, op.Rows, inTime(ctx, err)
+}
+
+// orderedDeletion is a vgroup's part of a DELETE on a super table.
+func (e *Engine) orderedDeletion(ctx context.Context, v *vnode.Vnode, o mnode.Order, q *sql.Delete) (vnode.Op, error) {
+	zone, err := time.LoadLocation(o.Moment.Zone)
+	if err != nil {
+		return nil, fmt.Errorf("%w: time zone of a DELETE: %w", outcome.ErrNotRun, err)
+	}
+	if err := v.Read(ctx); err != nil {
+		return nil, err
+	}
+	src, err := sourceOf(v, &sql.Source{Table: q.Table})
+	if err != nil {
+		return nil, err
+	}
+	g, _ := e.cluster.View().Group(v.Group())
+	r := &request{database: g.Database, moment: sql.Moment{Now: time.Unix(0, o.Moment.Now), Zone: zone}}
+	op, err := deletion(ctx, src, q, r, v.Precision())
+	op.Stable, op.Numbered = true, vnode.Numbered{Number: o.Number, Floor: o.Floor}
+	return op, err
+}

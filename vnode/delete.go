@@ -1,0 +1,122 @@
+package vnode
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"math"
+	"slices"
+)
+
+// Delete erases the rows of a range that are older than itself, also those that come later from
+// another cluster. It needs level.Files.
+type Delete struct {
+	Table  string
+	Stable bool // it is a super table, whose children are meant
+	// Tables, if set, picks among the tables as they are when the statement is proposed.
+	Tables func(*Table) bool
+	Shape  Shape // as in ScanRequest
+	Range  Range // as it stands: the zero Range has no rows
+	Rows   int64 // its result, so that a repetition has the same: see Count
+	Numbered
+
+	some   bool       // Tables was set
+	picked []objectID // by it, rising
+}
+
+func (Delete) kind() opKind { return opDelete }
+
+// maxPicked is how many ids of tables surely fit into a statement, with those that are created
+// between Count and Write: the step from one to the next takes at most five bytes as a rule.
+const maxPicked = MaxStatementBytes / 8
+
+// Count is how many rows op would erase now.
+func (v *Vnode) Count(ctx context.Context, op Delete) (rows int64, err error) {
+	if op.Range.From >= op.Range.To {
+		return 0, nil
+	}
+	if err := v.pick(&op); err != nil {
+		return 0, err
+	}
+	if len(op.picked) > maxPicked {
+		return 0, fmt.Errorf("%w: the condition picks %d tables of one vgroup, at most %d; delete in several steps", ErrTooLarge, len(op.picked), maxPicked)
+	}
+	groups, err := v.Aggregate(ctx, AggregateRequest{Table: op.Table, Tables: op.picks, Range: op.Range})
+	for _, g := range groups {
+		for _, w := range g.Windows {
+			rows += w.Rows
+		}
+	}
+	return rows, err
+}
+
+// pick turns op.Tables into ids, which mean the same to every replica.
+func (v *Vnode) pick(op *Delete) error {
+	if op.some = op.Tables != nil; !op.some {
+		return checkName(op.Table)
+	}
+	tables, schema := v.current.Load().catalog.named(op.Table, op.Stable)
+	if schema != nil && !op.Shape.fits(schema) {
+		return fmt.Errorf("table %s: %w", op.Table, ErrSchemaChanged)
+	}
+	for _, t := range tables {
+		if op.Tables(t) {
+			op.picked = append(op.picked, t.id)
+		}
+	}
+	return checkName(op.Table)
+}
+
+func (op Delete) picks(t *Table) bool {
+	_, picked := slices.BinarySearch(op.picked, t.id)
+	return picked || !op.some
+}
+
+// named is a table, or the children of a super table in order of id. Without such a one there
+// is no schema.
+func (c *catalog) named(name string, stable bool) ([]*Table, *Schema) {
+	if s := c.stable(name); s != nil && stable {
+		return c.childrenOf(s), s.Schema()
+	}
+	if t := c.table(name); t != nil && !stable {
+		return []*Table{t}, t.Schema()
+	}
+	return nil, nil
+}
+
+func (op Delete) append(dst []byte) []byte {
+	dst = appendNumbered(appendBool(appendBytes(dst, op.Table), op.Stable), op.Numbered)
+	dst = binary.AppendVarint(binary.AppendVarint(dst, op.Range.From), op.Range.To)
+	dst = appendBool(binary.AppendUvarint(dst, uint64(op.Rows)), op.some)
+	dst = binary.AppendUvarint(dst, uint64(len(op.picked)))
+	last := objectID(0)
+	for _, of := range op.picked {
+		dst, last = binary.AppendUvarint(dst, uint64(of-last)), of
+	}
+	return dst
+}
+
+func (d *decoder) delete() Delete {
+	op := Delete{Table: d.name(), Stable: d.byte() != 0, Numbered: d.numbered(), Range: Range{From: d.varint(), To: d.varint()}}
+	op.Rows, op.some = int64(d.uvarint()&math.MaxInt64), d.byte() != 0
+	last := objectID(0)
+	for range d.count(1) {
+		last += objectID(d.uvarint())
+		op.picked = append(op.picked, last)
+	}
+	return op
+}
+
+func (a *applier) delete(op Delete) outcome {
+	tables, schema := a.state.catalog.named(op.Table, op.Stable)
+	if schema == nil {
+		return outcome{fault: faultNoTable}
+	}
+	for _, t := range tables {
+		if op.Range.From < op.Range.To && op.picks(t) {
+			a.erase(t, op.Range, a.me)
+			a.state.changes.noteErasure(t.id)
+		}
+	}
+	return outcome{result: Result{Rows: op.Rows}}
+}
