@@ -22,7 +22,10 @@ func (t *Tool) Load(ctx context.Context, from string, c Choice) error {
 		return err
 	}
 	defer in.Close()
-	l := &load{tool: t, choice: c, ready: map[string]bool{}, stables: map[string]backup.Stable{}, found: map[string]bool{}}
+	l := &load{
+		tool: t, choice: c, ready: map[string]bool{}, stables: map[string]backup.Stable{}, found: map[string]bool{},
+		created: map[string]bool{}, defined: map[sql.TableName]*backup.Stable{},
+	}
 	if parts != nil {
 		if err := l.check(ctx, parts); err != nil {
 			return err
@@ -65,11 +68,13 @@ const atOnce = 4
 
 // load is one Load.
 type load struct {
-	tool   *Tool
-	choice Choice
-	ready  map[string]bool // databases and super tables that are there
-	parts  []backup.Part   // that were put back
-	found  map[string]bool // of Choice.Tables
+	tool    *Tool
+	choice  Choice
+	ready   map[string]bool                  // databases that are there
+	created map[string]bool                  // those of them that it has made
+	defined map[sql.TableName]*backup.Stable // super tables that are there
+	parts   []backup.Part                    // that were put back
+	found   map[string]bool                  // of Choice.Tables
 
 	tables, rows uint64        // that were sent
 	stored       atomic.Uint64 // of these rows
@@ -215,13 +220,29 @@ func (l *load) begin(ctx context.Context, s backup.Shard) error {
 // stable makes sure that a super table is there. Every part has all of its database.
 func (l *load) stable(ctx context.Context, s backup.Stable) error {
 	name := sql.TableName{Database: l.to, Name: s.Name}
-	if l.ready[name.String()] {
-		return nil
+	if l.defined[name] != nil {
+		return l.unite(ctx, name, s)
 	}
 	q := sql.CreateTable{Table: name, Columns: s.Columns, Tags: s.Tags, IfNotExists: true}
 	if _, err := l.tool.client.Exec(ctx, q.String()); err != nil {
 		return fmt.Errorf("super table %s: %w", name, err)
 	}
-	l.ready[name.String()] = true
+	l.defined[name] = &s
+	return nil
+}
+
+// unite gives a super table what a later part has more: it was altered while the backup was taken.
+// One that was there before is left alone, as its writers count on its columns.
+func (l *load) unite(ctx context.Context, name sql.TableName, s backup.Stable) error {
+	if !l.created[name.Database] {
+		return nil
+	}
+	for _, step := range l.defined[name].Unite(s) {
+		q := &sql.AlterTable{Table: name, Stable: true, Alteration: step}
+		l.tool.say("%s was altered while the backup was taken: %s", name, q)
+		if _, err := l.tool.client.Exec(ctx, q.String()); err != nil {
+			return fmt.Errorf("super table %s: %w", name, err)
+		}
+	}
 	return nil
 }

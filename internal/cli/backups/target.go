@@ -116,6 +116,7 @@ func (l *load) create(ctx context.Context, q *sql.CreateDatabase) error {
 		return err
 	}
 	_, err := l.tool.client.Exec(ctx, q.String())
+	l.created[q.Name] = err == nil
 	if refused := (*client.Error)(nil); errors.As(err, &refused) && refused.Code == codeFewDnodes {
 		return fmt.Errorf("create database %s: %w; --replica 1 restores it with one copy", q.Name, err)
 	}
