@@ -149,6 +149,9 @@ type (
 		InTrash  bool   `json:",omitempty" level:"4"`
 		Alter    bool   `json:",omitempty" level:"6"`
 		Delete   Moment `json:",omitzero" level:"6"`
+
+		// KeepMinutes makes it ALTER DATABASE ... KEEP, which is about no table.
+		KeepMinutes int64 `json:",omitempty" level:"6"`
 	}
 
 	// EndDefinition says that every vgroup has, or that the first has refused.

@@ -49,6 +49,8 @@ type Moment struct {
 // what names the kind of a definition in SHOW TRANSACTIONS.
 func (d *Definition) what() string {
 	switch {
+	case d.Table == "":
+		return "alter KEEP"
 	case d.Drop:
 		return "drop super table"
 	case d.InTrash:
@@ -114,6 +116,11 @@ func (c Define) apply(v *View, now time.Time) Result {
 	}
 	if len(v.Definitions) >= maxDefinitions || size > maxDefinitionBytes {
 		return refuse(CodeConflict, "Conflict transaction not completed: %d statements about super tables wait for vgroups without a master, see SHOW TRANSACTIONS", len(v.Definitions))
+	}
+	if c.KeepMinutes != 0 {
+		if err := v.alterKeep(c.Database, c.KeepMinutes); err != nil {
+			return refuseWith(err)
+		}
 	}
 	v.LastDefinition++
 	v.Definitions = append(v.Definitions, Definition{
@@ -243,8 +250,8 @@ func (s *Master) define(ctx context.Context, request Request, c Define) (Result,
 		case <-ctx.Done():
 			return Result{}, fmt.Errorf("define super table %s: %w", c.Table, ctx.Err())
 		case <-late.C:
-			return result, fail(CodeConflict, "Conflict transaction not completed: the statement about %s.%s "+goesOn+"%s; see SHOW TRANSACTIONS",
-				c.Database, c.Table, s.hindrance(c))
+			return result, fail(CodeConflict, "Conflict transaction not completed: the statement about %s "+goesOn+"%s; see SHOW TRANSACTIONS",
+				strings.TrimSuffix(c.Database+"."+c.Table, "."), s.hindrance(c))
 		}
 	}
 }

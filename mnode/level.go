@@ -61,6 +61,9 @@ func needs(c Command) level.Level {
 	if _, raises := c.(SetLevel); raises {
 		return level.Base // its readers have said that they know it
 	}
+	if create, ok := c.(CreateDatabase); ok && create.Options.KeepMinutes < minutesPerDay {
+		return level.Files // older programs would refuse what this one applies
+	}
 	return max(since[c.kind()], level.Of(c))
 }
 

@@ -14,7 +14,7 @@ const (
 	MaxReplica = 4
 	// MaxVgroups is the most vgroups of one database.
 	MaxVgroups  = 1024
-	minKeep     = minutesPerDay
+	minKeep     = 1
 	maxKeep     = 365000 * minutesPerDay
 	maxOthers   = 64
 	maxOption   = 1 << 10
@@ -33,6 +33,8 @@ type Options struct {
 	// KeepMinutes is the age from which rows are refused and dropped; default
 	// 3650 days. 365000 days, which are allowed, do not fit a time.Duration.
 	KeepMinutes int64
+	// FirstKeepMinutes is what KeepMinutes was at creation; zero: it was never altered.
+	FirstKeepMinutes int64 `json:",omitempty" level:"6"`
 	// DurationMinutes is shown only; default 10 days.
 	DurationMinutes int64
 }
@@ -69,7 +71,7 @@ func (o Options) Check() error {
 	case o.Vgroups < 1 || o.Vgroups > MaxVgroups:
 		return fail(CodeOptions, "Invalid database options: VGROUPS %d, want 1 to %d", o.Vgroups, MaxVgroups)
 	case o.KeepMinutes < minKeep || o.KeepMinutes > maxKeep:
-		return fail(CodeOptions, "Invalid database options: KEEP %s, want 1 to 365000 days", Span(o.KeepMinutes))
+		return fail(CodeOptions, "Invalid database options: KEEP %s, want 1 minute to 365000 days", Span(o.KeepMinutes))
 	case o.Precision != "ms" && o.Precision != "us" && o.Precision != "ns":
 		return fail(CodeOptions, "Invalid database options: PRECISION %q, want 'ms', 'us' or 'ns'", o.Precision)
 	case len(o.Others) > maxOthers:

@@ -47,6 +47,15 @@ type Report struct {
 	Clock time.Time
 	// Findings are what the host finds wrong with itself and no other can see.
 	Findings []alarm.Finding `json:"Found,omitempty"`
+	Room
+}
+
+// Room is what a host asks of others for the sake of its disk.
+type Room struct {
+	// RefusesRows: it has room for all entries but rows, so its vgroups are to take none.
+	RefusesRows bool `json:",omitzero"`
+	// ReserveBytes are to stay free: with much less it empties the trash.
+	ReserveBytes uint64 `json:",omitzero"`
 }
 
 // GroupReport is one replica as its host sees it.

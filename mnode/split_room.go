@@ -13,8 +13,10 @@ import (
 // Until a split is over its database is on the disks twice.
 
 // splitReserve is the room that a split leaves on a host with so many replicas: more than the
-// host wants before it empties the trash, and then refuses rows (node/space.go).
-func splitReserve(replicas int) uint64 { return 512<<20 + uint64(replicas)*(64<<20) }
+// host wants before it empties the trash, and then refuses rows (node/room.go).
+func splitReserve(r Room, replicas int) uint64 {
+	return max(r.ReserveBytes, 512<<20+uint64(replicas)*(64<<20))
+}
 
 // splitDatabase chooses the hosts of the new vgroups, and answers once the split has begun.
 func (s *Master) splitDatabase(ctx context.Context, request Request, c SplitDatabase) (Result, error) {
@@ -66,7 +68,7 @@ func (c SplitDatabase) place(v *View, f *Facts, hosts []id.Host) ([][]id.Host, e
 	}
 	for _, n := range hosts {
 		share, gets := bytes[n]
-		need := share*3/2 + splitReserve(replicas[n]) // tables differ in size, and stores merge
+		need := share*3/2 + splitReserve(f.Hosts[n].Report.Room, replicas[n]) // tables differ in size, and stores merge
 		if free := f.Hosts[n].Report.FreeBytes; gets && free > 0 && free < need {
 			return nil, fail(CodeConflict, "for the new vgroups of %s beside the old ones dnode %d needs %d MiB on its disk, and has %d: make room there or add a host, and type this again",
 				c.Name, n, need>>20, free>>20)
@@ -79,7 +81,7 @@ func (c SplitDatabase) place(v *View, f *Facts, hosts []id.Host) ([][]id.Host, e
 func (p *planner) runsFull(db Database) string {
 	for _, n := range db.Split.Groups {
 		for _, m := range p.v.group(n).Data() {
-			if r, ok := p.f.Fresh(p.now, m.Dnode); ok && r.FreeBytes > 0 && r.FreeBytes < splitReserve(len(r.Groups)-1) {
+			if r, ok := p.f.Fresh(p.now, m.Dnode); ok && r.FreeBytes > 0 && r.FreeBytes < splitReserve(r.Room, len(r.Groups)-1) {
 				return fmt.Sprintf("dnode %d has only %d MiB left on its disk", m.Dnode, r.FreeBytes>>20)
 			}
 		}

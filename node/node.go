@@ -137,7 +137,9 @@ func (n *Node) open() error {
 	if err != nil {
 		return err
 	}
-	if n.wal, err = wal.Open(fs, wal.Options{}); err != nil {
+	options := wal.OptionsFor(c.DataDir)
+	n.space = newSpace(c.DataDir, uint64(options.SegmentBytes), n.roomChanged, n.log)
+	if n.wal, err = wal.Open(fs, options); err != nil {
 		return fmt.Errorf("%s: %w", filepath.Join(c.DataDir, "wal"), err)
 	}
 	n.lineages = host.OpenLineages(c.DataDir, n.log)
@@ -175,11 +177,6 @@ func (n *Node) close() {
 func (n *Node) build() {
 	c, log := n.config, n.log
 	who := n.record.Identity()
-	n.space = &space{
-		dir: c.DataDir, log: log, stores: newDisk(c.DataDir),
-		replicas: func() int { return len(n.host.Shards()) },
-		tell:     func(full bool) { n.groups.DiskSpace(full) },
-	}
 	n.writer = wal.NewWriter(n.wal, wal.WriterConfig{
 		Done: func(seq uint64) { n.groups.Durable(seq) },
 		Full: n.space.logFull,
@@ -233,16 +230,19 @@ func (n *Node) start() {
 		n.startMarked(refusal{why, n.record.Finder()})
 		return
 	}
+	n.space.look(n.space.measure()) // before the first row
 	n.parts.start("log", n.writer.Run)
 	n.parts.start("network", n.runNet)
 	n.parts.start("lineages", func(ctx context.Context) error { return n.lineages.Run(ctx, n.wal.Changed, n.net.TellSequence) })
 	n.parts.start("groups", n.groups.Run)
 	n.parts.start("disk space", n.space.run)
 	n.parts.start("host", n.host.Run)
+	n.parts.start("disks of others", n.watchOthers)
+	n.parts.start("keep", n.ageRows)
 	n.parts.start("last holder", n.last.run)
 	n.parts.start("scrub", n.scrubber.run)
 	n.parts.start("splitter", n.splitter.Run)
-	n.parts.start("purger", (&purger{trash: n.trash, tight: n.space.tight, purge: n.engine.Purge, log: n.log}).run)
+	n.parts.start("purger", (&purger{trash: n.trash, room: n.space.room, purge: n.engine.Purge, log: n.log}).run)
 	n.parts.start("give way", n.giveWay)
 	n.parts.start("gossip", n.runGossip)
 	n.parts.start("alarms", n.alarms.run)
@@ -270,7 +270,7 @@ func (n *Node) newHost() (err error) {
 		NumOfMnodes: c.NumOfMnodes, Interval: c.StatusInterval, OfflineThreshold: c.OfflineThreshold, NewCluster: c.NewCluster,
 		JoinKey: n.config.Secrets.Join, EnrolKey: n.config.Secrets.Enrol, Version: version.Build(),
 		Cores: runtime.NumCPU(), Settings: shared, Copy: n.lineages.Copy, Hints: n.gossip,
-		Findings: n.ownFindings, Disk: n.space.disk, Told: n.teller.Told,
+		Findings: n.ownFindings, Disk: n.space.disk, Room: n.space.report, Told: n.teller.Told,
 		Balance: mnode.BalanceConfig{On: c.Balance, Interval: c.BalanceInterval},
 	}, n.record, n.net, n.groups, n.openShard, n.log)
 	n.net.Handle(callGossip, n.gossip.answer)

@@ -19,8 +19,8 @@ const (
 	// longestDoubt bounds for how long the wall clock must say that a grace is over. A host
 	// that starts years ahead and is set right a minute later purges nothing.
 	longestDoubt = 10 * time.Minute
-	// tightFor is how long a disk must need room before one thing is purged for it. By then a
-	// temporary file is gone, and so is the database that was purged before.
+	// tightFor is how long a disk must need room before something is purged for it. By then a
+	// temporary file is gone, and so is what was purged before.
 	tightFor = 5 * time.Second
 )
 
@@ -28,13 +28,14 @@ const (
 // host's disk needs the room. It has no way of its own to remove anything: it says PURGE.
 type purger struct {
 	trash func() []kept // the oldest drop first
-	tight func() bool   // the disk needs room
+	room  func() room   // of this host's disk
 	purge func(context.Context, sql.Dropped) error
 	log   *slog.Logger
 
 	// ---- owned by run ----
 	overdue map[sql.Dropped]time.Duration // for how long each has been seen to be
 	needy   time.Duration                 // for how long the disk has needed room
+	purged  int                           // things that have gone for that, one after the other
 	failing map[string]bool               // databases in which a purge has failed at the last look
 }
 
@@ -97,15 +98,35 @@ func (p *purger) look(ctx context.Context, now time.Time, elapsed time.Duration)
 			tables = append(tables, k)
 		}
 	}
-	if p.needy += elapsed; !p.tight() {
-		p.needy = 0
-	}
-	for _, k := range append(databases, tables...) { // only databases free their room at once
-		if p.needy >= tightFor && purge(k, slog.LevelWarn, "the disk needs the room") {
-			p.needy = 0
+	here := slices.Concat(databases, tables) // databases free their room soonest
+	due := p.due(elapsed, len(here))
+	for _, k := range here {
+		if due > 0 && purge(k, slog.LevelWarn, "the disk needs the room") {
+			due--
+			p.needy, p.purged = 0, p.purged+1
 		}
 	}
 	p.overdue, p.failing = overdue, failed
+}
+
+// due is how many of the things that are here have to go now for room: one, and while that
+// does not help, more and more. While rows are refused there is no time for many rounds.
+func (p *purger) due(elapsed time.Duration, here int) int {
+	const hurry = 30
+	now := p.room()
+	if p.needy += elapsed; now < roomTight {
+		p.needy = 0
+	}
+	if now < roomTight || here == 0 {
+		p.purged = 0
+	}
+	switch {
+	case p.needy < tightFor:
+		return 0
+	case now == roomFull:
+		return 1 + hurry*p.purged
+	}
+	return 1 + p.purged
 }
 
 // trash lists the dropped databases, and the dropped tables of this host's replicas.

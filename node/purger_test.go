@@ -26,18 +26,18 @@ func TestPurger(t *testing.T) {
 	for _, step := range []struct {
 		what        string
 		clock, span time.Duration
-		tight       bool
+		room        room
 		left        string
 	}{
-		{"the clock leaps a year for some minutes", 365 * day, 9 * time.Minute, false, "elsewhere old new recovered"},
-		{"it is set right", time.Hour, time.Hour, false, "elsewhere old new recovered"},
-		{"it leaps again", 365 * day, 9 * time.Minute, false, "elsewhere old new recovered"},
-		{"the disk needs room for a moment", time.Hour, tightFor - purgeEvery, true, "elsewhere old new recovered"},
-		{"it lasts: the oldest one that is here goes", time.Hour, tightFor, true, "elsewhere new recovered"},
-		{"the grace is over: that is for the master to say", day, 11 * time.Minute, false, "new recovered"},
-		{"after tnode recover there is a second grace", 2 * day, day, false, "new"},
+		{"the clock leaps a year for some minutes", 365 * day, 9 * time.Minute, roomLow, "elsewhere old new recovered"},
+		{"it is set right", time.Hour, time.Hour, roomLow, "elsewhere old new recovered"},
+		{"it leaps again", 365 * day, 9 * time.Minute, roomLow, "elsewhere old new recovered"},
+		{"the disk needs room for a moment", time.Hour, tightFor - purgeEvery, roomTight, "elsewhere old new recovered"},
+		{"it lasts: the oldest one that is here goes", time.Hour, tightFor, roomTight, "elsewhere new recovered"},
+		{"the grace is over: that is for the master to say", day, 11 * time.Minute, roomLow, "new recovered"},
+		{"after tnode recover there is a second grace", 2 * day, day, roomLow, "new"},
 	} {
-		p.tight = func() bool { return step.tight }
+		p.room = func() room { return step.room }
 		for range step.span / purgeEvery {
 			p.look(t.Context(), dropped.Add(step.clock), purgeEvery)
 		}
@@ -47,6 +47,21 @@ func TestPurger(t *testing.T) {
 		}
 		if got := strings.Join(left, " "); got != step.left {
 			t.Fatalf("%s: got %q, want %q", step.what, got, step.left)
+		}
+	}
+}
+
+// Whoever drops many small tables to make room does not wait for each of them.
+func TestPurgerHurriesWhileRowsAreRefused(t *testing.T) {
+	left := 900
+	p := purger{
+		log: slog.New(slog.DiscardHandler), room: func() room { return roomFull },
+		trash: func() []kept { return slices.Repeat([]kept{{until: 1, here: true}}, left) },
+		purge: func(context.Context, sql.Dropped) error { left--; return nil },
+	}
+	for _, want := range []int{899, 868, 0} {
+		if p.look(t.Context(), time.UnixMilli(0), tightFor); left != want {
+			t.Fatalf("got %d tables in the trash, want %d", left, want)
 		}
 	}
 }

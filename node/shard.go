@@ -1,7 +1,6 @@
 package node
 
 import (
-	"math"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -14,8 +13,9 @@ import (
 // openShard opens a replica for node/host.
 func (n *Node) openShard(s host.Spec) (host.Shard, error) {
 	v, err := vnode.Open(vnode.Config{
-		Dir: s.Dir, Group: s.Group, Cluster: s.Cluster, Precision: precision(s.Options), Keep: keep(s.Options),
-		Room: n.space.roomForCopy, Level: s.Level, Disk: n.space.stores,
+		Dir: s.Dir, Group: s.Group, Cluster: s.Cluster, Precision: precision(s.Options), Keep: s.Options.FirstKeep(),
+		Disk: n.space.stores, Room: n.space.roomForCopy, Level: s.Level,
+		RoomForRows: func() error { return n.roomForRows(s.Group) },
 	}, s.Checkpoint, n.groups, time.Now, n.log)
 	if err != nil {
 		return nil, err // not a nil *Vnode in an interface
@@ -31,11 +31,6 @@ func precision(o mnode.Options) sql.Precision {
 		return sql.Nanosecond
 	}
 	return sql.Millisecond
-}
-
-// keep is how long rows are kept; what is longer than a Duration is for ever.
-func keep(o mnode.Options) time.Duration {
-	return time.Duration(min(o.KeepMinutes, math.MaxInt64/int64(time.Minute))) * time.Minute
 }
 
 // cluster is a host as node/query wants it.

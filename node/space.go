@@ -5,195 +5,230 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/tarbitrator/tarbitrator/balance"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/api"
+	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// Room on the disk that is kept for what a host writes although it takes no
-// more rows: a segment of the log, and for every replica the rest of a memtable
-// and its table. The stores map their files into memory: to write to a page for
-// which the disk has no room kills the process, so it must not come to that.
 const (
-	roomOfLog     = 64 << 20
-	roomOfReplica = 32 << 20
 	// roomEvery is how often the disk is asked: another program that fills it
 	// at 1 GB/s gets through a fraction of the room in that time.
 	roomEvery = 25 * time.Millisecond
+	// othersEvery is how often the reports of other hosts are looked at.
+	othersEvery = 100 * time.Millisecond
+	// copyRetriedWithin is longer than the pause between two tries of a copy.
+	copyRetriedWithin = 90 * time.Second
 )
 
-// Less room than this is worth a word before it is too little: a part of the
-// whole disk, or a multiple of what must stay free. On a small disk that multiple may
-// be more than there is to free: two fifths are enough there.
+// What an operator can do about a disk.
 const (
-	nearlyPart  = 20 // a twentieth: 5 %
-	nearlyTimes = 4
-	smallPart   = 5 // of which two
+	freeOthers = "make the disk larger, or free space on it, but delete nothing in dataDir itself"
+	freeRows   = freeOthers + "; or give up rows for good: ALTER DATABASE db KEEP days, DELETE FROM tb WHERE ts < time, " +
+		"DROP TABLE or DROP DATABASE; see docs/operate/disk-full.md"
 )
 
-// space tells the groups when to refuse writes: when the log says that it is
-// full, and when the disk is nearly so.
+// space watches the disk of a host, and tells those who write to it how it stands.
 type space struct {
-	dir      string
-	stores   *store.Disk
-	replicas func() int
-	tell     func(full bool)
-	log      *slog.Logger
+	dir     string
+	segment uint64 // bytes of one of the log
+	stores  *store.Disk
+	tell    func(room) // of each change, in order; it never waits
+	log     *slog.Logger
+
+	// fullMembers holds the vgroups that take no rows, and whose disk that is for.
+	fullMembers atomic.Pointer[map[id.Group]id.Host]
 
 	mu struct {
 		sync.Mutex
-		logFull, diskLow bool
-		nearly           bool
-		free, used, size uint64 // bytes; zero until the disk has been asked
+		standing
 	}
+}
+
+// standing is what is known of a disk; zero until it has been asked.
+type standing struct {
+	disk        balance.Disk
+	marks       marks
+	measured    room
+	logFull     bool      // the log says so
+	copyRefused time.Time // zero: the last piece of a copy found room
+}
+
+func (s standing) room() room {
+	if s.logFull {
+		return roomNone
+	}
+	return s.measured
+}
+
+func newSpace(dir string, segment uint64, tell func(room), log *slog.Logger) *space {
+	s := &space{dir: dir, segment: segment, tell: tell, log: log}
+	s.stores = store.NewDisk(s.measure)
+	return s
+}
+
+// measure asks the disk; zeros if it does not say. As for df, what is reserved for root is
+// not part of it.
+func (s *space) measure() (free, size uint64) {
+	var fs unix.Statfs_t
+	if unix.Statfs(s.dir, &fs) != nil {
+		return 0, 0
+	}
+	return fs.Bavail * uint64(fs.Bsize), (fs.Blocks - fs.Bfree + fs.Bavail) * uint64(fs.Bsize)
+}
+
+func (s *space) run(ctx context.Context) error {
+	for loop.Pause(ctx, roomEvery) == nil {
+		s.look(s.measure())
+	}
+	return nil
+}
+
+// look notes a measurement. A disk that can't be asked stays what it was: the log will say
+// if it is full.
+func (s *space) look(free, size uint64) {
+	if size == 0 {
+		return
+	}
+	m := marksOf(size, s.segment, s.stores.Needed())
+	s.note(func(st *standing) {
+		st.disk, st.marks, st.measured = balance.Disk{DiskBytes: size, FreeBytes: free}, m, m.room(free, st.measured)
+	})
 }
 
 // logFull notes what the log says.
-func (s *space) logFull(full bool) { s.note(func() { s.mu.logFull = full }) }
+func (s *space) logFull(full bool) { s.note(func(st *standing) { st.logFull = full }) }
 
-func (s *space) note(change func()) {
+func (s *space) note(change func(*standing)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	was := s.mu.logFull || s.mu.diskLow
-	change()
-	if full := s.mu.logFull || s.mu.diskLow; full != was {
-		s.tell(full) // never waits
+	was := s.mu.room()
+	change(&s.mu.standing)
+	if now := s.mu.room(); now != was {
+		s.stores.SetTight(now >= roomTight)
+		s.tell(now)
+		s.say(was, s.mu.standing)
 	}
 }
 
-// run watches the disk until ctx ends. A disk that can't be asked is taken for
-// one with room: the log will say if it is not so.
-func (s *space) run(ctx context.Context) error {
-	ticker := time.NewTicker(roomEvery)
-	defer ticker.Stop()
-	low, nearly := false, false
-	for {
-		var fs unix.Statfs_t
-		if err := unix.Statfs(s.dir, &fs); err == nil {
-			was, free := low, fs.Bavail*uint64(fs.Bsize)
-			low = tooLow(free, s.replicas(), was)
-			size, used := fs.Blocks*uint64(fs.Bsize), (fs.Blocks-fs.Bfree)*uint64(fs.Bsize)
-			nearly = nearlyLow(free, size, s.replicas(), nearly)
-			s.note(func() { s.mu.diskLow, s.mu.nearly, s.mu.free, s.mu.used, s.mu.size = low, nearly, free, used, size })
-			if low != was {
-				s.say(low, free)
-			}
-		}
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-ticker.C:
-		}
+func (s *space) say(was room, st standing) {
+	log := s.log.With("data_dir", s.dir, "free", mib(st.disk.FreeBytes))
+	switch now := st.room(); {
+	case now == roomNone:
+		log.Error("disk full: this host stores nothing more; "+freeOthers, "wanted", mib(st.marks.ends(roomFull)))
+	case now == roomFull:
+		log.Error("disk full: rows are refused; "+freeRows, "wanted", mib(st.marks.ends(roomFull)))
+	case was >= roomFull:
+		log.Info("disk has room again: rows are taken")
+	case now == roomTight:
+		log.Warn("disk nearly full: the log that is kept for absent hosts goes, then the trash")
 	}
 }
 
-// wanted is how much room this many replicas need, beside the metadata.
-func wanted(replicas int) uint64 { return roomOfLog + roomOfReplica*uint64(replicas+1) }
-
-// tooLow reports whether writes are to be refused. What was too low has to grow
-// by a quarter before it is enough, so that a disk at the edge does not flap.
-func tooLow(free uint64, replicas int, was bool) bool {
-	if was {
-		return free < wanted(replicas)*5/4
-	}
-	return free < wanted(replicas)
-}
-
-// nearlyLow reports whether an operator should hear of it, with the same slack.
-func nearlyLow(free, size uint64, replicas int, was bool) bool {
-	least := max(size/nearlyPart, min(nearlyTimes*wanted(replicas), 2*size/smallPart))
-	if was {
-		return free < least*5/4
-	}
-	return free < least
-}
-
-// disk is the room at the last look; zero before the first. As for df, what is reserved
-// for others is not part of it.
-func (s *space) disk() balance.Disk {
+func (s *space) standing() standing {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return balance.Disk{DiskBytes: s.mu.used + s.mu.free, FreeBytes: s.mu.free}
+	return s.mu.standing
 }
 
-// tight reports whether dropped data has to go now: with less room a copy is refused, and
-// with half of it rows are.
-func (s *space) tight() bool {
-	want := wanted(s.replicas()) * 2
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.mu.size > 0 && s.mu.free < want
+func (s *space) room() room         { return s.standing().room() }
+func (s *space) disk() balance.Disk { return s.standing().disk }
+
+// report is what other hosts have to know.
+func (s *space) report() mnode.Room {
+	st := s.standing()
+	return mnode.Room{RefusesRows: st.room() == roomFull, ReserveBytes: st.marks.ends(roomTight)}
 }
 
 // findings is what is wrong with the disk of a host of this name.
 func (s *space) findings(host string) []alarm.Finding {
-	s.mu.Lock()
-	full, nearly := s.mu.logFull || s.mu.diskLow, s.mu.nearly
-	s.mu.Unlock()
-	const next = "free space on that disk, but delete nothing in dataDir itself, or make the disk larger; it heals by itself"
-	switch {
-	case full:
-		return []alarm.Finding{{Code: alarm.DiskFull, Object: host, What: "the disk of " + s.dir + " is full: this host takes no more rows", Next: next}}
-	case nearly:
-		return []alarm.Finding{{Code: alarm.DiskNearlyFull, Object: host, What: "the disk of " + s.dir + " is nearly full", Next: next}}
+	st := s.standing()
+	f := alarm.Finding{Code: alarm.DiskFull, Object: host, What: "the disk of " + s.dir, Next: freeRows}
+	switch st.room() {
+	case roomAmple:
+		return nil
+	case roomLow, roomTight:
+		f.Code, f.What = alarm.DiskNearlyFull, f.What+" is nearly full"
+	case roomFull:
+		f.What += " is full: rows are refused"
+	case roomNone:
+		f.What, f.Next = f.What+" is full: this host stores nothing more", freeOthers+"; see docs/operate/disk-full.md"
 	}
-	return nil
+	if time.Since(st.copyRefused) < copyRetriedWithin {
+		f.What += ", and a copy that this host needs to catch up finds no room"
+		f.Next = freeOthers + "; or see docs/operate/disk-full.md#a-host-that-was-away"
+	}
+	return []alarm.Finding{f}
 }
 
 // collect writes how long the disk will do.
 func (s *space) collect(t *api.MetricText) {
-	s.mu.Lock()
-	free, size := s.mu.free, s.mu.size
-	s.mu.Unlock()
-	if size == 0 {
+	st := s.standing()
+	if st.disk.DiskBytes == 0 {
 		return
 	}
 	t.Family("tnode_disk_free_bytes", "gauge", "Free on the disk of dataDir.")
-	t.Sample(float64(free))
+	t.Sample(float64(st.disk.FreeBytes))
 	t.Family("tnode_disk_size_bytes", "gauge", "Size of that disk.")
-	t.Sample(float64(size))
+	t.Sample(float64(st.disk.DiskBytes))
 	t.Family("tnode_disk_needed_bytes", "gauge", "With less free than this the host takes no more rows.")
-	t.Sample(float64(wanted(s.replicas())))
+	t.Sample(float64(st.marks.below[roomFull]))
 }
 
-// roomForCopy says why there is no room for more of a copy of a replica. It ends
-// before the disk is so full that this host would take no more rows: the copy's
-// store wants as much for itself as the rest of a host.
-func (s *space) roomForCopy() error {
-	var fs unix.Statfs_t
-	if err := unix.Statfs(s.dir, &fs); err != nil {
-		return nil //nolint:nilerror // see run
-	}
-	free, want := fs.Bavail*uint64(fs.Bsize), wanted(s.replicas())*2
-	if free < want {
-		return fmt.Errorf("disk nearly full: %s free in %s, %s wanted: free space on that disk, but delete nothing in dataDir itself", mib(free), s.dir, mib(want))
-	}
-	return nil
-}
-
-func (s *space) say(low bool, free uint64) {
-	if !low {
-		s.log.Info("disk has room again: rows are taken", "data_dir", s.dir, "free", mib(free))
-		return
-	}
-	s.log.Error("disk nearly full: this host takes no more rows; free space on its disk, but delete nothing in dataDir itself",
-		"data_dir", s.dir, "free", mib(free), "wanted", mib(wanted(s.replicas())*5/4))
+// roomForCopy says why there is no room for more of a copy of a replica.
+func (s *space) roomForCopy() (err error) {
+	s.note(func(st *standing) {
+		st.copyRefused = time.Time{}
+		if free, want := st.disk.FreeBytes, st.marks.forCopy(); free < want {
+			st.copyRefused = time.Now()
+			err = fmt.Errorf("disk nearly full: %s free in %s, %s wanted: %s", mib(free), s.dir, mib(want), freeOthers)
+		}
+	})
+	return err
 }
 
 func mib(bytes uint64) string { return fmt.Sprintf("%d MiB", bytes>>20) }
 
-// newDisk is the disk of dir as the stores see it.
-func newDisk(dir string) *store.Disk {
-	return store.NewDisk(func() (free, size uint64) {
-		var fs unix.Statfs_t
-		if err := unix.Statfs(dir, &fs); err != nil {
-			return 0, 0 // see space.run
-		}
-		return fs.Bavail * uint64(fs.Bsize), fs.Blocks * uint64(fs.Bsize)
-	})
+// roomChanged tells the groups and the other hosts.
+func (n *Node) roomChanged(now room) {
+	var keepBytes uint64
+	if now >= roomTight { // half a segment in all, which the log takes anyway
+		keepBytes = n.space.segment / 2 / uint64(len(n.wal.Groups())+1)
+	}
+	n.groups.DiskTight(keepBytes)
+	n.groups.DiskSpace(now == roomNone)
+	n.host.ReportSoon()
+}
+
+// watchOthers keeps fullMembers up to date.
+func (n *Node) watchOthers(ctx context.Context) error {
+	for loop.Pause(ctx, othersEvery) == nil {
+		full := n.host.FullMembers()
+		n.space.fullMembers.Store(&full)
+	}
+	return nil
+}
+
+// roomForRows says why a vgroup that this host leads takes no rows. A member whose disk is
+// full stops them, too: left behind, it would never get the statement that makes room.
+func (n *Node) roomForRows(g id.Group) error {
+	var full id.Host
+	if n.space.room() == roomFull {
+		full = n.host.Dnode()
+	} else if members := n.space.fullMembers.Load(); members != nil {
+		full = (*members)[g]
+	}
+	if full == 0 {
+		return nil
+	}
+	return fmt.Errorf("%w: the disk of dnode %d is full: %s", vnode.ErrNoRoom, full, freeRows)
 }

@@ -3,87 +3,59 @@ package node
 import (
 	"log/slog"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 )
 
-func TestTooLow(t *testing.T) {
-	const mb = 1 << 20
-	for _, c := range []struct {
-		free     uint64
-		replicas int
-		was      bool
-		want     bool
-	}{
-		{free: 95 * mb, want: true},
-		{free: 96 * mb, want: false},
-		{free: 119 * mb, was: true, want: true},
-		{free: 120 * mb, was: true, want: false},
-		{free: 120 * mb, replicas: 2, want: true},
-		{free: 160 * mb, replicas: 2, want: false},
-	} {
-		if got := tooLow(c.free, c.replicas, c.was); got != c.want {
-			t.Errorf("%d MiB for %d replicas, low before: %v: got %v, want %v", c.free/mb, c.replicas, c.was, got, c.want)
-		}
-	}
-}
-
-// The groups hear of a change once, whoever found it.
-func TestSpaceTellsOnce(t *testing.T) {
-	var told []bool
-	s := &space{tell: func(full bool) { told = append(told, full) }, log: slog.New(slog.DiscardHandler)}
-	disk := func(low bool) { s.note(func() { s.mu.diskLow = low }) }
-	disk(true)
-	s.logFull(true)
-	disk(false)
-	s.logFull(false)
-	s.logFull(true)
-	if want := []bool{true, false, true}; !slices.Equal(told, want) {
-		t.Errorf("told %v, want %v", told, want)
-	}
-}
-
-// A disk is nearly full before it is full, and a full one is not called both.
-func TestSpaceFindings(t *testing.T) {
-	const mb = 1 << 20
-	for _, c := range []struct {
-		free, size uint64
-		was, want  bool
-	}{
-		{free: 600 * mb, size: 10_000 * mb, want: false},
-		{free: 499 * mb, size: 10_000 * mb, want: true},
-		{free: 600 * mb, size: 10_000 * mb, was: true, want: true},
-		{free: 626 * mb, size: 10_000 * mb, was: true, want: false},
-		{free: 383 * mb, size: 1_000 * mb, want: true}, // four times 96 MiB
-	} {
-		if got := nearlyLow(c.free, c.size, 0, c.was); got != c.want {
-			t.Errorf("%d of %d MiB free, nearly low before: %v: got %v", c.free/mb, c.size/mb, c.was, got)
-		}
-	}
-	if nearlyLow(501*mb, 1000*mb, 20, true) {
-		t.Error("a small disk stays nearly full although half of it is free")
-	}
-	s := &space{dir: "/data", tell: func(bool) {}, log: slog.New(slog.DiscardHandler)}
-	code := func() (code alarm.Code) {
-		for _, f := range s.findings("dnode 1") {
-			code += f.Code
-		}
-		return code
-	}
+// A disk of 1 GiB fills, and is freed again.
+func TestRoom(t *testing.T) {
+	m := marksOf(1<<30, 16<<20, 48<<20)
+	now := roomAmple
 	for _, step := range []struct {
-		change func()
-		want   alarm.Code
+		freeMiB uint64
+		want    room
 	}{
-		{func() {}, ""},
-		{func() { s.mu.nearly = true }, alarm.DiskNearlyFull},
-		{func() { s.mu.diskLow = true }, alarm.DiskFull},
-		{func() { s.mu.diskLow, s.mu.nearly = false, false }, ""},
-		{func() { s.mu.logFull = true }, alarm.DiskFull},
+		{360, roomAmple}, {359, roomLow}, {240, roomLow}, {239, roomTight}, {144, roomTight}, {143, roomFull},
+		{143 - 48, roomFull}, // the stores take all that they may, and entries go on
+		{63, roomNone}, {71, roomNone}, {72, roomFull}, {161, roomFull}, {162, roomTight}, {270, roomLow}, {405, roomAmple},
+		{0, roomNone}, {1000, roomAmple},
 	} {
-		s.note(step.change)
-		if got := code(); got != step.want {
-			t.Errorf("got %q, want %q", got, step.want)
+		if now = m.room(step.freeMiB<<20, now); now != step.want {
+			t.Fatalf("%d MiB free: got room %d, want %d", step.freeMiB, now, step.want)
 		}
+	}
+}
+
+// Each change is told once, whoever found it, and the alarm advises only what works.
+func TestSpace(t *testing.T) {
+	var told []room
+	s := newSpace(t.TempDir(), 64<<20, func(r room) { told = append(told, r) }, slog.New(slog.DiscardHandler))
+	const size = 1 << 40
+	m := marksOf(size, s.segment, s.stores.Needed())
+	fill := func(r room) func() { return func() { s.look(m.below[r]-1, size) } }
+	for i, step := range []struct {
+		change          func()
+		code            alarm.Code
+		delete, refuses bool
+	}{
+		{func() { s.look(0, 0) }, "", false, false},
+		{fill(roomLow), alarm.DiskNearlyFull, true, false},
+		{fill(roomFull), alarm.DiskFull, true, true},
+		{func() { _ = s.roomForCopy() }, alarm.DiskFull, false, true},
+		{fill(roomNone), alarm.DiskFull, false, false},
+		{func() { s.logFull(true) }, alarm.DiskFull, false, false},
+		{func() { s.look(size, size) }, alarm.DiskFull, false, false},
+		{func() { s.logFull(false) }, "", false, false},
+	} {
+		step.change()
+		f := append(s.findings("dnode 1"), alarm.Finding{})[0]
+		if f.Code != step.code || strings.Contains(f.Next, "DELETE") != step.delete || s.report().RefusesRows != step.refuses {
+			t.Errorf("step %d: got %+v and %+v, want %+v", i, f, s.report(), step)
+		}
+	}
+	if want := []room{roomLow, roomFull, roomNone, roomAmple}; !slices.Equal(told, want) {
+		t.Errorf("told %v, want %v", told, want)
 	}
 }

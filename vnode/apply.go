@@ -170,6 +170,8 @@ func (a *applier) statement(kind opKind, body []byte) (outcome, error) {
 		return outcome{fault: faultSealed}, nil
 	case kind == opInsert:
 		return a.insert(&d)
+	case kind == opAge:
+		return a.age(&d)
 	case kind == opAdoptTables:
 		return a.adoptTables(&d)
 	case kind == opAdoptRows:
@@ -226,6 +228,8 @@ func (a *applier) op(op Op) outcome {
 		return a.foreign(op)
 	case SetTags:
 		return a.setTags(op)
+	case SetKeep:
+		return a.once(op.Numbered, func() outcome { return a.setKeep(op) })
 	case Note:
 		a.state.store.Set(append([]byte{keyNote}, op.Key...), op.Value)
 		return outcome{}

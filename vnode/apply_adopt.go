@@ -37,6 +37,7 @@ func (a *applier) adoptTables(d *decoder) (outcome, error) {
 	}
 	// Later writes win over all that the sender has, and rows are as old as they are there.
 	a.at.stamp, a.at.aged = max(a.at.stamp, in.stamp), cmp.Or(in.aged, a.at.aged)
+	a.at.horizon = in.horizon
 	if s.last, s.place = in.ticket, a.pos; in.closes {
 		s.closed = in.round
 	}

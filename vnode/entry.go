@@ -212,6 +212,8 @@ func appendOp(dst []byte, op Op) []byte {
 			dst = appendBytes(dst, name)
 		}
 		return appendValues(dst, op.Tags)
+	case SetKeep:
+		return op.append(dst)
 	case Note:
 		return appendBytes(appendBytes(dst, op.Key), op.Value)
 	}
@@ -260,6 +262,8 @@ func (d *decoder) op(kind opKind) Op {
 			d.fail("as many tags as names are not there")
 		}
 		return op
+	case opSetKeep:
+		return d.setKeep()
 	case opNote:
 		return Note{Key: d.name(), Value: d.bytes()}
 	}

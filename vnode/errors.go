@@ -36,6 +36,8 @@ var (
 	ErrBadStatement  = errors.New("statement can't be carried out")
 	// ErrTooLarge means that the statement exceeds MaxStatementBytes.
 	ErrTooLarge = errors.New("statement too large")
+	// ErrNoRoom means that a disk has room only for statements that do not fill it further.
+	ErrNoRoom = errors.New("no room for rows")
 	// ErrReplaying means that this replica has not yet applied again everything
 	// that it had applied before its last stop. It passes by itself.
 	ErrReplaying = errors.New("replica is still replaying its log")

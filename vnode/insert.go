@@ -57,7 +57,7 @@ func (v *Vnode) prepareInsert(op Insert) ([]byte, error) {
 	defer insertMemories.Put(memory)
 	in := inserter{
 		v: v, tables: op.Tables, insertMemory: memory,
-		oldest: v.oldestTaken(), window: v.cfg.window(v.position()), partial: v.cfg.Level().Has(level.Files),
+		oldest: v.Oldest(0), window: v.cfg.window(v.position()), partial: v.cfg.Level().Has(level.Files),
 	}
 	in.body = binary.AppendUvarint(in.body[:0], uint64(in.link()))
 	for i, m := range in.mentions {

@@ -15,19 +15,24 @@ type position struct {
 	stamp     hlc.Stamp // the largest stamp given to a statement up to here
 	dedupFrom id.Index  // ids in older entries count no more (R46)
 	aged      hlc.Stamp // the moment that says how old rows are (KEEP): see age
+	horizon   horizon
 }
 
 // longestPause is what the time between two neighbouring entries counts at most
 // when rows grow old.
 const longestPause = 6 * time.Hour
 
-// age brings aged nearer to the stamp, which was before when the entry began.
+// age brings aged nearer to the stamp, which was before when the entry began. That is
+// how rows grow old below level.Files; a log that has a horizon says the time itself (keep.go).
 //
 // Stamps leap when a host leads whose clock is wrong: one that starts years ahead
 // and is set right a second later. If rows grew old with them, that second would
 // remove everything. So rows do not grow old by more than two pauses at once. A
 // log that was not written for longer catches up, at twice the pace.
 func (p *position) age(before hlc.Stamp) {
+	if p.horizon.keep != 0 {
+		return
+	}
 	if before == 0 && p.aged == 0 { // a successor is told the age of its rows in its first entry
 		p.aged = p.stamp
 		return
@@ -39,7 +44,7 @@ func (p position) append(dst []byte) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, uint64(p.index))
 	dst = binary.BigEndian.AppendUint64(dst, uint64(p.stamp))
 	dst = binary.BigEndian.AppendUint64(dst, uint64(p.dedupFrom))
-	return binary.BigEndian.AppendUint64(dst, uint64(p.aged))
+	return p.horizon.append(binary.BigEndian.AppendUint64(dst, uint64(p.aged)))
 }
 
 func parsePosition(src []byte) (position, error) {
@@ -49,6 +54,7 @@ func parsePosition(src []byte) (position, error) {
 	if len(d.src) > 0 { // the first versions had no more
 		p.aged = hlc.Stamp(d.uint64())
 	}
+	p.horizon = d.horizon()
 	return p, d.end()
 }
 

@@ -84,7 +84,7 @@ func (v *Vnode) Unseal(ctx context.Context, round uint64) error {
 	return err
 }
 
-// propose runs a statement of a split.
+// propose runs a statement that is no Op.
 func (v *Vnode) propose(ctx context.Context, kind opKind, body []byte) (outcome, error) {
 	out, err := v.batcher.do(ctx, appendStatement(nil, kind, StatementID{}, body))
 	if err != nil {

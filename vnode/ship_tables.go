@@ -155,7 +155,7 @@ func (s *successor) add(ctx context.Context, m *moment, items []item) error {
 
 // change sends a shipment of tables, and returns its place in the successor's log.
 func (s *successor) change(ctx context.Context, m *moment, out tablesShipment) (objectID, error) {
-	out.ticket, out.stamp, out.aged = s.ticket(m), m.stamp, m.aged
+	out.ticket, out.stamp, out.aged, out.horizon = s.ticket(m), m.stamp, m.aged, m.horizon
 	answer, err := s.route.Send(ctx, s.number, out.append([]byte{byte(opAdoptTables)}))
 	if err != nil {
 		return 0, err

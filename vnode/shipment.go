@@ -46,6 +46,7 @@ func (d *decoder) ticket() ticket {
 type tablesShipment struct {
 	ticket
 	stamp, aged hlc.Stamp // as in the sender's position
+	horizon     horizon   // the same
 	closes      bool      // it is the last shipment of its round
 	remove      []objectID
 	add         [][]byte // records of objects
@@ -62,7 +63,7 @@ func (s *tablesShipment) append(dst []byte) []byte {
 	for _, record := range s.add {
 		dst = appendBytes(dst, record)
 	}
-	return dst
+	return s.horizon.append(dst)
 }
 
 // tablesShipment reads one, with the objects that it adds.
@@ -76,6 +77,7 @@ func (d *decoder) tablesShipment() (s tablesShipment, added []object) {
 		d.stop(err)
 		added = append(added, o)
 	}
+	s.horizon = d.horizon()
 	return s, added
 }
 

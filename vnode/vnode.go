@@ -36,8 +36,8 @@ type Config struct {
 	Group     id.Group      // whose log it applies
 	Cluster   id.Cluster    // the origin of what is written here
 	Precision sql.Precision // unit of all timestamps; default milliseconds
-	// Keep is how long rows are kept: older ones are refused, and go away.
-	// Default 3650 days.
+	// Keep is how long rows are kept until the log says otherwise (SetKeep): older ones are
+	// refused, and go away. It is the same for all replicas, for ever. Default 3650 days.
 	Keep time.Duration
 	// QueueBytes bounds the statements that wait to be proposed; more are
 	// refused with consensus.ErrBusy. Default 64 MiB.
@@ -45,6 +45,9 @@ type Config struct {
 	// Room says why there is no room on the disk for more of a copy, nil if
 	// there is. It is asked for every piece. Nil: there always is.
 	Room func() error
+	// RoomForRows says why the group is to take no rows and no new tables: an ErrNoRoom. It is
+	// asked for each such statement, and must not wait. Nil: there always is room.
+	RoomForRows func() error
 	// Disk is shared by the replicas of a host. Nil: one without an end.
 	Disk *store.Disk
 	// Level says what all replicas can read, and every program that starts on this directory.
@@ -96,6 +99,7 @@ type Vnode struct {
 	leads      atomic.Uint64 // the term; zero: it does not
 	shipments  atomic.Uint64 // counts those of all Shippers
 	superseded atomic.Bool
+	steady     steadyClock // owned by the caller of Age
 	abandoned  atomic.Bool
 
 	stop    context.CancelFunc // ends what runs for this replica
@@ -276,12 +280,6 @@ func (v *Vnode) Drop() error {
 	return errors.Join(v.Close(), os.RemoveAll(v.cfg.Dir))
 }
 
-// oldest is the smallest timestamp that is kept at a position of the log. Rows before it do not
-// exist, whether or not they are still in the store.
-func (c *Config) oldest(at position) int64 {
-	return c.Precision.Of(at.aged.Time().Add(-c.Keep))
-}
-
 // kept is r without what is no longer kept.
 func (c *Config) kept(at position, r Range) Range {
 	r = r.whole()
@@ -291,6 +289,6 @@ func (c *Config) kept(at position, r Range) Range {
 
 // window is how much time a file covers. Files go as a whole, so the disk holds a sixteenth more
 // than is kept; and a query over a year meets a few dozen windows.
-func (c *Config) window(position) int64 {
-	return max(1, int64(min(c.Keep/16, 10*24*time.Hour)/c.Precision.Unit()))
+func (c *Config) window(at position) int64 {
+	return max(1, int64(min(c.keep(at)/16, 10*24*time.Hour)/c.Precision.Unit()))
 }

@@ -29,7 +29,7 @@ func (v *Vnode) Write(ctx context.Context, s Statement) (Result, error) {
 		return Result{}, ErrSealed
 	}
 	body, err := v.prepare(s.Op)
-	if errors.Is(err, ErrSchemaChanged) {
+	if errors.Is(err, ErrSchemaChanged) || errors.Is(err, ErrNoRoom) {
 		return v.earlier(ctx, s.ID, err)
 	}
 	if err != nil {
@@ -46,8 +46,19 @@ func (v *Vnode) Write(ctx context.Context, s Statement) (Result, error) {
 	return out.result, out.fault.err()
 }
 
+// roomFor refuses what fills a disk that is full.
+func (v *Vnode) roomFor(op Op) error {
+	switch op.(type) {
+	case Insert, CreateTable, CreateChild:
+		if v.cfg.RoomForRows != nil {
+			return v.cfg.RoomForRows()
+		}
+	}
+	return nil
+}
+
 // earlier is what became of a statement that is refused with err: it may be a
-// repetition, and the table was altered, or the group superseded, since it was carried out.
+// repetition, and the table was altered, the disk filled or the group superseded since.
 func (v *Vnode) earlier(ctx context.Context, who StatementID, err error) (Result, error) {
 	if who.IsZero() {
 		return Result{}, err
@@ -64,6 +75,9 @@ func (v *Vnode) earlier(ctx context.Context, who StatementID, err error) (Result
 // prepare checks an Op against what this replica knows, and makes its body.
 // Whether tables exist is decided again when it is applied.
 func (v *Vnode) prepare(op Op) ([]byte, error) {
+	if err := v.roomFor(op); err != nil {
+		return nil, err
+	}
 	switch op := op.(type) {
 	case Insert:
 		return v.prepareInsert(op)
@@ -219,17 +233,6 @@ var latest = [...]int64{
 	sql.Millisecond: time.Date(2970, 1, 1, 0, 0, 0, 0, time.UTC).Unix() * 1e3,
 	sql.Microsecond: time.Date(2970, 1, 1, 0, 0, 0, 0, time.UTC).Unix() * 1e6,
 	sql.Nanosecond:  math.MaxInt64 - int64(24*time.Hour), // the year 2262
-}
-
-// oldestTaken is the oldest timestamp that is accepted. What
-// is kept is asked of this host's clock, and of the log: what it takes for too old
-// nobody would ever see.
-func (v *Vnode) oldestTaken() int64 {
-	oldest := v.cfg.Precision.Of(v.now().Add(-v.cfg.Keep))
-	if at := v.position(); at.aged > 0 {
-		oldest = max(oldest, v.cfg.oldest(at))
-	}
-	return oldest
 }
 
 // roughBlockBytes is how many bytes of values go into one block. Encoded they

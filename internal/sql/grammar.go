@@ -23,11 +23,11 @@ var Grammar = []Topic{{
 	Table:    optionTable,
 	Examples: []string{"CREATE DATABASE plant REPLICA 1 KEEP 36500d PRECISION 'ms'"},
 }, {
-	Name:     "ALTER DATABASE",
-	Syntax:   "ALTER DATABASE db {REPLICA n | VGROUPS n}",
-	Text:     "Adds or removes copies, or spreads the tables over a multiple of today's vgroups, while the database serves. SHOW TRANSACTIONS says how far that is.",
-	Examples: []string{"ALTER DATABASE plant REPLICA 1", "ALTER DATABASE plant VGROUPS 2"},
-	Later:    []string{"ALTER DATABASE plant KEEP 30d"},
+	Name:   "ALTER DATABASE",
+	Syntax: "ALTER DATABASE db {REPLICA n | VGROUPS n | KEEP days}",
+	Text: "Adds or removes copies, or spreads the tables over a multiple of today's vgroups, while the database serves. SHOW TRANSACTIONS says how far that is. " +
+		"A shorter KEEP removes the older rows at once and for good. A longer one brings none back, and rows of the time that is gone stay refused.",
+	Examples: []string{"ALTER DATABASE plant REPLICA 1", "ALTER DATABASE plant VGROUPS 2", "ALTER DATABASE plant KEEP 36000d"},
 }, {
 	Name:     "USE",
 	Syntax:   "USE db",

@@ -28,6 +28,21 @@ type dirFS string
 
 func (d dirFS) Path(name string) string { return filepath.Join(string(d), name) }
 
+// OptionsFor returns the options of a host's log in dir. A log takes some six segments
+// however little it holds, so on a disk below 2 GiB they are shorter: about a 64th of it.
+func OptionsFor(dir string) Options {
+	o := Options{}.withDefaults()
+	var fs syscall.Statfs_t
+	if syscall.Statfs(dir, &fs) != nil || fs.Blocks == 0 {
+		return o
+	}
+	const shortest = 4 << 20
+	for o.SegmentBytes > shortest && uint64(o.SegmentBytes) >= fs.Blocks*uint64(fs.Bsize)/32 {
+		o.SegmentBytes /= 2
+	}
+	return o
+}
+
 // Room implements Roomy.
 func (d dirFS) Room() (uint64, error) {
 	var fs syscall.Statfs_t

@@ -48,6 +48,8 @@ type Config struct {
 	Findings func() []alarm.Finding
 	// Disk is the room on the disk of DataDir; nil: not known. It must not wait.
 	Disk func() balance.Disk
+	// Room is what follows from that; nil: nothing. It must not wait.
+	Room func() mnode.Room
 	// Balance is what this host's configuration says of balancing.
 	Balance mnode.BalanceConfig
 	// Told is which alarms this host has told people of as the mnode master; nil: nobody

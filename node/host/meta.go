@@ -228,12 +228,6 @@ func (h *Host) Define(ctx context.Context, d mnode.Define) error {
 	return err
 }
 
-// AlterDatabase refuses: what a shard keeps must change at the same place of
-// its log on every replica, which this version can't do.
-func (h *Host) AlterDatabase(context.Context, string, int64) error {
-	return &mnode.Error{Code: mnode.CodeOptions, Text: "Invalid database options: ALTER DATABASE is not supported in this version"}
-}
-
 // Exec runs a command that needs nothing of this host but the way to the mnode master.
 // It returns once this host's View holds the change.
 func (h *Host) Exec(ctx context.Context, c mnode.Command) error {

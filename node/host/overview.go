@@ -34,6 +34,7 @@ type DnodeRow struct {
 	Vnodes        int
 	Cores         int
 	FreeBytes     uint64 // on its disk at its last report; zero: not known
+	RefusesRows   bool   // as in mnode.Room
 	Status        DnodeStatus
 	Role          string // any, arb
 	Created       time.Time
@@ -113,6 +114,7 @@ func (h *Host) Overview() Overview {
 	for _, d := range v.Live() {
 		row := dnodeRow(d, hosts[d.ID])
 		row.Arbitrated = hosts[d.ID].arbitrated(v.Arbitrator)
+		row.RefusesRows = hosts[d.ID].there && hosts[d.ID].report.RefusesRows
 		o.Dnodes = append(o.Dnodes, row)
 	}
 	o.Arbitrator = h.arbitratorRow(now, v, hosts)

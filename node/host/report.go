@@ -146,6 +146,9 @@ func (h *Host) Report() mnode.Report {
 		disk := h.cfg.Disk()
 		r.DiskBytes, r.FreeBytes = disk.DiskBytes, disk.FreeBytes
 	}
+	if h.cfg.Room != nil {
+		r.Room = h.cfg.Room()
+	}
 	if h.cfg.Findings != nil {
 		r.Findings = h.cfg.Findings()
 	}

@@ -153,8 +153,8 @@ func learners(g mnode.Group) map[id.Host]bool {
 	return out
 }
 
-// Refusals lists, for each host that stores nothing new because its disk is full or
-// hangs, what it leads and therefore takes no writes to. Reads go on.
+// Refusals lists, for each host whose disk is full or hangs, what takes no writes because of
+// that: what it leads, or while it refuses only rows, what is in sync there. Reads go on.
 func (o Overview) Refusals() map[id.Host][]string {
 	out := map[id.Host][]string{}
 	for _, d := range o.Dnodes {
@@ -163,7 +163,7 @@ func (o Overview) Refusals() map[id.Host][]string {
 		}
 		for _, g := range o.all() {
 			leads := slices.ContainsFunc(g.Members, func(m MemberRow) bool { return m.Dnode == d.ID && m.Role == consensus.RoleMaster })
-			if object := objectOf(g); leads && !slices.Contains(out[d.ID], object) {
+			if object := objectOf(g); (d.stopsRows(g) || leads && !d.RefusesRows) && !slices.Contains(out[d.ID], object) {
 				out[d.ID] = append(out[d.ID], object)
 			}
 		}

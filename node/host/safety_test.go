@@ -67,3 +67,21 @@ func TestRefusals(t *testing.T) {
 		}
 	}
 }
+
+// A host that refuses only rows stops them where it is in sync, and stops nothing else.
+func TestRefusalsOfRows(t *testing.T) {
+	as := func(r consensus.Role) []MemberRow { return []MemberRow{{Dnode: 1, Role: r}} }
+	o := Overview{
+		Dnodes:   []DnodeRow{{ID: 1, RefusesRows: true, Findings: []alarm.Finding{{Code: alarm.DiskFull}}}},
+		Metadata: GroupRow{Group: id.Mnode, Members: as(consensus.RoleMaster)},
+		Groups: []GroupRow{
+			{Group: 2, Database: "led", Members: as(consensus.RoleMaster)},
+			{Group: 3, Database: "followed", Members: as(consensus.RoleSlave)},
+			{Group: 4, Database: "behind", Members: as(consensus.RoleUnsynced)},
+			{Group: 5, Database: "elsewhere"},
+		},
+	}
+	if got, want := o.Refusals()[1], []string{"database led", "database followed"}; !reflect.DeepEqual(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}

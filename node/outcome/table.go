@@ -66,6 +66,7 @@ var table = []row{
 	{err: vnode.ErrReplaced, outcome: Elsewhere, reply: replyNotRun, code: 0x0914, text: "Sync leader is restoring: the statement was not stored, repeat it"},
 	{err: vnode.ErrClosed, outcome: Elsewhere, reply: replyNotRun, code: 0x0020, text: stopping},
 	{err: vnode.ErrSealed, outcome: Elsewhere, reply: replyNotRun, code: 0x0020, text: unavailable + "%v"},
+	{err: vnode.ErrNoRoom, outcome: Later, code: 0x0917},
 	{err: vnode.ErrSuperseded, outcome: Refused, code: 0x0522},
 	{err: vnode.ErrNoTable, outcome: Refused, code: 0x2603},
 	{err: vnode.ErrTableExists, outcome: Refused, code: 0x0603},

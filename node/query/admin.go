@@ -3,6 +3,7 @@ package query
 import (
 	"context"
 	"errors"
+	"slices"
 	"strconv"
 	"time"
 
@@ -146,11 +147,22 @@ func (e *Engine) alterDatabase(ctx context.Context, q *sql.AlterDatabase) error 
 	if len(q.Given) == 1 && q.Given[0].Option == "vgroups" {
 		return e.cluster.Exec(ctx, mnode.SplitDatabase{Name: q.Name, Vgroups: int(q.Given[0].Ints[0])})
 	}
-	if len(q.Given) != 1 || q.Given[0].Option != "keep" || len(q.Given[0].Ints) == 0 {
-		return unsupported("ALTER DATABASE of anything but REPLICA or VGROUPS")
+	if keepMinutes(q) == 0 {
+		return unsupported("ALTER DATABASE of anything but one of REPLICA, VGROUPS and KEEP")
 	}
-	keep := q.Given[0].Ints
-	return e.cluster.AlterDatabase(ctx, q.Name, keep[len(keep)-1])
+	db, err := e.database(ctx, q.Name)
+	if err != nil {
+		return err
+	}
+	return e.define(ctx, db, mnode.Define{Text: q.String(), KeepMinutes: keepMinutes(q)})
+}
+
+// keepMinutes is the KEEP that a statement gives, of several the longest; zero: none.
+func keepMinutes(q *sql.AlterDatabase) int64 {
+	if len(q.Given) != 1 || q.Given[0].Option != "keep" {
+		return 0
+	}
+	return slices.Max(q.Given[0].Ints)
 }
 
 // describe answers DESCRIBE.

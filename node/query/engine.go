@@ -55,7 +55,6 @@ type Cluster interface {
 	ChangeSecret(ctx context.Context) error
 	SetArbitrator(ctx context.Context, endPoint string) error
 	CreateDatabase(ctx context.Context, name string, o mnode.Options, owner string) error
-	AlterDatabase(ctx context.Context, name string, keepMinutes int64) error
 	AlterReplica(ctx context.Context, name string, replica int) error
 	Define(ctx context.Context, d mnode.Define) error
 	CreateUser(ctx context.Context, name, password string, a mnode.Account) error

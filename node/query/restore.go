@@ -6,7 +6,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"time"
 
@@ -160,7 +159,7 @@ func (e *Engine) restoreHere(ctx context.Context, g id.Group, body []byte) (*par
 				return nil, err
 			}
 		}
-		in.Tables = append(in.Tables, keptRows(t, &r, db))
+		in.Tables = append(in.Tables, keptRows(t, &r, v))
 	}
 	if len(in.Tables) == 0 {
 		return &part{}, nil
@@ -208,11 +207,10 @@ func createPlain(ctx context.Context, v *vnode.Vnode, t *backup.Table) error {
 }
 
 // keptRows is the rows of a table that its database still keeps.
-func keptRows(t *backup.Table, r *Restored, db mnode.Database) vnode.TableRows {
+func keptRows(t *backup.Table, r *Restored, v *vnode.Vnode) vnode.TableRows {
 	rows := t.Rows
-	keep := time.Duration(min(db.Options.KeepMinutes, math.MaxInt64/int64(time.Minute))) * time.Minute
 	// A minute more: they would be too old before they are written.
-	oldest := precisionOf(db).Of(time.Now().Add(time.Minute - keep))
+	oldest := v.Oldest(time.Minute)
 	if first, _ := slices.BinarySearch(rows.Timestamps, oldest); first > 0 {
 		columns := make([]sql.Column, len(rows.Columns))
 		for i := range columns {

@@ -94,7 +94,7 @@ func Open(config conf.Config, enrol peer.Secret, log *slog.Logger) (r *StoppedHo
 	if err != nil {
 		return r, err
 	}
-	if r.log, err = wal.Open(files, wal.Options{}); err != nil {
+	if r.log, err = wal.Open(files, wal.OptionsFor(config.DataDir)); err != nil {
 		return r, fmt.Errorf("open log: %w", err)
 	}
 	if err = r.record.Begin(r.log.StartSequence()); err != nil {

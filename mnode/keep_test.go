@@ -1,0 +1,34 @@
+package mnode
+
+import (
+	"testing"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
+)
+
+func TestAlterKeep(t *testing.T) {
+	v := &View{Databases: []Database{{Name: "d", Options: DefaultOptions(), Groups: []id.Group{2}}}}
+	for _, step := range []struct {
+		minutes, want int64
+		orders        int
+	}{
+		{7 * minutesPerDay, 7 * minutesPerDay, 1},
+		{6, 7 * minutesPerDay, 1}, // not months
+		{maxKeep + 1, 7 * minutesPerDay, 1},
+		{30 * minutesPerDay, 30 * minutesPerDay, 2},
+		{7 * minutesPerDay, 7 * minutesPerDay, 3}, // no repetition of the first
+	} {
+		Define{Database: "d", Text: Span(step.minutes), KeepMinutes: step.minutes}.apply(v, time.Time{})
+		o := v.Databases[0].Options
+		if o.KeepMinutes != step.want || len(v.Definitions) != step.orders || o.FirstKeep() != DefaultOptions().FirstKeep() {
+			t.Errorf("%+v: got %+v and %d orders", step, o, len(v.Definitions))
+		}
+	}
+	for _, c := range []Command{Define{KeepMinutes: minutesPerDay}, CreateDatabase{Options: Options{KeepMinutes: 60}}} {
+		if got := needs(c); got != level.Files {
+			t.Errorf("%+v needs level %d, want %d", c, got, level.Files)
+		}
+	}
+}

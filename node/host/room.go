@@ -1,0 +1,53 @@
+package host
+
+import (
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode"
+)
+
+// ReportSoon has this host report without waiting for its interval. It never waits.
+func (h *Host) ReportSoon() { h.wakeReport.Ring() }
+
+// FullMembers lists the vgroups that are in sync on another host which refuses rows, each
+// with such a host. It costs little while there is none.
+func (h *Host) FullMembers() map[id.Group]id.Host {
+	if !h.heardOfFull() {
+		return nil
+	}
+	o, full := h.Overview(), map[id.Group]id.Host{}
+	for _, d := range o.Dnodes {
+		for _, g := range o.Groups {
+			if d.ID != o.Self && d.stopsRows(g) {
+				full[g.Group] = d.ID
+			}
+		}
+	}
+	return full
+}
+
+// heardOfFull reports whether the last report of any host says that it refuses rows.
+func (h *Host) heardOfFull() bool {
+	if m := h.metadata(); m != nil {
+		if _, leads := m.mnode.Leads(); leads {
+			for _, heard := range m.Facts().Hosts {
+				if heard.Report.RefusesRows {
+					return true
+				}
+			}
+			return false
+		}
+	}
+	t := h.told.Load()
+	return t != nil && slices.ContainsFunc(t.answer.Others, func(r mnode.Relayed) bool { return r.Report.RefusesRows })
+}
+
+// stopsRows reports whether a vgroup takes no rows because of this host's disk. A member
+// that is away, or behind already, holds nobody up.
+func (d DnodeRow) stopsRows(g GroupRow) bool {
+	return d.RefusesRows && g.Group != id.Mnode && slices.ContainsFunc(g.Members, func(m MemberRow) bool {
+		return m.Dnode == d.ID && (m.Role == consensus.RoleMaster || m.Role == consensus.RoleSlave)
+	})
+}

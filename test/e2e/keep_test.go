@@ -1,0 +1,44 @@
+package e2e
+
+import (
+	"path/filepath"
+	"slices"
+	"testing"
+)
+
+// TestKeep: rows expire although nobody writes, and an altered KEEP holds in new vgroups and
+// in what a backup brings back.
+func TestKeep(t *testing.T) {
+	t.Parallel()
+	h, c := single(t)
+	rows := func(db string) int64 {
+		n, _ := query(t, c, "SELECT COUNT(*) FROM "+db+".t").Int(0, 0)
+		return n
+	}
+	for _, statement := range []string{
+		"CREATE DATABASE brief VGROUPS 1 KEEP 10m",
+		"CREATE TABLE brief.t (ts TIMESTAMP, n INT)",
+		"INSERT INTO brief.t VALUES (NOW - 592s, 1) (NOW, 2)",
+		"CREATE DATABASE d VGROUPS 1",
+		"CREATE TABLE d.t (ts TIMESTAMP, n INT)",
+		"INSERT INTO d.t VALUES (NOW - 30d, 1) (NOW - 5d, 2) (NOW, 3)",
+		"ALTER DATABASE d KEEP 2",
+		"ALTER DATABASE d KEEP 7",
+		"ALTER DATABASE d VGROUPS 2",
+	} {
+		query(t, c, statement)
+	}
+	refusedWith(t, c, "ALTER DATABASE d KEEP 6m", 0x0382, "6 minutes")
+	await(t, "two vgroups serve", func() bool { return slices.Contains(column(t, query(t, c, "SHOW CLUSTER DATABASES"), "vgroups"), "2") })
+	refusedWith(t, c, "INSERT INTO d.t VALUES (NOW - 5d, 2)", 0x060B, "out of range")
+	dir := filepath.Join(t.TempDir(), "b")
+	must(t, "backup", "-h", h.HTTP, "-d", "d", dir)
+	must(t, "restore", "-h", h.HTTP, "-d", "d", "--as", "e", dir)
+	if got, want := column(t, query(t, c, "SHOW CLUSTER DATABASES"), "keep"), []string{"10m,10m,10m", "7d,7d,7d", "7d,7d,7d"}; !slices.Equal(got, want) {
+		t.Errorf("got KEEP %v, want %v", got, want)
+	}
+	if d, e := rows("d"), rows("e"); d != 1 || e != 1 {
+		t.Errorf("got %d rows, and %d of the backup, want 1", d, e)
+	}
+	await(t, "a row expires", func() bool { return rows("brief") == 1 })
+}

@@ -1,0 +1,158 @@
+package vnode
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/level"
+)
+
+// aging is a leader with a clock that the test moves, and a row for each of the last 60 minutes.
+type aging struct {
+	*Vnode
+	t    *testing.T
+	log  *testLog
+	wall time.Time
+}
+
+func keptAnHour(t *testing.T) Config {
+	cfg := testConfig(t.TempDir())
+	cfg.Keep = time.Hour
+	return cfg
+}
+
+func newAging(t *testing.T, cfg Config) *aging {
+	a := &aging{t: t, wall: testNow}
+	a.Vnode, a.log = leader(t, cfg)
+	a.now = func() time.Time { return a.wall }
+	write(t, a.Vnode, createSensor("x"))
+	for minute := range 60 {
+		write(t, a.Vnode, insertInto("x", float64(-30_000-60_000*minute), 1, 1))
+	}
+	a.pass(time.Second)
+	return a
+}
+
+func (a *aging) pass(d time.Duration) {
+	a.t.Helper()
+	for range d / time.Second {
+		a.wall = a.wall.Add(time.Second)
+		if err := a.Age(a.t.Context(), time.Second); err != nil {
+			a.t.Fatal(err)
+		}
+	}
+}
+
+func wantKept(t *testing.T, v *Vnode, want int) {
+	t.Helper()
+	if got := len(scanText(t, v, ScanRequest{Table: "x"})); got != want {
+		t.Fatalf("got %d rows, want %d", got, want)
+	}
+}
+
+func TestRowsGrowOldWithoutWrites(t *testing.T) {
+	a := newAging(t, keptAnHour(t))
+	a.pass(3 * time.Minute)
+	wantKept(t, a.Vnode, 57)
+	write(t, a.Vnode, SetKeep{Keep: DefaultKeep})
+	before := a.Applied()
+	if a.pass(time.Hour); a.Applied()-before != 6 {
+		t.Errorf("got %d entries in an hour, want 6", a.Applied()-before)
+	}
+}
+
+func TestNoAgeForOlderPrograms(t *testing.T) {
+	cfg := keptAnHour(t)
+	cfg.Level = func() level.Level { return level.Balanced }
+	if a := newAging(t, cfg); a.position().horizon != (horizon{}) {
+		t.Errorf("got %+v, want none", a.position().horizon)
+	}
+}
+
+// For a minute a host leads whose clock is years ahead. Rows grow older by that minute, and go on
+// growing old afterwards, although the stamps stay years ahead.
+func TestLeaderYearsAhead(t *testing.T) {
+	const leap = 3 * 365 * 24 * time.Hour
+	a := newAging(t, keptAnHour(t))
+	a.wall = a.wall.Add(leap)
+	write(t, a.Vnode, createSensor("y"))
+	write(t, a.Vnode, SetKeep{Keep: time.Hour})
+	a.pass(time.Minute)
+	wantKept(t, a.Vnode, 59)
+	a.wall = a.wall.Add(-leap)
+	write(t, a.Vnode, insertInto("x", 0, 1, 1))
+	a.pass(2 * time.Minute)
+	wantKept(t, a.Vnode, 58)
+}
+
+func TestSteadyClock(t *testing.T) {
+	const day = 24 * time.Hour
+	for _, c := range []struct {
+		name                string
+		ahead, lasts, moves time.Duration
+	}{
+		{"a weekend is doubted", 60 * time.Hour, 6 * time.Hour, 6 * time.Hour},
+		{"and then believed", 60 * time.Hour, 7 * time.Hour, 67 * time.Hour},
+		{"a year ahead for a month", 365 * day, 30 * day, 30 * day},
+		{"behind", -day, time.Hour, 0},
+	} {
+		logged := hlc.At(testNow)
+		clock := steadyClock{now: logged}
+		for passed := time.Minute; passed <= c.lasts; passed += time.Minute {
+			logged = max(logged, clock.step(hlc.At(testNow.Add(c.ahead+passed)), logged, time.Minute))
+		}
+		if got := logged.Time().Sub(testNow); got != c.moves {
+			t.Errorf("%s: rows grew older by %v, want %v", c.name, got, c.moves)
+		}
+	}
+}
+
+// What a shorter KEEP has taken stays gone under a longer one: here, after a restart, and in
+// the successor of a split. An order that comes again changes nothing.
+func TestKeepChanges(t *testing.T) {
+	cfg := keptAnHour(t)
+	a := newAging(t, cfg)
+	shorter := SetKeep{Keep: 10 * time.Minute, Numbered: Numbered{Number: 1}}
+	write(t, a.Vnode, shorter)
+	wantKept(t, a.Vnode, 10)
+	write(t, a.Vnode, SetKeep{Keep: DefaultKeep, Numbered: Numbered{Number: 2}})
+	write(t, a.Vnode, shorter)
+	a.pass(2 * time.Hour)
+	if _, err := a.Write(t.Context(), Statement{Op: insertInto("x", -11*60_000, 1, 1)}); !errors.Is(err, ErrOutOfRange) {
+		t.Errorf("a row that nobody would see: got %v, want %v", err, ErrOutOfRange)
+	}
+	next, _ := leader(t, keptAnHour(t))
+	s := &splitting{old: a.Vnode, next: []*Vnode{next}, requests: make([][][]byte, 1)}
+	s.finish(t, s.shipper(), 1)
+	want := a.position().horizon
+	if err := a.Close(); err != nil {
+		t.Fatal(err)
+	}
+	for _, v := range []*Vnode{next, openTest(t, cfg, a.log)} {
+		if wantKept(t, v, 10); v.position().horizon != want {
+			t.Errorf("got %+v, want %+v", v.position().horizon, want)
+		}
+	}
+}
+
+// Without room rows are refused, but not those that were stored before, nor what makes room.
+func TestNoRoomForRows(t *testing.T) {
+	var full error
+	cfg := testConfig(t.TempDir())
+	cfg.RoomForRows = func() error { return full }
+	v, _ := leader(t, cfg)
+	write(t, v, createSensor("x"))
+	for i, step := range []struct {
+		seq        uint64
+		full, want error
+	}{{1, nil, nil}, {1, ErrNoRoom, nil}, {2, ErrNoRoom, ErrNoRoom}} {
+		full = step.full
+		if _, err := v.Write(t.Context(), Statement{ID: StatementID{Boot: 1, Seq: step.seq}, Op: insertInto("x", 0, 1, 1)}); !errors.Is(err, step.want) {
+			t.Errorf("step %d: got %v, want %v", i, err, step.want)
+		}
+	}
+	write(t, v, SetKeep{Keep: time.Hour})
+	write(t, v, DropTable{Name: "x"})
+}
