@@ -120,6 +120,9 @@ func TestNewerBytesAreNamed(t *testing.T) {
 // accepts is written again as the same bytes.
 func FuzzEntry(f *testing.F) {
 	f.Add(testEntry())
+	for _, op := range everyChange {
+		f.Add(appendStatement(appendEntryHead(nil, entryHead{count: 1}), op.kind(), StatementID{}, appendOp(nil, op)))
+	}
 	f.Fuzz(func(t *testing.T, src []byte) {
 		d := decoder{src: src}
 		h := d.entryHead()

@@ -32,6 +32,8 @@ type model struct {
 	stables map[string][]string
 	columns map[string][]sql.Column // of tables and super tables
 	trash   []*modelTrashed
+	tags    map[string][]sql.Column  // of super tables
+	details map[string]*modelDetails // of tables
 }
 
 type modelRow struct {
@@ -62,7 +64,6 @@ type generator struct {
 	rng *rand.Rand
 	v   *Vnode
 	model
-	added int
 }
 
 var modelColumns = []sql.Column{
@@ -72,6 +73,7 @@ var modelColumns = []sql.Column{
 func newGenerator(t testing.TB, seed uint64, v *Vnode) *generator {
 	return &generator{t: t, rng: rand.New(rand.NewPCG(seed, 99)), v: v, model: model{
 		tables: map[string]map[int64]modelRow{}, stables: map[string][]string{}, columns: map[string][]sql.Column{},
+		tags: map[string][]sql.Column{}, details: map[string]*modelDetails{},
 	}}
 }
 
@@ -91,12 +93,16 @@ func (g *generator) step() {
 		g.createStable()
 	case n < 4:
 		g.drop()
-	case n < 6:
-		g.alter()
-	case n < 10:
+	case n < 8:
 		g.createChild()
-	case n < 12:
+	case n < 10:
 		g.createTable()
+	case n < 22:
+		g.alter()
+	case n < 25:
+		g.setTag()
+	case n < 32:
+		g.delete()
 	default:
 		g.insert()
 	}
@@ -105,7 +111,8 @@ func (g *generator) step() {
 func (g *generator) createTable() {
 	name := []string{"plain0", "plain1", "child1", "st1"}[g.rng.IntN(4)]
 	if _, err := g.v.Write(g.t.Context(), Statement{Op: CreateTable{Name: name, Columns: tableColumns(modelColumns...)}}); err == nil {
-		g.tables[name], g.columns[name] = map[int64]modelRow{}, modelColumns
+		g.add(name, nil)
+		g.columns[name] = modelColumns
 	} else if !errors.Is(err, ErrTableExists) && !errors.Is(err, ErrStableExists) {
 		g.t.Fatal(err)
 	}
@@ -120,7 +127,7 @@ func (g *generator) createStable() {
 		g.t.Fatalf("create %s: got %v, exists is %v", name, err, exists)
 	}
 	if err == nil {
-		g.columns[name], g.stables[name] = modelColumns, nil
+		g.columns[name], g.tags[name], g.stables[name] = modelColumns, op.Tags, nil
 	}
 }
 
@@ -130,14 +137,13 @@ func (g *generator) createChild() {
 		return
 	}
 	stable, name := stables[g.rng.IntN(len(stables))], fmt.Sprint("child", g.rng.IntN(3))
-	op := CreateChild{Name: name, Using: Using{Stable: stable, Tags: []sql.Value{{}}}}
+	op := CreateChild{Name: name, Using: *g.using(stable)}
 	_, err := g.v.Write(g.t.Context(), Statement{Op: op})
 	if exists := g.tables[name] != nil; exists != errors.Is(err, ErrTableExists) {
 		g.t.Fatalf("create %s: got %v, exists is %v", name, err, exists)
 	}
 	if err == nil {
-		g.tables[name] = map[int64]modelRow{}
-		g.stables[stable] = append(g.stables[stable], name)
+		g.add(name, &op.Using)
 	}
 }
 
@@ -165,50 +171,15 @@ func (g *generator) drop() {
 	delete(g.columns, name)
 }
 
-func (g *generator) alter() {
-	names := slices.Sorted(maps.Keys(g.columns))
-	if len(names) == 0 {
-		return
-	}
-	name := names[g.rng.IntN(len(names))]
-	columns := g.columns[name]
-	if g.rng.IntN(2) == 0 && len(columns) > 2 {
-		gone := columns[g.rng.IntN(len(columns))].Name
-		write(g.t, g.v, DropColumn{Name: name, Column: gone})
-		g.columns[name] = slices.DeleteFunc(slices.Clone(columns), func(c sql.Column) bool { return c.Name == gone })
-		tables := g.stables[name]
-		if g.tables[name] != nil {
-			tables = []string{name}
-		}
-		for _, table := range tables {
-			for _, row := range g.tables[table] {
-				delete(row.values, gone) // a column added under the same name is another one
-			}
-		}
-		return
-	}
-	c := modelColumns[g.rng.IntN(3)]
-	if slices.ContainsFunc(columns, func(o sql.Column) bool { return o.Name == c.Name }) {
-		g.added++
-		c.Name = fmt.Sprint("x", g.added%4)
-		if slices.ContainsFunc(columns, func(o sql.Column) bool { return o.Name == c.Name }) {
-			return
-		}
-	}
-	write(g.t, g.v, AddColumn{Name: name, Column: c})
-	g.columns[name] = append(slices.Clone(columns), c)
-}
-
 func (g *generator) insert() {
 	var in TableRows
 	stables := slices.Sorted(maps.Keys(g.stables))
 	if len(stables) > 0 && g.rng.IntN(2) == 0 {
 		stable := stables[g.rng.IntN(len(stables))]
 		in.Table = fmt.Sprint("child", g.rng.IntN(3))
-		in.Using = &Using{Stable: stable, Tags: []sql.Value{{Type: sql.TypeInt, Int: g.rng.Int64N(9)}}}
+		in.Using = g.using(stable)
 		if g.tables[in.Table] == nil {
-			g.tables[in.Table] = map[int64]modelRow{}
-			g.stables[stable] = append(g.stables[stable], in.Table)
+			g.add(in.Table, in.Using)
 		}
 	} else {
 		names := slices.Sorted(maps.Keys(g.tables))
@@ -217,16 +188,22 @@ func (g *generator) insert() {
 		}
 		in.Table = names[g.rng.IntN(len(names))]
 	}
-	if g.rng.IntN(5) == 0 {
+	details := g.details[in.Table]
+	if g.rng.IntN(5) == 0 && !details.joined {
 		in.Stamp, in.Origin = hlc.At(testNow)+hlc.Stamp(g.rng.Int64N(1<<32))-1<<31, testCluster+id.Cluster(g.rng.IntN(3))
-		in.restored = true
+		in.restored = true // drop marks have tests of their own
 	}
 	var op Insert
 	for range 1 + g.rng.IntN(4)/3 { // now and then twice, with other columns
 		in.Rows = g.rows(g.columnsOf(in.Table))
 		op.Tables = append(op.Tables, in)
 	}
-	write(g.t, g.v, op)
+	restores := in.Origin != 0 && len(op.Tables) == 1 && g.rng.IntN(2) == 0
+	if restores {
+		restore(g.t, g.v, op)
+	} else {
+		write(g.t, g.v, op)
+	}
 	v := version{in.Stamp, in.Origin}
 	if in.Origin == 0 {
 		v = version{g.v.position().stamp, testCluster}
@@ -234,6 +211,13 @@ func (g *generator) insert() {
 	table := g.tables[in.Table]
 	for _, in := range op.Tables {
 		for i, ts := range in.Rows.Timestamps {
+			v := v
+			if erased := details.erasedAt(ts); !v.above(erased) {
+				if !restores {
+					continue
+				}
+				v = version{erased.stamp, restoredOrigin | id.Cluster(in.Stamp)}
+			}
 			row := modelRow{v: v, values: map[string]sql.Value{}, cells: map[string]version{}}
 			for j := range in.Rows.Columns {
 				c := &in.Rows.Columns[j]
@@ -297,6 +281,7 @@ func (m *model) lines(table string, span Range, descending bool) []string {
 func (g *generator) check(v *Vnode) {
 	g.t.Helper()
 	g.checkTrash(v)
+	g.checkDefinitions(v)
 	g.checkExport(v)
 	for _, name := range slices.Sorted(maps.Keys(g.tables)) {
 		from := testNow.UnixMilli() + g.rng.Int64N(30_000)

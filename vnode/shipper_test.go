@@ -87,6 +87,7 @@ func holdings(t *testing.T, replicas ...*Vnode) map[string]string {
 		s := v.current.Load()
 		view := s.view()
 		e := &Export{r: newReader(view)}
+		all[fmt.Sprint("drops", s.drops.list)] = ""
 		for _, it := range s.catalog.items() {
 			name, rows := fmt.Sprintf("%q", it.record(0)), []byte{}
 			if it.table != nil {
@@ -121,6 +122,10 @@ func TestShippingModel(t *testing.T) {
 			t.Parallel()
 			s := newSplitting(t, 1+int(seed%2))
 			g, x := newGenerator(t, seed, s.old), s.shipper()
+			step := g.stepTrash
+			if seed%4 >= 2 {
+				step = g.step
+			}
 			for range 12 {
 				s.breaks = g.rng.IntN(16)
 				if _, err := x.Pass(t.Context(), 1); errors.Is(err, errWire) {
@@ -131,7 +136,7 @@ func TestShippingModel(t *testing.T) {
 					t.Fatalf("after a pass the successors differ: %v", err)
 				}
 				for range 20 {
-					g.stepTrash()
+					step()
 				}
 				mergeAll(t, s.old)
 				s.echo(t.Context(), g.rng)
@@ -146,7 +151,7 @@ func TestShippingModel(t *testing.T) {
 			}
 			g.v = s.next[0]
 			for range 60 {
-				g.stepTrash()
+				step()
 			}
 			s.echo(t.Context(), g.rng)
 			g.check(g.v)

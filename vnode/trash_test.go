@@ -16,6 +16,7 @@ type modelTrashed struct {
 	name    string
 	dropped int64
 	rows    map[int64]modelRow // nil: a super table
+	details *modelDetails
 	// Of a child:
 	stable string
 	with   *modelTrashed // its super table, while that is in the trash
@@ -39,6 +40,10 @@ func (g *generator) stepTrash() {
 		})
 	case n < 21:
 		g.createTable()
+	case n < 23:
+		g.setTag()
+	case n < 31:
+		g.delete()
 	default:
 		g.insert()
 	}
@@ -59,10 +64,10 @@ func (g *generator) trashOne() {
 		return
 	}
 	name := names[g.rng.IntN(len(names))]
-	t := &modelTrashed{name: name, dropped: int64(g.v.Applied()), rows: g.tables[name], stable: g.stableOf(name)}
+	t := &modelTrashed{name: name, dropped: int64(g.v.Applied()), rows: g.tables[name], details: g.details[name], stable: g.stableOf(name)}
 	write(g.t, g.v, Trash{Name: name, Stable: t.rows == nil, Grace: Grace{Dropped: t.dropped}})
 	for _, child := range g.stables[name] {
-		g.trash = append(g.trash, &modelTrashed{name: child, dropped: t.dropped, rows: g.tables[child], stable: name, hidden: true})
+		g.trash = append(g.trash, &modelTrashed{name: child, dropped: t.dropped, rows: g.tables[child], details: g.details[child], stable: name, hidden: true})
 		delete(g.tables, child)
 	}
 	for _, child := range g.trash {
@@ -116,6 +121,8 @@ func (m *model) undrop(t *modelTrashed) error {
 			}
 		}
 	default:
+		t.details.joined = t.details.joined || namesake != nil && len(t.details.erased) > 0
+		m.details[t.name] = t.details
 		for ts, row := range namesake {
 			t.rows[ts] = t.rows[ts].with(row)
 		}

@@ -1,0 +1,102 @@
+package vnode
+
+import (
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/internal/golden"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+)
+
+func alterPumps(action sql.AlterAction, tag bool, name string) Alter {
+	return Alter{Name: "st", Stable: true, Alteration: sql.Alteration{Action: action, Tag: tag, Column: intColumn(name)}}
+}
+
+// An insert is encoded, overtaken by ALTERs, and applied.
+func TestInsertAcrossAlters(t *testing.T) {
+	v, _ := leader(t, testConfig(t.TempDir()))
+	write(t, v, createPumps)
+	shape := v.Stable("st").Schema().Shape()
+	body, err := v.prepare(pump(1, 2, 3))
+	writeEach(t, v, alterPumps(sql.AlterDrop, true, "x"), alterPumps(sql.AlterAdd, true, "x"),
+		alterPumps(sql.AlterDrop, false, "v"), alterPumps(sql.AlterAdd, false, "v"))
+	if _, late := v.propose(t.Context(), opInsert, body); err != nil || late != nil {
+		t.Fatal(err, late)
+	}
+	wantLines(t, scanText(t, v, ScanRequest{Table: "p"}), "p 1 3 "+valueText(sql.Value{}))
+	if got := v.Table("p").Tags(); !slices.Equal(got, append(ints(2), sql.Value{})) {
+		t.Errorf("got tags %v, want 2 and NULL", got)
+	}
+	if _, err := v.Aggregate(t.Context(), AggregateRequest{Table: "st", Shape: shape, Columns: []string{"v"}}); !errors.Is(err, ErrSchemaChanged) {
+		t.Errorf("a query that takes v for a DOUBLE: got %v, want %v", err, ErrSchemaChanged)
+	}
+}
+
+func TestReaderKeepsItsTags(t *testing.T) {
+	v, _ := leader(t, testConfig(t.TempDir()))
+	writeEach(t, v, createPumps, pump(1, 2, 3))
+	p, schema := v.Table("p"), v.Table("p").Schema()
+	writeEach(t, v, SetTags{"p", []string{"y"}, ints(7)}, alterPumps(sql.AlterDrop, true, "x"))
+	if x, y := schema.Tag(p, 0), schema.Tag(p, 1); x.Int != 1 || y.Int != 2 {
+		t.Errorf("got %v and %v, want 1 and 2", x, y)
+	}
+}
+
+// The mnode's next master orders the same once more.
+func TestNumberedChangesRunOnce(t *testing.T) {
+	v, _ := leader(t, testConfig(t.TempDir()))
+	remove, drop := Delete{Table: "st", Stable: true, Range: Range{}.whole(), Numbered: Numbered{1, 1}}, alterPumps(sql.AlterDrop, false, "v")
+	drop.Numbered = Numbered{2, 1}
+	writeEach(t, v, createPumps, pump(1, 1, 1), remove, pump(2, 2, 2), remove, drop, drop)
+	wantLines(t, scanText(t, v, ScanRequest{Table: "p"}), "p 2 2")
+}
+
+// everyChange is a statement of each kind that came with DELETE and ALTER.
+var everyChange = []Op{
+	Alter{"st", true, sql.Alteration{Action: sql.AlterRename, Tag: true, Column: sql.Column{Name: "x"}, NewName: "z"}, Numbered{3, 2}},
+	Delete{Table: "st", Stable: true, Range: Range{-5, 9}, Rows: 7, Numbered: Numbered{4, 2}, some: true, picked: []objectID{3, 1 << 30}},
+	Foreign{1 << 60, 9, SetTags{"p", []string{"x"}, ints(1)}},
+}
+
+func TestChangesGolden(t *testing.T) {
+	var list []byte
+	for _, op := range everyChange {
+		d := decoder{src: appendOp(nil, op)}
+		list = fmt.Appendf(list, "kind %d: %x\n", op.kind(), d.src)
+		if got := d.op(op.kind()); d.end() != nil || !reflect.DeepEqual(got, op) {
+			t.Errorf("got %+v, %v, want %+v", got, d.err, op)
+		}
+	}
+	v, _ := leader(t, testConfig(t.TempDir()))
+	writeEach(t, v, abroad(1, createPumps), abroad(2, pump()), abroad(3, alterPumps(sql.AlterDrop, true, "x")), abroad(4, SetTags{"p", []string{"y"}, ints(7)}))
+	drop, _ := v.prepare(DropTable{Name: "p"})
+	shipment := erasuresShipment{ticket{1, 2, 3}, []dropMark{{"p", version{4, 5}}}, []shippedErasure{{6, Range{-7, 8}, version{9, 10}}}}
+	golden.Promise(t, "changes.golden", fmt.Appendf(list, "drop: %x\nsuper table: %x\nchild: %x\nshipment: %x\n",
+		drop, appendStable(nil, v.Stable("st")), appendTable(nil, v.Table("p")), shipment.append(nil)))
+}
+
+// BenchmarkManyChildren is how long a statement about 100,000 children holds up their vgroup.
+func BenchmarkManyChildren(b *testing.B) {
+	v, _ := leader(b, testConfig(b.TempDir()))
+	write(b, v, createPumps)
+	for n := range 100 {
+		in := Insert{Tables: slices.Repeat(pump(1, 1, 1).Tables, 1000)}
+		for i := range in.Tables {
+			in.Tables[i].Table = fmt.Sprint("p", n*1000+i)
+		}
+		write(b, v, in)
+	}
+	for name, op := range map[string]Op{
+		"alter":  alterPumps(sql.AlterModify, true, "x"),
+		"delete": Delete{Table: "st", Stable: true, Range: Range{}.whole(), Tables: func(*Table) bool { return true }},
+	} {
+		b.Run(name, func(b *testing.B) {
+			for b.Loop() {
+				write(b, v, op)
+			}
+		})
+	}
+}

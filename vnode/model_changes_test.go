@@ -1,0 +1,189 @@
+package vnode
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+)
+
+// DELETE and ALTER in the model.
+
+// modelDetails is what a table has beside its rows.
+type modelDetails struct {
+	tags   map[string]sql.Value
+	erased []erasure // every DELETE
+	joined bool      // after a DELETE, which a split may forget: it gets no more foreign rows
+}
+
+func (d *modelDetails) erasedAt(ts int64) (newest version) {
+	for _, e := range d.erased {
+		if e.From <= ts && ts < e.To && e.upTo.above(newest) {
+			newest = e.upTo
+		}
+	}
+	return newest
+}
+
+// add creates a table.
+func (m *model) add(name string, u *Using) {
+	m.tables[name], m.details[name] = map[int64]modelRow{}, &modelDetails{tags: map[string]sql.Value{}}
+	if u != nil {
+		m.stables[u.Stable] = append(m.stables[u.Stable], name)
+		for i, tag := range m.tags[u.Stable] {
+			m.details[name].tags[tag.Name] = u.Tags[i]
+		}
+	}
+}
+
+// under is a table, or the children of a super table.
+func (m *model) under(name string) (tables []string, stable bool) {
+	if tables, stable = m.stables[name]; stable {
+		return tables, true
+	}
+	return []string{name}, false
+}
+
+// anyOf is one of some names; empty if there are none.
+func (g *generator) anyOf(names []string) string {
+	if len(names) == 0 {
+		return ""
+	}
+	return names[g.rng.IntN(len(names))]
+}
+
+func (g *generator) using(stable string) *Using {
+	u := &Using{Stable: stable}
+	for _, tag := range g.tags[stable] {
+		values, n := sql.Values{Column: tag}, g.rng.Int64N(3)
+		values.AppendValue(sql.Value{Type: tag.Type, Int: n, Float: float64(n), Text: fmt.Sprint(n)})
+		u.Tags = append(u.Tags, values.Value(0))
+	}
+	return u
+}
+
+func (g *generator) setTag() {
+	stable := g.anyOf(slices.Sorted(maps.Keys(g.stables)))
+	if name := g.anyOf(g.stables[stable]); name != "" {
+		i := g.rng.IntN(len(g.tags[stable]))
+		tag, value := g.tags[stable][i].Name, g.using(stable).Tags[i]
+		write(g.t, g.v, SetTags{Table: name, Names: []string{tag}, Tags: []sql.Value{value}})
+		g.details[name].tags[tag] = value
+	}
+}
+
+// delete erases a range around rows that are there. Now and then it is foreign, with the version
+// of such a row: it takes some values of a row and leaves others.
+func (g *generator) delete() {
+	name := g.anyOf(append(slices.Sorted(maps.Keys(g.tables)), slices.Sorted(maps.Keys(g.stables))...))
+	tables, stable := g.under(name)
+	rows := g.tables[g.anyOf(tables)]
+	if len(rows) == 0 {
+		return
+	}
+	at := slices.Sorted(maps.Keys(rows))[g.rng.IntN(len(rows))]
+	width := []int64{1, 300, 8000, 1 << 40}[g.rng.IntN(4)]
+	op := Delete{Table: name, Stable: stable, Range: Range{at - g.rng.Int64N(width), at + 1 + g.rng.Int64N(width)}}
+	if stable && g.rng.IntN(2) == 0 {
+		spared := g.using(name).Tags[0]
+		op.Tables = func(t *Table) bool { return t.Tags()[0] != spared }
+		tables = slices.DeleteFunc(slices.Clone(tables), func(t string) bool { return g.details[t].tags[g.tags[name][0].Name] == spared })
+	}
+	counted, err := g.v.Count(g.t.Context(), op)
+	e := erasure{Range: op.Range, upTo: rows[at].v}
+	if g.rng.IntN(3) > 0 || e.upTo.origin >= restoredOrigin {
+		write(g.t, g.v, op)
+		e.upTo = version{g.v.position().stamp, testCluster}
+	} else if write(g.t, g.v, Foreign{e.upTo.stamp, e.upTo.origin, op}).Existed {
+		return
+	}
+	for _, t := range tables {
+		counted -= g.erase(t, e)
+	}
+	if counted != 0 || err != nil {
+		g.t.Fatalf("%+v: the count is off by %d: %v", op, counted, err)
+	}
+}
+
+// erase returns how many rows the range had.
+func (m *model) erase(table string, e erasure) (rows int64) {
+	m.details[table].erased = append(m.details[table].erased, e)
+	for ts, row := range m.tables[table] {
+		if ts < e.From || ts >= e.To {
+			continue
+		}
+		maps.DeleteFunc(row.values, func(c string, _ sql.Value) bool { return !row.cells[c].above(e.upTo) })
+		if rows++; !row.v.above(e.upTo) {
+			delete(m.tables[table], ts)
+		}
+	}
+	return rows
+}
+
+// alter draws from few names, so that they come back, with other types.
+func (g *generator) alter() {
+	name := g.anyOf(slices.Sorted(maps.Keys(g.columns)))
+	if name == "" {
+		return
+	}
+	tables, stable := g.under(name)
+	x := sql.Alteration{Action: sql.AlterAction(1 + g.rng.IntN(4)), Tag: stable && g.rng.IntN(2) == 0}
+	lists, names := g.columns, []string{"a", "b", "c", "d", "e", "f"}
+	if x.Tag {
+		lists, names = g.tags, []string{"tag", "x", "y", "z"}
+	}
+	list, fresh := slices.Clone(lists[name]), g.anyOf(names)
+	i, taken := g.rng.IntN(len(list)), indexOf(list, fresh) >= 0
+	refused, want := taken, ErrColumnExists
+	switch x.Column = list[i]; x.Action {
+	case sql.AlterAdd:
+		x.Column = modelColumns[g.rng.IntN(len(modelColumns))]
+		x.Column.Name = fresh
+		list = append(list, x.Column)
+	case sql.AlterDrop:
+		refused, want, list = len(list) == 1, ErrMustStay, slices.Delete(list, i, i+1)
+	case sql.AlterModify:
+		x.Column.Length++
+		refused, want, list[i] = x.Column.Type != sql.TypeVarchar, ErrNotWider, x.Column
+	case sql.AlterRename:
+		x.NewName, list[i].Name = fresh, fresh
+	}
+	_, err := g.v.Write(g.t.Context(), Statement{Op: Alter{Name: name, Stable: stable, Alteration: x}})
+	if refused && errors.Is(err, want) {
+		return
+	} else if refused || err != nil {
+		g.t.Fatalf("%s of %s: got %v, refused is %v", x, name, err, refused)
+	}
+	lists[name] = list
+	for _, t := range tables {
+		alterKey(g.details[t].tags, x)
+		for _, row := range g.tables[t] {
+			alterKey(row.values, x)
+			alterKey(row.cells, x)
+		}
+	}
+}
+
+func alterKey[V any](m map[string]V, x sql.Alteration) {
+	if value, has := m[x.Column.Name]; has && x.Action != sql.AlterModify {
+		if delete(m, x.Column.Name); x.Action == sql.AlterRename {
+			m[x.NewName] = value
+		}
+	}
+}
+
+func (g *generator) checkDefinitions(v *Vnode) {
+	g.t.Helper()
+	for name := range g.tables {
+		t, tags := v.Table(name), g.tags[g.stableOf(name)]
+		var values []sql.Value
+		for _, tag := range tags {
+			values = append(values, g.details[name].tags[tag.Name])
+		}
+		if s := t.Schema(); !slices.Equal(s.Live(), g.columnsOf(name)) || !slices.Equal(s.Tags(), tags) || !slices.Equal(t.Tags(), values) {
+			g.t.Fatalf("table %s: got %v %v %v, want %v %v %v", name, s.Live(), s.Tags(), t.Tags(), g.columnsOf(name), tags, values)
+		}
+	}
+}
