@@ -239,7 +239,7 @@ func TestTrashMakesRoom(t *testing.T) {
 	cl.must(cl.SQL(t.Context(), master, "CREATE DATABASE old REPLICA 2 VGROUPS 1"), cl.SQL(t.Context(), master, "DROP DATABASE old"))
 	kept := func() bool { return !strings.Contains(cl.answer(master, "SHOW DROPPED DATABASES"), `"rows":0`) }
 	cl.await("the database is kept", kept)
-	cl.must(cl.FillDisk(other, 340<<20)) // it needs 192 MiB to take rows
+	cl.must(cl.FillDisk(other, 460<<20)) // 340 MiB beside those of root: the trash goes below 430, rows below 260
 	cl.await("the database is purged", func() bool { return !kept() })
 	cl.await("the log says why", func() bool { return cl.Logged(other, "the disk needs the room") })
 	cl.write(master, other)

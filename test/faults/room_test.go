@@ -1,0 +1,201 @@
+package faults
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/test/rig"
+)
+
+// smallDisks are full after some seconds of rows.
+var smallDisks = rig.Options{Disks: true, DiskMB: 192, Memory: true}
+
+// freedWithin is how soon rows are taken again after room was made. The trash takes five
+// seconds of it.
+const freedWithin = 15 * time.Second
+
+// bulk is a table of rows that do not compress, in a database of its own.
+type bulk struct {
+	*cluster
+	name  string
+	first int64 // timestamp
+	count int   // of the rows that were acknowledged
+}
+
+// bulk makes one whose rows are a month old.
+func (cl *cluster) bulk(database string) *bulk {
+	cl.t.Helper()
+	b := &bulk{cluster: cl, name: database + ".t", first: time.Now().AddDate(0, 0, -30).UnixMilli()}
+	cl.query(cl.both(), "CREATE DATABASE "+database+" REPLICA 2 VGROUPS 1")
+	cl.query(cl.both(), "CREATE TABLE "+b.name+rig.BulkColumns)
+	return b
+}
+
+// add writes some rows through a host, and reports false if they are refused for room.
+func (b *bulk) add(host string) (taken bool) {
+	b.t.Helper()
+	unsure := false
+	b.await("rows are taken, or refused for room", func() bool {
+		said := b.answer(host, rig.BulkInsert(b.name, b.first+int64(b.count)))
+		taken = strings.HasPrefix(said, `{"code":0,`)
+		unsure = unsure || strings.Contains(said, "outcome unknown")
+		return taken || strings.Contains(said, "no room for rows")
+	})
+	if taken || unsure && b.stored(host) > b.count {
+		b.count += rig.BulkRows
+	}
+	return taken
+}
+
+// fill writes until rows have been refused for longer than the log takes to go.
+func (b *bulk) fill(host string) {
+	b.t.Helper()
+	for taken := time.Now(); time.Since(taken) < 4*time.Second; {
+		pause := 200 * time.Millisecond
+		if b.add(host) {
+			taken, pause = time.Now(), 20*time.Millisecond
+		}
+		if b.bytes() > smallDisks.DiskMB<<20 {
+			b.t.Fatalf("%s has taken more than the disk holds", b.name)
+		}
+		time.Sleep(pause)
+	}
+	b.t.Logf("%s is refused after %d MiB", b.name, b.bytes()>>20)
+}
+
+func (b *bulk) bytes() int { return b.count * rig.BulkRowBytes }
+
+func (b *bulk) stored(host string) int {
+	b.t.Helper()
+	n, _ := b.query(b.on(host), "SELECT COUNT(*) FROM "+b.name).Int(0, 0)
+	return int(n)
+}
+
+func (b *bulk) has(host string, want int) {
+	b.t.Helper()
+	if got := b.stored(host); got != want {
+		b.t.Fatalf("%s has %d rows, want %d", b.name, got, want)
+	}
+}
+
+// frees runs a statement that has to give so many bytes back on these hosts, soon, so that
+// rows are taken again.
+func (cl *cluster) frees(statement string, bytes int, hosts ...string) {
+	cl.t.Helper()
+	before := map[string]int64{}
+	for _, name := range hosts {
+		before[name] = cl.used(name)
+	}
+	cl.query(cl.on(hosts...), statement)
+	began := time.Now()
+	cl.await(statement+" frees room", func() bool {
+		return !slices.ContainsFunc(hosts, func(name string) bool { return before[name]-cl.used(name) < int64(bytes)*3/4 })
+	})
+	cl.takesRows(hosts[0])
+	took := time.Since(began).Round(100 * time.Millisecond)
+	if cl.t.Logf("%s: rows are taken after %v", statement, took); took > freedWithin {
+		cl.t.Errorf("want at most %v", freedWithin)
+	}
+}
+
+// takesRows waits until a host does, and writes some.
+func (cl *cluster) takesRows(host string) {
+	cl.t.Helper()
+	next := fmt.Sprintf("INSERT INTO %s VALUES (%d, %d)", table(0), 1_700_000_000_000+cl.rows, cl.rows) // as write will
+	cl.await("rows are taken again", func() bool { return strings.HasPrefix(cl.answer(host, next), `{"code":0,`) })
+	cl.write(host)
+}
+
+func (cl *cluster) used(name string) int64 {
+	cl.t.Helper()
+	used, err := cl.DiskUsed(name)
+	cl.must(err)
+	return used
+}
+
+// refusesRows waits until a host says that a disk is full, and what to type. The row is one
+// that write has written.
+func (cl *cluster) refusesRows(host, disk string) {
+	cl.t.Helper()
+	cl.says(host, "INSERT INTO d.t0 VALUES (1700000000000, 0)", `"code":2327,`, "the disk of "+disk, "KEEP", "DELETE FROM", "DROP TABLE")
+}
+
+// TestFullOfRows: rows fill both disks, again and again, and each way out is taken once.
+func TestFullOfRows(t *testing.T) {
+	cl := newCluster(t, smallDisks)
+	cl.write(rig.A)
+	kept, deleted, dropped := cl.bulk("kept"), cl.bulk("deleted"), cl.bulk("dropped")
+
+	kept.fill(rig.A)
+	cl.refusesRows(rig.A, "dnode")
+	cl.refusesRows(rig.B, "dnode")
+	cl.await("the alarm is raised", func() bool { return strings.Contains(cl.answer(rig.A, "SHOW ALARMS"), "DISK_FULL") })
+	cl.whole()
+	master, other := cl.roles()
+	cl.kill(master)
+	kept.has(other, kept.count)
+	cl.kill(other)
+	cl.start(master)
+	cl.start(other)
+	cl.whole()
+	kept.has(master, kept.count)
+	cl.frees("ALTER DATABASE kept KEEP 7", kept.bytes(), rig.A, rig.B)
+	cl.query(cl.both(), "ALTER DATABASE kept KEEP 3650")
+	kept.has(rig.A, 0)
+
+	deleted.fill(rig.B)
+	half := deleted.count / 2
+	cl.frees(fmt.Sprintf("DELETE FROM deleted.t WHERE ts < %d", deleted.first+int64(half)), deleted.bytes()/2, rig.A, rig.B)
+	deleted.has(rig.A, deleted.count-half)
+
+	dropped.fill(rig.A)
+	cl.frees("DROP TABLE dropped.t", dropped.bytes(), rig.A, rig.B)
+
+	deleted.fill(rig.A)
+	cl.frees("DROP DATABASE deleted", deleted.bytes()-half*rig.BulkRowBytes, rig.A, rig.B)
+	cl.intact()
+}
+
+// TestOneHostFullOfRows: the host that follows has the smaller disk. It is not left behind, so
+// what makes room reaches it. While it is stopped the other one takes rows.
+func TestOneHostFullOfRows(t *testing.T) {
+	cl := newCluster(t, smallDisks)
+	cl.write(rig.A)
+	b := cl.bulk("b")
+	master, other := cl.roles()
+	cl.must(cl.FillDisk(other, 110<<20))
+	b.fill(master)
+	cl.refusesRows(master, map[string]string{rig.A: "dnode 1", rig.B: "dnode 2"}[other])
+	cl.whole()
+	cl.kill(other)
+	cl.takesRows(master)
+	cl.start(other)
+	cl.whole()
+	cl.frees("ALTER DATABASE b KEEP 7", b.bytes(), master, other)
+	cl.intact()
+}
+
+// TestFullOfRowsAlone: the log that is kept for a host that is away goes before rows are
+// refused. With it they would be on the disk twice, and get less than half of what is free.
+func TestFullOfRowsAlone(t *testing.T) {
+	cl := newCluster(t, smallDisks)
+	cl.write(rig.A)
+	b := cl.bulk("b")
+	cl.whole()
+	master, other := cl.roles()
+	cl.kill(other)
+	b.fill(master)
+	if used := cl.used(master); int64(b.bytes()) < used*2/3 {
+		t.Errorf("rows are refused while they are %d of the %d MiB in use, want two thirds", b.bytes()>>20, used>>20)
+	}
+	cl.refusesRows(master, "dnode")
+	cl.kill(master)
+	cl.start(master)
+	b.has(master, b.count)
+	cl.frees("ALTER DATABASE b KEEP 7", b.bytes(), master)
+	cl.start(other)
+	cl.intact()
+}
