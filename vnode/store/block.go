@@ -41,9 +41,10 @@ type Block struct {
 	Oldest      hlc.Stamp  // no value has a smaller stamp
 	Data        []byte     // nil: it is in a file; see Reader.Load
 
-	in     *fileCursor
-	offset int64
-	sum    uint32
+	in      *fileCursor
+	offset  int64
+	sum     uint32
+	lasting bool // Data is that of a head: it never changes
 }
 
 // maxBlockBytes bounds what is allocated on the word of an index.

@@ -23,10 +23,10 @@ const (
 // Dump is a view of all series on its way to another host. It belongs to one goroutine.
 type Dump struct {
 	view       *View
-	reader     *Reader // of the files, the oldest first
-	recent     []*run  // the heads; nil until they are packed
-	data       []byte  // memory
-	key, value []byte  // likewise
+	reader     *Reader  // of the files, the oldest first
+	recent     *packing // of the heads; nil until it is their turn
+	data       []byte   // memory
+	key, value []byte   // likewise
 }
 
 // Dump begins to read a view. Closing the dump closes the view.
@@ -78,20 +78,30 @@ func (d *Dump) Walk(ctx context.Context, after []byte, do func(key, value []byte
 			return err
 		}
 	}
-	if s := d.view.store; d.recent == nil {
-		var err error
-		if d.recent, err = s.packHeads(d.view.heads, d.view.Records, newPacer(ctx, s.cfg.Disk.tight.Load)); err != nil {
-			return err
-		}
-	}
-	for ; run-len(files) < len(d.recent); run, n = run+1, 0 {
-		for r := d.recent[run-len(files)]; n < len(r.blocks); n++ {
-			if err := d.give(run, n, r.window, r.blocks[n], do); err != nil {
-				return err
-			}
-		}
+	if err := d.walkHeads(ctx, run, n, do); err != nil {
+		return err
 	}
 	return d.view.Walk(nil, do)
+}
+
+// walkHeads gives the heads as one run. They are packed as they are asked for, so at the pace of
+// the copy.
+func (d *Dump) walkHeads(ctx context.Context, run, n int, do func(key, value []byte) error) (err error) {
+	s := d.view.store
+	if d.recent == nil {
+		d.recent, err = s.beginPacking(d.view.heads, d.view.Records)
+	}
+	for p := newPacer(ctx, s.cfg.Disk.tight.Load); err == nil; n++ {
+		if err := d.recent.reach(n+1, p); err != nil {
+			d.recent = nil
+			return err
+		}
+		if n >= len(d.recent.blocks) {
+			break
+		}
+		err = d.give(run, n, Span{}, d.recent.blocks[n], do)
+	}
+	return err
 }
 
 func (d *Dump) give(run, n int, window Span, b *Block, do func(key, value []byte) error) error {

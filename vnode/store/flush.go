@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"time"
 
@@ -118,11 +119,15 @@ func (s *Store) freeze() *generation {
 const overhead = 256 << 10
 
 func (s *Store) save(g *generation, p *pacer) error {
-	runs, err := s.packHeads([]head{g.head}, g.records, p)
+	packed, err := s.beginPacking([]head{g.head}, g.records)
+	if err == nil {
+		err = packed.reach(math.MaxInt, p)
+	}
 	if err != nil {
 		return err
 	}
-	need := g.records.bytes + overhead
+	_, width := packed.catalog.Kept()
+	runs, need := intoWindows(packed.blocks, width), g.records.bytes+overhead
 	for _, r := range runs {
 		need += r.bytes
 	}
@@ -166,8 +171,15 @@ func (r *run) write(w *writer, p *pacer) error {
 	return w.cut()
 }
 
-// packHeads makes long blocks of the rows of some heads, and sorts them into windows.
-func (s *Store) packHeads(heads []head, records Records, p *pacer) ([]*run, error) {
+// packing makes long blocks of the rows of some heads, series by series.
+type packing struct {
+	catalog Catalog
+	reader  *Reader
+	left    []Series
+	blocks  []*Block // so far
+}
+
+func (s *Store) beginPacking(heads []head, records Records) (*packing, error) {
 	catalog, err := s.cfg.Catalog(records)
 	if err != nil {
 		return nil, err
@@ -177,18 +189,20 @@ func (s *Store) packHeads(heads []head, records Records, p *pacer) ([]*run, erro
 		series = slices.AppendSeq(series, maps.Keys(h))
 	}
 	slices.Sort(series)
-	var blocks []*Block
-	r := newReader(heads, nil)
-	for _, of := range slices.Compact(series) {
-		err := catalog.Pack(r, of, func(b *Block) error {
+	return &packing{catalog: catalog, reader: newReader(heads, nil), left: slices.Compact(series)}, nil
+}
+
+// reach packs until there are n blocks, or all. After an error the packing is of no more use.
+func (k *packing) reach(n int, p *pacer) error {
+	for ; len(k.blocks) < n && len(k.left) > 0; k.left = k.left[1:] {
+		err := k.catalog.Pack(k.reader, k.left[0], func(b *Block) error {
 			own := b.clone()
-			blocks = append(blocks, &own)
+			k.blocks = append(k.blocks, &own)
 			return p.step()
 		})
 		if err != nil {
-			return nil, err
+			return err
 		}
 	}
-	_, width := catalog.Kept()
-	return intoWindows(blocks, width), nil
+	return nil
 }

@@ -77,9 +77,12 @@ func (x *recent) add(b *Block) (weight int64) {
 	return weight
 }
 
+// clone is a block whose Data stays valid.
 func (b *Block) clone() Block {
 	own := *b
-	own.Data, own.in = bytes.Clone(b.Data), nil
+	if !b.lasting {
+		own.Data, own.in, own.lasting = bytes.Clone(b.Data), nil, true
+	}
 	return own
 }
 
