@@ -76,6 +76,10 @@ chaos-grow: build ## the same with four hosts that are added, dropped and heated
 	@if [ "$$(id -u)" = 0 ]; then $(GO) run ./test/chaos -grow -writers 8 $(if $(DURATION),-for $(DURATION),-rounds $(or $(ROUNDS),1)) $(if $(SEED),-seed $(SEED)); \
 	else echo "chaos-grow: skipped, it needs root (network namespaces, disks)"; fi
 
+chaos-room: build ## the same with small disks and a KEEP of a minute; the room in use must stay the same: DURATION= SEED= (root)
+	@if [ "$$(id -u)" = 0 ]; then $(GO) run ./test/chaos -room -for $(or $(DURATION),4m) $(if $(SEED),-seed $(SEED)); \
+	else echo "chaos-room: skipped, it needs root (network namespaces, disks)"; fi
+
 stale: build ## plant stale reads into a copy of the programs: chaos must find them (root)
 	@if [ "$$(id -u)" = 0 ]; then $(GO) run ./test/chaos -plant=test/sim/planted/local-read.patch -fault=sleep -for=60s; \
 	else echo "stale: skipped, it needs root (network namespaces, disks)"; fi
@@ -130,5 +134,5 @@ $(LINTER): tools/go.mod
 	cd tools && $(GO) build -trimpath -o bin/ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 	touch $@
 
-.PHONY: help build demo demo-grow test check race lint sim fuzz powercut faults doctors replace upgrade record-version failovers chaos chaos-grow stale bench deb rpm install test-packages
+.PHONY: help build demo demo-grow test check race lint sim fuzz powercut faults doctors replace upgrade record-version failovers chaos chaos-grow chaos-room stale bench deb rpm install test-packages
 .PHONY: check-waiting check-computing

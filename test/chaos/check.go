@@ -98,6 +98,7 @@ func (cl *cluster) complete(list map[uint32]replica) error {
 		case "d":
 			rows += x.Rows
 		case registerDatabase: // its history tells more than a count
+		case flowDatabase: // its rows expire: see room
 		default:
 			if cl.load.comesLate(x.Database) {
 				fmt.Printf("database %s was made after its drop, for a client that had left: dropped once more\n", x.Database)

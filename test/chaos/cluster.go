@@ -42,11 +42,13 @@ type scenario interface {
 
 // setup is what a scenario begins with.
 type setup struct {
-	hosts   []string
-	vgroups int // of each database
-	pace    pace
-	config  []string
-	begin   func(*cluster) scenario
+	hosts      []string
+	vgroups    int // of each database
+	pace       pace
+	config     []string
+	diskMB     int      // zero: more than a run fills
+	statements []string // that make what it needs beside the tables of all scenarios
+	begin      func(*cluster) scenario
 }
 
 // shortLog makes a host that was away for a moment need a copy of the data
@@ -67,12 +69,16 @@ func run(ctx context.Context) (err error) {
 	}
 	fmt.Printf("seed %d, logs in %s\n", *seed, workDir)
 	set := pairSetup
-	if *grow {
+	if *small {
+		set = roomSetup
+	} else if *grow {
 		if set, err = growSetup(workDir); err != nil {
 			return err
 		}
 	}
-	r, err := rig.New(workDir, rig.Options{Bin: *bin, Disks: true, Spares: *grow, Config: append([]string{shortLog, "dropGrace 1s"}, set.config...)})
+	r, err := rig.New(workDir, rig.Options{
+		Bin: *bin, Disks: true, DiskMB: set.diskMB, Spares: *grow, Config: append([]string{shortLog, "dropGrace 1s"}, set.config...),
+	})
 	if err != nil {
 		return err
 	}
@@ -101,6 +107,11 @@ func newCluster(ctx context.Context, r *rig.Rig, workDir string, set setup) (*cl
 	}
 	for i := range *writers {
 		if err := r.SQL(ctx, rig.A, fmt.Sprintf("CREATE TABLE %s (ts TIMESTAMP, v BIGINT, padding VARCHAR(%d))", table(i), len(padding))); err != nil {
+			return nil, err
+		}
+	}
+	for _, statement := range set.statements {
+		if err := r.SQL(ctx, rig.A, statement); err != nil {
 			return nil, err
 		}
 	}

@@ -16,6 +16,8 @@
 // With -grow there are four data hosts, and an operator who adds and drops them and
 // has replicas moved. The faults are aimed at those who take part in a move.
 //
+// With -room the disks are small, and many times their size is written with a short KEEP.
+//
 // It needs root, and nft for the faults of single links.
 package main
 
@@ -34,6 +36,7 @@ import (
 var (
 	bin       = flag.String("bin", "bin", "directory of tnode and tarbitrator")
 	grow      = flag.Bool("grow", false, "four data hosts that are added, dropped and heated, under a lighter load")
+	small     = flag.Bool("room", false, "small disks and rows that expire: the room in use must stay the same")
 	length    = flag.Duration("for", 0, "how long to go on; such a run fails if it has proved little")
 	rounds    = flag.Int("rounds", 10, "how often to hurt, heal and check, without -for")
 	hurts     = flag.Int("hurts", 6, "faults in a round, without -grow")

@@ -1,0 +1,176 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/test/rig"
+)
+
+// room is the scenario of a pair with small disks, through which rows flow that are kept for a
+// minute. What the disks hold must not grow, and no row may go before its time or stay long
+// after it.
+type room struct {
+	pair
+	written []int64 // the first timestamp of each acknowledged statement, ascending
+	used    []int64 // bytes of the fuller disk after each round, once rows expire
+}
+
+const (
+	flowDatabase = "flow"
+	flowTables   = 4
+	flowKeep     = time.Minute
+	flowEvery    = 400 * time.Millisecond // a statement: 1 MB/s, seven disks in an hour
+	// flowLate is how long a row may outlive KEEP in a cluster that is well: its time moves
+	// every five seconds.
+	flowLate = 10 * time.Second
+
+	roomDiskMB = 512
+	// roomMost is what a disk may hold after a round: 60 MB of rows that are kept, 20 that
+	// are about to go, and ten segments of the log.
+	roomMost = 160 << 20
+	// roomDrift is how much more it may hold, on average, in the last third of a run than in
+	// the first. The other clients' rows stay, and take some of it.
+	roomDrift = 24 << 20
+)
+
+var roomSetup = setup{
+	hosts: pair{}.serving(), vgroups: 2, diskMB: roomDiskMB,
+	pace:  pace{row: 500 * time.Millisecond, register: 200 * time.Millisecond, database: 5 * time.Second},
+	begin: func(cl *cluster) scenario { return &room{pair: pair{cl}} },
+	statements: []string{
+		fmt.Sprintf(createReplicated+" KEEP %dm", flowDatabase, 2, flowKeep/time.Minute),
+		"CREATE STABLE flow.s" + rig.BulkColumns + " TAGS (n INT)",
+	},
+}
+
+func (r *room) disturb(ctx context.Context, n int) (string, error) {
+	flowing, stop := context.WithCancel(ctx)
+	var writer sync.WaitGroup
+	var stuck error
+	writer.Go(func() { stuck = r.flow(flowing) })
+	did, err := r.pair.disturb(ctx, n)
+	stop()
+	writer.Wait()
+	return did, errors.Join(err, stuck)
+}
+
+// flow writes until ctx ends, each statement until it is acknowledged. Timestamps follow the
+// clock at even steps, so it makes up for faults and for the checks between rounds.
+func (r *room) flow(ctx context.Context) error {
+	for host := 0; ctx.Err() == nil; {
+		first := time.Now().UnixMilli()
+		if n := len(r.written); n > 0 {
+			first = max(r.written[n-1]+flowEvery.Milliseconds(), first-flowKeep.Milliseconds()/4)
+		}
+		rest(ctx, time.Until(time.UnixMilli(first)))
+		statement := rig.BulkInsert(fmt.Sprintf("flow.t%d USING flow.s TAGS (0)", len(r.written)%flowTables), first)
+		err := await(context.WithoutCancel(ctx), flowKeep+lateWrites, func() error {
+			body, err := rig.Ask(context.WithoutCancel(ctx), r.load.client, r.load.endPoint(host), statement)
+			if strings.HasPrefix(body, ok) || time.Since(time.UnixMilli(first+rig.BulkRows)) > flowKeep { // nobody misses it now
+				return nil
+			}
+			r.load.note(body)
+			host++
+			return errors.Join(err, errors.New(body))
+		})
+		if err != nil {
+			return fmt.Errorf("write rows that expire: %w", err)
+		}
+		r.written = append(r.written, first)
+	}
+	return nil
+}
+
+func (r *room) check(ctx context.Context) error {
+	if err := r.pair.check(ctx); err != nil { // equal digests: what follows holds for both hosts
+		return err
+	}
+	if err := r.noneLost(ctx); err != nil {
+		return err
+	}
+	var used int64
+	err := await(ctx, healWithin, func() error {
+		if n, err := r.count(ctx, "<", time.Now().Add(-flowKeep-flowLate).UnixMilli()); err != nil || n != "0" {
+			return errors.Join(err, fmt.Errorf("%s rows are older than KEEP", n))
+		}
+		a, errA := r.DiskUsed(rig.A)
+		b, errB := r.DiskUsed(rig.B)
+		if used = max(a, b); used > roomMost {
+			return fmt.Errorf("the disks hold %d and %d MiB, want at most %d", a>>20, b>>20, roomMost>>20)
+		}
+		return errors.Join(errA, errB)
+	})
+	fmt.Printf("%d MiB written, %d MiB on the fuller disk\n", r.bytes()>>20, used>>20)
+	if len(r.written) > 0 && time.Since(time.UnixMilli(r.written[0])) > flowKeep+flowLate {
+		r.used = append(r.used, used)
+	}
+	return errors.Join(err, steady(r.used))
+}
+
+// noneLost counts the rows that are still to be kept when the answer has come. Only a question
+// without an answer is repeated: waiting would let a lost row expire.
+func (r *room) noneLost(ctx context.Context) error {
+	var got, want string
+	err := await(ctx, healWithin, func() (err error) {
+		from := time.Now().Add(tryFor - flowKeep).UnixMilli()
+		var rows int64
+		for _, first := range r.written {
+			rows += min(max(first+rig.BulkRows-from, 0), rig.BulkRows)
+		}
+		want = fmt.Sprint(rows)
+		got, err = r.count(ctx, ">=", from)
+		return err
+	})
+	if err == nil && got != want {
+		return fmt.Errorf("%s rows are younger than KEEP, %s were acknowledged", got, want)
+	}
+	return err
+}
+
+func (r *room) count(ctx context.Context, compared string, ts int64) (string, error) {
+	rows, err := query(ctx, r.load.client, r.EndPoint(rig.A), fmt.Sprintf("SELECT COUNT(*) AS n FROM flow.s WHERE ts %s %d", compared, ts))
+	if len(rows) == 0 {
+		return "0", err
+	}
+	return rows[0]["n"], err
+}
+
+// steady wants measurements that do not grow, once there are enough to tell.
+func steady(used []int64) error {
+	third := len(used) / 3
+	if third < 5 {
+		return nil
+	}
+	var grown int64
+	for i := range third {
+		grown += (used[len(used)-1-i] - used[i]) / int64(third)
+	}
+	if grown > roomDrift {
+		return fmt.Errorf("the disks hold %d MiB more than in the first third of the run, want at most %d", grown>>20, roomDrift>>20)
+	}
+	return nil
+}
+
+func (r *room) bytes() int { return len(r.written) * rig.BulkRows * rig.BulkRowBytes }
+
+// vacuous wants more rows than a disk may hold, and four disks of them in an hour.
+func (r *room) vacuous() error {
+	if want := max(roomMost, int(4*length.Hours()*roomDiskMB)<<20); r.bytes() < want || r.faults < leastFaults {
+		return fmt.Errorf("vacuous: wanted at least %d MiB of rows and %d faults", want>>20, leastFaults)
+	}
+	return nil
+}
+
+func (r *room) summary() {
+	r.pair.summary()
+	if len(r.used) > 0 {
+		fmt.Printf("%d MiB of rows went through disks of %d MiB, which held %d to %d MiB\n",
+			r.bytes()>>20, roomDiskMB, slices.Min(r.used)>>20, slices.Max(r.used)>>20)
+	}
+}
