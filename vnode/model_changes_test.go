@@ -1,15 +1,18 @@
 package vnode
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// DELETE and ALTER in the model.
+// DELETE, ALTER and KEEP in the model.
 
 // modelDetails is what a table has beside its rows.
 type modelDetails struct {
@@ -185,5 +188,22 @@ func (g *generator) checkDefinitions(v *Vnode) {
 		if s := t.Schema(); !slices.Equal(s.Live(), g.columnsOf(name)) || !slices.Equal(s.Tags(), tags) || !slices.Equal(t.Tags(), values) {
 			g.t.Fatalf("table %s: got %v %v %v, want %v %v %v", name, s.Live(), s.Tags(), t.Tags(), g.columnsOf(name), tags, values)
 		}
+	}
+}
+
+// age changes KEEP, and lets time pass. Windows are two seconds wide then.
+func (g *generator) age() {
+	keep := time.Duration(30_000+g.rng.IntN(4000)) * time.Millisecond
+	g.aged = max(g.aged, 30*time.Second) + time.Duration(g.rng.IntN(3000))*time.Millisecond
+	write(g.t, g.v, SetKeep{Keep: keep})
+	_, err := g.v.propose(g.t.Context(), opAge, binary.BigEndian.AppendUint64(nil, uint64(hlc.At(testNow.Add(g.aged)))))
+	must(g.t, err)
+	g.oldest = max(g.oldest, testNow.Add(g.aged-keep).UnixMilli())
+	old := func(ts int64, _ modelRow) bool { return ts < g.oldest }
+	for _, rows := range g.tables {
+		maps.DeleteFunc(rows, old)
+	}
+	for _, t := range g.trash {
+		maps.DeleteFunc(t.rows, old)
 	}
 }

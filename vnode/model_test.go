@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"testing"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
@@ -60,9 +61,11 @@ func (r modelRow) with(o modelRow) modelRow {
 
 // generator makes random statements for a shard and keeps the model in step.
 type generator struct {
-	t   testing.TB
-	rng *rand.Rand
-	v   *Vnode
+	aged   time.Duration // the time of the log, from testNow on
+	oldest int64         // timestamp that is kept
+	t      testing.TB
+	rng    *rand.Rand
+	v      *Vnode
 	model
 }
 
@@ -241,7 +244,7 @@ func (g *generator) rows(columns []sql.Column) *sql.Rows {
 		ts -= ts % 4000 // where others are
 	}
 	for range n {
-		r.Timestamps = append(r.Timestamps, ts)
+		r.Timestamps = append(r.Timestamps, max(ts, g.oldest))
 		if ts += 1 + g.rng.Int64N(40); g.rng.IntN(50) == 0 {
 			ts -= g.rng.Int64N(100) // out of order, and twice
 		}
@@ -433,8 +436,10 @@ func TestModel(t *testing.T) {
 			if seed%3 == 2 {
 				step = g.stepTrash
 			}
-			for range 300 {
-				step()
+			for i := range 300 {
+				if step(); seed%2 == 1 && i%40 == 19 {
+					g.age()
+				}
 				if g.rng.IntN(40) == 0 {
 					mergeAll(t, v)
 				}
