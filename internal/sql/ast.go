@@ -156,15 +156,17 @@ const (
 	ShowCreateStable
 	ShowDroppedDatabases
 	ShowDroppedTables
+	ShowTags
 )
 
 // Show is SHOW, of any kind.
 type Show struct {
-	Kind     ShowKind
-	Database string    // SHOW db.TABLES and the like, SHOW CREATE DATABASE db; empty: the current one
-	Table    TableName // ShowCreateTable, ShowCreateStable
-	Like     string    // pattern of ShowTables, ShowStables; empty: all
-	Dnode    uint32    // ShowDnodeVariables; ShowVnodes: zero means all
+	Kind          ShowKind
+	Database      string    // SHOW db.TABLES and the like, SHOW CREATE DATABASE db; empty: the current one
+	Table         TableName // ShowCreateTable, ShowCreateStable, ShowTags
+	Normal, Child bool      // ShowTables: only plain ones, only those of super tables
+	Like          string    // pattern of ShowTables, ShowStables; empty: all
+	Dnode         uint32    // ShowDnodeVariables; ShowVnodes: zero means all
 }
 
 // CreateUser is CREATE USER u PASS 'p', with what the account may do beside its
@@ -223,6 +225,7 @@ type Scope struct{ Database, Table string }
 // Select is a query.
 type Select struct {
 	Distinct    bool
+	Tags        bool // one row for each table, whether it has rows or not
 	Items       []Item
 	From        *Source // nil: no FROM
 	Where       Expr    // nil: everything

@@ -133,11 +133,11 @@ func boolBit(b bool) uint8 {
 
 // mismatch says that v can't be a value of c.
 func mismatch(v given, c *Column) *Error {
-	return errorf(CodeValueType, "Invalid value type: %s is not a %s", v, c.declaration())
+	return errorf(CodeValueType, "Invalid value type: %s is not a %s", v, c.Declaration())
 }
 
 func outOfRange(v given, c *Column) *Error {
-	return errorf(CodeOutOfRange, "Value out of range: %s does not fit into %s", v, c.declaration())
+	return errorf(CodeOutOfRange, "Value out of range: %s does not fit into %s", v, c.Declaration())
 }
 
 // coerceTime takes numbers, NOW and TODAY.
@@ -235,7 +235,7 @@ func coerceText(v given, c *Column) (Value, *Error) {
 	case TypeVarchar:
 	case TypeNChar:
 		if !utf8.ValidString(out.Text) {
-			return out, errorf(CodeValueType, "Invalid value type: not valid UTF-8 for %s", c.declaration())
+			return out, errorf(CodeValueType, "Invalid value type: not valid UTF-8 for %s", c.Declaration())
 		}
 		length = utf8.RuneCountInString(out.Text)
 	case TypeVarBinary:

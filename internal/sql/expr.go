@@ -49,12 +49,14 @@ const (
 	OpNotLike
 	OpMatch
 	OpNotMatch
+	OpContains
 	OpAdd
 	OpSub
 	OpMul
 	OpDiv
 	OpMod
 	OpNeg // unary
+	OpKey // tag->'key'
 )
 
 // Binary is X Op Y.
@@ -202,6 +204,8 @@ func (p *parser) condition() Expr {
 		return p.binary(OpLike, e, p.sum())
 	case !not && p.accept("match"):
 		return p.binary(OpMatch, e, p.sum())
+	case !not && p.accept("contains"):
+		return p.binary(OpContains, e, p.sum())
 	case !not && p.accept("nmatch"):
 		return p.binary(OpNotMatch, e, p.sum())
 	}
@@ -345,12 +349,20 @@ func (p *parser) argument() Expr {
 func (p *parser) ref() Expr {
 	name := p.ident(maxTableName)
 	if !p.acceptSymbol(".") {
-		return &Ref{Name: name}
+		return p.keyOf(&Ref{Name: name})
 	}
 	if p.acceptSymbol("*") {
 		return &Star{Table: name}
 	}
-	return &Ref{Table: name, Name: p.ident(maxColumnName)}
+	return p.keyOf(&Ref{Table: name, Name: p.ident(maxColumnName)})
+}
+
+// keyOf reads ->'key', if it is there.
+func (p *parser) keyOf(r *Ref) Expr {
+	if !p.acceptSymbol("->") {
+		return r
+	}
+	return p.binary(OpKey, r, &Literal{Value{Type: TypeVarchar, Text: p.stringLit()}})
 }
 
 // exprs reads one or more expressions with commas between them.

@@ -59,18 +59,20 @@ var Grammar = []Topic{{
 	},
 }, {
 	Name: "SELECT",
-	Syntax: `SELECT [DISTINCT] {* | expression [[AS] name]}, ...
+	Syntax: `SELECT [DISTINCT] [TAGS] {* | expression [[AS] name]}, ...
   [FROM [db.]table [[AS] name]] [WHERE condition]
   [PARTITION BY column, ...]
   [INTERVAL(duration [, offset]) | GROUP BY column, ...] [HAVING condition]
   [ORDER BY expression [ASC | DESC] [NULLS {FIRST | LAST}], ...]
   [SLIMIT n [SOFFSET n]] [LIMIT n [OFFSET n]]`,
 	Text: "A super table gives the rows of all its tables, with their tags and tbname as columns. The aggregates are COUNT, SUM, AVG, MIN, MAX, " +
-		"FIRST, LAST and SPREAD. INTERVAL computes them for windows of time, which have the columns _wstart, _wend and _wduration. SLIMIT counts partitions, LIMIT rows.",
+		"FIRST, LAST and SPREAD. INTERVAL computes them for windows of time, which have the columns _wstart, _wend and _wduration. SLIMIT counts partitions, LIMIT rows. " +
+		"TAGS gives one row for each table, also an empty one; SHOW TABLE TAGS FROM stable is SELECT TAGS * FROM stable.",
 	Examples: []string{
 		"SELECT * FROM p1 WHERE ts > NOW - 1h ORDER BY ts DESC LIMIT 10",
 		"SELECT _wstart, site, AVG(flow) FROM pumps PARTITION BY site INTERVAL(10m)",
 		"SELECT tbname, LAST(flow) FROM pumps GROUP BY tbname",
+		"SELECT TAGS tbname, site FROM pumps",
 	},
 	Later: []string{
 		"SELECT AVG(flow) FROM p1 INTERVAL(10m) SLIDING(5m)",
@@ -84,6 +86,7 @@ x {+ | - | * | / | %} y, time {+ | -} duration
 x {= | <> | != | < | <= | > | >=} y, x IS [NOT] NULL
 x [NOT] BETWEEN y AND z, x [NOT] IN (value, ...), x [NOT] LIKE 'pattern'
 NOT x, x AND y, x OR y
+json_tag->'key', json_tag CONTAINS 'key'
 SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Text: "A time is a text such as '2026-12-22 08:00:00', or a number in the precision of the database. A duration is a number with a unit: " +
 		"b (nanoseconds), u (microseconds), a (milliseconds), s, m, h, d, w, n (months), y. In a pattern % is any text and _ one character.",
@@ -96,9 +99,14 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Examples: []string{"DESCRIBE pumps"},
 }, {
 	Name: "SHOW",
-	Text: "Lists what there is, as far as the account may see it.", Table: showTable,
+	Text: "Lists what there is, as far as the account may see it. SHOW NORMAL TABLES has only plain ones, SHOW CHILD TABLES the others.", Table: showTable,
 	Examples: []string{"SHOW plant.TABLES LIKE 'p%'"},
-	Later:    []string{"SHOW VNODES ON DNODE 1", "SHOW DNODE 1 VARIABLES", "SHOW ARBGROUPS", "SHOW CREATE STABLE pumps", "SHOW CREATE TABLE p1"},
+	Later:    []string{"SHOW VNODES ON DNODE 1", "SHOW DNODE 1 VARIABLES", "SHOW ARBGROUPS"},
+}, {
+	Name:     "information_schema",
+	Syntax:   "SELECT ... FROM information_schema.{ins_databases | ins_stables | ins_tables\n  | ins_columns | ins_tags | ins_users | ins_user_privileges}",
+	Text:     "The same lists as tables, for WHERE, ORDER BY, DISTINCT and LIMIT. The only aggregate is a COUNT(*) by itself.",
+	Examples: []string{"SELECT * FROM information_schema.ins_tags WHERE tag_value = 'north'"},
 }, {
 	Name:   "DELETE",
 	Syntax: "DELETE FROM [db.]{table | stable} [WHERE condition]",

@@ -93,6 +93,9 @@ var showTexts = map[ShowKind]struct{ rest, lists string }{
 	ShowTransactions:     {"", "changes of the cluster under way"},
 	ShowBalancePlan:      {"", "what balancing moves next, why and when"},
 	ShowCreateDatabase:   {" db", "the options of a database"},
+	ShowCreateStable:     {" stable", "the statement that makes it as it is now"},
+	ShowCreateTable:      {" table", "the same for any table"},
+	ShowTags:             {" table", "its tags, with their values"},
 }
 
 func showTable() [][]string {

@@ -26,6 +26,9 @@ type Need struct {
 	User string // RightAccount
 }
 
+// InformationSchema is the database whose tables list what there is.
+const InformationSchema = "information_schema"
+
 var super = []Need{{Right: RightSuper}}
 
 // Needs implements Statement.
@@ -133,6 +136,8 @@ func (s *Select) Needs() []Need {
 		return nil
 	case s.From.Query != nil:
 		return s.From.Query.Needs()
+	case s.From.Table.Database == InformationSchema: // it lists only what the account may know
+		return []Need{{Right: RightNone, On: s.From.Table}}
 	}
 	return []Need{{Right: RightRead, On: s.From.Table}}
 }

@@ -220,7 +220,7 @@ var (
 	laterShow  = []string{
 		"accounts", "apps", "bnodes", "connections", "consumers", "functions", "indexes", "licences",
 		"local", "pipes", "qnodes", "queries", "scores", "snodes", "streams", "subscriptions", "system", "table",
-		"tags", "topics", "views", "compacts", "modules", "configs",
+		"topics", "views", "compacts", "modules", "configs",
 	}
 )
 

@@ -15,6 +15,7 @@ var ops = [...]struct {
 	OpEq: {" = ", 4}, OpNe: {" <> ", 4}, OpLt: {" < ", 4}, OpLe: {" <= ", 4}, OpGt: {" > ", 4}, OpGe: {" >= ", 4},
 	OpLike: {" LIKE ", 4}, OpNotLike: {" NOT LIKE ", 4}, OpMatch: {" MATCH ", 4}, OpNotMatch: {" NMATCH ", 4},
 	OpAdd: {" + ", 5}, OpSub: {" - ", 5}, OpMul: {" * ", 6}, OpDiv: {" / ", 6}, OpMod: {" % ", 6}, OpNeg: {"-", 7},
+	OpContains: {" CONTAINS ", 4}, OpKey: {"->", 7},
 }
 
 const (
@@ -87,7 +88,7 @@ func (d Duration) print(b []byte) []byte { return append(strconv.AppendInt(b, d.
 func (c *Call) print(b []byte) []byte {
 	b = printList(append(append(b, c.Name...), '('), c.Args)
 	if c.Type.Type != TypeNull {
-		b = append(b, " AS "+c.Type.declaration()...)
+		b = append(b, " AS "+c.Type.Declaration()...)
 	}
 	return append(b, ')')
 }
@@ -205,8 +206,8 @@ func (t TableName) String() string {
 	return quoteName(t.Name)
 }
 
-// declaration is the type of c as CREATE TABLE takes it.
-func (c Column) declaration() string {
+// Declaration is the type of c as CREATE TABLE takes it.
+func (c Column) Declaration() string {
 	switch c.Type {
 	case TypeVarchar, TypeNChar, TypeVarBinary, TypeGeometry:
 		return fmt.Sprintf("%s(%d)", c.Type, c.Length)
@@ -217,4 +218,4 @@ func (c Column) declaration() string {
 }
 
 // String is the column as CREATE TABLE takes it.
-func (c Column) String() string { return quoteName(c.Name) + " " + c.declaration() }
+func (c Column) String() string { return quoteName(c.Name) + " " + c.Declaration() }

@@ -109,7 +109,7 @@ func (s *Show) String() string {
 		return fmt.Sprintf("SHOW VNODES ON DNODE %d", s.Dnode)
 	case s.Kind == ShowCreateDatabase:
 		return "SHOW " + words + " " + quoteName(s.Database)
-	case s.Kind == ShowCreateTable || s.Kind == ShowCreateStable:
+	case s.Kind == ShowCreateTable || s.Kind == ShowCreateStable || s.Kind == ShowTags:
 		return "SHOW " + words + " " + s.Table.String()
 	case s.Database != "":
 		words = quoteName(s.Database) + "." + words
@@ -117,13 +117,13 @@ func (s *Show) String() string {
 	if s.Like != "" {
 		words += " LIKE " + quoteString(s.Like)
 	}
-	return "SHOW " + words
+	return "SHOW " + when(s.Normal, "NORMAL ") + when(s.Child, "CHILD ") + words
 }
 
 func (s *Select) String() string { return string(s.print(nil)) }
 
 func (s *Select) print(b []byte) []byte {
-	b = append(b, "SELECT "+when(s.Distinct, "DISTINCT ")...)
+	b = append(b, "SELECT "+when(s.Distinct, "DISTINCT ")+when(s.Tags, "TAGS ")...)
 	for i, item := range s.Items {
 		if i > 0 {
 			b = append(b, ", "...)

@@ -19,7 +19,7 @@ func (p *parser) query() *Select {
 	}
 	defer func() { p.nesting-- }()
 	p.expect("select")
-	s := &Select{Distinct: p.accept("distinct")}
+	s := &Select{Distinct: p.accept("distinct"), Tags: p.accept("tags")}
 	s.Items = append(s.Items, p.item())
 	for p.acceptSymbol(",") {
 		s.Items = append(s.Items, p.item())

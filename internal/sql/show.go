@@ -33,7 +33,8 @@ var shows = []struct {
 	{[]string{"arbgroups"}, ShowArbgroups, RightSysinfo},
 	{[]string{"create", "database"}, ShowCreateDatabase, RightSee},
 	{[]string{"create", "stable"}, ShowCreateStable, RightSee},
-	{[]string{"create", "table"}, ShowCreateTable, RightSee},
+	{[]string{"create", "table"}, ShowCreateTable, RightRead}, // it has the values of tags
+	{[]string{"tags", "from"}, ShowTags, RightRead},
 }
 
 // inDatabase reports whether k lists what is in one database, so that SHOW
@@ -44,18 +45,22 @@ func (k ShowKind) inDatabase() bool {
 
 // show reads what follows SHOW.
 func (p *parser) show() Statement {
+	if p.accept("table", "tags", "from") {
+		return &Select{Tags: true, Items: []Item{{Expr: &Star{}, Text: "*"}}, From: &Source{Table: p.tableName()}}
+	}
 	s := &Show{}
-	before := p.mark()
-	p.advance()
-	inDatabase := p.isSymbol(".")
-	p.reset(before)
+	if !p.beforeDot() {
+		s.Normal = p.accept("normal")
+		s.Child = !s.Normal && p.accept("child")
+	}
+	inDatabase := p.beforeDot()
 	if inDatabase {
 		s.Database = p.ident(MaxDatabaseName)
 		p.expectSymbol(".")
 	}
-	before = p.mark()
+	before := p.mark()
 	s.Kind = p.showKind()
-	if inDatabase && !s.Kind.inDatabase() {
+	if inDatabase && !s.Kind.inDatabase() || (s.Normal || s.Child) && s.Kind != ShowTables {
 		p.reset(before)
 		p.unexpected()
 	} else if s.Kind == 0 {
@@ -77,10 +82,17 @@ func (p *parser) show() Statement {
 		p.expect("variables")
 	case ShowCreateDatabase:
 		s.Database = p.ident(MaxDatabaseName)
-	case ShowCreateTable, ShowCreateStable:
+	case ShowCreateTable, ShowCreateStable, ShowTags:
 		s.Table = p.tableName()
 	}
 	return s
+}
+
+// beforeDot reports whether a dot follows the current token.
+func (p *parser) beforeDot() bool {
+	defer p.reset(p.mark())
+	p.advance()
+	return p.isSymbol(".")
 }
 
 // showKind reads the words that say what is listed, zero if there are none.

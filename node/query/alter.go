@@ -24,9 +24,8 @@ func (e *Engine) change(ctx context.Context, s Session, table sql.TableName, r *
 	if err != nil {
 		return nil, err
 	}
-	if !e.cluster.View().Level.Has(level.Files) {
-		return nil, &mnode.Error{Code: mnode.CodeConflict, Text: "Conflict transaction not completed: DELETE and ALTER TABLE " +
-			"wait until all hosts run the new version; SHOW TRANSACTIONS says whom that waits for"}
+	if err := e.upgraded(); err != nil {
+		return nil, err
 	}
 	r.group, r.id, r.database = shardOf(table.Name, db.Groups), e.next(1), db.Name
 	p, err := e.part(ctx, r)
@@ -40,6 +39,15 @@ func (e *Engine) change(ctx context.Context, s Session, table sql.TableName, r *
 		return e.deleteInAll(ctx, db, table.Name, *r, p.affected)
 	}
 	return &Result{}, e.define(ctx, db, mnode.Define{Table: table.Name, Alter: true, Text: r.parsed.String()})
+}
+
+// upgraded refuses a statement that came with level.Files while the cluster is below it.
+func (e *Engine) upgraded() error {
+	if e.cluster.View().Level.Has(level.Files) {
+		return nil
+	}
+	return &mnode.Error{Code: mnode.CodeConflict, Text: "Conflict transaction not completed: this has to " +
+		"wait until all hosts run the new version; SHOW TRANSACTIONS says whom that waits for"}
 }
 
 // changePart runs such a statement on this host's replica, which must lead its group.

@@ -62,6 +62,7 @@ func (k *compiler) between(e *sql.Between) (operand, error) {
 	if err != nil {
 		return operand{}, err
 	}
+	x = x.beside(low.column.Type)
 	above, err := k.against(sql.OpGe, e.X, x, e.Low, low)
 	if err != nil {
 		return operand{}, err
@@ -139,6 +140,8 @@ func asFloat(f float64) float64 {
 // Integers compare as integers: a float does not hold a BIGINT.
 func compareValues(a, b sql.Value) int {
 	switch {
+	case a.Type == sql.TypeJSON && b.Type == sql.TypeJSON:
+		return compareJSON(a.Text, b.Text)
 	case a.Type.Storage() == sql.StoreBytes:
 		return strings.Compare(a.Text, b.Text)
 	case a.Type.Storage() == sql.StoreInts && b.Type.Storage() == sql.StoreInts:

@@ -31,7 +31,8 @@ type operand struct {
 	column sql.Column // type and declared length of the result; its name is not used
 	// fixed says that the value is the same everywhere; time literals and
 	// numbers in quotes are then converted once.
-	fixed bool
+	fixed  bool
+	member bool // of a JSON tag: see beside
 }
 
 // scope says what names and functions mean where an expression stands.
@@ -158,12 +159,13 @@ func (k *compiler) unary(e *sql.Unary) (operand, error) {
 		return operand{}, err
 	}
 	if e.Op == sql.OpNot {
+		x = x.beside(sql.TypeBool)
 		return boolean(func(c *cursor) (bool, bool) {
 			is, known := truth(x.eval(c))
 			return !is, known
 		}, x.fixed), nil
 	}
-	return arithmetic(func(a, _ float64) (float64, bool) { return -a, true }, x, constant(integer(0), column("", sql.TypeBigInt))), nil
+	return arithmetic(func(a, _ float64) (float64, bool) { return -a, true }, x.beside(sql.TypeDouble), constant(integer(0), column("", sql.TypeBigInt))), nil
 }
 
 func (k *compiler) binary(e *sql.Binary) (operand, error) {
@@ -180,8 +182,11 @@ func (k *compiler) binary(e *sql.Binary) (operand, error) {
 	if err != nil {
 		return operand{}, err
 	}
+	x, y = x.beside(y.column.Type), y.beside(x.column.Type)
 	fixed := x.fixed && y.fixed
 	switch e.Op {
+	case sql.OpKey, sql.OpContains:
+		return jsonKey(e, x, y)
 	case sql.OpAnd:
 		return boolean(func(c *cursor) (bool, bool) { return and(x, y, c) }, fixed), nil
 	case sql.OpOr:

@@ -10,6 +10,9 @@ func (k *compiler) in(e *sql.In) (operand, error) {
 	if err != nil {
 		return operand{}, err
 	}
+	if x.member {
+		return operand{}, unsupported("IN with a key of a JSON tag")
+	}
 	var set valueSet
 	var rest []test // X = item, for items that are no constants of X's kind
 	fixed := x.fixed

@@ -25,6 +25,7 @@ type rowPlan struct {
 	// visible is how many of out the client asked for; the rest are keys.
 	visible    int
 	distinct   bool
+	tags       bool             // SELECT TAGS
 	byScan     bool             // the order of the scan is the one wanted
 	descending bool             // of the scan
 	limit      int              // rows that may be wanted of this group; negative: all
@@ -54,7 +55,7 @@ type sortKey struct {
 func (k *compiler) planRows(src *source, q *sql.Select) (*rowPlan, error) {
 	scope := newRowScope(src)
 	k.scope = scope
-	p := &rowPlan{src: src, scope: scope, limit: wantedRows(q), distinct: q.Distinct, gone: k.gone}
+	p := &rowPlan{src: src, scope: scope, limit: wantedRows(q), distinct: q.Distinct, tags: q.Tags, gone: k.gone}
 	var err error
 	if p.where, err = k.where(scope, q.Where); err != nil {
 		return nil, err
@@ -74,7 +75,10 @@ func (k *compiler) planRows(src *source, q *sql.Select) (*rowPlan, error) {
 		}
 	}
 	p.visible = len(p.out)
-	return p, k.orderRows(p, q, names)
+	if err := k.orderRows(p, q, names); err != nil || !p.tags {
+		return p, err
+	}
+	return p, p.checkTags()
 }
 
 // wantedRows is how many rows of each group can matter; negative: all.
@@ -93,7 +97,10 @@ func (k *compiler) output(p *rowPlan, item sql.Item, names *[]string) error {
 			return noColumn(&sql.Ref{Name: star.Table + ".*"})
 		}
 		all := append([]sql.Column{p.src.schema.Time}, p.src.schema.Live()...)
-		if p.src.table == nil {
+		if p.tags {
+			all = []sql.Column{{Name: "tbname"}}
+		}
+		if p.src.table == nil || p.tags {
 			all = append(all, p.src.tags()...)
 		}
 		for _, c := range all {
@@ -223,7 +230,7 @@ func (p *rowPlan) run(ctx context.Context, v *vnode.Vnode, after *place, taken *
 		if p.each > 0 {
 			request.Limit = p.each
 		}
-		err := v.Scan(ctx, request, take)
+		err := p.scan(ctx, v, request, take)
 		if errors.Is(err, errEnough) || errors.Is(err, errPage) {
 			break
 		}

@@ -19,7 +19,13 @@ func (e *Engine) query(ctx context.Context, s Session, q *sql.Select, m sql.Mome
 		return nil, unsupported("a query in FROM")
 	}
 	name := inDatabase(s, q.From.Table)
-	if name == "information_schema" || name == "performance_schema" {
+	if q.Tags && aggregates(q) {
+		return nil, unsupported("SELECT TAGS with aggregates")
+	}
+	if q.From.Table.Database == sql.InformationSchema {
+		return e.selectList(ctx, k, q, text)
+	}
+	if name == sql.InformationSchema || name == "performance_schema" {
 		return nil, unsupported("database " + name)
 	}
 	db, err := e.database(ctx, name)
@@ -51,6 +57,9 @@ func (e *Engine) selectPart(ctx context.Context, v *vnode.Vnode, r *request, q *
 	}
 	if err := read(ctx); err != nil {
 		return nil, err
+	}
+	if q.From.Table.Database == sql.InformationSchema {
+		return catalogPart(ctx, v, r, q)
 	}
 	src, err := sourceOf(v, q.From)
 	if err != nil {

@@ -54,6 +54,8 @@ func (e *Engine) show(ctx context.Context, s Session, q *sql.Show, text string) 
 		return showVariables(inForce(e.config.Variables, e.cluster.View().Balance.Switch)), nil
 	case sql.ShowClusterVariables:
 		return showVariables(e.config.Shared), nil
+	case sql.ShowCreateTable, sql.ShowCreateStable, sql.ShowTags:
+		return e.showTable(ctx, s, q)
 	case sql.ShowCreateDatabase:
 		return e.showCreateDatabase(ctx, q)
 	}
@@ -202,6 +204,9 @@ func (e *Engine) showPart(ctx context.Context, v *vnode.Vnode, q *sql.Show) (*pa
 	if q.Kind == sql.ShowDroppedTables {
 		return droppedPart(v), nil
 	}
+	if q.Table.Name != "" {
+		return showTablePart(v, q)
+	}
 	title := "table_name"
 	if q.Kind == sql.ShowStables {
 		title = "stable_name"
@@ -218,7 +223,9 @@ func (e *Engine) showPart(ctx context.Context, v *vnode.Vnode, q *sql.Show) (*pa
 		}
 	} else {
 		for _, table := range v.Tables() {
-			add(table.Name, superOf(table))
+			if child := table.Stable != nil; child && !q.Normal || !child && !q.Child {
+				add(table.Name, superOf(table))
+			}
 		}
 	}
 	return &part{columns: t.columns, rows: t.rows}, inTime(ctx, nil)

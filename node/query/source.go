@@ -178,7 +178,7 @@ func (k *compiler) where(s *rowScope, e sql.Expr) (*where, error) {
 		if err != nil {
 			return nil, err
 		}
-		if s.perRow {
+		if o = o.beside(sql.TypeBool); s.perRow {
 			w.rows = append(w.rows, o)
 		} else {
 			w.tables = append(w.tables, o)

@@ -1,0 +1,218 @@
+package query
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/memory"
+)
+
+// SELECT from information_schema, whose tables are lists without time.
+
+// shownAs are the lists that a SHOW has, too.
+var shownAs = map[string]sql.ShowKind{
+	"ins_databases": sql.ShowClusterDatabases, "ins_users": sql.ShowUsers, "ins_user_privileges": sql.ShowGrants,
+}
+
+func (e *Engine) selectList(ctx context.Context, k *compiler, q *sql.Select, text string) (*Result, error) {
+	w, err := e.begin(ctx)
+	if err != nil {
+		return nil, err
+	}
+	ctx, done := w.during(ctx)
+	defer done()
+	l := &listing{compiler: k, query: q, found: collection{query: q, memory: memory.Account{Share: w.share}}}
+	if c, ok := catalogs[q.From.Table.Name]; ok {
+		err = e.listCatalog(ctx, c, request{moment: k.moment, text: text, parsed: q}, l)
+	} else {
+		err = e.listShown(ctx, l)
+	}
+	if err = w.why(inTime(ctx, err)); err != nil {
+		w.close()
+		return nil, err
+	}
+	all := l.finish()
+	w.share.Progress()
+	return (&Result{Columns: all.columns, Rows: all.rows, work: w}).paged(ctx), nil
+}
+
+func (e *Engine) listShown(ctx context.Context, l *listing) error {
+	show := &sql.Show{Kind: shownAs[l.query.From.Table.Name]}
+	if show.Kind == 0 {
+		return unsupported(l.query.From.Table.String())
+	}
+	if err := e.Allow(ctx, l.session, l.query, show.Needs()...); err != nil {
+		return err
+	}
+	r, err := e.show(ctx, l.session, show, "")
+	if err != nil {
+		return err
+	}
+	var columns []sql.Column
+	for i := range r.Columns {
+		columns = append(columns, r.Columns[i].Column)
+	}
+	if err := l.plan(columns); err != nil {
+		return err
+	}
+	return l.add(ctx, &part{columns: r.Columns, rows: r.Rows}, func([]sql.Value) bool { return true })
+}
+
+func (e *Engine) listCatalog(ctx context.Context, c catalog, r request, l *listing) error {
+	if err := cmp.Or(e.upgraded(), l.plan(c.columns)); err != nil {
+		return err
+	}
+	wanted := l.sieve(l.query, []sql.Column{databaseName}) // the others need no master
+	for _, db := range e.databasesOf(l.session) {
+		if !db.Ready || !wanted.passes(text(db.Name)) {
+			continue
+		}
+		if err := e.readCatalog(ctx, c, db, r, l); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// listRow is the scope of expressions over a list, and the row that they see.
+type listRow struct {
+	columns    []sql.Column
+	values     []sql.Value
+	conditions []operand
+	noCalls    bool
+	at         cursor
+}
+
+func (l *listRow) ref(r *sql.Ref) (operand, error) {
+	i := slices.IndexFunc(l.columns, func(c sql.Column) bool { return c.Name == r.Name })
+	if i < 0 {
+		return operand{}, noColumn(r)
+	}
+	return operand{column: l.columns[i], eval: func(*cursor) sql.Value { return l.values[i] }}, nil
+}
+
+func (l *listRow) call(c *sql.Call) (operand, bool, error) {
+	if l.noCalls {
+		return operand{}, false, unsupported(sql.Brief(c))
+	}
+	return operand{}, false, nil
+}
+
+// passes makes a row the one at hand, and reports whether the conditions hold.
+func (l *listRow) passes(values ...sql.Value) bool {
+	l.values = values
+	return holdsAll(l.conditions, &l.at)
+}
+
+// sieve has those conditions of a query that these columns decide, whatever the session is.
+func (k *compiler) sieve(q *sql.Select, columns []sql.Column) *listRow {
+	row := &listRow{columns: columns, noCalls: true, at: cursor{gone: k.gone}}
+	k.scope = row
+	for _, c := range conjuncts(q.Where, nil) {
+		if o, err := k.compile(c); err == nil {
+			row.conditions = append(row.conditions, o)
+		}
+	}
+	return row
+}
+
+// listing carries one query of a list.
+type listing struct {
+	*compiler
+	query *sql.Select
+	row   listRow
+	out   []operand // the select list, then what is sorted by; nil: rows are only counted
+	found collection
+	count int64
+}
+
+func (l *listing) plan(columns []sql.Column) error {
+	q := l.query
+	l.row, l.scope = listRow{columns: columns, at: cursor{gone: l.gone}}, &l.row
+	if q.Where != nil {
+		o, err := l.compile(q.Where)
+		if err != nil {
+			return err
+		}
+		l.row.conditions = []operand{o}
+	}
+	plain := q.Window == nil && q.Having == nil && q.SLimit == nil && len(partitionKeys(q)) == 0
+	if plain && len(q.Items) == 1 && q.Items[0].Expr.String() == "count(*)" {
+		return nil
+	}
+	if !plain || aggregates(q) {
+		return unsupported("grouping in information_schema, or another aggregate than one COUNT(*),")
+	}
+	items := expanded(q.Items, columns)
+	var names []string
+	for _, item := range items {
+		names = append(names, item.Name())
+	}
+	for _, o := range q.OrderBy {
+		if at := l.sortsByOutput(o.Expr, names); at >= 0 {
+			o.Expr = items[at].Expr
+		}
+		items = append(items, sql.Item{Expr: o.Expr})
+	}
+	l.found.all = &part{keys: len(q.OrderBy)}
+	for _, item := range items {
+		o, err := l.compile(item.Expr)
+		if err != nil {
+			return err
+		}
+		o.column.Name = item.Name()
+		l.out, l.found.all.columns = append(l.out, o), append(l.found.all.columns, sql.Values{Column: o.column})
+	}
+	return nil
+}
+
+// expanded is a select list with the columns in place of each *.
+func expanded(items []sql.Item, columns []sql.Column) (all []sql.Item) {
+	for _, item := range items {
+		if _, star := item.Expr.(*sql.Star); !star {
+			all = append(all, item)
+			continue
+		}
+		for _, c := range columns {
+			all = append(all, sql.Item{Expr: &sql.Ref{Name: c.Name}, Text: c.Name})
+		}
+	}
+	return all
+}
+
+// add takes the visible rows of a page that the query wants: one by one, as a select list may
+// make much of each.
+func (l *listing) add(ctx context.Context, p *part, visible func([]sql.Value) bool) error {
+	values := make([]sql.Value, len(p.columns))
+	for i := 0; i < p.rows && ctx.Err() == nil; i++ {
+		for c := range values {
+			values[c] = p.columns[c].Value(i)
+		}
+		if !visible(values) || !l.row.passes(values...) {
+			continue
+		}
+		if l.count++; l.out == nil {
+			continue
+		}
+		one := l.found.all.shape()
+		one.rows = 1
+		for c, o := range l.out {
+			one.columns[c].AppendValue(o.eval(&l.row.at))
+		}
+		if err := l.found.add(ctx, one); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (l *listing) finish() *part {
+	if l.out == nil {
+		t := newTable(column(l.query.Items[0].Name(), sql.TypeBigInt))
+		t.add(integer(l.count))
+		l.found.all = &part{columns: t.columns, rows: 1}
+	}
+	return l.found.finish()
+}
