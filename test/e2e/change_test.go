@@ -54,6 +54,12 @@ func TestDeleteAndAlter(t *testing.T) {
 	must(t, restore...)
 	wantCount(t, c, "d.pumps", 24)
 	wantCount(t, c, "d.pumps WHERE hall = 4 AND n = 77 AND rpm = 900", 1)
+
+	later := filepath.Join(t.TempDir(), "tuesday") // it has versions that no cluster gives
+	must(t, "backup", "-h", b.HTTP, later)
+	query(t, c, "DELETE FROM d.pumps")
+	must(t, "restore", "-h", b.HTTP, "--merge", later)
+	wantCount(t, c, "d.pumps", 24)
 }
 
 // TestBackupAcrossAnAlter: a backup whose vgroups differ in a super table can be restored.

@@ -8,6 +8,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
 // TestInsertThroughAReturningHost: while a host is away a table is made anew with its
@@ -37,7 +39,7 @@ func TestInsertThroughAReturningHost(t *testing.T) {
 }
 
 // TestSuperTableWithAHostAway: a super table of a database whose vgroups lie on two
-// hosts is created and dropped while one of them is away. What is said is true, the
+// hosts is created, altered and dropped while one of them is away. What is said is true, the
 // master of the metadata dies in between, and once both are back it is done everywhere
 // without a second try.
 func TestSuperTableWithAHostAway(t *testing.T) {
@@ -45,12 +47,15 @@ func TestSuperTableWithAHostAway(t *testing.T) {
 	_, a, b, c := pair(t)
 	query(t, c, "CREATE DATABASE d REPLICA 1 VGROUPS 2")
 	query(t, c, "CREATE STABLE d.old (ts TIMESTAMP, n BIGINT) TAGS (x INT)")
+	kept := "d." + []string{"t", "w"}[slices.Index(column(t, query(t, c, "SHOW d.VGROUPS"), "v1_dnode"), "1")^mnode.Shard("t", 2)] // its first vgroup is on a
+	query(t, c, "CREATE STABLE "+kept+" (ts TIMESTAMP, n BIGINT) TAGS (x INT)")
 	b.End(syscall.SIGKILL)
 	c = patient(t, a)
 	for _, statement := range []string{
 		"CREATE STABLE d.st (ts TIMESTAMP, n BIGINT) TAGS (x INT)",
 		"CREATE STABLE IF NOT EXISTS d.st (ts TIMESTAMP, n BIGINT) TAGS (x INT)",
 		"DROP STABLE d.old",
+		"ALTER STABLE " + kept + " RENAME TAG x y",
 	} {
 		_, err := c.Query(context.Background(), statement)
 		if err == nil || !strings.Contains(err.Error(), "goes on by itself") {
@@ -60,6 +65,9 @@ func TestSuperTableWithAHostAway(t *testing.T) {
 	if tables := column(t, query(t, c, "SHOW TRANSACTIONS"), "stable"); !slices.Contains(tables, "st") || !slices.Contains(tables, "old") {
 		t.Errorf("SHOW TRANSACTIONS lists %v", tables)
 	}
+	if a.Says(`statement="ALTER STABLE`) != 1 {
+		t.Error("the log lacks a change that is accepted")
+	}
 	a.End(syscall.SIGKILL)
 	b.Start()
 	a.Start()
@@ -67,7 +75,8 @@ func TestSuperTableWithAHostAway(t *testing.T) {
 	await(t, "one super table is in both vgroups, the other in none", func() bool {
 		_, created := c.Query(context.Background(), "SELECT COUNT(*) FROM d.st")
 		_, dropped := c.Query(context.Background(), "SELECT COUNT(*) FROM d.old")
-		return created == nil && dropped != nil && strings.Contains(dropped.Error(), "does not exist")
+		_, altered := c.Query(context.Background(), "SELECT y FROM "+kept)
+		return created == nil && altered == nil && dropped != nil && strings.Contains(dropped.Error(), "does not exist")
 	})
 	const tables = 16 // in both vgroups
 	for i := range tables {
