@@ -250,17 +250,11 @@ func (s *Master) define(ctx context.Context, request Request, c Define) (Result,
 		case <-ctx.Done():
 			return Result{}, fmt.Errorf("define super table %s: %w", c.Table, ctx.Err())
 		case <-late.C:
-			return result, fail(CodeConflict, "Conflict transaction not completed: the statement about %s "+goesOn+"%s; see SHOW TRANSACTIONS",
+			return result, fail(CodeConflict, "Conflict transaction not completed: the statement about %s is accepted and goes on by itself%s; see SHOW TRANSACTIONS",
 				strings.TrimSuffix(c.Database+"."+c.Table, "."), s.hindrance(c))
 		}
 	}
 }
-
-const goesOn = "is accepted and goes on by itself"
-
-// GoesOn reports whether a statement that has ended with err will be carried out all the same.
-// Only code and text of an error pass between hosts, and its code is that of refusals, too.
-func GoesOn(err error) bool { return err != nil && strings.Contains(err.Error(), goesOn) }
 
 // hindrance says what a definition waits for, if it is known.
 func (s *Master) hindrance(c Define) string {

@@ -2,6 +2,7 @@ package query
 
 import (
 	"errors"
+	"slices"
 	"sync"
 	"time"
 	"unicode/utf8"
@@ -53,7 +54,7 @@ func (e *Engine) audit(s Session, q sql.Statement, err error) {
 	denied := errors.As(err, &refusal) && refusal.Code == CodeDenied
 	drop, _ := q.(*sql.DropTable)
 	several := drop != nil && len(drop.Tables) > 1 // some may be dropped though one is refused
-	if err != nil && !denied && !several && !mnode.GoesOn(err) && !outcome.MayBeDone(err) {
+	if err != nil && !denied && !several && !e.mayGoOn(q, err) && !outcome.MayBeDone(err) {
 		return // nothing was changed, and the client knows why
 	}
 	statement := shorten(q.String(), auditStatement) // without its password
@@ -69,6 +70,19 @@ func (e *Engine) audit(s Session, q sql.Statement, err error) {
 		return
 	}
 	e.log.Info("changed by a client", "user", s.User, "from", s.Address, "statement", statement, "in_database", s.Database)
+}
+
+// mayGoOn reports whether a statement that has ended with err may be one that
+// the mnode has accepted, and carries out when all vgroups are there.
+func (e *Engine) mayGoOn(q sql.Statement, err error) bool {
+	waits := outcome.Coded(err).Code == mnode.CodeConflict && e.upgraded() == nil
+	switch q := q.(type) {
+	case *sql.AlterTable, *sql.Delete, *sql.DropTable:
+		return waits
+	case *sql.AlterDatabase:
+		return waits && slices.ContainsFunc(q.Given, func(s sql.Setting) bool { return s.Option == "keep" })
+	}
+	return false
 }
 
 // first reports whether this was not said within the last minute.
