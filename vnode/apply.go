@@ -41,6 +41,7 @@ func (v *Vnode) Apply(entries []consensus.Entry) ([]any, error) {
 	a := applier{state: s, at: s.position()}
 	results, weight := make([]any, len(entries)), 0
 	for i, e := range entries {
+		s.takeover.logged.Add(uint64(len(e.Data) + entryWeight))
 		if e.Index <= s.whole { // a replay: nobody waits for outcomes
 			continue
 		}
@@ -71,6 +72,7 @@ func (a *applier) commit(weight int) {
 	if !s.settled() {
 		return
 	}
+	s.tidyRecords()
 	s.catalog.forgetTombstones()
 	for _, index := range s.dedup.Forget(a.at.dedupFrom, forgetAtOnce+weight/entryWeight) {
 		s.store.Delete(objectKey(keyDedup, objectID(index)))

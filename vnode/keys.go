@@ -15,10 +15,11 @@ const (
 	keyDropMark = 'g' // stamp: the mark of a drop
 	keyJoined   = 'j' // id, id: the first table has the rows of the second, too
 	keyNote     = 'n' // key: a note
-	keyDedup    = 'r' // index: the statement ids of an entry (R46)
-	keySplit    = 's' // the seal, and the last shipment (see seal.go)
-	keyDropped  = 'x' // id: a tombstone; only below level.Files
-	keyErased   = 'z' // id: the erasures of a table
+	// 'o' is legacy.KeyOrigin, and 'b', 'd', 'm', 'w' are taken by that package.
+	keyDedup   = 'r' // index: the statement ids of an entry (R46)
+	keySplit   = 's' // the seal, and the last shipment (see seal.go)
+	keyDropped = 'x' // id: a tombstone; only below level.Files
+	keyErased  = 'z' // id: the erasures of a table
 )
 
 // objectKeyBytes is the length of a key with one number.

@@ -120,6 +120,11 @@ func (p *packer) pack(from seriesFeed, schema *Schema, span Range, emit func(*st
 	if err := p.r.seekSeries(from, span); err != nil {
 		return err
 	}
+	return p.drain()
+}
+
+// drain emits what the reader has left.
+func (p *packer) drain() error {
 	for {
 		r, ok, err := p.r.next()
 		if err != nil {

@@ -12,7 +12,6 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
 var _ consensus.Snapshotter = (*Vnode)(nil)
@@ -24,7 +23,7 @@ var _ consensus.Snapshotter = (*Vnode)(nil)
 type snapshot struct {
 	state *state
 	index id.Index
-	dump  *store.Dump
+	dump  dump
 	sum   summary
 }
 
@@ -38,7 +37,7 @@ func (v *Vnode) Snapshot() (consensus.Snapshot, error) {
 	if !s.settled() { // it may have holes, and what comes later in the log
 		return nil, ErrReplaying
 	}
-	n := &snapshot{state: s, index: s.position().index, dump: s.view().Dump(), sum: summary{hash: sha256.New()}}
+	n := &snapshot{state: s, index: s.position().index, dump: s.dump(), sum: summary{hash: sha256.New()}}
 	s.use.Lock()
 	defer s.use.Unlock()
 	s.use.snapshots[n] = struct{}{}

@@ -40,6 +40,7 @@ type state struct {
 	whole    id.Index      // the store lacked nothing up to here when it was opened: a replay skips it
 	floor    id.Index      // and it held nothing beyond
 	replayed atomic.Uint64 // last index that Apply has met since
+	takeover takeover
 
 	damage atomic.Pointer[string] // what is wrong with the store; written by Scrub; nil: nothing is known
 
@@ -54,17 +55,19 @@ type state struct {
 	}
 }
 
-// openState opens the state in a directory, which began as a copy of index start, or empty.
-func (v *Vnode) openState(dir string, start id.Index) (_ *state, err error) {
+// openState opens the state in a directory, which began as a copy of index start, or empty. The
+// log has the entries behind checkpointed.
+func (v *Vnode) openState(dir string, start, checkpointed id.Index) (*state, error) {
 	s := &state{cfg: v.cfg, log: v.log, dir: dir, start: start, dedup: newDedupWindow(), idle: make(chan struct{})}
 	s.use.snapshots = make(map[*snapshot]struct{})
-	if s.store, err = store.Open(store.Config{Dir: dir, Disk: s.cfg.Disk, Catalog: s.cfg.storeCatalog, Log: s.log}); err != nil {
+	if err := s.openStore(store.Config{Dir: dir, Disk: s.cfg.Disk, Catalog: s.cfg.storeCatalog, Log: s.log}, checkpointed); err != nil {
 		return nil, err
 	}
 	if err := errors.Join(s.load(s.store.Records()), s.loadDamage()); err != nil {
 		s.close()
 		return nil, fmt.Errorf("open state in %s: %w", dir, err)
 	}
+	s.beginTakeover()
 	s.life, s.finish = context.WithCancelCause(context.Background())
 	return s, nil
 }
@@ -75,7 +78,7 @@ func (s *state) load(records store.Records) error {
 	if err != nil {
 		return err
 	}
-	if durable, err := s.store.Durable(); err != nil || durable < s.start {
+	if durable, err := s.store.Durable(); err != nil || durable < s.start && !s.takeover.raw {
 		return cmp.Or(err, fmt.Errorf("%w: the manifest is gone", ErrDamaged))
 	}
 	s.whole, s.floor = p.index, p.index

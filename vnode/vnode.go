@@ -53,6 +53,8 @@ type Config struct {
 	// Level says what all replicas can read, and every program that starts on this directory.
 	// It only rises. Nil: level.Newest.
 	Level func() level.Level
+	// WayBack is closed from level.Files on, or earlier. Nil: it is.
+	WayBack WayBack
 }
 
 // DefaultKeep is how long rows are kept unless the database says otherwise.
@@ -140,7 +142,7 @@ func Open(cfg Config, checkpointed id.Index, rep Replicator, now func() time.Tim
 		return nil, fmt.Errorf("open replica: %w", err)
 	}
 	v := &Vnode{cfg: cfg, rep: rep, now: now, log: log, dirs: dirs}
-	first, err := v.openState(dirs.state(start), start)
+	first, err := v.openState(dirs.state(start), start, checkpointed)
 	if err != nil {
 		return nil, fmt.Errorf("open replica: %w", err)
 	}
@@ -195,7 +197,10 @@ func (v *Vnode) runStore(ctx context.Context) {
 			return
 		}
 		during, done := s.during(ctx)
+		var beside sync.WaitGroup
+		beside.Go(func() { s.takeOver(during) })
 		s.store.Run(during)
+		beside.Wait()
 		done()
 		s.leave()
 	}
@@ -213,6 +218,9 @@ func (v *Vnode) ReadOn(ctx context.Context) error {
 // when one is due.
 func (v *Vnode) Checkpoint(context.Context) (id.Index, error) {
 	index, err := v.current.Load().store.Durable()
+	if v.cfg.wayBackIsOpen() {
+		index = 0 // an older program needs the log
+	}
 	if err == nil {
 		err = v.overtake(index)
 	}

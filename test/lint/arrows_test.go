@@ -18,7 +18,7 @@ var floors = [][]string{
 	{"internal/id", "internal/hlc", "internal/conf", "internal/sql", "internal/alarm", "internal/connlimit", "internal/version", "internal/unpack", "internal/loop", "internal/level", "internal/golden", "internal/sample", "balance", "client"},
 	{"internal/checkfile", "internal/journal", "internal/keyfile", "internal/logqueue", "internal/mounts", "internal/owner", "vnode/dedup", "backup"},
 	{"internal/wal/...", "internal/membership", "consensus/peer"},
-	{"consensus/core", "arbitrator", "internal/probe"},
+	{"consensus/core", "arbitrator", "internal/probe", "vnode/legacy"},
 	{"consensus"},
 	{"mnode", "vnode"},
 	{"node/outcome"},

@@ -2,7 +2,6 @@ package store
 
 import (
 	"cmp"
-	"math"
 	"os"
 	"slices"
 )
@@ -14,12 +13,17 @@ type View struct {
 	store *Store
 	heads []head
 	files []*file // in order of their first timestamp
+
+	legacy Legacy // nil: there is none
 }
 
 // View opens a view of some series, or of all if there is no list, in a span. The caller holds
 // the lock.
 func (s *Store) View(series []Series, span Span) *View {
 	v := &View{Records: s.records.clone(), store: s}
+	if s.cfg.Legacy != nil {
+		v.legacy = s.cfg.Legacy()
+	}
 	n := len(s.head)
 	if series != nil {
 		n = min(n, len(series))
@@ -55,6 +59,9 @@ func (s *Store) View(series []Series, span Span) *View {
 func (v *View) Close() {
 	v.store.release(v.files)
 	v.files = nil
+	if v.legacy != nil {
+		v.legacy.Close()
+	}
 }
 
 // Reader gives the blocks of one series after the other, in order of their first timestamp.
@@ -73,10 +80,15 @@ type Reader struct {
 	given  int           // of these
 	begun  int           // of files
 	active []*fileCursor // begun, and not at their end
+	legacy legacyCursor
 }
 
 // Reader makes a reader, which the caller closes.
-func (v *View) Reader() *Reader { return newReader(v.heads, v.files) }
+func (v *View) Reader() *Reader {
+	r := newReader(v.heads, v.files)
+	r.legacy.Legacy = v.legacy
+	return r
+}
 
 func newReader(heads []head, files []*file) *Reader {
 	r := &Reader{heads: heads, files: make([]fileCursor, len(files))}
@@ -112,6 +124,7 @@ func (r *Reader) Close() {
 // Begin stands before the blocks of a series that have rows in a span.
 func (r *Reader) Begin(of Series, span Span) {
 	r.of, r.span, r.recent, r.given, r.begun, r.active = of, span, r.recent[:0], 0, 0, r.active[:0]
+	r.legacy.next = nil
 	for _, h := range slices.Backward(r.heads) { // the older first: most come in order
 		if x := h[of]; x != nil {
 			r.recent = x.appendBlocks(r.recent, span)
@@ -130,6 +143,11 @@ func (r *Reader) Begin(of Series, span Span) {
 func (r *Reader) Next() (next *Block, err error) {
 	if r.given < len(r.recent) {
 		next = &r.recent[r.given]
+	}
+	if r.legacy.Legacy != nil {
+		if next, err = r.legacy.earlier(next, r.of, r.span); err != nil {
+			return nil, err
+		}
 	}
 	var from *fileCursor
 	for i := 0; ; {
@@ -153,9 +171,12 @@ func (r *Reader) Next() (next *Block, err error) {
 		}
 		i++
 	}
-	if from != nil {
+	switch {
+	case from != nil:
 		from.next++
-	} else if next != nil {
+	case next == r.legacy.ahead:
+		r.legacy.ahead = nil
+	default:
 		r.given++
 	}
 	return next, nil
@@ -176,7 +197,9 @@ func (r *Reader) beginFile(next *Block) error {
 // Load gives a block of this reader its Data, in *memory if it has to be read. The error is a
 // *DamageError if the disk has lost it.
 func (r *Reader) Load(b *Block, memory *[]byte) (err error) {
-	if b.Data == nil {
+	if b.Data == nil && b.Fetch != nil {
+		b.Data, err = b.Fetch()
+	} else if b.Data == nil {
 		*memory, err = b.in.read(b.part(), *memory)
 		b.Data = *memory
 	}
@@ -186,9 +209,11 @@ func (r *Reader) Load(b *Block, memory *[]byte) (err error) {
 // Latest is where the last block of a series begins that has rows in a span. Next needs a Begin
 // after it.
 func (r *Reader) Latest(of Series, span Span) (first int64, ok bool, err error) {
-	first = math.MinInt64
+	if first, ok, err = r.legacy.latest(of, span); err != nil {
+		return 0, false, err
+	}
 	if r.Begin(of, span); len(r.recent) > 0 {
-		first, ok = r.recent[len(r.recent)-1].First, true
+		first, ok = max(first, r.recent[len(r.recent)-1].First), true
 	}
 	for i := len(r.files) - 1; i >= 0; i-- {
 		if c := &r.files[i]; c.last >= first && span.meets(c.first, c.last) {
