@@ -14,7 +14,7 @@ import (
 func (n *Node) openShard(s host.Spec) (host.Shard, error) {
 	v, err := vnode.Open(vnode.Config{
 		Dir: s.Dir, Group: s.Group, Cluster: s.Cluster, Precision: precision(s.Options), Keep: s.Options.FirstKeep(),
-		Disk: n.space.stores, Room: n.space.roomForCopy, Level: s.Level,
+		Disk: n.space.stores, Room: n.space.roomForCopy, Level: s.Level, WayBack: n.host.WayBack(),
 		RoomForRows: func() error { return n.roomForRows(s.Group) },
 	}, s.Checkpoint, n.groups, time.Now, n.log)
 	if err != nil {

@@ -43,6 +43,7 @@ const (
 	DefaultPassword       Code = "DEFAULT_PASSWORD"
 	AlertFails            Code = "ALERT_FAILS"
 	SyncRecover           Code = "SYNC_RECOVER"
+	OldStore              Code = "OLD_STORE"
 )
 
 // Level says how soon someone must come.
@@ -112,6 +113,7 @@ var kinds = []kind{
 	{DefaultPassword, Warning, 0},
 	{AlertFails, Warning, 0},
 	{SyncRecover, Notice, lasting},
+	{OldStore, Notice, lasting},
 }
 
 // rank is the place of a code in kinds.

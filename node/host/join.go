@@ -203,7 +203,7 @@ func (h *Host) joined(a joinAnswer) error {
 	err = h.record.change(func(c *contents) {
 		c.Identity.Cluster, c.Identity.Dnode = v.Cluster.ID, a.Dnode
 		c.Identity.takeSecrets(v)
-		c.Level = v.Level
+		c.setLevels(v.Level, level.Base)
 	})
 	if err != nil {
 		return err

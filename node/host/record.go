@@ -82,7 +82,8 @@ type replicaRecord struct {
 // contents is the file.
 type contents struct {
 	Identity Identity
-	Level    level.Level     `json:",omitzero"` // of the cluster: a program that can't read it does not begin here
+	Level    level.Level     `json:",omitzero"` // a program that can't read it does not begin here
+	Ahead    level.Level     `json:",omitzero"` // by how much that is above the cluster's: see WayBack
 	Starts   peer.Lineage    // this start and those before it (R42)
 	OldCopy  string          `json:",omitempty"` // who has found this directory to be an old copy, and why
 	Finder   id.UUID         `json:",omitzero"`  // the arbitrator that has; zero: a data host
@@ -297,7 +298,7 @@ func decodeRecord(b []byte) (contents, error) {
 func (r *Record) Identity() Identity { return r.get().Identity }
 
 // level is that of the cluster, as far as this directory knows.
-func (r *Record) level() level.Level { return r.get().Level }
+func (r *Record) level() level.Level { return r.get().clusterLevel() }
 
 // Boot is a number drawn at this start: with a counter it names statements
 // (R46).

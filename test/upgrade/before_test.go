@@ -4,6 +4,7 @@ import (
 	"archive/tar"
 	"compress/bzip2"
 	"errors"
+	"flag"
 	"fmt"
 	"io"
 	"os"
@@ -13,10 +14,15 @@ import (
 	"testing"
 )
 
+var built = flag.String("before", "", "directory with the programs of another version to begin with")
+
 // buildBefore builds the programs of the version before. What has not changed since comes
 // from the build cache, as -trimpath hides where the source lies.
 func buildBefore(t *testing.T) (dir string) {
 	t.Helper()
+	if *built != "" {
+		return *built
+	}
 	source, dir := t.TempDir(), t.TempDir()
 	if err := unpack("testdata/before.tar.bz2", source); err != nil {
 		t.Fatal(err)
