@@ -32,7 +32,7 @@ func TestTablesOfOneInsertStayApart(t *testing.T) {
 			{"t# (ts) VALUES (@)", "# 4# e#\n# 3# 0"},
 		} {
 			of := func(text string, n int) string {
-				return strings.NewReplacer("#", fmt.Sprint(n+1), "@", fmt.Sprint(now)).Replace(text)
+				return strings.NewReplacer("#", fmt.Sprint(n+1), "@", fmt.Sprint(now+int64(n))).Replace(text)
 			}
 			const tables = 70 // more than a word of NULLs
 			insert := []string{"INSERT INTO"}
