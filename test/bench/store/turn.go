@@ -28,6 +28,9 @@ type turn struct {
 // patience is how long a start may take.
 const patience = time.Minute
 
+// settle is how long a new host is left to fill the first segments of its log with zeros.
+const settle = 2 * time.Second
+
 // take starts the contender, measures, and leaves nothing behind.
 func (t *turn) take(ctx context.Context, measure func(*turn, context.Context) error) (err error) {
 	syscall.Sync() // what the turn before has left to the kernel
@@ -67,6 +70,7 @@ func (t *turn) start(ctx context.Context) error {
 			return err
 		}
 	}
+	time.Sleep(settle)
 	leader, other, err := sender.Leader(ctx, t.rig, *vgroups)
 	if t.host = leader; *forwarded {
 		t.host = other
