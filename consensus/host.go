@@ -100,7 +100,7 @@ func New(conf Config, self id.UUID, log Log, net Transport, logger *slog.Logger)
 	h.machine = core.NewMachine(conf, self, log)
 	h.toFetch = make(chan core.Fetch, fetchers)
 	h.pace.bytesPerSecond = conf.CopyBytesPerSecond
-	for range applyWorkers {
+	for range applyWorkers + 1 {
 		h.workers = append(h.workers, newWorker(h))
 	}
 	return h
@@ -311,7 +311,13 @@ func (h *Host) all() []*replica {
 	return slices.Collect(maps.Values(h.shared.replicas))
 }
 
-func (h *Host) workerOf(g id.Group) *worker { return h.workers[int(g)%len(h.workers)] }
+// workerOf is who applies a group. The metadata have one more, as a vgroup may wait for its disk.
+func (h *Host) workerOf(g id.Group) *worker {
+	if g == id.Mnode {
+		return h.workers[applyWorkers]
+	}
+	return h.workers[g%applyWorkers]
+}
 
 // end answers everybody who still waits and closes the state machines.
 func (h *Host) end() {

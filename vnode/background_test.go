@@ -3,12 +3,14 @@ package vnode
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/sample"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
@@ -110,4 +112,41 @@ func TestGarbageGoesWithinSeconds(t *testing.T) {
 		view.Close()
 		want("afterwards", 0)
 	})
+}
+
+// While a backup holds the files, a sweep takes room and frees none.
+func TestNoSweepsBehindALongReader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := store.NewDisk(func() (uint64, uint64) { return 1 << 20, 64 * 50_000 })
+		v := running(t, disk)
+		fill(t, v, 100)
+		all := rowBytesAfter(t, v, 10*time.Minute)
+		view := v.current.Load().view()
+		for block := range int64(102) {
+			from := testNow.UnixMilli() + 1000*block
+			eraseNow(t, v, "d", Range{From: from + 500, To: from + 1000}, version{v.Newest(), testCluster})
+		}
+		if got := rowBytesAfter(t, v, time.Minute); got > all+50_000 {
+			t.Errorf("the files have grown from %d to %d bytes", all, got)
+		}
+		view.Close()
+		if got := rowBytesAfter(t, v, 3*time.Second); got > all*6/10 {
+			t.Errorf("%d of %d bytes are left, want half", got, all)
+		}
+	})
+}
+
+func TestSmallFilesAreMergedWithoutRoomForLargeOnes(t *testing.T) {
+	sample.SkipBulk(t)
+	cfg := testConfig(t.TempDir())
+	cfg.Disk = store.NewDisk(func() (uint64, uint64) { return 16 << 20, 1 << 40 })
+	v, _ := leader(t, cfg)
+	write(t, v, CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
+	for _, blocks := range slices.Concat(slices.Repeat([]int{300}, 5), slices.Repeat([]int{1}, 20)) {
+		fill(t, v, blocks)
+		mergeAll(t, v)
+	}
+	if paths, _ := filepath.Glob(filepath.Join(v.current.Load().dir, "*.rows")); len(paths) > 12 {
+		t.Errorf("%d of 25 files are left", len(paths))
+	}
 }

@@ -25,6 +25,7 @@ type reader struct {
 	ahead  *cursor   // the next block, not yet begun
 	active byTime    // blocks that have begun
 	taken  []*cursor // those of the last run, which are not in active
+	credit int       // values that may yet be decoded before the active blocks are folded
 }
 
 // selection is the columns that a reader gives, with memory for them.
@@ -155,10 +156,7 @@ func (r *reader) advance() (err error) {
 
 // next gives the next run, until ok is false. The run is valid until the next call.
 func (r *reader) next() (_ run, ok bool, err error) {
-	for _, c := range r.taken {
-		r.putBack(c)
-	}
-	r.taken = r.taken[:0]
+	r.putBackTaken()
 	for r.ahead != nil && (len(r.active) == 0 || r.ahead.First <= r.active[0].time()) {
 		c := r.ahead
 		if err := r.advance(); err != nil {
@@ -200,8 +198,43 @@ func (r *reader) begin(c *cursor) error {
 	}
 	c.at, _ = slices.BinarySearch(c.rows.Timestamps, r.span.From)
 	c.end, _ = slices.BinarySearch(c.rows.Timestamps, r.span.To)
-	r.putBack(c)
+	if r.putBack(c); len(r.active) < foldBlocks {
+		r.credit = max(r.credit, foldValues)
+	} else if r.credit -= r.values(c); r.credit < 0 {
+		r.fold()
+	}
 	return nil
+}
+
+// A reader holds so many blocks that overlap, and so many values of further ones: some 6 MB.
+const (
+	foldBlocks = 16
+	foldValues = 1 << 18
+)
+
+// values is how many a decoded block has. A column itself takes as much memory as eight.
+func (r *reader) values(c *cursor) int { return (c.rows.Len() + 8) * (1 + len(r.wanted)) }
+
+// fold makes one block of all that are active. The next fold waits for as many values as this one
+// has kept, so rows that overwrite nothing are not copied again and again.
+func (r *reader) fold() {
+	all, ahead := r.scratch(), r.ahead
+	all.Block, r.ahead = r.active[0].Block, nil
+	for len(r.active) > 0 {
+		x := r.earliest()
+		all.rows.Append(x.block.rows, x.lo, x.hi)
+		all.stamps.append(&x.block.stamps, x.lo, x.hi)
+		r.putBackTaken()
+	}
+	all.at, all.end, r.ahead, r.credit = 0, all.rows.Len(), ahead, r.values(all)
+	r.putBack(all)
+}
+
+func (r *reader) putBackTaken() {
+	for _, c := range r.taken {
+		r.putBack(c)
+	}
+	r.taken = r.taken[:0]
 }
 
 // putBack makes a block active, if it has rows left.

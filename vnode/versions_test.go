@@ -2,6 +2,7 @@ package vnode
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -163,5 +164,32 @@ func TestSingleRows(t *testing.T) {
 	if n := countBlocks(t, v); n != 1 {
 		t.Errorf("got %d blocks, want 1", n)
 	}
+	wantLines(t, scanText(t, v, ScanRequest{Table: "d"}), want...)
+}
+
+// A wide table that is written column by column is not decoded once for each column at a time.
+func TestManyPartsInLittleMemory(t *testing.T) {
+	v, _ := leader(t, testConfig(t.TempDir()))
+	columns, want := make([]sql.Column, 200), make([]string, 100)
+	for j := range columns {
+		columns[j] = sql.Column{Name: fmt.Sprint("c", j), Type: sql.TypeInt}
+	}
+	write(t, v, CreateTable{Name: "d", Columns: tableColumns(columns...)})
+	for j := range columns {
+		rows := sql.NewRows(columns[j:j+1], 0)
+		for i := range want {
+			rows.Timestamps, rows.Columns[0].Ints = append(rows.Timestamps, testNow.UnixMilli()+int64(i)), append(rows.Columns[0].Ints, int64(i*j))
+			want[i] = fmt.Sprint(cmp.Or(want[i], fmt.Sprint("d ", i)), " ", i*j)
+		}
+		write(t, v, Insert{Tables: []TableRows{{Table: "d", Rows: rows}}})
+	}
+	must(t, v.Export(t.Context(), func(ctx context.Context, e *Export) error {
+		return e.runs(ctx, e.Tables[0], e.span, func(run) error {
+			if held := len(e.r.active) + len(e.r.taken); held > 32 {
+				return fmt.Errorf("the reader holds %d blocks", held)
+			}
+			return nil
+		})
+	}))
 	wantLines(t, scanText(t, v, ScanRequest{Table: "d"}), want...)
 }

@@ -183,8 +183,8 @@ func (c *fileCursor) each(n int, do func(n int, b *Block) error) error {
 	return nil
 }
 
-// release gives back the descriptor and the memory. The cursor keeps its place.
+// release gives back the descriptor. The cursor keeps its place and its page.
 func (c *fileCursor) release() {
 	_ = c.fd.Close() // it was only read
-	c.fd, c.ahead, c.blocks = nil, nil, nil
+	c.fd, c.ahead = nil, nil
 }

@@ -18,12 +18,13 @@ type Disk struct {
 	space   func() (free, size uint64)
 	merging chan struct{} // holds a token while a store merges or sweeps
 
-	size     atomic.Uint64 // at the last look
-	tight    atomic.Bool
-	reserved atomic.Int64 // by flushes and merges under way
-	heads    atomic.Int64 // weight of what is not flushed
-	records  atomic.Int64 // bytes
-	written  atomic.Int64 // to files, ever
+	size      atomic.Uint64 // at the last look
+	tight     atomic.Bool
+	reserved  atomic.Int64 // by flushes and merges under way
+	heads     atomic.Int64 // weight of what is not flushed
+	records   atomic.Int64 // bytes
+	written   atomic.Int64 // to files, ever
+	lingering atomic.Int64 // files that only views still need
 	// clock is the weight of all that was ever applied. Stores flush by it, and not each by its
 	// own: that bounds the memory of a host, its replay, and the log that an idle group holds.
 	clock atomic.Int64

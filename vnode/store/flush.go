@@ -28,8 +28,8 @@ const (
 	flushEvery = 10 * time.Minute
 	// litterEvery is that for a head that has made garbage, which stays until it is flushed.
 	litterEvery = 2 * time.Second
-	// backlog is how many times its measure a head may weigh while the one before is flushed.
-	backlog = 2
+	// backlog is how many flushes a host may have in memory before Apply waits.
+	backlog = 3
 )
 
 // flushIsDue reports whether there is a reason to flush now.
@@ -68,11 +68,11 @@ func (s *Store) Flush(ctx context.Context) error {
 	return s.flush(p)
 }
 
-// Throttle waits for the flush under way if the head has grown too much meanwhile. While flushes
+// Throttle waits for the flush under way if the heads of the host weigh too much. While flushes
 // fail it does not wait: the statement that frees room must get through.
 func (s *Store) Throttle() {
 	s.Lock()
-	behind := s.failed == nil && s.pending.weight >= backlog*s.cfg.Disk.flushBytes()
+	behind := s.failed == nil && s.cfg.Disk.heads.Load() >= backlog*s.cfg.Disk.flushBytes()
 	s.Unlock()
 	if behind {
 		s.flushing <- struct{}{}

@@ -145,6 +145,7 @@ func (s *Store) replace(gone []*file, w *writer, flushed *generation) error {
 		return errors.Join(err, w.discard())
 	}
 	s.cfg.Disk.written.Add(sizeOf(w.done))
+	s.cfg.Disk.lingering.Add(int64(len(gone)))
 	s.Lock()
 	s.files = files
 	if flushed != nil {

@@ -61,7 +61,7 @@ func (s *Store) compactOnce(p *pacer) (did bool, err error) {
 	s.Lock()
 	files, saved := s.files, s.saved
 	s.Unlock()
-	d, tight := s.cfg.Disk, s.cfg.Disk.tight.Load()
+	tight := s.cfg.Disk.tight.Load()
 	look := s.survey.isDue(saved, tight)
 	if len(files) == 0 || s.survey.idle == saved && !look {
 		return false, nil
@@ -80,20 +80,9 @@ func (s *Store) compactOnce(p *pacer) (did bool, err error) {
 			return false, fmt.Errorf("look for garbage: %w", err)
 		}
 	}
-	var need, spare int64
-	if f := s.survey.dirtiest(files, tight); f != nil {
-		files, need = []*file{f}, f.size-s.survey.garbage[f]
-	} else if files = chooseMerge(files, d.fileBytes(), s.number.Load()); files == nil {
-		s.survey.idle = saved
+	files, release := s.choose(files, saved, tight)
+	if files == nil {
 		return false, nil
-	} else if need = sizeOf(files); need > mergeMost*smallFile { // a tight disk makes many small files
-		spare = 2*int64(d.Needed()) + mergeSpare
-	}
-	release, err := d.reserve(need+overhead, spare)
-	if err != nil && spare > 0 {
-		return false, nil // it can wait
-	} else if err != nil {
-		return false, err
 	}
 	defer release()
 	return true, s.merge(files, catalog, saved.index, p)
@@ -119,6 +108,37 @@ func (s *Store) merge(files []*file, catalog Catalog, index id.Index, p *pacer) 
 		return fmt.Errorf("merge %d files: %w", len(files), errors.Join(err, w.discard()))
 	}
 	return s.replace(files, w, nil)
+}
+
+// choose picks the most urgent sweep or merge for which there is room, and reserves that.
+func (s *Store) choose(all []*file, saved *generation, tight bool) (files []*file, release func()) {
+	type job struct {
+		files          []*file
+		garbage, spare int64
+	}
+	d := s.cfg.Disk
+	plenty := 2*int64(d.Needed()) + mergeSpare
+	var sweep job
+	if f := s.survey.dirtiest(all, tight); f != nil {
+		sweep = job{files: []*file{f}, garbage: s.survey.garbage[f]}
+	}
+	jobs := []job{
+		sweep,
+		{files: chooseMerge(all, d.fileBytes(), s.number.Load()), spare: plenty},
+		{files: chooseMerge(all, min(d.fileBytes(), mergeMost*smallFile), s.number.Load())}, // a tight disk makes many small files
+	}
+	if jobs = slices.DeleteFunc(jobs, func(j job) bool { return j.files == nil }); len(jobs) == 0 {
+		s.survey.idle = saved
+	}
+	for _, j := range jobs {
+		if d.lingering.Load() > 0 && slices.ContainsFunc(j.files, func(f *file) bool { return f.users.Load() > 1 }) {
+			j.spare = plenty // who reads them may take hours: until then nothing is freed
+		}
+		if release, err := d.reserve(sizeOf(j.files)-j.garbage+overhead, j.spare); err == nil {
+			return j.files, release
+		}
+	}
+	return nil, nil
 }
 
 func (v *survey) isDue(saved *generation, tight bool) bool {

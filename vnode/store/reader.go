@@ -2,6 +2,7 @@ package store
 
 import (
 	"cmp"
+	"math/rand/v2"
 	"os"
 	"slices"
 )
@@ -103,8 +104,9 @@ const maxOpen = mergeMost
 
 func (r *Reader) open(c *fileCursor) (*os.File, error) {
 	if len(r.opened) == maxOpen {
-		r.opened[0].release()
-		r.opened = slices.Delete(r.opened, 0, 1)
+		i := rand.IntN(maxOpen) // files are asked in a circle: the oldest is the next one needed
+		r.opened[i].release()
+		r.opened = slices.Delete(r.opened, i, i+1)
 	}
 	fd, err := os.Open(c.path)
 	if err == nil {

@@ -198,6 +198,7 @@ func (s *Store) newWriter(like fileInfo) *writer {
 func (s *Store) release(files []*file) {
 	for _, f := range files {
 		if f.users.Add(-1) == 0 {
+			s.cfg.Disk.lingering.Add(-1)
 			s.bury(f.path)
 		}
 	}
