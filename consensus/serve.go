@@ -22,8 +22,8 @@ const (
 	// readIdle is how long an opened snapshot waits for its reader, with the log
 	// behind it: longer than a reader waits after a failure.
 	readIdle = time.Minute
-	// sweepEvery is how often somebody looks for those that nobody reads.
-	sweepEvery = 5 * time.Second
+	// sweepEvery is how often somebody looks for those that nobody reads, or that hold room.
+	sweepEvery = time.Second
 	// answerBytes ends the answer to one copy.read. One is under way at a time, so
 	// a reader that is far away gets no more than this in each round trip.
 	answerBytes = 256 << 10
@@ -39,6 +39,7 @@ type reading struct {
 	replica  *replica
 	by       id.UUID
 	progress *progress
+	holder   RoomHolder // snap, if it is one
 
 	// turn holds a token while nobody uses snap.
 	turn chan struct{}
@@ -191,6 +192,7 @@ func (w *worker) open(c core.Capture) (*reading, error) {
 	}
 	s := &reading{replica: r, by: c.For, snap: snap, turn: make(chan struct{}, 1)}
 	s.image, s.bytes = c.Image, snap.Bytes()
+	s.holder, _ = snap.(RoomHolder)
 	rand.Read(s.snapshot[:]) // never fails (crypto/rand, Go 1.24)
 	s.mu.used = time.Now()
 	s.progress = w.host.copies.begin(c.Group, c.For, s.bytes)
@@ -319,6 +321,10 @@ func (h *Host) sweep(ctx context.Context) {
 
 func (h *Host) sweepOne(s *reading) {
 	ended, idle := s.state()
+	if !ended && h.tight.Load() && s.holder != nil && s.holder.HoldsRoom() {
+		h.log.Warn("copy given up, the disk needs the room of rows that are gone", "group", s.replica.group, "peer", s.by.Short(), "index", s.image.Index)
+		ended = true
+	}
 	inUse := len(s.turn) == 0
 	if !ended && (inUse || idle < readIdle) {
 		return

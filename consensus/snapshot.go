@@ -59,6 +59,13 @@ type Snapshot interface {
 	Close() error
 }
 
+// RoomHolder is a Snapshot that can keep on the disk what its state machine has removed since.
+// If it does while the disk is tight it is closed, and its reader begins a smaller one.
+type RoomHolder interface {
+	// HoldsRoom may be called at any time, beside the other methods.
+	HoldsRoom() bool
+}
+
 // Copy is a snapshot on its way in. Its methods are called by one goroutine at a
 // time; it must be closed.
 type Copy interface {

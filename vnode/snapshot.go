@@ -14,7 +14,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-var _ consensus.Snapshotter = (*Vnode)(nil)
+var (
+	_ consensus.Snapshotter = (*Vnode)(nil)
+	_ consensus.RoomHolder  = (*snapshot)(nil)
+)
 
 // snapshot is a view of the store. Apply, flushes and merges go on beside it; it shows
 // nothing of what they do.
@@ -25,6 +28,7 @@ type snapshot struct {
 	index id.Index
 	dump  dump
 	sum   summary
+	size  uint64 // of the store when it was opened
 }
 
 // Snapshot implements consensus.Snapshotter.
@@ -37,7 +41,7 @@ func (v *Vnode) Snapshot() (consensus.Snapshot, error) {
 	if !s.settled() { // it may have holes, and what comes later in the log
 		return nil, ErrReplaying
 	}
-	n := &snapshot{state: s, index: s.position().index, dump: s.dump(), sum: summary{hash: sha256.New()}}
+	n := &snapshot{state: s, index: s.position().index, size: s.store.Size(), dump: s.dump(), sum: summary{hash: sha256.New()}}
 	s.use.Lock()
 	defer s.use.Unlock()
 	s.use.snapshots[n] = struct{}{}
@@ -62,6 +66,13 @@ func (n *snapshot) Bytes() uint64 {
 	}
 	defer n.state.leave()
 	return n.dump.Bytes()
+}
+
+// HoldsRoom implements consensus.RoomHolder: the store has shrunk, and its former files stay
+// for as long as the view.
+func (n *snapshot) HoldsRoom() bool {
+	const trifle = 1 << 20
+	return n.state.store.Size()+trifle < n.size
 }
 
 // Read implements consensus.Snapshot. A position is the key of the last record

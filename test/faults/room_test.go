@@ -17,6 +17,9 @@ var smallDisks = rig.Options{Disks: true, DiskMB: 192, Memory: true}
 // seconds of it.
 const freedWithin = 15 * time.Second
 
+// logVaries is by how much the room of the log does: three of its segments.
+const logVaries = 12 << 20
+
 // bulk is a table of rows that do not compress, in a database of its own.
 type bulk struct {
 	*cluster
@@ -63,7 +66,7 @@ func (b *bulk) fill(host string) {
 		}
 		time.Sleep(pause)
 	}
-	b.t.Logf("%s is refused after %d MiB", b.name, b.bytes()>>20)
+	b.t.Logf("%s is refused after %d MiB in all", b.name, b.bytes()>>20)
 }
 
 func (b *bulk) bytes() int { return b.count * rig.BulkRowBytes }
@@ -92,7 +95,7 @@ func (cl *cluster) frees(statement string, bytes int, hosts ...string) {
 	cl.query(cl.on(hosts...), statement)
 	began := time.Now()
 	cl.await(statement+" frees room", func() bool {
-		return !slices.ContainsFunc(hosts, func(name string) bool { return before[name]-cl.used(name) < int64(bytes)*3/4 })
+		return !slices.ContainsFunc(hosts, func(name string) bool { return before[name]-cl.used(name) < int64(bytes)-logVaries })
 	})
 	cl.takesRows(hosts[0])
 	took := time.Since(began).Round(100 * time.Millisecond)
@@ -180,6 +183,7 @@ func TestOneHostFullOfRows(t *testing.T) {
 
 // TestFullOfRowsAlone: the log that is kept for a host that is away goes before rows are
 // refused. With it they would be on the disk twice, and get less than half of what is free.
+// The copy that the host then needs finds no room, which must not keep room from being made.
 func TestFullOfRowsAlone(t *testing.T) {
 	cl := newCluster(t, smallDisks)
 	cl.write(rig.A)
@@ -195,7 +199,11 @@ func TestFullOfRowsAlone(t *testing.T) {
 	cl.kill(master)
 	cl.start(master)
 	b.has(master, b.count)
-	cl.frees("ALTER DATABASE b KEEP 7", b.bytes(), master)
+	cl.frees(fmt.Sprintf("DELETE FROM b.t WHERE ts < %d", b.first+int64(b.count/3)), b.bytes()/3, master)
+
+	cl.must(cl.FillDisk(other, 100<<20))
 	cl.start(other)
+	cl.await("the alarm says why it stays behind", func() bool { return strings.Contains(cl.answer(master, "SHOW ALARMS"), "finds no room") })
+	cl.frees("ALTER DATABASE b KEEP 7", b.bytes()*2/3, master)
 	cl.intact()
 }
