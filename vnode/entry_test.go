@@ -7,6 +7,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/golden"
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -74,7 +75,7 @@ func TestStoreGolden(t *testing.T) {
 	golden.Promise(t, "executed.golden", (&executed{Numbered{7, 5}, 9 << positionBits, outcome{fault: faultTableExists}}).append(nil))
 	golden.Promise(t, "position.golden", position{7, 1 << 60, 3, 1 << 59, horizon{}}.append(nil))
 	golden.Promise(t, "horizon.golden", position{7, 1 << 60, 3, 1 << 59, horizon{DefaultKeep, -5}}.append(nil))
-	golden.Promise(t, "setkeep.golden", appendOp(nil, SetKeep{DefaultKeep, Numbered{7, 5}}))
+	golden.Promise(t, "setkeep.golden", appendOp(nil, SetKeep{DefaultKeep, Numbered{7, 5}, hlc.At(testNow)}))
 	var ids []byte
 	ids = appendFirstOutcome(ids, StatementID{}, StatementID{5, 100}, firstOutcome{pos: 7 << positionBits, rows: 1})
 	ids = appendFirstOutcome(ids, StatementID{5, 100}, StatementID{5, 99}, firstOutcome{pos: 7<<positionBits | 2, fault: faultNoTable, extra: true})

@@ -1,6 +1,7 @@
 package vnode
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"math"
@@ -24,16 +25,19 @@ const (
 type SetKeep struct {
 	Keep time.Duration
 	Numbered
+
+	wall hlc.Stamp // the clock of the leader
 }
 
 func (SetKeep) kind() opKind { return opSetKeep }
 
 func (op SetKeep) append(dst []byte) []byte {
-	return appendNumbered(binary.AppendUvarint(dst, uint64(op.Keep)), op.Numbered)
+	dst = appendNumbered(binary.AppendUvarint(dst, uint64(op.Keep)), op.Numbered)
+	return binary.BigEndian.AppendUint64(dst, uint64(op.wall))
 }
 
 func (d *decoder) setKeep() SetKeep {
-	op := SetKeep{Keep: time.Duration(d.uvarint()), Numbered: d.numbered()}
+	op := SetKeep{Keep: time.Duration(d.uvarint()), Numbered: d.numbered(), wall: hlc.Stamp(d.uint64())}
 	if d.err == nil && op.Keep <= 0 {
 		d.fail("bad KEEP")
 	}
@@ -95,11 +99,8 @@ func (v *Vnode) Oldest(in time.Duration) int64 {
 }
 
 func (a *applier) setKeep(op SetKeep) outcome {
-	now := a.at.aged
-	if now == 0 { // it is the first entry
-		now = a.me.stamp
-	}
-	a.moveHorizon(op.Keep, now)
+	// The log's time began with a clock that nobody has checked: both must call a row too old.
+	a.moveHorizon(op.Keep, min(cmp.Or(a.at.aged, op.wall), op.wall))
 	a.state.store.Litter()
 	return outcome{}
 }

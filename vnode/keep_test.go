@@ -156,3 +156,14 @@ func TestNoRoomForRows(t *testing.T) {
 	write(t, v, SetKeep{Keep: time.Hour})
 	write(t, v, DropTable{Name: "x"})
 }
+
+// The clock was a year ahead at the first entry only.
+func TestShorterKeepAfterAWrongStart(t *testing.T) {
+	v, _ := leader(t, testConfig(t.TempDir()))
+	v.now = func() time.Time { return testNow.AddDate(1, 0, 0) }
+	write(t, v, createSensor("x"))
+	v.now = func() time.Time { return testNow }
+	write(t, v, insertInto("x", 0, 1, 1))
+	write(t, v, SetKeep{Keep: time.Hour})
+	wantKept(t, v, 1)
+}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
@@ -114,6 +115,9 @@ func (v *Vnode) prepare(op Op) ([]byte, error) {
 	case Delete:
 		err := v.pick(&op)
 		return appendOp(nil, op), err
+	case SetKeep:
+		op.wall = hlc.At(v.now())
+		return appendOp(nil, op), nil
 	case Foreign:
 		return v.prepareForeign(op)
 	case DropTable, DropStable, Trash:
