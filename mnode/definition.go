@@ -188,7 +188,7 @@ func (p *planner) define(d Definition) {
 	first := db.Groups[d.First]
 	refusal, done := p.f.Defined[Step{d.Number, first}]
 	switch {
-	case !done:
+	case !done && d.Delete == (Moment{}): // a DELETE that waited would take what the others acknowledge meanwhile
 		p.order(d, first, true)
 		return
 	case refusal != nil:

@@ -41,7 +41,7 @@ func (w *testCluster) spread(a Spread) {
 	s, o := w.vgroup(a.Group), a.Order
 	refusal, again := s.done[o.Number]
 	switch verb, name, _ := strings.Cut(o.Text, " "); {
-	case again:
+	case again, verb == "delete":
 	case o.Number < s.floor:
 		w.t.Fatalf("%s: it has ended", a.key())
 	case verb == "create" && s.tables[name] != "" && !o.Lenient:
@@ -70,6 +70,9 @@ func (w *testCluster) define(d *datadriven.TestData, path string) string {
 	database, table, _ := strings.Cut(path, ".")
 	c := Define{Database: database, Table: table, Drop: d.Cmd == "drop-stable", Lenient: d.HasArg("lenient")}
 	verb, _, _ := strings.Cut(d.Cmd, "-")
+	if verb == "delete" {
+		c.Delete.Now = 1
+	}
 	c.Text = verb + " " + path
 	d.MaybeScanArgs(w.t, "first", &c.First)
 	return outcome1(w.commit(c))

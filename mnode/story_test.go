@@ -65,7 +65,7 @@ func (w *testCluster) run(d *datadriven.TestData) string {
 		return w.database(d, name())
 	case "trash-database", "undrop-database", "purge-database": // <name> id=N [as=<name>]
 		return w.trash(d, name())
-	case "create-stable", "drop-stable": // <database>.<table> [first=N]
+	case "create-stable", "drop-stable", "delete-rows": // <database>.<table> [first=N]
 		return w.define(d, name())
 	case "create-table": // <database>.<table> group=N: a plain one
 		d.ScanArgs(w.t, "group", &n)
