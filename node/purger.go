@@ -114,7 +114,7 @@ func (p *purger) look(ctx context.Context, now time.Time, elapsed time.Duration)
 func (p *purger) due(elapsed time.Duration, here int) int {
 	const hurry = 30
 	now := p.room()
-	if p.needy += elapsed; now < roomTight {
+	if p.needy += elapsed; now < roomTight || now == roomNone { // then it takes no entries, and would gain nothing
 		p.needy = 0
 	}
 	if now < roomTight || here == 0 {

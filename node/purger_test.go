@@ -33,6 +33,7 @@ func TestPurger(t *testing.T) {
 		{"it is set right", time.Hour, time.Hour, roomLow, "elsewhere old new recovered"},
 		{"it leaps again", 365 * day, 9 * time.Minute, roomLow, "elsewhere old new recovered"},
 		{"the disk needs room for a moment", time.Hour, tightFor - purgeEvery, roomTight, "elsewhere old new recovered"},
+		{"the host takes no entries: it would gain nothing", time.Hour, 4 * tightFor, roomNone, "elsewhere old new recovered"},
 		{"it lasts: the oldest one that is here goes", time.Hour, tightFor, roomTight, "elsewhere new recovered"},
 		{"the grace is over: that is for the master to say", day, 11 * time.Minute, roomLow, "new recovered"},
 		{"after tnode recover there is a second grace", 2 * day, day, roomLow, "new"},
