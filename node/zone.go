@@ -2,7 +2,10 @@ package node
 
 import (
 	"fmt"
+	"os"
+	"strings"
 	"time"
+	_ "time/tzdata" // a statement brings its zone along, and this machine may have no list of them
 
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 )
@@ -10,11 +13,30 @@ import (
 // Zone is the time zone in which timestamps without one are meant.
 func Zone(c conf.Config) (*time.Location, error) {
 	if c.Timezone == "" {
-		return time.Local, nil
+		return machineZone("/etc/localtime"), nil
 	}
 	zone, err := time.LoadLocation(c.Timezone)
 	if err != nil {
-		return nil, fmt.Errorf("timezone %s is not known on this machine (a name such as Europe/Berlin, from the package tzdata): %w", c.Timezone, err)
+		return nil, fmt.Errorf("timezone %s is not known (a name such as Europe/Berlin): %w", c.Timezone, err)
 	}
 	return zone, nil
+}
+
+// machineZone is the zone of this machine under its own name, if that can be found out. To the host
+// that a statement is forwarded to, "Local" would be its own.
+func machineZone(link string) *time.Location {
+	name, set := os.LookupEnv("TZ")
+	if !set {
+		target, _ := os.Readlink(link) // a copy has no name
+		if _, name, set = strings.Cut(target, "zoneinfo/"); !set {
+			return time.Local
+		}
+	}
+	if name == "Etc/UTC" {
+		return time.UTC
+	}
+	if zone, err := time.LoadLocation(strings.TrimPrefix(name, ":")); err == nil {
+		return zone
+	}
+	return time.Local
 }

@@ -1,0 +1,21 @@
+package node
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+)
+
+func TestMachineZoneHasAName(t *testing.T) {
+	link := filepath.Join(t.TempDir(), "localtime")
+	t.Setenv("TZ", "Asia/Tokyo")
+	byVariable := machineZone(link)
+	if err := errors.Join(os.Unsetenv("TZ"), os.Symlink("../usr/share/zoneinfo/Europe/Berlin", link)); err != nil {
+		t.Fatal(err)
+	}
+	if got, want := fmt.Sprint(byVariable, machineZone(link), machineZone(link+".none")), "Asia/Tokyo Europe/Berlin Local"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
