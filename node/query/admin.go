@@ -3,6 +3,7 @@ package query
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strconv"
 	"time"
@@ -100,6 +101,10 @@ func (e *Engine) drain(ctx context.Context, q *sql.Drain) error {
 // createDatabase waits until the database can be used, also with IF NOT EXISTS
 // when another client has just created it.
 func (e *Engine) createDatabase(ctx context.Context, s Session, q *sql.CreateDatabase) error {
+	if keep := q.Options.KeepMinutes[2]; keep < 24*60 && !slices.ContainsFunc(q.Given, func(s sql.Setting) bool { return s.Option == "duration" }) {
+		return &sql.Error{Code: sql.CodeDatabaseOpt, Text: fmt.Sprintf(
+			"Invalid database option: that keeps rows for %d minutes (m is not months); if it is meant, add DURATION 1m", keep)}
+	}
 	err := e.cluster.CreateDatabase(ctx, q.Name, options(q), s.User)
 	if q.IfNotExists && errors.Is(err, &mnode.Error{Code: mnode.CodeDatabaseExists}) {
 		_, err = e.database(ctx, q.Name)

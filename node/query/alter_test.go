@@ -52,6 +52,10 @@ func TestDelete(t *testing.T) {
 		DELETE FROM st WHERE ts < NOW OR site = 'quay' => 0x2655
 		DELETE FROM st WHERE ts NOT BETWEEN 1 AND 2 => 0x2655
 		DELETE FROM st WHERE nosuch = 1 => 0x2602
+		DELETE FROM st WHERE "ts" > '2026-12-01' => 0x2655
+		DELETE FROM st WHERE site = 'none' OR NOT "site" IN ('quay') => 0x2655
+		DELETE FROM st WHERE site != CURRENT_USER() => 0x2655
+		SELECT v FROM st WHERE v = 'nan' => 0x2605
 		DELETE FROM nosuch => 0x2603
 		DELETE FROM tank WHERE ts >= 0 AND ts < 0 => 0
 		DELETE FROM tank WHERE 1 = 2 => 0

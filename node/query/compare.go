@@ -105,7 +105,7 @@ func (k *compiler) alike(e sql.Expr, x operand, other sql.Type) (operand, error)
 		return constant(integer(n), column("", sql.TypeBigInt)), nil
 	}
 	f, err := strconv.ParseFloat(v.Text, 64)
-	if err != nil {
+	if err != nil || math.IsNaN(f) { // it would equal every number
 		return operand{}, wrongType(e, "not a number")
 	}
 	if other == sql.TypeFloat {

@@ -1,6 +1,7 @@
 package query
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -33,6 +34,9 @@ func (e *Engine) deleteInAll(ctx context.Context, db mnode.Database, name string
 
 // deletion is what a DELETE means in one vgroup.
 func deletion(ctx context.Context, src *source, q *sql.Delete, r *request, p sql.Precision) (vnode.Delete, error) {
+	if err := checkMeant(q.Where); err != nil {
+		return vnode.Delete{}, err
+	}
 	scope := newRowScope(src)
 	k := &compiler{moment: r.moment, precision: p, session: Session{Database: r.database}, gone: goneOf(ctx), scope: scope}
 	w, err := k.where(scope, q.Where)
@@ -49,6 +53,35 @@ func deletion(ctx context.Context, src *source, q *sql.Delete, r *request, p sql
 		op.Tables = w.table
 	}
 	return op, nil
+}
+
+// checkMeant refuses conditions that would hold for every table although they do not read so.
+func checkMeant(e sql.Expr) error {
+	if b, ok := e.(*sql.Binary); ok && (b.Op == sql.OpAnd || b.Op == sql.OpOr) {
+		return cmp.Or(checkMeant(b.X), checkMeant(b.Y))
+	}
+	if u, ok := e.(*sql.Unary); ok {
+		return checkMeant(u.X)
+	}
+	var name, text, user bool
+	sql.Walk(e, func(e sql.Expr) bool {
+		switch e := e.(type) {
+		case *sql.Ref:
+			name = true
+		case *sql.Literal:
+			text = text || e.Value.Type == sql.TypeVarchar
+		case *sql.Call:
+			user = user || e.Name == "current_user" || e.Name == "user"
+		}
+		return true
+	})
+	switch {
+	case user: // the masters of vgroups do not know who asks
+		return &sql.Error{Code: sql.CodeDeleteWhere, Text: "DELETE does not take CURRENT_USER(): write the name"}
+	case text && !name:
+		return &sql.Error{Code: sql.CodeDeleteWhere, Text: sql.Brief(e) + " names no column or tag: double quotes make a text, write a name bare or in backticks"}
+	}
+	return nil
 }
 
 func countedDeletion(ctx context.Context, v *vnode.Vnode, src *source, q *sql.Delete, r *request) (vnode.Op, int64, error) {

@@ -44,7 +44,7 @@ var roomSetup = setup{
 	pace:  pace{row: 500 * time.Millisecond, register: 200 * time.Millisecond, database: 5 * time.Second},
 	begin: func(cl *cluster) scenario { return &room{pair: pair{cl}} },
 	statements: []string{
-		fmt.Sprintf(createReplicated+" KEEP %dm", flowDatabase, 2, flowKeep/time.Minute),
+		fmt.Sprintf(createReplicated+" DURATION 1m KEEP %dm", flowDatabase, 2, flowKeep/time.Minute),
 		"CREATE STABLE flow.s" + rig.BulkColumns + " TAGS (n INT)",
 	},
 }

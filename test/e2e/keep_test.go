@@ -16,7 +16,7 @@ func TestKeep(t *testing.T) {
 		return n
 	}
 	for _, statement := range []string{
-		"CREATE DATABASE brief VGROUPS 1 KEEP 10m",
+		"CREATE DATABASE brief VGROUPS 1 DURATION 1m KEEP 10m",
 		"CREATE TABLE brief.t (ts TIMESTAMP, n INT)",
 		"INSERT INTO brief.t VALUES (NOW - 592s, 1) (NOW, 2)",
 		"CREATE DATABASE d VGROUPS 1",
@@ -28,6 +28,7 @@ func TestKeep(t *testing.T) {
 	} {
 		query(t, c, statement)
 	}
+	refusedWith(t, c, "CREATE DATABASE months KEEP 6m", 0x2619, "6 minutes")
 	refusedWith(t, c, "ALTER DATABASE d KEEP 6m", 0x0382, "6 minutes")
 	await(t, "two vgroups serve", func() bool { return slices.Contains(column(t, query(t, c, "SHOW CLUSTER DATABASES"), "vgroups"), "2") })
 	refusedWith(t, c, "INSERT INTO d.t VALUES (NOW - 5d, 2)", 0x060B, "out of range")
