@@ -406,6 +406,12 @@ func (r *recovery) collectSpares() error {
 		}
 	}
 	for len(r.mu.pool.spares) == 0 {
+		if dead := r.mu.pool.takeDead(); dead != nil { // its room may be all there is
+			if err := r.remove(dead); err != nil {
+				return err
+			}
+			continue
+		}
 		did, err := r.makeSpare()
 		if err != nil {
 			return err

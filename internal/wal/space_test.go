@@ -225,3 +225,14 @@ func TestOpenOnFullDisk(t *testing.T) {
 	}
 	entries(t, l, 1, 1, 201)
 }
+
+// An older version has filled the disk, and its spares are too long to be used.
+func TestShorterSegmentsOnFullDisk(t *testing.T) {
+	disk := waltest.NewDisk(1)
+	l := open(t, disk, wal.Options{SegmentBytes: 64 << 10})
+	put(t, l, wal.Op{Group: 1, Entries: run(1, 200, 1, 50)})
+	maintain(t, l)
+	disk.SetCapacity(disk.Used())
+	disk.Kill()
+	entries(t, open(t, disk, wal.Options{SegmentBytes: 16 << 10}), 1, 1, 201)
+}
