@@ -3,12 +3,16 @@ package node
 import (
 	"context"
 	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/legacy"
 )
 
 // What a host does about the stores of programs below level.Files: docs/decisions/0019-the-way-up.md.
@@ -21,6 +25,14 @@ const (
 	// takeoverSaidEvery is how often the log says how much is left.
 	takeoverSaidEvery = time.Minute
 )
+
+// removeUnfinished frees what an older program has left half written, before anything needs room.
+func removeUnfinished(dataDir string) {
+	states, _ := fs.Glob(os.DirFS(dataDir), "vnode/*/state-*") // the pattern is well formed
+	for _, state := range states {
+		_ = legacy.RemoveUnfinished(filepath.Join(dataDir, state)) // there is no old store, or its replica will say what is wrong
+	}
+}
 
 // takeover is that of all replicas together, with the error of one.
 func (n *Node) takeover() (all vnode.Takeover) {

@@ -130,6 +130,7 @@ func (n *Node) open() error {
 	if err := n.record.Whole(); err != nil {
 		return err
 	}
+	removeUnfinished(c.DataDir)
 	if n.socket, err = api.ListenSocket(c.DataDir); err != nil {
 		n.log.Warn("tools on this machine have to give a password: there is no socket for them", "err", err)
 	}

@@ -117,6 +117,15 @@ func TestNoChangedByteIsBelieved(t *testing.T) {
 	}
 }
 
+func TestOnlyUnfinishedTablesAreRemoved(t *testing.T) {
+	dir := loaded(t, 2, 3)
+	path := func(n uint64) string { return numbered(dir, n, tableSuffix) }
+	must(t, errors.Join(os.Truncate(path(2), 9), os.Link(path(1), path(3)), os.WriteFile(path(4), make([]byte, 99), 0o600), RemoveUnfinished(dir)))
+	if left, _ := filesOf(dir, tableSuffix); len(left) != 3 || left[2] != path(3) {
+		t.Errorf("got %q, want the first three", left)
+	}
+}
+
 var testConfig = Config{Head: func([]byte) (Head, error) { return Head{Last: 1 << 20, Rows: 1}, nil }}
 
 func TestLatest(t *testing.T) {

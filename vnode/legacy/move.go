@@ -134,8 +134,7 @@ func (s *Store) blockAt(home, values []byte) (_ *store.Block, err error) {
 	return &b.Block, err
 }
 
-// Free removes the tables that nobody needs, also those that an older program did not finish, and
-// at last everything. gone says that it has come to that.
+// Free removes the tables that nobody needs, and at last everything: then it is gone.
 func (s *Store) Free() (gone bool, err error) {
 	s.mu.Lock()
 	needed := progress{next: s.mu.next}
@@ -156,6 +155,29 @@ func (s *Store) Free() (gone bool, err error) {
 		return false, fmt.Errorf("remove the old store: %w", err)
 	}
 	return needed.done(), nil
+}
+
+// RemoveUnfinished removes the tables that an older program was writing at its end, as it would
+// itself. If it died of a full disk, they have the room that a start needs.
+func RemoveUnfinished(dir string) error {
+	numbers, err := readManifest(dir)
+	if err != nil {
+		return err
+	}
+	keep := map[string]bool{}
+	for _, number := range numbers {
+		keep[numbered(dir, number, tableSuffix)] = true
+	}
+	paths, err := filesOf(dir, tableSuffix)
+	for _, path := range paths {
+		if keep[path] {
+			continue
+		}
+		if _, broken := (&table{path: path}).readIndex(); errors.Is(broken, errChanged) {
+			err = errors.Join(err, remove(path))
+		}
+	}
+	return err
 }
 
 func removeTables(dir string, keep map[string]bool) error {

@@ -68,8 +68,8 @@ type mark struct {
 	page int
 }
 
-// markEvery pages of rows have one mark. All keys would take a sixtieth of the store in memory.
-const markEvery = 8
+// markBytes of rows have one mark. All keys would take a sixtieth of the store in memory.
+const markBytes = 32 << 10
 
 // page is never empty, and never changes.
 type page struct {
@@ -108,11 +108,12 @@ func openTable(dir string, number uint64) (*table, error) {
 		return nil, readError(t.path, err)
 	}
 	var at fb.BlockOffset
+	var due uint32
 	for i := range index.OffsetsLength() {
 		index.Offsets(&at, i)
 		t.offsets = append(t.offsets, at.Offset())
-		if key := newItem(at.KeyBytes(), nil, 0).key; i%markEvery == 0 || key[0] != keyBlock && key[0] != keyValues {
-			t.marks = append(t.marks, mark{bytes.Clone(key), i})
+		if key := newItem(at.KeyBytes(), nil, 0).key; i == 0 || at.Offset() >= due || key[0] != keyBlock && key[0] != keyValues {
+			t.marks, due = append(t.marks, mark{bytes.Clone(key), i}), at.Offset()+markBytes
 		}
 	}
 	t.offsets = append(t.offsets, at.Offset()+at.Len())

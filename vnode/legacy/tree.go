@@ -44,8 +44,8 @@ type tree struct {
 	fingerprint []byte     // another one after each transaction
 }
 
-// openTree opens a store without some of its tables.
-func openTree(dir string, without []uint64) (*tree, error) {
+// readManifest is the numbers of the tables that count, rising.
+func readManifest(dir string) ([]uint64, error) {
 	f, err := os.Open(filepath.Join(dir, manifestName))
 	if err != nil {
 		return nil, err
@@ -54,7 +54,16 @@ func openTree(dir string, without []uint64) (*tree, error) {
 	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
 		return nil, readError(f.Name(), err)
 	}
-	t, numbers := &tree{dir: dir}, slices.Sorted(maps.Keys(manifest.Tables))
+	return slices.Sorted(maps.Keys(manifest.Tables)), nil
+}
+
+// openTree opens a store without some of its tables.
+func openTree(dir string, without []uint64) (*tree, error) {
+	numbers, err := readManifest(dir)
+	if err != nil {
+		return nil, err
+	}
+	t := &tree{dir: dir}
 	for _, number := range numbers {
 		if !slices.Contains(without, number) {
 			x, err := openTable(dir, number)
