@@ -284,6 +284,29 @@ func TestLogIsNotKeptForACopyInVain(t *testing.T) {
 	}
 }
 
+// A snapshot that can't be read is given up for a new one: it would keep a bad file for ever
+// that its replica has long repaired.
+func TestUnreadableSnapshot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cl := newCluster(t)
+		master, other := cl.lag(t, 100)
+		var opened atomic.Int64
+		master.list.shelf.step = func(act string) error {
+			if act == "snapshot" {
+				opened.Add(1)
+			}
+			if act == "read" && opened.Load() == 1 {
+				return errors.New("bad sector")
+			}
+			return nil
+		}
+		other = cl.again(t, other)
+		time.Sleep(5 * time.Minute)
+		sameLists(t, master, other)
+		cl.end(t, master, other)
+	})
+}
+
 // A damaged copy is thrown away.
 func TestDamagedCopy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

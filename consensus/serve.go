@@ -10,6 +10,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus/core"
@@ -97,6 +98,15 @@ func (s *reading) end(why error) {
 	if s.mu.cancel != nil {
 		s.mu.cancel(why)
 	}
+}
+
+// failed ends a reading whose snapshot can't be read, unless that is for want of descriptors. It
+// would hold on to a bad file that the replica repairs meanwhile: the next one does better.
+func (s *reading) failed(err error) error {
+	if !errors.Is(err, syscall.EMFILE) && !errors.Is(err, syscall.ENFILE) {
+		s.end(err)
+	}
+	return err
 }
 
 // close ends the reading and closes the snapshot.
@@ -250,7 +260,7 @@ func (h *Host) serveRead(ctx context.Context, from id.UUID, req []byte) ([]byte,
 				break
 			}
 			if err != nil {
-				return fmt.Errorf("read a snapshot of group %d: %w", a.group, err)
+				return s.failed(fmt.Errorf("read a snapshot of group %d: %w", a.group, err))
 			}
 			if further {
 				s.after = next
