@@ -49,6 +49,16 @@ type Machine struct {
 	DrainedSince time.Time `json:"drained_since,omitzero"`
 	// SeenSeconds is the age of what is said here; negative: never heard of.
 	SeenSeconds float64 `json:"seen_seconds"`
+	Scrub       Scrub   `json:"scrub,omitzero"`
+}
+
+// Scrub is how far a host has checked its files since it started.
+type Scrub struct {
+	Off      bool      `json:"off,omitzero"` // scrubInterval is 0
+	Done     uint64    `json:"done_bytes,omitzero"`
+	Bytes    uint64    `json:"bytes,omitzero"`          // about, of the scrub under way; zero: none is
+	Ended    time.Time `json:"ended,omitzero"`          // the last one that read everything
+	Repaired uint64    `json:"repaired_files,omitzero"` // whoever found them damaged
 }
 
 // Database is a database, or the metadata, over all its groups.

@@ -47,7 +47,17 @@ type Report struct {
 	Clock time.Time
 	// Findings are what the host finds wrong with itself and no other can see.
 	Findings []alarm.Finding `json:"Found,omitempty"`
+	Scrub    Scrub           `json:",omitzero"`
 	Room
+}
+
+// Scrub is how far a host has checked its files since it started.
+type Scrub struct {
+	Off      bool      `json:"off,omitzero"` // scrubInterval is 0
+	Done     uint64    `json:"done_bytes,omitzero"`
+	Bytes    uint64    `json:"bytes,omitzero"`          // about, of the scrub under way; zero: none is
+	Ended    time.Time `json:"ended,omitzero"`          // the last one that read everything
+	Repaired uint64    `json:"repaired_files,omitzero"` // whoever found them damaged
 }
 
 // Room is what a host asks of others for the sake of its disk.

@@ -83,6 +83,7 @@ func machines(o host.Overview) []client.Machine {
 		m := client.Machine{
 			Name: name(d.ID), EndPoint: d.EndPoint, State: d.Status.String(), Reason: cmp.Or(d.Reason, diskReason(d)), Version: d.Version,
 			Stops: stops[d.ID], Refuses: refuses[d.ID], SeenSeconds: d.Seen.Seconds(), DrainedSince: drained[d.ID],
+			Scrub: client.Scrub(d.Scrub),
 		}
 		for _, g := range o.Groups {
 			for _, member := range g.Members {

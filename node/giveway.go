@@ -16,11 +16,12 @@ import (
 // them.
 const giveWayEvery = 5 * time.Second
 
-// giveWay lets another host answer as long as replicas of this one are damaged. Where
-// nobody else is well this host leads on.
+// giveWay lets another host answer as long as replicas of this one lack rows that they
+// can't fetch, as their disk takes nothing, say. Where nobody else is well this host
+// leads on.
 func (n *Node) giveWay(ctx context.Context) error {
 	for loop.Pause(ctx, giveWayEvery) == nil {
-		damaged := n.scrubber.damaged()
+		damaged := n.lackingRows()
 		if len(damaged) == 0 {
 			continue
 		}

@@ -199,10 +199,6 @@ func (n *Node) build() {
 	n.scrubber = &scrubber{
 		every: c.ScrubInterval, log: log,
 		replicas: func() map[id.Group]host.Shard { return n.host.Shards() },
-		copies: func(g id.Group) int {
-			of, _ := n.host.View().Group(g)
-			return len(of.Data())
-		},
 	}
 }
 
@@ -272,7 +268,7 @@ func (n *Node) newHost() (err error) {
 		NumOfMnodes: c.NumOfMnodes, Interval: c.StatusInterval, OfflineThreshold: c.OfflineThreshold, NewCluster: c.NewCluster,
 		JoinKey: n.config.Secrets.Join, EnrolKey: n.config.Secrets.Enrol, Version: version.Build(),
 		Cores: runtime.NumCPU(), Settings: shared, Copy: n.lineages.Copy, Hints: n.gossip,
-		Findings: n.ownFindings, Disk: n.space.disk, Room: n.space.report, Told: n.teller.Told,
+		Findings: n.ownFindings, Disk: n.space.disk, Room: n.space.report, Scrub: n.scrubbed, Told: n.teller.Told,
 		Balance: mnode.BalanceConfig{On: c.Balance, Interval: c.BalanceInterval},
 	}, n.record, n.net, n.groups, n.openShard, n.log)
 	n.net.Handle(callGossip, n.gossip.answer)
@@ -303,6 +299,7 @@ func (n *Node) newHTTP() error {
 	}
 	n.splitter = split.New(cluster{Host: n.host}, n.groups.Pace, n.log)
 	n.host.Handle(split.Method, n.splitter.Adopt)
+	n.host.Handle(methodPatch, n.servePatch)
 	httpConfig := api.DefaultConfig()
 	httpConfig.Addr, httpConfig.Certificates = c.Listen(c.HTTPPort), n.certificates
 	httpConfig.MaxQueuedBytes = min(httpConfig.MaxQueuedBytes, memory/2)
@@ -323,6 +320,7 @@ func (n *Node) newHTTP() error {
 	metrics.Add(n.space.collect)
 	metrics.Add(n.collectTakeover)
 	metrics.Add(n.collectRisk)
+	metrics.Add(n.collectScrub)
 	metrics.Add(auth.Collect)
 	rest.New(rest.Config{RowLimit: int(c.RestfulRowLimit), StrictStatus: c.HTTPCodeServerError}, n.server, auth, statements)
 	api.Status(n.server, auth, n.engine, metrics, vnodes{n}, overall{n}, func() uint32 { return uint32(n.host.Dnode()) })

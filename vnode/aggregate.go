@@ -46,11 +46,23 @@ func (v *Vnode) Aggregate(ctx context.Context, req AggregateRequest) ([]Group, e
 	if req.Columns == nil {
 		req.Columns = []string{}
 	}
+	var groups []Group
+	err = s.despiteDamage(ctx, func() (err error) {
+		groups, err = s.aggregate(ctx, req)
+		return err
+	})
+	return groups, err
+}
+
+func (s *state) aggregate(ctx context.Context, req AggregateRequest) ([]Group, error) {
 	in, err := s.read(req.Table, req.Shape, req.Tables, req.Columns, req.Range)
 	if err != nil {
 		return nil, err
 	}
 	defer in.view.Close()
+	if req.ignoreGaps {
+		in.view.IgnoreGaps()
+	}
 	tables := in.tables
 	workers := min(runtime.GOMAXPROCS(0), (len(tables)+tablesAtOnce-1)/tablesAtOnce)
 	found := make([]*aggregation, max(1, workers))

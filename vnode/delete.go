@@ -3,6 +3,7 @@ package vnode
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -41,7 +42,12 @@ func (v *Vnode) Count(ctx context.Context, op Delete) (rows int64, err error) {
 	if len(op.picked) > maxPicked {
 		return 0, fmt.Errorf("%w: the condition picks %d tables of one vgroup, at most %d; delete in several steps", ErrTooLarge, len(op.picked), maxPicked)
 	}
-	groups, err := v.Aggregate(ctx, AggregateRequest{Table: op.Table, Tables: op.picks, Range: op.Range})
+	req := AggregateRequest{Table: op.Table, Tables: op.picks, Range: op.Range}
+	groups, err := v.Aggregate(ctx, req)
+	if errors.Is(err, ErrDamaged) { // DELETE is the way out of that
+		req.ignoreGaps = true
+		groups, err = v.Aggregate(ctx, req)
+	}
 	for _, g := range groups {
 		for _, w := range g.Windows {
 			rows += w.Rows

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"hash"
 	"math"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
 // Digest says what a replica holds. Two replicas of a group with the same
@@ -28,7 +30,16 @@ type Digest struct {
 // blocks, and which rows were overwritten, makes no difference. It is a
 // snapshot: rows, tables and Applied belong together. While the replica is
 // replaying its log it fails with ErrReplaying.
-func (v *Vnode) Digest(ctx context.Context) (sum Digest, err error) {
+func (v *Vnode) Digest(ctx context.Context) (Digest, error) {
+	for {
+		sum, err := v.digest(ctx)
+		if _, repaired := errors.AsType[*store.DamageError](err); !repaired {
+			return sum, err
+		}
+	}
+}
+
+func (v *Vnode) digest(ctx context.Context) (sum Digest, err error) {
 	err = v.Export(ctx, func(ctx context.Context, e *Export) error {
 		d := digester{hash: sha256.New()}
 		slices.SortFunc(e.Tables, func(a, b *Table) int { return cmp.Compare(a.Name, b.Name) })

@@ -31,7 +31,9 @@ type Export struct {
 }
 
 // Export calls read with an export, which is valid until it returns. Its ctx ends when the
-// replica has to close: whoever waits there minds it.
+// replica has to close: whoever waits there minds it. No other replica has the rows of that
+// very moment, so one that meets damage fails: with a *store.DamageError if that is repaired
+// by now, and the next one gets further.
 func (v *Vnode) Export(ctx context.Context, read func(context.Context, *Export) error) error {
 	on, err := v.enter()
 	if err != nil {
@@ -43,6 +45,9 @@ func (v *Vnode) Export(ctx context.Context, read func(context.Context, *Export) 
 	}
 	ctx, done := on.during(ctx)
 	defer done()
+	if err := on.despiteDamage(ctx, on.complete); err != nil {
+		return err
+	}
 	view := on.view()
 	defer view.Close()
 	at, err := readPosition(view.Records)
@@ -60,7 +65,8 @@ func (v *Vnode) Export(ctx context.Context, read func(context.Context, *Export) 
 		r:       newReader(view), local: v.cfg.Cluster, group: v.cfg.Group, day: int64(24 * time.Hour / v.cfg.Precision.Unit()), span: v.cfg.kept(at, Range{}),
 	}
 	defer e.close()
-	return read(ctx, e)
+	_, err = on.repaired(ctx, read(ctx, e))
+	return err
 }
 
 func (e *Export) close() { e.r.close() }

@@ -73,6 +73,8 @@ type AggregateRequest struct {
 	// GroupRows, if set, says so of each row instead, in keys. Like Filter it sees
 	// the columns of Columns, and every block has to be read.
 	GroupRows func(t *Table, rows *sql.Rows, keys []string)
+
+	ignoreGaps bool // rows that the disk has lost for good are left out
 }
 
 // Group is the windows of one group that have rows, in order of time.

@@ -26,25 +26,34 @@ func (v *Vnode) Scan(ctx context.Context, req ScanRequest, yield Yield) error {
 	}
 	ctx, done := on.during(ctx)
 	defer done()
+	s := &scan{ctx: ctx, req: &req, yield: yield}
+	return on.despiteDamage(ctx, func() error { return s.run(on) })
+}
+
+// run opens a view and gives its rows. After a repair it goes on behind those that it has given.
+func (s *scan) run(on *state) error {
+	req := s.req
 	in, err := on.read(req.Table, req.Shape, req.Tables, req.Columns, req.Range)
 	if err != nil {
 		return err
 	}
 	defer in.view.Close()
 	slices.SortFunc(in.tables, func(a, b *Table) int { return cmp.Compare(a.Name, b.Name) })
-	s := &scan{ctx: ctx, req: &req, r: in.reader(), span: in.span, yield: yield}
+	s.r, req.Shape = in.reader(), in.schema.Shape()
 	defer s.r.close()
 	s.out = sql.NewRows(s.r.wanted, 0)
 	s.batch = batchRows(s.r.wanted)
 	for _, t := range in.tables {
-		s.table, s.left = t, req.Limit
-		if req.Descending {
+		switch {
+		case s.table == nil || t.Name > s.table.Name:
+			s.left, s.rest = req.Limit, in.span
+		case t.Name < s.table.Name:
+			continue
+		}
+		if s.table, s.span = t, s.rest; req.Descending {
 			err = s.backward(t)
-		} else {
-			err = s.forward(t, s.span, s.add)
-			if err == nil {
-				err = s.flush()
-			}
+		} else if err = s.forward(t, s.span, s.add); err == nil {
+			err = s.flush()
 		}
 		if err != nil && !errors.Is(err, errEnough) {
 			return err
@@ -64,6 +73,7 @@ type scan struct {
 
 	table *Table
 	left  int         // of req.Limit
+	rest  Range       // of span, behind the rows that were handed over
 	out   *sql.Rows   // what is collected for yield
 	spare []*sql.Rows // memory of windows
 	keep  []bool
@@ -158,6 +168,11 @@ func keepOf(keep []bool, n int) []bool {
 func (s *scan) hand(rows *sql.Rows) error {
 	if rows.Len() == 0 {
 		return nil
+	}
+	if last := rows.Timestamps[rows.Len()-1]; s.req.Descending {
+		s.rest.To = last
+	} else {
+		s.rest.From = last + 1
 	}
 	if s.req.Limit > 0 {
 		if rows.Len() > s.left {

@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -91,40 +90,55 @@ func TestOpenDamaged(t *testing.T) {
 	}
 }
 
-// TestScrub: a byte that changes anywhere in a block is found.
+// TestScrub: it reads every byte once, goes on behind a finding, and has manifest and records written
+// again. (FuzzFile of the store changes each byte of a file.)
 func TestScrub(t *testing.T) {
-	cfg, path := filled(t)
-	v := openTest(t, cfg, nil)
-	content, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	size := int64(len(content))
-	read := int64(0)
-	err = v.Scrub(t.Context(), func(_ context.Context, bytes int) error { read += int64(bytes); return nil })
-	if got := v.Damage(); got != "" {
-		t.Errorf("a whole store: %s", got)
-	}
-	if err != nil || read < size*9/10 {
-		t.Fatalf("a whole store: %d of %d bytes read, %v", read, size, err)
-	}
-	end := read
-	for at := int64(8); at < end; at += end / 50 {
-		flip := func() {
-			change(t, path, func(b []byte) []byte { b[at] ^= 1; return b })
+	withTwins(t, func(p *twins) {
+		v := p.b
+		mergeAll(p, v)
+		find := func(pattern string) []string {
+			paths, err := filepath.Glob(filepath.Join(v.current.Load().dir, pattern))
+			must(p, err)
+			return paths
 		}
-		flip()
-		if err := v.Scrub(t.Context(), noRest); !errors.Is(err, ErrDamaged) {
-			t.Errorf("byte %d of %d changed: got %v, want ErrDamaged", at, end, err)
+		var size, read int
+		for _, path := range find("*") {
+			change(p, path, func(b []byte) []byte { size += len(b); return b })
 		}
-		flip()
-	}
-	if err := v.Close(); err != nil {
-		t.Fatal(err)
-	}
-	if got := openTest(t, cfg, nil).Damage(); !strings.Contains(got, path) {
-		t.Errorf("after a restart the damage is %q, want one that names %s", got, path)
-	}
+		err := v.Scrub(p.Context(), func(_ context.Context, bytes int) error { read += bytes; return nil })
+		if err != nil || read != size || v.Damage().What != "" {
+			p.Fatalf("a sound store: %d of %d bytes read, %v, %+v", read, size, err, v.Damage())
+		}
+		for _, pattern := range []string{"*.rows", "*.records", "*.manifest"} {
+			for _, path := range find(pattern) {
+				change(p, path, flipAt(-10))
+			}
+			must(p, v.Scrub(p.Context(), noRest))
+			wantSound(p, v, p.a)
+		}
+		if must(p, v.Close()); v.cfg.Disk.Repaired() != 4 || len(find("*.damaged")) > 0 {
+			p.Errorf("%d files were repaired, want 4; left: %v", v.cfg.Disk.Repaired(), find("*"))
+		}
+		wantSame(p, openTest(p, v.cfg, nil), p.a)
+	})
+}
+
+// TestScrubHoldsNoRoom: it lets go of a file that is swept meanwhile.
+func TestScrubHoldsNoRoom(t *testing.T) {
+	withTwins(t, func(p *twins) {
+		write(p, p.a, DropStable{Name: "st"})
+		read := 0
+		must(p, p.a.Scrub(p.Context(), func(_ context.Context, bytes int) error {
+			if mergeAll(p, p.a); len(rowFiles(p, p.a)) > 0 {
+				p.Error("the file stays")
+			}
+			read += bytes
+			return nil
+		}))
+		if read > 100_000 {
+			p.Errorf("it has read on: %d bytes", read)
+		}
+	})
 }
 
 // TestScrubEnds: what ends a scrub is no damage.
@@ -163,8 +177,8 @@ func TestScrubBesideMerges(t *testing.T) {
 				return
 			default:
 			}
-			if err := v.Scrub(t.Context(), noRest); err != nil {
-				t.Errorf("scrub %d: %v", scrubs, err)
+			if err := v.Scrub(t.Context(), noRest); err != nil || v.Damage().What != "" || v.cfg.Disk.Repaired() > 0 {
+				t.Errorf("scrub %d: %v, %+v", scrubs, err, v.Damage())
 				return
 			}
 		}

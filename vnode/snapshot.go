@@ -41,6 +41,9 @@ func (v *Vnode) Snapshot() (consensus.Snapshot, error) {
 	if !s.settled() { // it may have holes, and what comes later in the log
 		return nil, ErrReplaying
 	}
+	if err := s.complete(); err != nil {
+		return nil, err
+	}
 	n := &snapshot{state: s, index: s.position().index, size: s.store.Size(), dump: s.dump(), sum: summary{hash: sha256.New()}}
 	s.use.Lock()
 	defer s.use.Unlock()

@@ -42,7 +42,7 @@ type state struct {
 	replayed atomic.Uint64 // last index that Apply has met since
 	takeover takeover
 
-	damage atomic.Pointer[string] // what is wrong with the store; written by Scrub; nil: nothing is known
+	repairs repairs
 
 	life   context.Context // ends with the state; its cause is why
 	finish context.CancelCauseFunc
@@ -59,11 +59,12 @@ type state struct {
 // log has the entries behind checkpointed.
 func (v *Vnode) openState(dir string, start, checkpointed id.Index) (*state, error) {
 	s := &state{cfg: v.cfg, log: v.log, dir: dir, start: start, dedup: newDedupWindow(), idle: make(chan struct{})}
+	s.repairs.turn = make(chan struct{}, 1)
 	s.use.snapshots = make(map[*snapshot]struct{})
 	if err := s.openStore(store.Config{Dir: dir, Disk: s.cfg.Disk, Catalog: s.cfg.storeCatalog, Log: s.log}, checkpointed); err != nil {
 		return nil, err
 	}
-	if err := errors.Join(s.load(s.store.Records()), s.loadDamage()); err != nil {
+	if err := s.load(s.store.Records()); err != nil {
 		s.close()
 		return nil, fmt.Errorf("open state in %s: %w", dir, err)
 	}

@@ -50,6 +50,8 @@ type Config struct {
 	RoomForRows func() error
 	// Disk is shared by the replicas of a host. Nil: one without an end.
 	Disk *store.Disk
+	// Peers is the other replicas, from which rows are fetched that the disk has lost. Nil: none.
+	Peers func() []Peer
 	// Level says what all replicas can read, and every program that starts on this directory.
 	// It only rises. Nil: level.Newest.
 	Level func() level.Level
@@ -130,6 +132,9 @@ func Open(cfg Config, checkpointed id.Index, rep Replicator, now func() time.Tim
 	if cfg.Disk == nil {
 		cfg.Disk = store.NewDisk(nil)
 	}
+	if cfg.Peers == nil {
+		cfg.Peers = func() []Peer { return nil }
+	}
 	if cfg.Level == nil {
 		cfg.Level = func() level.Level { return level.Newest }
 	}
@@ -189,7 +194,7 @@ func (v *Vnode) Run(ctx context.Context) error {
 	return context.Cause(ctx)
 }
 
-// runStore flushes and compacts the current state, and the one after it when it is replaced.
+// runStore flushes, compacts and repairs the current state, and the one after it when it is replaced.
 func (v *Vnode) runStore(ctx context.Context) {
 	for ctx.Err() == nil {
 		s, err := v.enter()
@@ -199,6 +204,7 @@ func (v *Vnode) runStore(ctx context.Context) {
 		during, done := s.during(ctx)
 		var beside sync.WaitGroup
 		beside.Go(func() { s.takeOver(during) })
+		beside.Go(func() { s.runRepairs(during) })
 		s.store.Run(during)
 		beside.Wait()
 		done()

@@ -160,7 +160,7 @@ func dnodeRow(d mnode.Dnode, k known) DnodeRow {
 		row.Status = DnodeReady
 	}
 	if k.there {
-		row.Findings = k.report.Findings
+		row.Findings, row.Scrub = k.report.Findings, k.report.Scrub
 	}
 	return row
 }

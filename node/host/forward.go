@@ -195,6 +195,15 @@ func (h *Host) Forward(ctx context.Context, g id.Group, method string, body []by
 	}
 }
 
+// Ask runs method once on a certain host, whether it leads g or not.
+func (h *Host) Ask(ctx context.Context, target id.UUID, g id.Group, method string, body []byte) ([]byte, error) {
+	reply, err := h.net.Call(ctx, target, callPrefix+method, append(binary.LittleEndian.AppendUint32(nil, uint32(g)), body...))
+	if err != nil {
+		return nil, err
+	}
+	return outcome.Decode(g, reply)
+}
+
 // try runs one call. Calls to this host take the short way.
 func (h *Host) try(ctx context.Context, target id.UUID, g id.Group, method string, body []byte) ([]byte, error) {
 	if target == h.Self() {

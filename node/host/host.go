@@ -50,6 +50,8 @@ type Config struct {
 	Disk func() balance.Disk
 	// Room is what follows from that; nil: nothing. It must not wait.
 	Room func() mnode.Room
+	// Scrub is how far this host has checked its files; nil: not at all. It must not wait.
+	Scrub func() mnode.Scrub
 	// Balance is what this host's configuration says of balancing.
 	Balance mnode.BalanceConfig
 	// Told is which alarms this host has told people of as the mnode master; nil: nobody

@@ -50,7 +50,8 @@ type DnodeRow struct {
 	Arbitrated     bool            // its connection to the arbitrator stands: both have proved who they are
 	Ahead          time.Duration   // of its clock before this host's, as far as a report tells; zero for this host
 	Findings       []alarm.Finding // what it finds wrong with itself
-	Seen           time.Duration   // age of what is shown; negative: never heard of
+	Scrub          mnode.Scrub
+	Seen           time.Duration // age of what is shown; negative: never heard of
 }
 
 // DnodeStatus says whether a machine does its part.

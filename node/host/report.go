@@ -149,6 +149,9 @@ func (h *Host) Report() mnode.Report {
 	if h.cfg.Room != nil {
 		r.Room = h.cfg.Room()
 	}
+	if h.cfg.Scrub != nil {
+		r.Scrub = h.cfg.Scrub()
+	}
 	if h.cfg.Findings != nil {
 		r.Findings = h.cfg.Findings()
 	}

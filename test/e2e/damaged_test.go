@@ -1,87 +1,145 @@
 package e2e
 
 import (
-	"context"
 	"fmt"
+	"net/http"
 	"os"
 	"path/filepath"
-	"slices"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/client"
 )
 
-// TestDiskChangesWhatWasStored: a byte of a stopped host's rows changes. It is found
-// while the host runs, and said with what to do. Then half of the file is gone: that
-// replica is stopped, the host and its other replicas run, and the other host serves.
-// The database gets another replica there.
+const cubes = 4000
+
+// writeCubes makes a database of one vgroup, and returns its number.
+func writeCubes(t *testing.T, c *client.Client, database string, replicas int) string {
+	query(t, c, fmt.Sprintf("CREATE DATABASE %s REPLICA %d VGROUPS 1", database, replicas))
+	query(t, c, "CREATE TABLE "+database+".t (ts TIMESTAMP, n BIGINT)")
+	var rows []string
+	for i := range cubes {
+		if rows = append(rows, fmt.Sprintf("(%d, %d)", 1_700_000_000_000+i*i, i*i*i)); len(rows) == cubes/4 {
+			query(t, c, "INSERT INTO "+database+".t VALUES "+strings.Join(rows, " "))
+			rows = nil
+		}
+	}
+	return column(t, query(t, c, "SHOW "+database+".VGROUPS"), "vgId")[0]
+}
+
+func wantCubes(t *testing.T, c *client.Client, database string) {
+	t.Helper()
+	got := column(t, query(t, c, "SELECT n FROM "+database+".t"), "n")
+	for i := range cubes {
+		if len(got) != cubes || got[i] != fmt.Sprint(i*i*i) {
+			t.Fatalf("got %d rows, want %d; or row %d is wrong", len(got), cubes, i)
+		}
+	}
+}
+
+// flipByte changes the first file of a kind that a host has of a vgroup.
+func flipByte(t *testing.T, p *process, vgroup, kind string) {
+	t.Helper()
+	files, err := filepath.Glob(filepath.Join(p.Dir, "data", "vnode", "vnode"+vgroup, "*", kind))
+	if err != nil || len(files) == 0 {
+		t.Fatalf("no file %s: %v", kind, err)
+	}
+	f, err := os.OpenFile(files[0], os.O_RDWR, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	var b [1]byte
+	if _, err = f.ReadAt(b[:], 20); err == nil {
+		_, err = f.WriteAt([]byte{^b[0]}, 20)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func awaitRepaired(t *testing.T, p *process, c *client.Client, files int) {
+	t.Helper()
+	await(t, fmt.Sprint(files, " files are repaired, and the alarm is over"), func() bool {
+		_, metrics, _ := ask(p, http.MethodGet, "/metrics", "", "", "")
+		return strings.Contains(metrics, fmt.Sprintf("tnode_repaired_files_total %d\n", files)) && !strings.Contains(raised(t, c), "DISK_DAMAGED")
+	})
+}
+
+// TestDiskChangesWhatWasStored: bytes change on the master, where a statement and a backup meet them,
+// and on the other host, where the scrub does. Nobody sees an error or has anything to do. Only a replica
+// that can't read its records at the start is stopped, and the database gets another one there.
 func TestDiskChangesWhatWasStored(t *testing.T) {
 	t.Parallel()
 	_, a, b, c := pair(t)
-	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 1")
-	query(t, c, "CREATE DATABASE other REPLICA 2 VGROUPS 1")
-	query(t, c, "CREATE TABLE d.t (ts TIMESTAMP, n BIGINT)")
-	const batches, each = 4, 1000
-	for batch := range batches {
-		rows := make([]string, each)
-		for i := range rows {
-			rows[i] = fmt.Sprintf("(%d, %d)", 1_700_000_000_000+10_000_000*batch+i*i, i*i*i)
-		}
-		query(t, c, "INSERT INTO d.t VALUES "+strings.Join(rows, " "))
+	vgroup := writeCubes(t, c, "d", 2)
+	b.Configure("scrubInterval 200ms")
+	for _, p := range []*process{a, b} { // a stop flushes, and leaves a the master
+		whole(t, c)
+		p.End(syscall.SIGTERM)
+		p.Start()
+		serving(t, p)
 	}
 	whole(t, c)
-	replica := "vgroup " + column(t, query(t, c, "SHOW d.VGROUPS"), "vgId")[0] + " on dnode 2"
-
-	masters := func() (list []string) {
-		rows, err := c.Query(context.Background(), "SHOW VGROUPS")
-		for i := 0; err == nil && i < len(rows.Data); i++ {
-			list = append(list, members(rows, i, "master")...)
-		}
-		return list
-	}
-	damage := func(how func(content []byte) []byte) {
-		t.Helper()
-		b.End(syscall.SIGTERM)
-		files, err := filepath.Glob(filepath.Join(b.Dir, "data", "vnode", "vnode"+strings.Fields(replica)[1], "*", "*.sst"))
-		if err != nil || len(files) == 0 {
-			t.Fatalf("no table file: %v", err)
-		}
-		content, err := os.ReadFile(files[0])
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(files[0], how(content), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		b.Start()
-	}
 	onA := dial(t, a)
-	b.Configure("scrubInterval 200ms")
-	damage(func(content []byte) []byte { content[100] ^= 1; return content })
-	await(t, "the damage is found", func() bool { return strings.Contains(raised(t, onA), "DISK_DAMAGED "+replica) })
-	whole(t, c) // it goes on: it could be the last one
-	a.End(syscall.SIGTERM)
-	await(t, "it leads where nobody else can", func() bool { return slices.Contains(masters(), "2") })
-	a.Start()
-	await(t, "it lets the other host lead", func() bool { return slices.Equal(masters(), []string{"1", "1"}) })
+	flipByte(t, a, vgroup, "*.rows")
+	wantCubes(t, onA, "d")
+	awaitRepaired(t, a, onA, 1)
+	flipByte(t, a, vgroup, "*.rows")
+	must(t, "backup", "-h", a.HTTP, filepath.Join(t.TempDir(), "backup"))
+	awaitRepaired(t, a, onA, 2)
 
-	damage(func(content []byte) []byte { return content[:len(content)/2] })
+	flipByte(t, b, vgroup, "*.rows")
+	await(t, "the status tells of scrub and repair", func() bool {
+		_, out := tool(t, "status", "-h", a.HTTP)
+		return strings.Contains(out, " ago, damaged files repaired: 1")
+	})
+	sameDigests(t, c, a, b, cubes)
+
+	b.End(syscall.SIGTERM)
+	flipByte(t, b, vgroup, "store.manifest")
+	b.Start()
 	await(t, "the replica is stopped", func() bool {
 		got := raised(t, onA)
-		return strings.Contains(got, "FAULTY "+replica) && strings.Count(got, "FAULTY") == 1 && !strings.Contains(got, "HOST_OFFLINE")
+		return strings.Contains(got, "FAULTY vgroup "+vgroup+" on dnode 2") && strings.Count(got, "FAULTY") == 1 && !strings.Contains(got, "HOST_OFFLINE")
 	})
-	if n := column(t, query(t, onA, "SELECT COUNT(*) FROM d.t"), "count(*)")[0]; n != fmt.Sprint(batches*each) {
-		t.Errorf("got %s rows, want %d", n, batches*each)
-	}
+	wantCubes(t, onA, "d")
 	query(t, onA, "INSERT INTO d.t VALUES (1700000000002, 1)")
-
 	query(t, onA, "ALTER DATABASE d REPLICA 1")
 	quiet(t, onA)
 	query(t, onA, "ALTER DATABASE d REPLICA 2")
 	quiet(t, onA)
 	whole(t, c)
-	sameDigests(t, c, a, b, batches*each+1)
-	if got := raised(t, onA); got != "DEFAULT_PASSWORD user root" {
-		t.Errorf("alarms that stay: %s", got)
+	sameDigests(t, c, a, b, cubes+1)
+	await(t, "no alarm stays", func() bool { return raised(t, onA) == "DEFAULT_PASSWORD user root" })
+}
+
+// TestDamageWithoutAnotherCopy: the error names table and time, the rest is served, and the advice works.
+func TestDamageWithoutAnotherCopy(t *testing.T) {
+	t.Parallel()
+	h, c := single(t)
+	vgroup, backup := writeCubes(t, c, "d", 1), filepath.Join(t.TempDir(), "backup")
+	must(t, "backup", "-h", h.HTTP, backup)
+	h.End(syscall.SIGTERM)
+	flipByte(t, h, vgroup, "*.rows")
+	h.Start()
+	serving(t, h)
+	const lost = "rows of table t from 2023-11-14T22:13:20Z to 2023-11-14T22:29:58.001Z can't be read"
+	if _, err := c.Query(t.Context(), "SELECT * FROM d.t"); err == nil || !strings.Contains(err.Error(), lost) {
+		t.Fatalf("got %v, want %q", err, lost)
 	}
+	if rows := query(t, c, "SELECT * FROM d.t WHERE ts > '2023-11-14T22:29:58.001Z'"); len(rows.Data) != cubes*3/4 {
+		t.Errorf("got %d other rows, want %d", len(rows.Data), cubes*3/4)
+	}
+	var advice string
+	await(t, "the alarm says what to type", func() bool {
+		advice = regexp.MustCompile(`DELETE FROM .*Z'`).FindString(strings.Join(column(t, query(t, c, "SHOW ALARMS"), "next_step"), "\n"))
+		return advice != ""
+	})
+	query(t, c, advice)
+	awaitRepaired(t, h, c, 1)
+	must(t, "restore", "-h", h.HTTP, "--database", "d", "--table", "t", "--merge", backup)
+	wantCubes(t, c, "d")
 }

@@ -46,7 +46,8 @@ type Block struct {
 	in      *fileCursor
 	offset  int64
 	sum     uint32
-	lasting bool // Data is that of a head: it never changes
+	gap     *DamageError // it is no block, and stands for this inside a Reader
+	lasting bool         // Data is that of a head: it never changes
 }
 
 // maxBlockBytes bounds what is allocated on the word of an index.

@@ -2,8 +2,6 @@ package store
 
 import (
 	"encoding/binary"
-	"math"
-	"os"
 	"slices"
 	"sort"
 )
@@ -12,9 +10,10 @@ import (
 type fileCursor struct {
 	*file
 	reader *Reader
-	fd     *os.File // nil until it is needed
-	ahead  []byte   // what was read at once, not checked
-	at     int64    // its offset
+	lost   *loss  // what it passes over; nil: nothing
+	fd     input  // nil until it is needed
+	ahead  []byte // what was read at once, not checked
+	at     int64  // its offset
 
 	list   []page
 	page   int     // at hand
@@ -35,9 +34,7 @@ func (c *fileCursor) readAt(dst []byte, offset int64) (err error) {
 	}
 	end := offset + int64(len(dst))
 	if c.reader.sequential && len(dst) < readAhead/16 && (offset < c.at || end > c.at+int64(len(c.ahead))) {
-		c.ahead, c.at = slices.Grow(c.ahead[:0], readAhead)[:readAhead], offset
-		n, _ := c.fd.ReadAt(c.ahead, offset) // what is missing of dst is asked for below
-		c.ahead = c.ahead[:n]
+		c.fetch(offset, readAhead)
 	}
 	if offset >= c.at && end <= c.at+int64(len(c.ahead)) {
 		copy(dst, c.ahead[offset-c.at:])
@@ -45,6 +42,13 @@ func (c *fileCursor) readAt(dst []byte, offset int64) (err error) {
 	}
 	_, err = c.fd.ReadAt(dst, offset)
 	return err
+}
+
+// fetch reads ahead. What it fails to get is asked for by readAt.
+func (c *fileCursor) fetch(offset int64, size int) {
+	c.ahead, c.at = slices.Grow(c.ahead[:0], size)[:size], offset
+	n, _ := c.fd.ReadAt(c.ahead, offset)
+	c.ahead = c.ahead[:n]
 }
 
 // read reads a part into memory, if that is enough, and checks it.
@@ -61,7 +65,7 @@ func (c *fileCursor) read(p part, memory []byte) ([]byte, error) {
 
 // readList reads the list of pages from the disk.
 func (c *fileCursor) readList() ([]page, error) {
-	p := part{high: math.MaxUint64, first: c.first, last: c.last, offset: c.size - trailerBytes, size: trailerBytes}
+	p := c.trailer()
 	var trailer [trailerBytes]byte
 	if err := c.readAt(trailer[:], p.offset); err != nil {
 		return nil, c.failed(p, err)
@@ -80,6 +84,10 @@ func (c *fileCursor) readList() ([]page, error) {
 
 // seek stands before the first page that has a series, or a later one.
 func (c *fileCursor) seek(of Series) error {
+	if c.lost != nil && c.lost.all {
+		c.page = 0 // of none
+		return nil
+	}
 	if c.pages.Load() == nil {
 		list, err := c.readList()
 		if err != nil {
@@ -98,10 +106,17 @@ func (c *fileCursor) load() (err error) {
 		return nil
 	}
 	p, r := c.list[c.page], c.reader
+	if c.lost.has(p.offset) {
+		c.blocks = nil
+		return nil
+	}
 	if r.page, err = c.read(p, r.page); err != nil {
 		return err
 	}
 	c.blocks, err = parsePage(c.blocks, r.page, p.offset)
+	if c.lost != nil {
+		c.blocks = slices.DeleteFunc(c.blocks, func(b Block) bool { return c.lost.has(b.offset) })
+	}
 	for i := range c.blocks {
 		c.blocks[i].in = c
 	}
@@ -150,18 +165,20 @@ func (c *fileCursor) latest(of Series, span Span) (*Block, error) {
 
 // after is the first series of the file behind one; zero if there is none.
 func (c *fileCursor) after(of Series) (Series, error) {
-	if err := c.seek(of + 1); err != nil || c.page == len(c.list) {
+	if err := c.seek(of + 1); err != nil {
 		return 0, err
 	}
-	if err := c.load(); err != nil {
-		return 0, err
-	}
-	for i := range c.blocks {
-		if c.blocks[i].Series > of {
-			return c.blocks[i].Series, nil
+	for ; c.page < len(c.list); c.page++ {
+		if err := c.load(); err != nil {
+			return 0, err
+		}
+		for i := range c.blocks {
+			if c.blocks[i].Series > of {
+				return c.blocks[i].Series, nil
+			}
 		}
 	}
-	return 0, ErrCorrupt
+	return 0, nil
 }
 
 // each calls do for the blocks of the file from the n-th on, without their data.

@@ -25,6 +25,7 @@ type Disk struct {
 	records   atomic.Int64 // bytes
 	written   atomic.Int64 // to files, ever
 	lingering atomic.Int64 // files that only views still need
+	repaired  atomic.Int64 // files
 	// clock is the weight of all that was ever applied. Stores flush by it, and not each by its
 	// own: that bounds the memory of a host, its replay, and the log that an idle group holds.
 	clock atomic.Int64
@@ -64,6 +65,9 @@ func (d *Disk) Needed() uint64 {
 
 // Written is how many bytes flushes and merges have written.
 func (d *Disk) Written() uint64 { return uint64(d.written.Load()) }
+
+// Repaired is how many damaged files were written again.
+func (d *Disk) Repaired() uint64 { return uint64(d.repaired.Load()) }
 
 // SetTight says whether room is short. While it is, stores flush every second, so that the log
 // can go; they sweep even little garbage, and do not rest.

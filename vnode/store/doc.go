@@ -15,7 +15,7 @@
 //   - The manifest names exactly the state as of one index of the log. What it names is
 //     synced before, and what it named is removed after.
 //   - Merges and sweeps judge by the records that the manifest names, never by newer ones.
-//   - No byte of a file is used before its checksum was compared.
+//   - No byte of a file is used before its checksum was compared. What fails is repaired: damage.go.
 //   - Where blocks lie changes nothing that a reader sees. Replicas flush and merge when
 //     they like.
 package store

@@ -31,7 +31,7 @@ type Dump struct {
 
 // Dump begins to read a view. Closing the dump closes the view.
 func (v *View) Dump() *Dump {
-	r := newReader(nil, slices.SortedFunc(slices.Values(v.files), byAge))
+	r := newReader(nil, slices.SortedFunc(slices.Values(v.files), byAge)).around(v.losses)
 	r.sequential = true
 	return &Dump{view: v, reader: r}
 }
@@ -59,6 +59,9 @@ func (d *Dump) Bytes() uint64 {
 // Walk calls do for the pairs behind a key, all if it is empty, until do fails. They are valid
 // until it returns. Every block is checked.
 func (d *Dump) Walk(ctx context.Context, after []byte, do func(key, value []byte) error) error {
+	if err := d.view.Complete(); err != nil {
+		return err
+	}
 	var run, n int
 	switch {
 	case len(after) == 0:

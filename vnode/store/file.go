@@ -2,14 +2,11 @@ package store
 
 import (
 	"encoding/binary"
-	"errors"
 	"fmt"
-	"io"
-	"io/fs"
 	"path/filepath"
 	"sync/atomic"
-	"syscall"
 
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
@@ -34,16 +31,16 @@ type fileInfo struct {
 	size        int64
 	window      Span     // in which its blocks end; zero: in several
 	first, last int64    // timestamps
-	swept       id.Index // it holds nothing that was erased up to here
+	swept       id.Index // it holds nothing that was erased up to here, nor of later entries; zero: not known
 }
 
 // file is one that a store has or had.
 type file struct {
 	fileInfo
-	path    string
-	users   atomic.Int32           // the manifest, and views; the last one has it removed
-	pages   atomic.Pointer[[]page] // nil until somebody has read them
-	damaged atomic.Bool            // it is not merged
+	path  string
+	users atomic.Int32           // the manifest, and views; the last one has it removed
+	pages atomic.Pointer[[]page] // nil until somebody has read them
+	health
 }
 
 func newFile(dir string, info fileInfo) *file {
@@ -63,13 +60,14 @@ type part struct {
 	offset      int64
 	size        int
 	sum         uint32
+	stamp       hlc.Stamp // of the newest value; zero: not known
 }
 
 // page is the part with the entries of some blocks, which lie before it.
 type page = part
 
 func (b *Block) part() part {
-	return part{b.Series, b.Series, b.First, b.Last, b.offset, b.Size, b.sum}
+	return part{b.Series, b.Series, b.First, b.Last, b.offset, b.Size, b.sum, b.Stamp}
 }
 
 func (p *part) append(dst []byte) []byte {
@@ -109,31 +107,4 @@ func parsePage(blocks []Block, src []byte, offset int64) ([]Block, error) {
 		blocks[i].offset = offset
 	}
 	return blocks, nil
-}
-
-// DamageError says which part of a file is lost. It is an ErrDamaged.
-type DamageError struct {
-	file  *file
-	part  part
-	cause error
-}
-
-func (e *DamageError) Error() string {
-	return fmt.Sprintf("%s: %v: %d bytes at %d: %v", e.file.path, ErrDamaged, e.part.size, e.part.offset, e.cause)
-}
-
-func (e *DamageError) Unwrap() error { return ErrDamaged }
-
-var errChanged = errors.New("they have changed")
-
-// failed is the error of a part that could not be read. Some causes, such as too many open
-// files, prove no damage.
-func (f *file) failed(p part, cause error) error {
-	for _, proof := range []error{errChanged, io.EOF, fs.ErrNotExist, syscall.EIO} {
-		if errors.Is(cause, proof) {
-			f.damaged.Store(true)
-			return &DamageError{f, p, cause}
-		}
-	}
-	return cause
 }

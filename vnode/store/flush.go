@@ -19,6 +19,7 @@ type generation struct {
 	garbage id.Index // as in pending
 	head    head
 	records Records
+	losses  losses
 	weight  int64
 	number  uint64 // of the file of the records
 }
@@ -42,7 +43,7 @@ func (s *Store) flushIsDue() bool {
 		return true
 	case p.weight == 0:
 		return false
-	case age >= flushEvery, d.tight.Load(), d.clock.Load()-p.clock >= d.flushBytes():
+	case age >= flushEvery, p.urgent, d.tight.Load(), d.clock.Load()-p.clock >= d.flushBytes():
 		return true
 	case age >= litterEvery:
 		return p.garbage > s.saved.index || slices.ContainsFunc(s.files, func(f *file) bool { return f.last < p.oldest })
@@ -108,8 +109,8 @@ func (s *Store) freeze() *generation {
 	s.Lock()
 	defer s.Unlock()
 	if p := &s.pending; s.frozen == nil && p.weight > 0 && !p.open {
-		s.frozen = &generation{index: p.index, garbage: p.garbage, head: s.head, records: s.records.clone(), weight: p.weight}
-		s.head, p.weight = head{}, 0
+		s.frozen = &generation{index: p.index, garbage: p.garbage, head: s.head, records: s.records.clone(), losses: s.losses, weight: p.weight}
+		s.head, p.weight, p.urgent = head{}, 0, false
 	}
 	return s.frozen
 }

@@ -120,7 +120,7 @@ func (m *manifest) orphans(dir string) (paths []string, highest uint64, err erro
 	for _, name := range names {
 		suffix := filepath.Ext(name.Name())
 		n, bad := strconv.ParseUint(strings.TrimSuffix(name.Name(), suffix), 10, 64)
-		if bad == nil && (suffix == rowsSuffix || suffix == recordsSuffix) && !named[n] {
+		if bad == nil && (suffix == rowsSuffix || suffix == recordsSuffix || suffix == markSuffix) && !named[n] {
 			paths, highest = append(paths, filepath.Join(dir, name.Name())), max(highest, n)
 		}
 	}
@@ -147,7 +147,7 @@ func (s *Store) replace(gone []*file, w *writer, flushed *generation) error {
 	s.cfg.Disk.written.Add(sizeOf(w.done))
 	s.cfg.Disk.lingering.Add(int64(len(gone)))
 	s.Lock()
-	s.files = files
+	s.files, s.losses = files, s.losses.without(gone)
 	if flushed != nil {
 		saved := *flushed
 		saved.head = nil

@@ -35,8 +35,8 @@ const (
 	mergeSpare = 64 << 20
 )
 
-// Compact removes files that are too old, sweeps and merges, until nothing is worth it. Run calls
-// it. One store of a host works at a time.
+// Compact replaces damaged files, removes those that are too old, sweeps and merges, until nothing is
+// worth it. Run calls it. One store of a host works at a time.
 func (s *Store) Compact(ctx context.Context) error {
 	d := s.cfg.Disk
 	for more := true; more; {
@@ -45,9 +45,11 @@ func (s *Store) Compact(ctx context.Context) error {
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
-		var err error
-		more, err = s.compactOnce(newPacer(ctx, d.tight.Load))
-		err = errors.Join(err, s.removeDead(ctx)) // the next step may need the room
+		p := newPacer(ctx, d.tight.Load)
+		renewed, failed := s.renewOne(p)
+		compacted, err := s.compactOnce(p)
+		more = renewed || compacted
+		err = errors.Join(failed, err, s.removeDead(ctx)) // the next step may need the room
 		<-d.merging
 		if err != nil {
 			return err
@@ -85,14 +87,14 @@ func (s *Store) compactOnce(p *pacer) (did bool, err error) {
 		return false, nil
 	}
 	defer release()
-	return true, s.merge(files, catalog, saved.index, p)
+	return true, s.merge(files, catalog, saved, p)
 }
 
 // merge writes the rows that exist of some files of one window again, the oldest file first.
-func (s *Store) merge(files []*file, catalog Catalog, index id.Index, p *pacer) error {
-	w := s.newWriter(fileInfo{window: files[0].window, born: files[0].born, swept: index})
+func (s *Store) merge(files []*file, catalog Catalog, saved *generation, p *pacer) error {
+	w := s.newWriter(fileInfo{window: files[0].window, born: files[0].born, swept: saved.index})
 	w.limit = math.MaxInt64 // fewer files, or merges would never end
-	r := newReader(nil, slices.SortedFunc(slices.Values(files), byFirst))
+	r := newReader(nil, slices.SortedFunc(slices.Values(files), byFirst)).around(saved.losses)
 	defer r.Close()
 	r.sequential = true
 	of, err := r.after(0)

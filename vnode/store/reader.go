@@ -3,7 +3,6 @@ package store
 import (
 	"cmp"
 	"math/rand/v2"
-	"os"
 	"slices"
 )
 
@@ -15,13 +14,15 @@ type View struct {
 	heads []head
 	files []*file // in order of their first timestamp
 
-	legacy Legacy // nil: there is none
+	legacy     Legacy // nil: there is none
+	losses     losses
+	ignoreGaps bool
 }
 
 // View opens a view of some series, or of all if there is no list, in a span. The caller holds
 // the lock.
 func (s *Store) View(series []Series, span Span) *View {
-	v := &View{Records: s.records.clone(), store: s}
+	v := &View{Records: s.records.clone(), store: s, losses: s.losses}
 	if s.cfg.Legacy != nil {
 		v.legacy = s.cfg.Legacy()
 	}
@@ -72,6 +73,8 @@ type Reader struct {
 	files      []fileCursor
 	opened     []*fileCursor
 	sequential bool   // most blocks are wanted
+	uncached   bool   // files are read past the page cache
+	gaps       losses // at which it fails
 	page       []byte // memory
 	rows       []Row  // likewise
 
@@ -86,7 +89,10 @@ type Reader struct {
 
 // Reader makes a reader, which the caller closes.
 func (v *View) Reader() *Reader {
-	r := newReader(v.heads, v.files)
+	r := newReader(v.heads, v.files).around(v.losses)
+	if !v.ignoreGaps {
+		r.gaps = v.losses
+	}
 	r.legacy.Legacy = v.legacy
 	return r
 }
@@ -102,13 +108,13 @@ func newReader(heads []head, files []*file) *Reader {
 // maxOpen bounds the descriptors of one reader. Nobody else keeps a file open.
 const maxOpen = mergeMost
 
-func (r *Reader) open(c *fileCursor) (*os.File, error) {
+func (r *Reader) open(c *fileCursor) (input, error) {
 	if len(r.opened) == maxOpen {
 		i := rand.IntN(maxOpen) // files are asked in a circle: the oldest is the next one needed
 		r.opened[i].release()
 		r.opened = slices.Delete(r.opened, i, i+1)
 	}
-	fd, err := os.Open(c.path)
+	fd, err := openInput(c.path, r.uncached)
 	if err == nil {
 		r.opened = append(r.opened, c)
 	}
@@ -132,6 +138,7 @@ func (r *Reader) Begin(of Series, span Span) {
 			r.recent = x.appendBlocks(r.recent, span)
 		}
 	}
+	r.recent = r.gaps.appendGaps(r.recent, of, span)
 	for i := 1; i < len(r.recent); i++ {
 		if r.recent[i].First < r.recent[i-1].First {
 			slices.SortFunc(r.recent, func(a, b Block) int { return cmp.Compare(a.First, b.First) })
@@ -141,7 +148,7 @@ func (r *Reader) Begin(of Series, span Span) {
 }
 
 // Next is the next block, nil if there is none. It is valid until the next call; a copy of it
-// for as long as the reader.
+// for as long as the reader. At a gap it fails, and can go on behind it.
 func (r *Reader) Next() (next *Block, err error) {
 	if r.given < len(r.recent) {
 		next = &r.recent[r.given]
@@ -179,7 +186,9 @@ func (r *Reader) Next() (next *Block, err error) {
 	case next == r.legacy.ahead:
 		r.legacy.ahead = nil
 	default:
-		r.given++
+		if r.given++; next.gap != nil {
+			return nil, next.gap
+		}
 	}
 	return next, nil
 }
@@ -245,9 +254,7 @@ func (r *Reader) after(of Series) (next Series, err error) {
 	return next, nil
 }
 
-// Check reads every block of the view's files. After each, rest is called with its bytes.
-func (v *View) Check(rest func(bytes int) error) error { return check(v.files, rest) }
-
+// check reads every block of some files. After each, rest is called with its bytes.
 func check(files []*file, rest func(bytes int) error) error {
 	r := newReader(nil, files)
 	defer r.Close()

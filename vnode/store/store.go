@@ -54,6 +54,7 @@ type contents struct {
 	frozen  *generation // on its way to the disk; nil: none is
 	saved   *generation // what the manifest names
 	files   []*file     // likewise, in order of their first timestamp; replaced, never changed
+	losses  losses      // of these
 	failed  error       // of the last flush
 	tails   Reader      // memory
 }
@@ -67,6 +68,7 @@ type pending struct {
 	clock   int64    // of the disk, when it began
 	since   time.Time
 	records int64 // bytes that the disk knows of
+	urgent  bool  // a repair waits for the flush
 
 	// Since the last Commit:
 	open     bool // something was changed
@@ -95,6 +97,7 @@ func Open(cfg Config) (*Store, error) {
 	s.number.Store(highest)
 	s.files, s.pending = m.open(cfg.Dir), pending{index: m.index, oldest: math.MinInt64, records: s.records.bytes}
 	s.saved = &generation{index: m.index, records: s.records.clone(), number: m.records}
+	s.recallMarks()
 	cfg.Disk.records.Add(s.records.bytes)
 	return s, nil
 }
@@ -200,6 +203,9 @@ func (s *Store) release(files []*file) {
 		if f.users.Add(-1) == 0 {
 			s.cfg.Disk.lingering.Add(-1)
 			s.bury(f.path)
+			if f.damaged.Load() {
+				s.bury(numbered(s.cfg.Dir, f.number, markSuffix))
+			}
 		}
 	}
 }

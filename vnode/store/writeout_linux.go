@@ -6,6 +6,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+const (
+	// directFlag opens a file so that reads go to the disk.
+	directFlag = unix.O_DIRECT
+	// errBadStructure is what a file system says that finds itself damaged.
+	errBadStructure = unix.EUCLEAN
+)
+
 // writeOut sends n written bytes of a file to the disk and waits until it has
 // taken them. They are not durable by that: a sync comes later, and finds little
 // to do.

@@ -54,10 +54,36 @@ func (p *page) head(s *client.Status) {
 	if s.Service != "none" {
 		p.Field("may fail", mayFail(s.Machines))
 	}
+	p.scrubs(s.Machines)
 	for _, m := range s.Machines {
 		if !m.DrainedSince.IsZero() {
 			p.Field("drained", fmt.Sprintf("%s for %s: when the work is done, run tnode undrain %s",
 				m.Name, screen.Span(s.At.Sub(m.DrainedSince)), strings.TrimPrefix(m.Name, "dnode ")))
+		}
+	}
+}
+
+// scrubs says how far each host has checked its files, once there is something to say.
+func (p *page) scrubs(machines []client.Machine) {
+	label := "scrub"
+	for _, m := range machines {
+		var words []string
+		s := m.Scrub
+		if s.Off {
+			words = append(words, "off (scrubInterval)")
+		}
+		if s.Bytes > 0 {
+			words = append(words, fmt.Sprintf("%d%% read", 100*s.Done/s.Bytes))
+		}
+		if !s.Ended.IsZero() {
+			words = append(words, "last completed "+screen.Span(max(0, p.at.Sub(s.Ended)))+" ago")
+		}
+		if s.Repaired > 0 {
+			words = append(words, fmt.Sprintf("damaged files repaired: %d", s.Repaired))
+		}
+		if len(words) > 0 {
+			p.Field(label, m.Name+": "+strings.Join(words, ", "))
+			label = ""
 		}
 	}
 }

@@ -1,0 +1,229 @@
+package vnode
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
+)
+
+// Rows that the disk has lost are fetched from another replica (store/damage.go). It must have
+// applied all that the file held: then it has each lost value, or what has ended it. And this one
+// must have applied as much before it takes them: then they change nothing but the loss.
+
+// Peer calls Vnode.Patch of another replica of the group.
+type Peer func(ctx context.Context, request []byte) ([]byte, error)
+
+const (
+	// repairPatience is for how long a repair is tried again that gets no further, with a
+	// repairPause in between. A replica may be a moment behind, or find damage of its own.
+	repairPatience = 3 * time.Second
+	repairPause    = 50 * time.Millisecond
+	// repairRest is the time to the next try after that. Statements fail at once meanwhile.
+	repairRest = 2 * time.Second
+	// rereadEvery is how often the disk is asked again for what nobody else gives. It may take
+	// seconds over a bad sector, and does nothing else meanwhile.
+	rereadEvery = time.Minute
+	// patchWithin bounds one request.
+	patchWithin = 5 * time.Second
+	// gapsAtOnce is how many gaps a request names.
+	gapsAtOnce = 1024
+)
+
+var (
+	errNoPeer     = errors.New("there is no other replica")
+	errLostOnPeer = errors.New("the other replica has lost rows there, too")
+)
+
+// repairs is how the repair of a state stands.
+type repairs struct {
+	stuck atomic.Pointer[string] // why gaps stay; nil: nobody has given up
+	turn  chan struct{}          // holds a token while somebody repairs
+
+	// Owned by who has the turn:
+	advanced time.Time // gaps were last found, or fetched
+	gaveUp   time.Time
+	reread   time.Time
+}
+
+// runRepairs repairs what merges, copies and scrubs find, until ctx ends.
+func (s *state) runRepairs(ctx context.Context) {
+	for loop.Pause(ctx, time.Second) == nil {
+		s.repair(ctx)
+	}
+}
+
+// despiteDamage calls read, which opens a view, until it meets no damage that can be repaired.
+func (s *state) despiteDamage(ctx context.Context, read func() error) error {
+	for {
+		if again, err := s.repaired(ctx, read()); !again {
+			return err
+		}
+	}
+}
+
+// repaired reports whether an error was of damage, and another try may get further now.
+// If rows stay lost its error says which.
+func (s *state) repaired(ctx context.Context, err error) (bool, error) {
+	met, ok := errors.AsType[*store.DamageError](err)
+	if !ok {
+		return false, err
+	}
+	if s.repair(ctx); ctx.Err() != nil {
+		return false, context.Cause(ctx)
+	}
+	if s.store.Outdated(met) {
+		return true, err
+	}
+	return false, fmt.Errorf("%s can't be read: %w, and no other host gives them; see SHOW ALARMS", s.describe(met.Gap), ErrDamaged)
+}
+
+// repair closes gaps until there are none, it gets no further, or ctx ends.
+func (s *state) repair(ctx context.Context) {
+	r := &s.repairs
+	select {
+	case r.turn <- struct{}{}:
+		defer func() { <-r.turn }()
+	case <-ctx.Done():
+		return
+	}
+	for {
+		open, err := s.assess()
+		if len(open) > 0 && !r.advanced.After(r.gaveUp) && time.Since(r.gaveUp) < repairRest {
+			return
+		}
+		for _, d := range open {
+			err = cmp.Or(err, s.fetch(ctx, &d))
+		}
+		if err != nil && s.reread() {
+			continue
+		}
+		switch {
+		case err == nil:
+			r.stuck.Store(nil)
+			return
+		case ctx.Err() != nil:
+			return
+		case time.Since(r.advanced) >= repairPatience, errors.Is(err, errNoPeer):
+			why := err.Error()
+			if r.gaveUp = time.Now(); r.stuck.Swap(&why) == nil {
+				s.log.Error("rows that the disk has lost can't be fetched: see SHOW ALARMS", "err", err)
+			}
+			return
+		}
+		_ = loop.Pause(ctx, repairPause) // ctx is looked at above
+	}
+}
+
+// reread reports whether the disk has given back what it had lost of any file.
+func (s *state) reread() (back bool) {
+	if time.Since(s.repairs.reread) < rereadEvery {
+		return false
+	}
+	for _, d := range s.store.Damage() {
+		back = len(d.Gaps) > 0 && s.store.Reread(d) || back
+	}
+	s.repairs.reread = time.Now()
+	return back
+}
+
+// fetch fills the gaps of a file from one replica after the other.
+func (s *state) fetch(ctx context.Context, d *store.Damage) error {
+	err := errNoPeer
+	for _, peer := range s.cfg.Peers() {
+		if err = s.fetchFrom(ctx, peer, d); err == nil {
+			s.log.Warn("rows that the disk has lost were fetched from another host", "found", d.What)
+			break
+		}
+	}
+	return err
+}
+
+func (s *state) fetchFrom(ctx context.Context, peer Peer, d *store.Damage) error {
+	var lost []store.Gap
+	for todo := d.Gaps; len(todo) > 0; {
+		p, err := s.askPatch(ctx, peer, store.Request{Applied: min(d.Holds, s.lastEntry()), Gaps: todo[:min(len(todo), gapsAtOnce)]})
+		if err != nil {
+			return err
+		}
+		lost, todo = append(lost, p.Lost...), slices.Concat(p.Rest, todo[p.Answered:])
+		if smaller, err := s.store.Fill(d, p.Blocks, slices.Concat(lost, todo)); err != nil {
+			return err
+		} else if smaller {
+			s.repairs.advanced = time.Now()
+		}
+	}
+	if len(lost) > 0 {
+		return errLostOnPeer
+	}
+	return nil
+}
+
+// askPatch gets a patch, and waits until this replica may take it.
+func (s *state) askPatch(ctx context.Context, peer Peer, q store.Request) (*store.Patch, error) {
+	ctx, cancel := context.WithTimeout(ctx, patchWithin)
+	defer cancel()
+	answer, err := peer(ctx, q.Encode())
+	if err != nil {
+		return nil, err
+	}
+	p, err := q.ParsePatch(answer)
+	for err == nil && s.position().index < p.Applied {
+		if loop.Pause(ctx, time.Millisecond) != nil {
+			err = fmt.Errorf("this replica has yet to catch up to entry %d", p.Applied)
+		}
+	}
+	return p, err
+}
+
+// lastEntry is the last one that Apply has met. The index of a copy may be that of an election,
+// which other replicas never report as applied.
+func (s *state) lastEntry() id.Index {
+	at, _ := readPosition(s.records()) // state.load has read it, or Apply written
+	return at.index
+}
+
+// Patch gives another replica rows that its disk has lost. It waits for no repair of its own,
+// which may be waiting for that replica.
+func (v *Vnode) Patch(request []byte) ([]byte, error) {
+	q, err := store.ParseRequest(request)
+	if err != nil {
+		return nil, err
+	}
+	s, err := v.enter()
+	if err != nil {
+		return nil, err
+	}
+	defer s.leave()
+	if !s.settled() {
+		return nil, ErrReplaying
+	}
+	series := make([]store.Series, len(q.Gaps))
+	for i, g := range q.Gaps {
+		series[i] = g.Series
+	}
+	s.store.Lock()
+	view := s.store.View(slices.Compact(series), store.Always)
+	s.store.Unlock()
+	defer view.Close()
+	at, err := readPosition(view.Records)
+	if err != nil {
+		return nil, err
+	}
+	if at.index < q.Applied {
+		return nil, fmt.Errorf("its replica is behind: it has entry %d, and %d is needed", at.index, q.Applied)
+	}
+	p, err := view.Patch(q.Gaps)
+	if err != nil {
+		return nil, err
+	}
+	p.Applied = at.index
+	return p.Encode(), nil
+}

@@ -1,0 +1,323 @@
+package vnode
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+)
+
+func peerOf(v *Vnode) Peer {
+	return func(_ context.Context, request []byte) ([]byte, error) { return v.Patch(request) }
+}
+
+func flushNow(t testing.TB, v *Vnode) { must(t, v.current.Load().store.Flush(t.Context())) }
+
+func catchUp(t testing.TB, v *Vnode, l *testLog) {
+	_, err := v.Apply(l.entries[v.Applied():])
+	must(t, err)
+}
+
+func rowFiles(t testing.TB, v *Vnode) []string {
+	paths, err := filepath.Glob(filepath.Join(v.current.Load().dir, "*.rows"))
+	must(t, err)
+	return paths
+}
+
+// flipAt changes a bit at an offset; a negative one counts from the end.
+func flipAt(at int) func([]byte) []byte {
+	return func(b []byte) []byte { b[(at+len(b))%len(b)] ^= 1; return b }
+}
+
+func flipLastPage(b []byte) []byte {
+	return flipAt(-9 - int(binary.LittleEndian.Uint32(b[len(b)-8:])))(b)
+}
+
+func wantSame(t testing.TB, v, like *Vnode) {
+	t.Helper()
+	if got, want := mustDigest(t, v), mustDigest(t, like); got != want {
+		t.Fatalf("got %+v, want %+v", got, want)
+	}
+}
+
+// wantSound does the work that is due. Then the files are right, and have all rows.
+func wantSound(t testing.TB, v, like *Vnode) {
+	t.Helper()
+	mergeAll(t, v)
+	v.current.Load().repair(t.Context()) // what that has found
+	mergeAll(t, v)
+	if must(t, v.Scrub(t.Context(), noRest)); v.Damage().What != "" {
+		t.Fatalf("still damaged: %+v", v.Damage())
+	}
+	wantSame(t, v, like)
+}
+
+// twins is two replicas of the tables t0, t1, ... of st. a leads, and has them in one file of two
+// pages; b in two files, and other blocks.
+type twins struct {
+	*testing.T
+	a, b  *Vnode
+	log   *testLog
+	apart bool // a does not reach b
+}
+
+const twinTables, twinRows = 70, 40_000 // rows of t0, which has more than a patch takes; the others have 20
+
+func withTwins(t *testing.T, test func(*twins)) {
+	synctest.Test(t, func(t *testing.T) {
+		p, cfg := &twins{T: t}, testConfig(t.TempDir())
+		cfg.Peers = func() []Peer {
+			if p.apart {
+				return nil
+			}
+			return []Peer{peerOf(p.b)}
+		}
+		p.a, p.log = leader(t, cfg)
+		cfg.Dir, cfg.Peers = t.TempDir(), func() []Peer { return []Peer{peerOf(p.a)} }
+		p.b = openTest(t, cfg, nil)
+		write(t, p.a, CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}})
+		for half := range 2 {
+			p.insert(0, half*twinRows/2, twinRows/2)
+			for i := 1; i < twinTables; i++ {
+				p.insert(i, half*10, 10)
+			}
+			catchUp(t, p.b, p.log)
+			flushNow(t, p.b)
+		}
+		flushNow(t, p.a)
+		test(p)
+	})
+}
+
+func (p *twins) insert(table, from, n int) {
+	rows, using := noisyRows(n), &Using{Stable: "st", Tags: []sql.Value{{Type: sql.TypeInt}}}
+	for i := range rows.Timestamps {
+		rows.Timestamps[i] = testNow.UnixMilli() + int64(from+i)
+	}
+	write(p, p.a, Insert{Tables: []TableRows{{Table: fmt.Sprint("t", table), Using: using, Rows: rows}}})
+}
+
+// kill starts a again with what it has flushed, and replays the log.
+func (p *twins) kill() {
+	p.a.Abandon()
+	must(p, p.a.Close())
+	p.a = openTest(p, p.a.cfg, p.log)
+	p.log.v = p.a
+	catchUp(p, p.a, p.log)
+	lead(p, p.a)
+}
+
+func (p *twins) read(table string, span Range) error {
+	return p.a.Scan(p.Context(), ScanRequest{Table: table, Range: span}, func(*Table, *sql.Rows) error { return nil })
+}
+
+var spoilers = map[string]func([]byte) []byte{
+	"block":   flipAt(150_000),
+	"page":    flipLastPage,
+	"list":    flipAt(-10),
+	"sectors": func(b []byte) []byte { clear(b[len(b)-40_000 : len(b)-500]); return b },
+	"half":    func(b []byte) []byte { return b[:len(b)/2] },
+	"file":    nil,
+}
+
+func (p *twins) spoil(what string) {
+	if path := rowFiles(p, p.a)[0]; spoilers[what] == nil {
+		must(p, os.Remove(path))
+	} else {
+		change(p, path, spoilers[what])
+	}
+}
+
+// TestWhateverIsLostIsFetched, with its versions: a later part of a row, and a DELETE, still hold.
+func TestWhateverIsLostIsFetched(t *testing.T) {
+	for what := range spoilers {
+		t.Run(what, func(t *testing.T) {
+			withTwins(t, func(p *twins) {
+				write(p, p.a, Insert{Tables: []TableRows{{Table: "t69", Rows: only(1, numbers(3, 0, 77))}}})
+				write(p, p.a, Delete{Table: "st", Stable: true, Range: Range{From: 1, To: testNow.UnixMilli() + 2}})
+				p.spoil(what)
+				must(p, p.read("st", Range{}))
+				if catchUp(p, p.b, p.log); p.a.Damage().What == "" {
+					p.Error("no damage is told of")
+				}
+				wantSame(p, p.a, p.b)
+				p.apart = true
+				wantSound(p, p.a, p.b)
+				if p.kill(); p.a.cfg.Disk.Repaired() != 1 {
+					p.Errorf("%d files were repaired, want 1", p.a.cfg.Disk.Repaired())
+				}
+				wantSame(p, p.a, p.b)
+			})
+		})
+	}
+}
+
+// TestReadersGoOnBehindARepair: no row comes twice, and none is left out.
+func TestReadersGoOnBehindARepair(t *testing.T) {
+	for _, req := range []ScanRequest{{}, {Descending: true}, {Limit: twinRows - 7}} {
+		withTwins(t, func(p *twins) {
+			p.spoil("block")
+			p.spoil("page")
+			req.Table, req.Columns = "st", []string{}
+			if got, want := scanText(p, p.a, req), scanText(p, p.b, req); !slices.Equal(got, want) {
+				p.Errorf("%+v: got %d rows, want %d, and the same", req, len(got), len(want))
+			}
+		})
+	}
+	withTwins(t, func(p *twins) {
+		p.spoil("page")
+		if n, err := p.a.Count(p.Context(), Delete{Table: "st", Range: Range{}.whole()}); err != nil || n != mustDigest(p, p.b).Rows {
+			p.Errorf("counted %d rows, %v", n, err)
+		}
+	})
+}
+
+// TestBothAreDamaged: each repairs the other, with nothing but a scrub to tell them.
+func TestBothAreDamaged(t *testing.T) {
+	withTwins(t, func(p *twins) {
+		want := mustDigest(p, p.a)
+		p.spoil("block")
+		p.spoil("page")
+		change(p, rowFiles(p, p.b)[0], flipAt(100))
+		for _, v := range []*Vnode{p.a, p.b} {
+			go v.runStore(p.Context())
+			must(p, v.Scrub(p.Context(), noRest))
+		}
+		time.Sleep(5 * time.Second)
+		for _, v := range []*Vnode{p.a, p.b} {
+			if d := v.Damage(); d.What != "" || v.cfg.Disk.Repaired() != 1 || mustDigest(p, v) != want {
+				p.Errorf("%d files were repaired; left: %+v", v.cfg.Disk.Repaired(), d)
+			}
+		}
+	})
+}
+
+// TestOnlyWhatBothHaveLostIsLost: one a whole file, the other a block of it.
+func TestOnlyWhatBothHaveLostIsLost(t *testing.T) {
+	withTwins(t, func(p *twins) {
+		p.spoil("file")
+		change(p, rowFiles(p, p.b)[0], flipAt(100))
+		go p.b.runStore(p.Context())
+		if err := p.read("st", Range{}); !errors.Is(err, ErrDamaged) || p.a.Damage().Ranges != 1 {
+			p.Fatalf("got %v, %+v; want one range lost", err, p.a.Damage())
+		}
+		write(p, p.a, Delete{Table: "t0", Range: Range{From: 1, To: testNow.UnixMilli() + blockRows}})
+		catchUp(p, p.b, p.log)
+		wantSound(p, p.a, p.b)
+	})
+}
+
+// TestRepairMindsTheLog: nothing is taken from a replica that lacks entries of the file, nor from one
+// that is ahead.
+func TestRepairMindsTheLog(t *testing.T) {
+	withTwins(t, func(p *twins) {
+		p.insert(1, 100, 10)
+		flushNow(p, p.a)
+		change(p, rowFiles(p, p.a)[1], flipAt(10))
+		if err := p.read("t1", Range{}); !errors.Is(err, ErrDamaged) || !strings.Contains(p.a.Damage().Why, "behind") {
+			p.Errorf("from one that is behind: got %v, %+v", err, p.a.Damage())
+		}
+		change(p, rowFiles(p, p.b)[0], flipAt(100))
+		if _, err := p.b.Digest(p.Context()); !errors.Is(err, ErrDamaged) || !strings.Contains(p.b.Damage().Why, "catch up") {
+			p.Errorf("from one that is ahead: got %v, %+v", err, p.b.Damage())
+		}
+		catchUp(p, p.b, p.log)
+		time.Sleep(repairRest)
+		wantSound(p, p.a, p.b)
+	})
+}
+
+// TestFileStaysUntilItsRowsAreFlushed: a kill in between has them fetched again.
+func TestFileStaysUntilItsRowsAreFlushed(t *testing.T) {
+	withTwins(t, func(p *twins) {
+		p.spoil("block")
+		must(p, p.read("t0", Range{}))
+		for range 2 {
+			p.a.current.Load().repair(p.Context())
+			must(p, p.a.current.Load().store.Compact(p.Context()))
+		}
+		if p.kill(); p.a.Damage().What == "" {
+			p.Error("the damage is forgotten")
+		}
+		wantSound(p, p.a, p.b)
+	})
+}
+
+// TestNoBlockIsKeptTwice: the gaps of a lost file cover the blocks of another one.
+func TestNoBlockIsKeptTwice(t *testing.T) {
+	withTwins(t, func(p *twins) {
+		p.insert(1, 100, 1)
+		p.insert(1, twinRows, 1)
+		catchUp(p, p.b, p.log)
+		want := countBlocks(p, p.a)
+		must(p, os.Remove(rowFiles(p, p.a)[1]))
+		must(p, p.read("t1", Range{}))
+		if wantSound(p, p.a, p.b); countBlocks(p, p.a) != want {
+			p.Errorf("got %d blocks, want %d", countBlocks(p, p.a), want)
+		}
+	})
+}
+
+// TestNoOtherCopy: the error names what is lost, the rest is served, no copy is made that lacks rows,
+// and each way out ends it.
+func TestNoOtherCopy(t *testing.T) {
+	first := Range{From: testNow.UnixMilli(), To: testNow.UnixMilli() + blockRows}
+	for name, wayOut := range map[string]func(*twins){
+		"the other host is back": func(p *twins) { p.apart = false },
+		"the disk is back":       func(p *twins) { change(p, rowFiles(p, p.a)[0], flipAt(100)) },
+		"DROP":                   func(p *twins) { write(p, p.a, DropTable{Name: "t0"}) },
+		"DELETE": func(p *twins) {
+			op := Delete{Table: "t0", Range: first}
+			_, err := p.a.Count(p.Context(), op)
+			must(p, err)
+			write(p, p.a, op)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withTwins(t, func(p *twins) {
+				p.apart = true
+				change(p, rowFiles(p, p.a)[0], flipAt(100))
+				for range 2 {
+					err := p.read("st", Range{})
+					if !errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), "table t0 from 2026-11-21T10:00:00Z to 2026-11-21T10:00:0") {
+						p.Fatalf("got %v, want table and time", err)
+					}
+					mergeAll(p, p.a)
+				}
+				must(p, errors.Join(p.read("t1", Range{}), p.read("t0", Range{From: first.To, To: 2 * first.To})))
+				if _, err := p.a.Snapshot(); !errors.Is(err, ErrDamaged) {
+					p.Errorf("a copy: got %v, want ErrDamaged", err)
+				}
+				wayOut(p)
+				catchUp(p, p.b, p.log)
+				time.Sleep(rereadEvery)
+				wantSound(p, p.a, p.b)
+			})
+		})
+	}
+}
+
+// TestMergeCopiesNoBadByte: it is the first to meet one.
+func TestMergeCopiesNoBadByte(t *testing.T) {
+	withTwins(t, func(p *twins) {
+		for i := range 6 {
+			p.insert(1, 100+i, 1)
+			flushNow(p, p.a)
+		}
+		p.spoil("block")
+		if err := p.a.current.Load().store.Compact(p.Context()); !errors.Is(err, ErrDamaged) {
+			p.Errorf("got %v, want ErrDamaged", err)
+		}
+		catchUp(p, p.b, p.log)
+		wantSound(p, p.a, p.b)
+	})
+}

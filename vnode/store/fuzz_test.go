@@ -1,0 +1,144 @@
+package store
+
+import (
+	"bytes"
+	"encoding/binary"
+	"log/slog"
+	"math"
+	"os"
+	"reflect"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+)
+
+var someBlock = Block{Series: 3, First: -5, Last: 9, Rows: 2, Size: 4, Stamp: 7, Origin: 1, Oldest: 6, Data: []byte("rows")}
+
+// FuzzIndexes: bytes are refused as a manifest, a list or a page, or give what can be used.
+func FuzzIndexes(f *testing.F) {
+	p := someBlock.part()
+	f.Add(p.append(nil))
+	f.Add(append(someBlock.appendEntry(nil, base{}), 1, 2, 3, 4))
+	f.Add((&manifest{index: 9, records: 2, files: []fileInfo{{number: 1, size: 99, first: -1}}}).append(nil))
+	f.Fuzz(func(t *testing.T, src []byte) {
+		if m, err := parseManifest(src); err == nil {
+			if again, err := parseManifest(m.append(nil)); err != nil || !reflect.DeepEqual(again, m) {
+				t.Errorf("got %+v, %v, want %+v", again, err, m)
+			}
+		}
+		parts, _ := parsePages(src)
+		blocks, _ := parsePage(nil, src, 1<<40)
+		for i := range blocks {
+			parts = append(parts, blocks[i].part())
+		}
+		for _, p := range parts {
+			if p.size <= 0 || p.size > maxBlockBytes {
+				t.Errorf("a part of %d bytes", p.size)
+			}
+		}
+	})
+}
+
+// FuzzFile: whatever is written over a file is found.
+func FuzzFile(f *testing.F) {
+	w := &writer{dir: f.TempDir(), limit: math.MaxInt64, number: func() uint64 { return 1 }}
+	if w.add(&someBlock) != nil || w.cut() != nil {
+		f.Fatal("no file")
+	}
+	sound, err := os.ReadFile(w.done[0].path)
+	if err != nil {
+		f.Fatal(err)
+	}
+	for at := range sound {
+		f.Add(uint8(at), []byte{sound[at] ^ 1})
+	}
+	f.Fuzz(func(t *testing.T, at uint8, over []byte) {
+		content, x := bytes.Clone(sound), newFile(w.dir, w.done[0].fileInfo)
+		copy(content[int(at)%len(content):], over)
+		if err := os.WriteFile(x.path, content, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		r := newReader(nil, []*file{x})
+		defer r.Close()
+		if err := r.files[0].verify(func(int) error { return nil }); err != nil || x.damaged.Load() == bytes.Equal(content, sound) {
+			t.Errorf("damaged: %t, %v", x.damaged.Load(), err)
+		}
+	})
+}
+
+// FuzzPatch: a request or a patch that is taken is the same after another trip.
+func FuzzPatch(f *testing.F) {
+	asked := Request{Applied: 5, Gaps: []Gap{{3, Span{-5, 10}, 7}}}
+	f.Add(asked.Encode())
+	f.Add((&Patch{Applied: 6, Answered: 1, Lost: asked.Gaps, Blocks: []Block{someBlock}}).Encode()[4:])
+	f.Fuzz(func(t *testing.T, src []byte) {
+		if q, err := ParseRequest(src); err == nil {
+			if again, err := ParseRequest(q.Encode()); err != nil || !reflect.DeepEqual(again, q) {
+				t.Errorf("got %+v, %v, want %+v", again, err, q)
+			}
+		}
+		if p, err := asked.ParsePatch(append(binary.LittleEndian.AppendUint32(nil, checksum(src)), src...)); err == nil {
+			if again, err := asked.ParsePatch(p.Encode()); err != nil || !reflect.DeepEqual(again, p) {
+				t.Errorf("got %+v, %v, want %+v", again, err, p)
+			}
+		}
+	})
+}
+
+// FuzzTail: short blocks come out of a tail as they went in.
+func FuzzTail(f *testing.F) {
+	f.Add(int64(-1), uint8(0), uint64(9), uint64(1), []byte("row"))
+	f.Fuzz(func(t *testing.T, first int64, more uint8, stamp, origin uint64, data []byte) {
+		b := Block{
+			Series: someBlock.Series, First: first / 2, Last: first/2 + int64(more), Rows: 1 + int(more), Size: len(data),
+			Stamp: hlc.Stamp(stamp), Origin: id.Cluster(origin), Oldest: hlc.Stamp(stamp), Data: data,
+		}
+		if b.Size == 0 || b.Long() {
+			return
+		}
+		var x tail
+		x.add(&someBlock)
+		x.add(&b)
+		if got := x.appendBlocks(nil, Always); !reflect.DeepEqual(got, []Block{someBlock, b}) {
+			t.Errorf("got %+v, want %+v last", got, b)
+		}
+	})
+}
+
+// noCatalog is enough for a store without a head.
+type noCatalog struct{ Catalog }
+
+func (noCatalog) Kept() (oldest, window int64) { return 0, 1 }
+
+// FuzzCopy: a pair is refused, or makes a store that opens and gives it back; no position does harm.
+func FuzzCopy(f *testing.F) {
+	f.Add([]byte("key"), []byte("value"), []byte{dumpStart})
+	key := []byte{dumpBlock, 0, 0, 0, 0, 0, 0, 0, 0}
+	f.Add(key, append(someBlock.appendEntry([]byte{0, 0}, base{}), someBlock.Data...), key)
+	f.Fuzz(func(t *testing.T, key, value, after []byte) {
+		cfg := Config{Dir: t.TempDir(), Disk: NewDisk(nil), Log: slog.Default(), Catalog: func(Records) (Catalog, error) { return noCatalog{}, nil }}
+		l, err := NewLoader(cfg.Dir, cfg.Disk, nil)
+		if err != nil || l.Add([]byte{dumpStart}, []byte{dumpVersion}) != nil {
+			t.Fatal("no loader", err)
+		}
+		defer l.Close()
+		if l.Add(key, value) != nil {
+			return
+		}
+		if err := l.Finish(t.Context(), 1); err != nil {
+			t.Fatal(err)
+		}
+		s, err := Open(cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		d, last := s.View(nil, Always).Dump(), []byte(nil)
+		defer d.Close()
+		keep := func(_, value []byte) error { last = bytes.Clone(value); return nil }
+		_ = d.Walk(t.Context(), after, keep) // it may be none
+		if err := d.Walk(t.Context(), nil, keep); err != nil || !bytes.Equal(last, value) {
+			t.Errorf("got %x, %v, want %x", last, err, value)
+		}
+	})
+}

@@ -1,0 +1,249 @@
+package store
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"os"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+)
+
+// The steps of a repair; damage.go has their order. One goroutine at a time calls Admit, Fill and
+// Reread.
+
+// Damage is what is wrong with one file.
+type Damage struct {
+	What  string   // was found first
+	More  bool     // there is something to Admit
+	Gaps  []Gap    // in order; not to be changed
+	Holds id.Index // a replica that has applied this entry can fill them
+
+	file *file
+}
+
+// Damage lists the files that are to be written again.
+func (s *Store) Damage() (list []Damage) {
+	s.Lock()
+	defer s.Unlock()
+	for _, f := range s.files {
+		if !f.damaged.Load() {
+			continue
+		}
+		d := Damage{file: f}
+		d.What, d.More = f.finding()
+		if l := s.losses[f]; l != nil {
+			d.Gaps, d.Holds = l.gaps, l.holds
+		}
+		list = append(list, d)
+	}
+	return list
+}
+
+// lossOf is a copy of what is admitted of a file.
+func (s *Store) lossOf(f *file) loss {
+	s.Lock()
+	defer s.Unlock()
+	return *cmp.Or(s.losses[f], &loss{holds: cmp.Or(f.swept, s.saved.index)})
+}
+
+// setLossLocked does nothing for a file that is gone.
+func (s *Store) setLossLocked(f *file, l loss) {
+	if !slices.Contains(s.files, f) {
+		return
+	}
+	next := losses{}
+	maps.Copy(next, s.losses)
+	if next[f], s.losses = &l, next; len(l.gaps) == 0 {
+		s.flushSoonLocked()
+	}
+}
+
+// flushSoonLocked has records and manifest written, even if no entry has come.
+func (s *Store) flushSoonLocked() {
+	p := &s.pending
+	if p.urgent = true; !p.open {
+		s.Commit(p.index, 1, p.oldest)
+	}
+	s.flushDue.Ring()
+}
+
+// Admit turns the lost parts that were found in a file into gaps. series is all that exist, in
+// order, and newest the stamp of the last statement.
+func (s *Store) Admit(d Damage, series []Series, newest hlc.Stamp) {
+	l, parts := s.lossOf(d.file), map[int64]part{}
+	gaps := slices.Clone(l.gaps)
+	for _, p := range d.file.takeFound() {
+		if !l.all && !l.has(p.offset) { // older views meet it again
+			parts[p.offset], gaps, l.all = p, p.appendGaps(gaps, series, newest), p.high == math.MaxUint64
+		}
+	}
+	if len(parts) == 0 {
+		return
+	}
+	maps.Copy(parts, l.parts)
+	l.parts, l.gaps = parts, united(gaps)
+	s.Lock()
+	defer s.Unlock()
+	s.setLossLocked(d.file, l)
+}
+
+// Fill adds blocks of another replica to the head, after which a file has only some gaps left. That
+// replica had applied d.Holds, and nothing that this store has not. Unless the gaps become smaller
+// nothing is done.
+func (s *Store) Fill(d *Damage, blocks []Block, left []Gap) (smaller bool, err error) {
+	l := s.lossOf(d.file)
+	if left = united(left); slices.Equal(left, l.gaps) {
+		return false, nil
+	}
+	blocks = s.lacking(blocks)
+	s.Throttle()
+	s.Lock()
+	defer s.Unlock()
+	p := &s.pending
+	if p.open {
+		return false, errors.New("this replica has not applied its log yet")
+	}
+	if len(blocks) > 0 && s.failed != nil && p.weight >= backlog*s.cfg.Disk.flushBytes() {
+		return false, s.failed
+	}
+	var weight int64
+	for i := range blocks {
+		b := &blocks[i]
+		if s.head[b.Series] == nil {
+			s.head[b.Series] = &recent{due: firstTail(b.Series)}
+		}
+		weight += s.head[b.Series].add(b) + int64(b.Size) + entryBytes
+	}
+	s.Commit(p.index, weight, p.oldest)
+	d.Gaps, l.gaps = left, left
+	s.setLossLocked(d.file, l)
+	return true, nil
+}
+
+// lacking removes the blocks that the store can read already: the gaps of a page or a file are
+// wider than what was lost. One that is there twice costs room and time, and changes no answer.
+func (s *Store) lacking(blocks []Block) []Block {
+	series := make([]Series, len(blocks))
+	for i := range blocks {
+		series[i] = blocks[i].Series
+	}
+	s.Lock()
+	v := s.View(slices.Compact(series), Always)
+	s.Unlock()
+	defer v.Close()
+	r := newReader(v.heads, v.files).around(v.losses) // not the Legacy, which is about to go
+	defer r.Close()
+	var memory []byte
+	return slices.DeleteFunc(blocks, func(b Block) bool {
+		r.Begin(b.Series, Span{b.First, b.First + 1})
+		for next, err := r.Next(); next != nil && err == nil; next, err = r.Next() {
+			if own := *next; own.base() == b.base() && r.Load(&own, &memory) == nil && bytes.Equal(own.Data, b.Data) {
+				return true
+			}
+		}
+		return false
+	})
+}
+
+// Reread closes the gaps of a file if the disk returns its lost parts after all: a cable was loose,
+// or somebody has put the file back.
+func (s *Store) Reread(d Damage) bool {
+	l, r := s.lossOf(d.file), s.probe(d.file)
+	defer r.Close()
+	for _, p := range l.parts {
+		var err error
+		if p.high == math.MaxUint64 {
+			_, err = r.files[0].readList()
+		} else {
+			_, err = r.files[0].read(p, nil)
+		}
+		if err != nil {
+			return false
+		}
+	}
+	s.Lock()
+	defer s.Unlock()
+	s.setLossLocked(d.file, loss{holds: l.holds})
+	return true
+}
+
+// Outdated reports whether a reader of a new view may get further than one that has failed.
+func (s *Store) Outdated(e *DamageError) bool {
+	s.Lock()
+	defer s.Unlock()
+	return s.losses[e.file] != e.known || !slices.Contains(s.files, e.file)
+}
+
+// renewOne examines a damaged file, or writes one again that has no gaps. The caller has the turn
+// to merge.
+func (s *Store) renewOne(p *pacer) (did bool, err error) {
+	s.Lock()
+	files, saved, known := s.files, s.saved, s.losses
+	s.Unlock()
+	for _, f := range files {
+		if !f.damaged.Load() {
+			continue
+		}
+		if !f.examined.Load() {
+			return true, s.examine(f, p)
+		}
+		what, more := f.finding()
+		if l := saved.losses[f]; more || l != known[f] || l != nil && len(l.gaps) > 0 {
+			continue
+		}
+		if err := s.renew(f, saved, p); IsShortage(err) {
+			continue // sweeps make room
+		} else if err != nil {
+			return false, fmt.Errorf("repair %s: %w", f.path, err)
+		}
+		s.cfg.Disk.repaired.Add(1)
+		s.cfg.Log.Warn("damaged file was replaced", "found", what)
+		return true, nil
+	}
+	return false, nil
+}
+
+func (s *Store) renew(f *file, saved *generation, p *pacer) error {
+	release, err := s.cfg.Disk.reserve(f.size+overhead, 0)
+	if err != nil {
+		return err
+	}
+	defer release()
+	catalog, err := s.cfg.Catalog(saved.records)
+	if err != nil {
+		return err
+	}
+	return s.merge([]*file{f}, catalog, saved, p)
+}
+
+// markSuffix is that of an empty file which tells the next start that its namesake is damaged.
+const markSuffix = ".damaged"
+
+// examine finds all lost parts of a file: they seldom come alone.
+func (s *Store) examine(f *file, p *pacer) error {
+	what, _ := f.finding()
+	s.cfg.Log.Warn("file is damaged", "found", what)
+	if err := os.WriteFile(numbered(s.cfg.Dir, f.number, markSuffix), nil, 0o600); err != nil {
+		s.cfg.Log.Warn("damage can't be noted: after a restart a reader or the scrub has to find it again", "err", err)
+	}
+	r := newReader(nil, []*file{f})
+	defer r.Close()
+	err := r.files[0].verify(func(int) error { return p.step() })
+	f.examined.Store(err == nil)
+	return err
+}
+
+// recallMarks has the files examined that a former run has found damaged.
+func (s *Store) recallMarks() {
+	for _, f := range s.files {
+		_, err := os.Stat(numbered(s.cfg.Dir, f.number, markSuffix))
+		info, gone := os.Stat(f.path)
+		f.damaged.Store(err == nil || provesDamage(gone) || gone == nil && info.Size() < f.size)
+	}
+}
