@@ -159,9 +159,6 @@ func TestDiskHangs(t *testing.T) {
 // not write down it writes when the disk works again.
 func TestLogsOnHungDisk(t *testing.T) {
 	cl := newCluster(t, rig.Options{Disks: true, LogsOnDisk: true})
-	// The stores are to be idle, so their checkpoint, due within 5 s, has to be over. They write
-	// to mapped files: caught at that, the whole process stands still, whatever its log does.
-	time.Sleep(7 * time.Second)
 	master, other := cl.roles()
 	cl.must(cl.HangDisk(master))
 	cl.write(other, master)
