@@ -1,0 +1,154 @@
+package powercut
+
+import (
+	"bufio"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"runtime"
+	"strings"
+	"sync"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+)
+
+// Strike is what happens to a volume in the middle of some work.
+type Strike struct {
+	Fill bool // it becomes full; otherwise its power is cut
+	How  How
+}
+
+// order is what a tracer is told, as JSON in its environment.
+type order struct {
+	Strike
+	Dir          string
+	Thread, Step int
+}
+
+const orderName = "POWERCUT_ORDER"
+
+// AtStep runs work, and strikes just before the n-th system call, from 0, by which this goroutine
+// creates, writes, syncs, renames or removes a file. It returns the name of that step. If there are
+// fewer it strikes afterwards, and the name is empty.
+//
+// Another process watches the calls (ptrace(2)), so the code under test has no hooks, and a step
+// that is added to it is tested. That process is the same test, which must begin with Trace.
+func (v *Volume) AtStep(n int, strike Strike, work func()) (name string) {
+	v.t.Helper()
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	test, _, _ := strings.Cut(v.t.Name(), "/")
+	o, _ := json.Marshal(order{strike, v.dir, unix.Gettid(), n}) // plain fields
+	tracer := exec.Command(os.Args[0], "-test.run=^"+test+"$")
+	tracer.Env, tracer.Stderr = append(os.Environ(), orderName+"="+string(o)), os.Stderr
+	out, err := tracer.StdoutPipe()
+	if err = cmp.Or(err, tracer.Start()); err != nil {
+		v.t.Fatal(err)
+	}
+	said := bufio.NewScanner(out)
+	if said.Scan() { // it watches
+		work()
+		unix.Getppid() // tells it that the work is over
+		said.Scan()
+	}
+	if err := tracer.Wait(); err != nil {
+		v.t.Fatalf("tracer: %v", err)
+	}
+	return said.Text()
+}
+
+// Trace does nothing, unless AtStep has started this process. Then it does not return.
+func Trace() {
+	var o order
+	if json.Unmarshal([]byte(os.Getenv(orderName)), &o) != nil {
+		return
+	}
+	runtime.LockOSThread() // a tracer is a thread
+	name, err := o.reach()
+	if err == nil && o.Fill {
+		err = fill(o.Dir)
+	} else if err == nil {
+		err = Cut(o.Dir, o.How)
+	}
+	if err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+	fmt.Println(name)
+	unix.Exit(0) // which lets the thread go on; os.Exit would wait a second for the race detector
+}
+
+// call is the start of the kernel's ptrace_syscall_info.
+type call struct {
+	phase  uint8
+	_      [23]byte
+	number uint64
+	args   [6]uint64
+}
+
+// reach leaves the thread standing before its step.
+func (o *order) reach() (name string, err error) {
+	const atCall = unix.SIGTRAP | 0x80 // by PTRACE_O_TRACESYSGOOD
+	if _, _, errno := unix.Syscall6(unix.SYS_PTRACE, unix.PTRACE_SEIZE, uintptr(o.Thread), 0, unix.PTRACE_O_TRACESYSGOOD, 0, 0); errno != 0 {
+		return "", fmt.Errorf("ptrace: %w", errno)
+	}
+	watching := sync.OnceFunc(func() { fmt.Println("watching") })
+	for err = unix.PtraceInterrupt(o.Thread); err == nil || errors.Is(err, unix.EINTR); {
+		var status unix.WaitStatus
+		if _, err = unix.Wait4(o.Thread, &status, unix.WALL, nil); err != nil {
+			continue
+		}
+		signal := status.StopSignal()
+		watching()
+		switch signal {
+		case unix.SIGTRAP: // the interrupt
+			signal = 0
+		case atCall:
+			var c call
+			_, _, errno := unix.Syscall6(unix.SYS_PTRACE, unix.PTRACE_GET_SYSCALL_INFO, uintptr(o.Thread), unsafe.Sizeof(c), uintptr(unsafe.Pointer(&c)), 0, 0)
+			if errno != 0 {
+				return "", fmt.Errorf("ptrace: %w", errno)
+			}
+			if name, ok := o.isDue(c); ok {
+				return name, nil
+			}
+			signal = 0
+		default: // it is passed on
+		}
+		err = unix.PtraceSyscall(o.Thread, int(signal))
+	}
+	return "", err
+}
+
+// isDue counts a call, and reports whether it is time to strike.
+func (o *order) isDue(c call) (name string, due bool) {
+	switch n := c.number; {
+	case c.phase != unix.PTRACE_SYSCALL_INFO_ENTRY:
+		return "", false
+	case n == unix.SYS_GETPPID:
+		return "", true
+	case n == unix.SYS_OPENAT && c.args[2]&unix.O_CREAT != 0:
+		name = "create"
+	case n == unix.SYS_WRITE && o.isOnVolume(c.args[0]):
+		name = "write"
+	case n == unix.SYS_FSYNC, n == unix.SYS_FDATASYNC:
+		name = "sync"
+	case n == unix.SYS_RENAMEAT, n == unix.SYS_RENAMEAT2:
+		name = "rename"
+	case n == unix.SYS_UNLINKAT:
+		name = "remove"
+	default:
+		return "", false
+	}
+	o.Step--
+	return name, o.Step < 0
+}
+
+func (o *order) isOnVolume(fd uint64) bool {
+	path, err := os.Readlink(fmt.Sprintf("/proc/%d/fd/%d", o.Thread, fd))
+	return err == nil && strings.HasPrefix(path, o.Dir)
+}
