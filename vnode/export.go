@@ -3,6 +3,7 @@ package vnode
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
 // Export is everything that a replica holds, as of one index of the log: what is written
@@ -65,7 +67,10 @@ func (v *Vnode) Export(ctx context.Context, read func(context.Context, *Export) 
 		r:       newReader(view), local: v.cfg.Cluster, group: v.cfg.Group, day: int64(24 * time.Hour / v.cfg.Precision.Unit()), span: v.cfg.kept(at, Range{}),
 	}
 	defer e.close()
-	_, err = on.repaired(ctx, read(ctx, e))
+	err = read(ctx, e)
+	if met, ok := errors.AsType[*store.DamageError](err); ok { // a backup begins anew only a few times
+		_, err = on.repaired(ctx, cmp.Or(on.store.Examine(ctx, met), err))
+	}
 	return err
 }
 

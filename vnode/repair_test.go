@@ -181,6 +181,18 @@ func TestReadersGoOnBehindARepair(t *testing.T) {
 	})
 }
 
+// TestSecondExportIsRepaired, however many blocks of a file are lost.
+func TestSecondExportIsRepaired(t *testing.T) {
+	withTwins(t, func(p *twins) {
+		p.spoil("sectors")
+		for _, want := range []error{ErrDamaged, nil} {
+			if _, err := p.a.digest(p.Context()); !errors.Is(err, want) {
+				p.Errorf("got %v, want %v", err, want)
+			}
+		}
+	})
+}
+
 // TestBothAreDamaged: each repairs the other, with nothing but a scrub to tell them.
 func TestBothAreDamaged(t *testing.T) {
 	withTwins(t, func(p *twins) {

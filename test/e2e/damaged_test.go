@@ -39,14 +39,14 @@ func wantCubes(t *testing.T, c *client.Client, database string) {
 	}
 }
 
-// flipByte changes the first file of a kind that a host has of a vgroup.
+// flipByte changes the newest file of a kind that a host has of a vgroup.
 func flipByte(t *testing.T, p *process, vgroup, kind string) {
 	t.Helper()
 	files, err := filepath.Glob(filepath.Join(p.Dir, "data", "vnode", "vnode"+vgroup, "*", kind))
 	if err != nil || len(files) == 0 {
 		t.Fatalf("no file %s: %v", kind, err)
 	}
-	f, err := os.OpenFile(files[0], os.O_RDWR, 0)
+	f, err := os.OpenFile(files[len(files)-1], os.O_RDWR, 0)
 	if err != nil {
 		t.Fatal(err)
 	}

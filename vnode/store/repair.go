@@ -3,6 +3,7 @@ package store
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -225,6 +226,14 @@ func (s *Store) renew(f *file, saved *generation, p *pacer) error {
 // markSuffix is that of an empty file which tells the next start that its namesake is damaged.
 const markSuffix = ".damaged"
 
+// Examine finds the other lost parts of a file now, and not when Compact gets to it.
+func (s *Store) Examine(ctx context.Context, met *DamageError) error {
+	if met.file.examined.Load() {
+		return nil
+	}
+	return s.examine(met.file, newPacer(ctx, always))
+}
+
 // examine finds all lost parts of a file: they seldom come alone.
 func (s *Store) examine(f *file, p *pacer) error {
 	what, _ := f.finding()
@@ -232,7 +241,8 @@ func (s *Store) examine(f *file, p *pacer) error {
 	if err := os.WriteFile(numbered(s.cfg.Dir, f.number, markSuffix), nil, 0o600); err != nil {
 		s.cfg.Log.Warn("damage can't be noted: after a restart a reader or the scrub has to find it again", "err", err)
 	}
-	r := newReader(nil, []*file{f})
+	known := s.lossOf(f)
+	r := newReader(nil, []*file{f}).around(losses{f: &known})
 	defer r.Close()
 	err := r.files[0].verify(func(int) error { return p.step() })
 	f.examined.Store(err == nil)
