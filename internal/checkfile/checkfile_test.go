@@ -68,6 +68,9 @@ func FuzzDecode(f *testing.F) {
 		if err != nil {
 			return
 		}
+		if first, rest, err := Cut(testMagic, append(bytes.Clone(b), 7)); err != nil || !bytes.Equal(first, content) || len(rest) != 1 {
+			t.Fatalf("cut %x and %x off %x and a byte: %v", first, rest, b, err)
+		}
 		if !bytes.Equal(Encode(testMagic, content), b) {
 			t.Fatalf("decoded %x does not encode to %x", content, b)
 		}
