@@ -72,7 +72,7 @@ func (a *applier) commit(weight int) {
 	if !s.settled() {
 		return
 	}
-	s.tidyRecords()
+	s.settleRecords()
 	s.catalog.forgetTombstones()
 	for _, index := range s.dedup.Forget(a.at.dedupFrom, forgetAtOnce+weight/entryWeight) {
 		s.store.Delete(objectKey(keyDedup, objectID(index)))

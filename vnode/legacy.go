@@ -88,14 +88,14 @@ func (s *state) beginTakeover() {
 		s.floor = max(s.floor, id.Index(stone.dropped>>positionBits))
 	}
 	if at := s.position(); s.settled() {
-		s.tidyRecords()
+		s.settleRecords()
 		s.catalog.forgetTombstones()
 		s.store.Commit(at.index, entryWeight, s.cfg.oldest(at))
 	}
 }
 
-// tidyRecords takes from raw records what is left of dropped tables, once the state is settled.
-func (s *state) tidyRecords() {
+// settleRecords takes from raw records what is left of dropped tables, once the state is settled.
+func (s *state) settleRecords() {
 	if !s.takeover.raw {
 		return
 	}
@@ -149,7 +149,7 @@ func (s *state) takeStep(ctx context.Context) (moved bool, err error) {
 		s.takeover.old.Store(nil)
 		s.log.Info("the old store is converted and removed")
 	}
-	if _, more := old.Left(); err != nil || !more {
+	if _, more := old.Left(); err != nil || !more || old.Held() {
 		return false, err
 	}
 	err = old.Move(ctx, s.store)

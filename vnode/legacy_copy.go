@@ -82,7 +82,7 @@ func (s *state) dump() dump {
 	d := &legacyDump{Dump: view.Dump(), old: s.takeover.report().LeftBytes, kept: s.cfg.kept(s.position(), Range{}), stop: func() {}}
 	d.p.r, d.p.b.width = *newReader(view), s.cfg.window(s.position())
 	// Older programs know no joined series. Erasures are by series, and prove that none is left.
-	d.fold = !hasAny(view.Records, keyErased)
+	d.fold = !at.Has(level.Files) && !hasAny(view.Records, keyErased)
 	d.encoder = legacy.Encoder{Config: s.cfg.legacy(), Places: at.Has(level.Restored), Records: view.Records, Pack: d.pack}
 	return d
 }

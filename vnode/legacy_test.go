@@ -199,6 +199,19 @@ func TestOldTablesStayForTheirReaders(t *testing.T) {
 	takeAll(t, v)
 }
 
+func TestTakeoverWaitsForALongReader(t *testing.T) {
+	c := oldCases(t)["stopped"]
+	cfg := c.config(t)
+	cfg.Disk = store.NewDisk(func() (uint64, uint64) { return 1 << 30, 128 << 10 })
+	v := openAt(t, cfg, c.Checkpoint)
+	snap := mustSnapshot(t, v)
+	if got := fmt.Sprint(takeStep(t, v), takeStep(t, v), takeStep(t, v)); got != "true true false" {
+		t.Errorf("steps beside a copy: %s, want two", got)
+	}
+	must(t, snap.Close())
+	takeAll(t, v)
+}
+
 // While the way back is open the old store and the log stay. Once an older program has taken it, what
 // this one had made counts no more.
 func TestWayBack(t *testing.T) {

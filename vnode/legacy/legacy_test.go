@@ -197,6 +197,24 @@ func TestGolden(t *testing.T) {
 	}
 }
 
+// Whatever pair a copy brings, reading the store that is made of it does not panic.
+func FuzzCopy(f *testing.F) {
+	f.Add(appendNumbers(append(timeKey(1, 2), blockLocal), 3), []byte{formApart, 8: 0, 9: 5})
+	f.Fuzz(func(t *testing.T, key, value []byte) {
+		dir := t.TempDir()
+		l, err := NewLoader(dir, store.NewDisk(nil), nil)
+		if must(t, err); !IsCopy(key) || l.Add(key, value) != nil {
+			return
+		}
+		_, err = l.Cut()
+		must(t, errors.Join(err, l.Finish(t.Context(), 0)))
+		if s, err := Open(dir, testConfig); err == nil {
+			_, _ = s.Whole(0, 0)
+			_, _ = s.offer(nil, func(*store.Block) error { return nil })
+		}
+	})
+}
+
 // No bytes make a decoder panic, or give an item without a key.
 func FuzzDecoders(f *testing.F) {
 	f.Add([]byte("\x00\x00\x09\x00k12345678\x00\x00\x00v\x00\x00\x00\x00\x00\x00\x00\x01"))

@@ -72,6 +72,19 @@ func (s *Store) Left() (bytes uint64, more bool) {
 	return bytes, !p.done()
 }
 
+// Held reports whether a view has outlasted two steps. It keeps its tables, so more steps could fill
+// the disk.
+func (s *Store) Held() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for v := range s.mu.views {
+		if below(v.next, s.mu.before) {
+			return true
+		}
+	}
+	return false
+}
+
 // Move moves some blocks to the store that has the records. No older program may start here any more.
 func (s *Store) Move(ctx context.Context, to *store.Store) error {
 	was := s.progress()
@@ -93,7 +106,7 @@ func (s *Store) Move(ctx context.Context, to *store.Store) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.mu.progress = now
+	s.mu.progress, s.mu.before = now, was.next
 	return nil
 }
 

@@ -39,7 +39,8 @@ type Store struct {
 	mu struct {
 		sync.Mutex
 		progress
-		views map[*view]struct{}
+		before []byte // next of the step before
+		views  map[*view]struct{}
 	}
 }
 
