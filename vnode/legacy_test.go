@@ -287,3 +287,24 @@ func TestOldProgress(t *testing.T) {
 		t.Errorf("got %+v, %v, want %+v", p.image, err, imageOf(900))
 	}
 }
+
+// After the UNDROP of an older program a replica has rows in another series. That it has none in the
+// one that is asked for must not pass for a repair.
+func TestNoPatchFromOtherSeries(t *testing.T) {
+	c := oldCases(t)["undrop-1"]
+	cfg := testConfig(t.TempDir())
+	cfg.Level = func() level.Level { return level.Balanced }
+	v := openTest(t, cfg, nil)
+	applyEach(t, v, c.log)
+	s, q := v.current.Load(), store.Request{}
+	series, err := allSeries(s.records())
+	must(t, err)
+	for _, of := range series {
+		q.Gaps = append(q.Gaps, store.Gap{Series: of, Span: store.Always})
+	}
+	_, err = s.askPatch(t.Context(), peerOf(v), q)
+	must(t, err)
+	if _, err := s.askPatch(t.Context(), peerOf(copyTo(t, v, testConfig(t.TempDir()))), q); err == nil {
+		t.Error("it was answered")
+	}
+}

@@ -170,6 +170,7 @@ func (s *state) fetchFrom(ctx context.Context, peer Peer, d *store.Damage) error
 func (s *state) askPatch(ctx context.Context, peer Peer, q store.Request) (*store.Patch, error) {
 	ctx, cancel := context.WithTimeout(ctx, patchWithin)
 	defer cancel()
+	q.Joins = sumJoins(s.records(), q.Gaps)
 	answer, err := peer(ctx, q.Encode())
 	if err != nil {
 		return nil, err
@@ -219,6 +220,9 @@ func (v *Vnode) Patch(request []byte) ([]byte, error) {
 	}
 	if at.index < q.Applied {
 		return nil, fmt.Errorf("its replica is behind: it has entry %d, and %d is needed", at.index, q.Applied)
+	}
+	if q.Joins != sumJoins(view.Records, q.Gaps) {
+		return nil, errors.New("its replica keeps these rows in another way since an UNDROP: only a whole copy can bring them")
 	}
 	p, err := view.Patch(q.Gaps)
 	if err != nil {

@@ -66,8 +66,8 @@ func parseStored(key, value []byte, local id.Cluster) (stored, error) {
 	switch s.Stamp, s.Oldest = stamp, stamp; kind {
 	case blockForeign:
 		s.Origin = id.Cluster(readNumber(&k))
-	case blockMerged: // only its rows know: these bounds are true of any
-		s.Stamp, s.Oldest = math.MaxInt64, 0
+	case blockMerged:
+		s.Stamp, s.Oldest = store.UnknownStamp, 0
 	}
 	switch v.Byte() {
 	case formApart:

@@ -13,6 +13,9 @@ import (
 
 // What package legacy needs to take over the store of an older program.
 
+// UnknownStamp is the Stamp of a block of which only the rows know theirs.
+const UnknownStamp = math.MaxInt64
+
 // Legacy is a view of blocks that lie outside the store. The store may have some of them, too.
 type Legacy interface {
 	// Blocks and Latest are Next and Latest of a Reader.
