@@ -17,7 +17,7 @@ const module = "github.com/tarbitrator/tarbitrator/"
 var floors = [][]string{
 	{"internal/id", "internal/hlc", "internal/conf", "internal/sql", "internal/alarm", "internal/connlimit", "internal/version", "internal/unpack", "internal/loop", "internal/level", "internal/golden", "internal/sample", "balance", "client"},
 	{"internal/checkfile", "internal/journal", "internal/keyfile", "internal/logqueue", "internal/mounts", "internal/owner", "vnode/dedup", "backup"},
-	{"internal/wal/...", "internal/membership", "consensus/peer"},
+	{"internal/wal/...", "internal/membership", "consensus/peer", "vnode/store"},
 	{"consensus/core", "arbitrator", "internal/probe", "vnode/legacy"},
 	{"consensus"},
 	{"mnode", "vnode"},
@@ -54,7 +54,7 @@ var never = map[string][]string{
 
 // only names the packages that may import an engine directly.
 var only = map[string][]string{
-	"github.com/dgraph-io/badger/": {"vnode", "mnode"},
+	"github.com/dgraph-io/badger/": {"vnode/store", "vnode/legacy"},
 	"github.com/hashicorp/serf":    {"internal/membership"},
 	"github.com/hashicorp/member":  {"internal/membership"},
 	"go.etcd.io/raft/":             {"consensus/core", "consensus/peer", "arbitrator"},
