@@ -150,7 +150,7 @@ func (s *Store) save(g *generation, p *pacer) error {
 	}
 	s.cfg.Disk.written.Add(g.records.bytes)
 	if err = s.replace(nil, w, g); err != nil && !errors.Is(err, errInDoubt) {
-		s.bury(path)
+		s.removeLater(path)
 	}
 	return err
 }

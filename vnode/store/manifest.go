@@ -155,7 +155,7 @@ func (s *Store) replace(gone []*file, w *writer, flushed *generation) error {
 	}
 	s.Unlock()
 	if s.release(gone); now.number != was.number && was.number != 0 {
-		s.bury(numbered(s.cfg.Dir, was.number, recordsSuffix))
+		s.removeLater(numbered(s.cfg.Dir, was.number, recordsSuffix))
 	}
 	return nil
 }

@@ -202,22 +202,22 @@ func (s *Store) release(files []*file) {
 	for _, f := range files {
 		if f.users.Add(-1) == 0 {
 			s.cfg.Disk.lingering.Add(-1)
-			s.bury(f.path)
+			s.removeLater(f.path)
 			if f.damaged.Load() {
-				s.bury(numbered(s.cfg.Dir, f.number, markSuffix))
+				s.removeLater(numbered(s.cfg.Dir, f.number, markSuffix))
 			}
 		}
 	}
 }
 
-// bury has a file removed in the background.
-func (s *Store) bury(path string) {
+// removeLater has a file removed in the background.
+func (s *Store) removeLater(path string) {
 	s.dead.Lock()
 	defer s.dead.Unlock()
 	s.dead.paths = append(s.dead.paths, path)
 }
 
-// removeDead removes what was buried. What it does not get to goes after the next start.
+// removeDead removes the files that nobody needs. What it does not get to goes after the next start.
 func (s *Store) removeDead(ctx context.Context) (failed error) {
 	s.dead.Lock()
 	paths := s.dead.paths

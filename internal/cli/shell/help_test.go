@@ -14,7 +14,7 @@ func TestHelp(t *testing.T) {
 		{"help", "create database,", "VGROUPS n"},
 		{"HELP Types;", "BIGINT UNSIGNED", "SELECT"},
 		{`\h drop stable`, "DROP {TABLE | STABLE}", "DROP USER"},
-		{"help keep", "1d to 365000d", "SELECT"},
+		{"help keep", "1m to 365000d", "SELECT"},
 		{"help me", "no help on that", "SELECT"},
 		{"help all", "ALTER CLUSTER SECRET", "no help"},
 	}
