@@ -5,13 +5,11 @@ import (
 	"math"
 	"math/bits"
 	"slices"
-	"sync"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// encoder makes blocks. It holds scratch memory only: get one from encoders,
-// put it back.
+// encoder makes blocks. It holds scratch memory only.
 type encoder struct {
 	steps     []int64
 	ints      []int64
@@ -21,8 +19,6 @@ type encoder struct {
 	block     []byte           // for who splits rows into several blocks
 	numbers   map[string]int64 // of the texts of a dictionary
 }
-
-var encoders = sync.Pool{New: func() any { return new(encoder) }}
 
 // appendBlock appends rows [from, to) as one block. They are at least one, at
 // most maxBlockRows, in strictly rising order of time, and have the columns of

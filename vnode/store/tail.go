@@ -52,7 +52,8 @@ func cutRow(rest []byte) (Row, []byte) {
 
 // appendBlocks appends those that have rows in a span.
 func (t *tail) appendBlocks(list []Block, span Span) []Block {
-	for row, rest := (Row{}), t.bytes; len(rest) > 0; {
+	for rest := t.bytes; len(rest) > 0; {
+		var row Row
 		if row, rest = cutRow(rest); row.Data == nil {
 			var b Block
 			r := unpack.From(rest)
@@ -78,7 +79,8 @@ func (r *Reader) SingleRows(of Series) ([]Row, id.Cluster) {
 		return nil, 0
 	}
 	t, rows := &r.heads[0][of].tail, r.rows[:0]
-	for row, rest := (Row{}), t.bytes; len(rest) > 0; {
+	for rest := t.bytes; len(rest) > 0; {
+		var row Row
 		row, rest = cutRow(rest)
 		at := len(rows)
 		for rows = append(rows, row); at > 0 && rows[at-1].Time > row.Time; at-- { // few are late
