@@ -1,6 +1,7 @@
 package vnode
 
 import (
+	"errors"
 	"testing"
 )
 
@@ -15,4 +16,27 @@ func TestRestoredRowsAreFetched(t *testing.T) {
 		must(p, p.read("t1", Range{}))
 		wantSound(p, p.a, p.b)
 	})
+}
+
+// A range that was given up is no gap after a restart, though the file still has others.
+func TestGivenUpStaysGivenUp(t *testing.T) {
+	for what, table := range map[string]string{"block": "t0", "page": "t69", "list": "t69", "file": "t69"} {
+		t.Run(what, func(t *testing.T) {
+			withTwins(t, func(p *twins) {
+				p.apart = true
+				p.spoil(what)
+				if err := p.read(table, Range{}); !errors.Is(err, ErrDamaged) {
+					p.Fatalf("got %v, want ErrDamaged", err)
+				}
+				write(p, p.a, Delete{Table: table, Range: Range{}.whole()})
+				must(p, p.read(table, Range{}))
+				for range 2 { // the DELETE is the last statement, and then it is not
+					mergeAll(p, p.a)
+					p.kill()
+					must(p, p.read(table, Range{}))
+					restore(p, p.a, abroad(-60, insertInto(table, 1, 2, 3)))
+				}
+			})
+		})
+	}
 }

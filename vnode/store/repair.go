@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"maps"
 	"math"
-	"os"
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
@@ -77,6 +76,7 @@ func (s *Store) flushSoonLocked() {
 // Admit turns the lost parts that were found in a file into gaps. series is all that exist, in
 // order, and newest the stamp of the last statement.
 func (s *Store) Admit(d Damage, series []Series, newest hlc.Stamp) {
+	newest = s.firstStamp(d.file, newest)
 	l, parts := s.lossOf(d.file), map[int64]part{}
 	gaps := slices.Clone(l.gaps)
 	for _, p := range d.file.takeFound() {
@@ -223,9 +223,6 @@ func (s *Store) renew(f *file, saved *generation, p *pacer) error {
 	return s.merge([]*file{f}, catalog, saved, p)
 }
 
-// markSuffix is that of an empty file which tells the next start that its namesake is damaged.
-const markSuffix = ".damaged"
-
 // Examine finds the other lost parts of a file now, and not when Compact gets to it.
 func (s *Store) Examine(ctx context.Context, met *DamageError) error {
 	if met.file.examined.Load() {
@@ -238,7 +235,7 @@ func (s *Store) Examine(ctx context.Context, met *DamageError) error {
 func (s *Store) examine(f *file, p *pacer) error {
 	what, _ := f.finding()
 	s.cfg.Log.Warn("file is damaged", "found", what)
-	if err := os.WriteFile(numbered(s.cfg.Dir, f.number, markSuffix), nil, 0o600); err != nil {
+	if err := s.leaveMark(f); err != nil {
 		s.cfg.Log.Warn("damage can't be noted: after a restart a reader or the scrub has to find it again", "err", err)
 	}
 	known := s.lossOf(f)
@@ -247,13 +244,4 @@ func (s *Store) examine(f *file, p *pacer) error {
 	err := r.files[0].verify(func(int) error { return p.step() })
 	f.examined.Store(err == nil)
 	return err
-}
-
-// recallMarks has the files examined that a former run has found damaged.
-func (s *Store) recallMarks() {
-	for _, f := range s.files {
-		_, err := os.Stat(numbered(s.cfg.Dir, f.number, markSuffix))
-		info, gone := os.Stat(f.path)
-		f.damaged.Store(err == nil || provesDamage(gone) || gone == nil && info.Size() < f.size)
-	}
 }
