@@ -2,6 +2,7 @@ package vnode
 
 import (
 	"errors"
+	"os"
 	"testing"
 )
 
@@ -39,4 +40,21 @@ func TestGivenUpStaysGivenUp(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A file system that answers nothing proves no loss, to a client or to the other replica.
+func TestDeadFileSystemIsNoLoss(t *testing.T) {
+	withTwins(t, func(p *twins) {
+		p.apart = true
+		dir := p.a.current.Load().dir
+		must(p, os.Rename(dir, dir+".away"))
+		if err := p.read("t0", Range{}); !errors.Is(err, ErrDiskFails) || errors.Is(err, ErrDamaged) {
+			p.Errorf("got %v, want ErrDiskFails", err)
+		}
+		change(p, rowFiles(p, p.b)[0], flipAt(100))
+		if _, err := p.b.Digest(p.Context()); err == nil || p.b.Damage().Why != ErrDiskFails.Error() {
+			p.Errorf("the other replica: got %v, %+v", err, p.b.Damage())
+		}
+		must(p, os.Rename(dir+".away", dir))
+	})
 }

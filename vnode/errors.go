@@ -56,6 +56,9 @@ var (
 	ErrCorrupt = store.ErrCorrupt
 	// ErrDamaged means that a disk does not return what was written to it.
 	ErrDamaged = store.ErrDamaged
+	// ErrDiskFails means that a read has met a file system that gives nothing at all. No row need
+	// be lost: repeat it, on another host if there is one.
+	ErrDiskFails = errors.New("the file system of a replica fails: see SHOW ALARMS")
 	// ErrNewer means that a newer version wrote what this one can't read. Its
 	// replica stops: going on without it would make it differ from the others.
 	ErrNewer = errors.New("a newer version of tnode wrote it: upgrade this host")

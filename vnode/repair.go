@@ -72,17 +72,23 @@ func (s *state) despiteDamage(ctx context.Context, read func() error) error {
 // repaired reports whether an error was of damage, and another try may get further now.
 // If rows stay lost its error says which.
 func (s *state) repaired(ctx context.Context, err error) (bool, error) {
-	met, ok := errors.AsType[*store.DamageError](err)
-	if !ok {
+	if !errors.Is(err, ErrDamaged) {
 		return false, err
 	}
-	if s.repair(ctx); ctx.Err() != nil {
-		return false, context.Cause(ctx)
+	what := "rows in the files of the version before"
+	if met, ok := errors.AsType[*store.DamageError](err); ok {
+		if s.repair(ctx); ctx.Err() != nil {
+			return false, context.Cause(ctx)
+		}
+		if s.store.Outdated(met) {
+			return true, err
+		}
+		what = s.describe(met.Gap).String()
 	}
-	if s.store.Outdated(met) {
-		return true, err
+	if !s.store.Reachable() {
+		return false, ErrDiskFails
 	}
-	return false, fmt.Errorf("%s can't be read: %w, and no other host gives them; see SHOW ALARMS", s.describe(met.Gap), ErrDamaged)
+	return false, fmt.Errorf("%s can't be read: %w, and no other host gives them; see SHOW ALARMS", what, ErrDamaged)
 }
 
 // repair closes gaps until there are none, it gets no further, or ctx ends.
@@ -227,6 +233,9 @@ func (v *Vnode) Patch(request []byte) ([]byte, error) {
 	p, err := view.Patch(q.Gaps)
 	if err != nil {
 		return nil, err
+	}
+	if len(p.Lost) > 0 && !s.store.Reachable() {
+		return nil, ErrDiskFails
 	}
 	p.Applied = at.index
 	return p.Encode(), nil

@@ -13,6 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
 // endings are all errors of the table, those with fields as examples.
@@ -67,6 +68,15 @@ func TestClientsKnowTheMeaning(t *testing.T) {
 		e := client.Error{Code: int(r.code)}
 		if repeats := ofCode(r.code) != Refused; e.Temporary() != repeats {
 			t.Errorf("0x%04X is %s, and the client repeats it: %v", r.code, ofCode(r.code), e.Temporary())
+		}
+	}
+}
+
+func TestCodesOfABadDisk(t *testing.T) {
+	for err, want := range map[error]uint16{vnode.ErrDamaged: 0x0104, vnode.ErrDiskFails: 0x0020} {
+		_, arrived := Decode(3, Encode(nil, err))
+		if got, _ := Describe(arrived); got != want {
+			t.Errorf("%v: got 0x%04X, want 0x%04X", err, got, want)
 		}
 	}
 }

@@ -66,6 +66,7 @@ var table = []row{
 	{err: vnode.ErrReplaced, outcome: Elsewhere, reply: replyNotRun, code: 0x0914, text: "Sync leader is restoring: the statement was not stored, repeat it"},
 	{err: vnode.ErrClosed, outcome: Elsewhere, reply: replyNotRun, code: 0x0020, text: stopping},
 	{err: vnode.ErrSealed, outcome: Elsewhere, reply: replyNotRun, code: 0x0020, text: unavailable + "%v"},
+	{err: vnode.ErrDiskFails, outcome: Elsewhere, reply: replyNotRun, code: 0x0020, text: unavailable + "%v"},
 	{err: vnode.ErrNoRoom, outcome: Later, code: 0x0917},
 	{err: vnode.ErrSuperseded, outcome: Refused, code: 0x0522},
 	{err: vnode.ErrNoTable, outcome: Refused, code: 0x2603},
@@ -88,7 +89,7 @@ var table = []row{
 	{err: vnode.ErrTooLarge, outcome: Refused, code: 0x0219},
 	{err: vnode.ErrBadStatement, outcome: Refused, code: 0x0118},
 	{err: vnode.ErrCorrupt, outcome: Refused},
-	{err: vnode.ErrDamaged, outcome: Refused},
+	{err: vnode.ErrDamaged, outcome: Refused, code: 0x0104},
 	{err: vnode.ErrNewer, outcome: Refused},
 	{err: mnode.ErrNewer, outcome: Refused},
 

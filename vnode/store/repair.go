@@ -6,8 +6,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
 	"math"
+	"os"
+	"path/filepath"
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
@@ -172,6 +175,16 @@ func (s *Store) Reread(d Damage) bool {
 	defer s.Unlock()
 	s.setLossLocked(d.file, loss{holds: l.holds})
 	return true
+}
+
+// Reachable reports whether the file system still gives anything of the store. One that was shut
+// down or unmounted fails every read, which says nothing about the files.
+func (s *Store) Reachable() bool {
+	_, err := os.ReadFile(filepath.Join(s.cfg.Dir, manifestName))
+	if errors.Is(err, fs.ErrNotExist) { // as before the first flush
+		_, err = os.Stat(s.cfg.Dir)
+	}
+	return err == nil
 }
 
 // Outdated reports whether a reader of a new view may get further than one that has failed.
