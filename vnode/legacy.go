@@ -42,6 +42,8 @@ type takeover struct {
 	logged atomic.Uint64                // weight of all entries that Apply has met
 	raw    bool                         // the records are as the old store had them; owned by Apply
 	whole  id.Index                     // and lack nothing up to here
+
+	verdict string // see legacy.Verdict; never changes
 }
 
 func (t *takeover) view() store.Legacy {
@@ -59,6 +61,9 @@ func (s *state) openStore(cfg store.Config, checkpointed id.Index) error {
 		return fmt.Errorf("open the old store: %w", err)
 	}
 	t := &s.takeover
+	if t.verdict, err = legacy.Verdict(s.dir); err != nil {
+		return err
+	}
 	t.old.Store(old)
 	cfg.Legacy = t.view
 	if s.store, err = store.Open(cfg); err != nil || old == nil || old.Precedes(s.store.Records()) {

@@ -212,6 +212,9 @@ func (v *Vnode) Patch(request []byte) ([]byte, error) {
 	if !s.settled() {
 		return nil, ErrReplaying
 	}
+	if s.takeover.verdict != "" {
+		return nil, fmt.Errorf("its rows may be wrong: %w", ErrDamaged)
+	}
 	series := make([]store.Series, len(q.Gaps))
 	for i, g := range q.Gaps {
 		series[i] = g.Series

@@ -201,7 +201,7 @@ func removeTables(dir string, keep map[string]bool) error {
 // removeRest removes the progress last: it says that what is left means nothing.
 func removeRest(dir string) error {
 	paths, err := filesOf(dir, memtableSuffix, valuesSuffix)
-	for _, name := range []string{manifestName, "MANIFEST-REWRITE", "KEYREGISTRY", "DISCARD", "LOCK", "damaged"} {
+	for _, name := range []string{manifestName, "MANIFEST-REWRITE", "KEYREGISTRY", "DISCARD", "LOCK"} {
 		paths = append(paths, filepath.Join(dir, name))
 	}
 	if err := errors.Join(err, remove(paths...), checkfile.SyncDir(dir)); err != nil {
