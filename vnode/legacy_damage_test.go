@@ -2,10 +2,12 @@ package vnode
 
 import (
 	"errors"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 )
 
 func TestOldVerdictOutlastsTheTakeover(t *testing.T) {
@@ -23,4 +25,24 @@ func TestOldVerdictOutlastsTheTakeover(t *testing.T) {
 		takeAll(t, v)
 		must(t, v.Close())
 	}
+}
+
+func TestOldManifestIsLost(t *testing.T) {
+	cases := oldCases(t)
+	for _, name := range []string{"stopped", "hole-1"} {
+		c := cases[name]
+		v := openAt(t, c.config(t), c.Checkpoint)
+		applyEach(t, v, c.log[c.Checkpoint:])
+		flushNow(t, v)
+		must(t, errors.Join(v.Close(), os.Remove(filepath.Join(firstState(v.cfg), "MANIFEST"))))
+		if _, err := Open(v.cfg, c.Checkpoint, nil, time.Now, slog.New(slog.DiscardHandler)); !errors.Is(err, ErrDamaged) {
+			t.Errorf("%s: got %v, want ErrDamaged", name, err)
+		}
+	}
+	begun := testConfig(t.TempDir())
+	must(t, os.MkdirAll(firstState(begun), 0o700))
+	for _, name := range []string{"LOCK", "MANIFEST-REWRITE"} {
+		must(t, os.WriteFile(filepath.Join(firstState(begun), name), nil, 0o600))
+	}
+	openTest(t, begun, nil)
 }

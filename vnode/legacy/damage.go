@@ -2,10 +2,13 @@ package legacy
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
+
+	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
 // verdictName is the file in which the scrub of an older program says what it has found. It outlasts
@@ -20,4 +23,17 @@ func Verdict(dir string) (string, error) {
 		return "", nil
 	}
 	return "rows may be wrong, as the version before has noted in " + path + ": " + strings.TrimSpace(string(text)), err
+}
+
+// checkAbsent proves that a directory with neither manifest nor progress has no old store. Badger
+// syncs its manifest before it makes any file of data, and Free removes the progress after them.
+func checkAbsent(dir string) error {
+	paths, err := filesOf(dir, tableSuffix, memtableSuffix, valuesSuffix)
+	if len(paths) > 0 {
+		return fmt.Errorf("%s: %w: the file is gone", filepath.Join(dir, manifestName), store.ErrDamaged)
+	}
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
 }

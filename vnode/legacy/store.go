@@ -51,7 +51,7 @@ func Open(dir string, cfg Config) (*Store, error) {
 		return nil, err
 	}
 	if _, err := os.Stat(filepath.Join(dir, manifestName)); errors.Is(err, fs.ErrNotExist) && p.next == nil {
-		return nil, nil
+		return nil, checkAbsent(dir)
 	}
 	s := &Store{cfg: cfg, tree: &tree{dir: dir}, classes: map[store.Series]byte{}}
 	if !p.done() {
