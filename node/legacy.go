@@ -85,8 +85,7 @@ func takeoverFindings(host string, t vnode.Takeover, wayBackIsOpen bool) []alarm
 	case !t.Pending || wayBackIsOpen:
 		return nil
 	case errors.Is(t.Err, vnode.ErrDamaged):
-		f.Code, f.What = alarm.DiskDamaged, "the files of the version before can't be converted: "+t.Err.Error()
-		f.Next = "keep this directory, and see docs/operate/upgrade.md#the-new-store"
+		f.What, f.Next = "it can't convert a damaged file of the version before", "see its alarm DISK_DAMAGED"
 	case t.Err != nil:
 		f.What, f.Next = "it can't convert the files of the version before now", "its log says why; if for want of room: "+freeOthers
 	}

@@ -18,7 +18,7 @@ func TestWayBackAndItsAlarms(t *testing.T) {
 		"nothing to gain":      {vnode.Takeover{}, roomFull, false, ""},
 		"a long log":           {vnode.Takeover{LogBytes: wayBackBytes}, roomAmple, true, ""},
 		"a tight disk":         {vnode.Takeover{Pending: true}, roomTight, true, alarm.OldStore},
-		"damage":               {vnode.Takeover{Pending: true, Err: vnode.ErrDamaged}, roomNone, true, alarm.DiskDamaged},
+		"damage":               {vnode.Takeover{Pending: true, Err: vnode.ErrDamaged}, roomNone, true, alarm.OldStore},
 	} {
 		closes, code := wayBackCost(c.Takeover, c.disk) != "", alarm.Code("")
 		for _, f := range takeoverFindings("dnode 1", c.Takeover, !closes) {

@@ -42,7 +42,7 @@ func (v *Vnode) Damage() (d Damage) {
 			d.What = file.What
 		}
 	}
-	if what := s.takeover.verdict; what != "" && d.Ranges == 0 {
+	if what := s.takeover.damage(); what != "" && d.Ranges == 0 {
 		return Damage{What: what, Old: true}
 	}
 	return d

@@ -1,6 +1,7 @@
 package vnode
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -51,6 +52,14 @@ func (t *takeover) view() store.Legacy {
 		return old.View()
 	}
 	return nil
+}
+
+// damage is what is known to be wrong with the rows of an older program; empty: nothing.
+func (t *takeover) damage() string {
+	if old := t.old.Load(); old != nil {
+		return cmp.Or(old.Damage(), t.verdict)
+	}
+	return t.verdict
 }
 
 // openStore opens the store, which begins with the records of an old one unless it has done so

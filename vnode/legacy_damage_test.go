@@ -46,3 +46,25 @@ func TestOldManifestIsLost(t *testing.T) {
 	}
 	openTest(t, begun, nil)
 }
+
+func TestDamagedOldPageIsToldOf(t *testing.T) {
+	c := oldCases(t)["stopped"]
+	for _, moves := range []bool{false, true} {
+		cfg := c.config(t)
+		cfg.WayBack = &testWayBack{closed: moves}
+		v := openAt(t, cfg, c.Checkpoint)
+		tables, err := filepath.Glob(filepath.Join(firstState(cfg), "*.sst"))
+		must(t, err)
+		for _, path := range tables {
+			change(t, path, func(b []byte) []byte { clear(b); return b })
+		}
+		if moves {
+			_, err = v.current.Load().takeStep(t.Context())
+		} else {
+			_, err = v.Digest(t.Context())
+		}
+		if d := v.Damage(); !errors.Is(err, ErrDamaged) || !d.Old || !strings.Contains(d.What, ".sst") {
+			t.Errorf("met by a move: %v: got %v, %+v", moves, err, d)
+		}
+	}
+}

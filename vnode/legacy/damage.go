@@ -37,3 +37,20 @@ func checkAbsent(dir string) error {
 	}
 	return err
 }
+
+// noted returns the error of a read, and remembers the first one that is of damage.
+func (s *Store) noted(err error) error {
+	if errors.Is(err, store.ErrDamaged) {
+		text := err.Error()
+		s.damage.CompareAndSwap(nil, &text)
+	}
+	return err
+}
+
+// Damage is the first that a reader or a move has met since Open; empty: none.
+func (s *Store) Damage() string {
+	if text := s.damage.Load(); text != nil {
+		return "a file of the version before is damaged: " + *text
+	}
+	return ""
+}

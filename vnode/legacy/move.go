@@ -121,7 +121,7 @@ func (s *Store) offer(from []byte, add func(*store.Block) error) (next []byte, e
 			return add(b)
 		})
 		if err != nil {
-			return next, err
+			return next, s.noted(err)
 		}
 	}
 	return []byte{keyEnd}, nil

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
@@ -35,6 +36,7 @@ type Store struct {
 	cfg     Config
 	tree    *tree
 	classes map[store.Series]byte // see keySpan
+	damage  atomic.Pointer[string]
 
 	mu struct {
 		sync.Mutex
@@ -169,7 +171,7 @@ func (v *view) blocks(of store.Series, starts store.Span, reach int64) func() (*
 		for {
 			key, value, err := scan.next()
 			if key == nil {
-				return nil, err
+				return nil, v.of.noted(err)
 			}
 			if b, err := v.of.parse(key, value); err != nil {
 				return nil, err
@@ -193,10 +195,10 @@ func (v *view) lazy(s stored) *store.Block {
 	if len(b.Data) < b.Size {
 		b.Data, b.Fetch = nil, func() ([]byte, error) {
 			values, err := v.of.tree.get(s.home)
-			if err != nil {
-				return nil, err
+			if err == nil {
+				values, err = s.joined(values)
 			}
-			return s.joined(values)
+			return values, v.of.noted(err)
 		}
 	}
 	return &b
