@@ -81,6 +81,9 @@ func explainDamage(d vnode.Damage, database string, alone bool) (what, next stri
 	}
 	what += fmt.Sprintf(" can't be read or fetched (%s); all others are served. %s", d.Why, d.What)
 	switch {
+	case !alone && d.CopyWanted:
+		next = "the other host waits for a copy from this one, so waiting does not help. It may have the only good rows, and that copy will replace them: " +
+			"save its data directory before you delete anything; see docs/operate/damaged-files.md#each-host-waits-for-the-other"
 	case !alone:
 		next = "keep this disk, and bring back the other host if it is away: the rows are then fetched from there. " +
 			"If no host has them, see docs/operate/damaged-files.md"

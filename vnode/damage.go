@@ -17,6 +17,8 @@ type Damage struct {
 	Why    string
 	First  LostRows
 	Ranges int // like First, in all
+	// CopyWanted says that another replica waits for a copy of this one, which waits for the rows.
+	CopyWanted bool
 }
 
 // LostRows is a range of a table in which rows may be missing.
@@ -38,6 +40,7 @@ func (v *Vnode) Damage() (d Damage) {
 	for _, file := range slices.Backward(s.store.Damage()) {
 		if len(file.Gaps) > 0 && why != nil {
 			d = Damage{What: file.What, Why: *why, First: s.describe(file.Gaps[0]), Ranges: d.Ranges + len(file.Gaps)}
+			d.CopyWanted = s.repairs.copyWanted.Load()
 		} else if d.Ranges == 0 {
 			d.What = file.What
 		}

@@ -58,3 +58,17 @@ func TestDeadFileSystemIsNoLoss(t *testing.T) {
 		must(p, os.Rename(dir+".away", dir))
 	})
 }
+
+func TestRefusedCopyIsToldOf(t *testing.T) {
+	withTwins(t, func(p *twins) {
+		p.insert(1, 100, 10)
+		flushNow(p, p.a)
+		change(p, rowFiles(p, p.a)[1], flipAt(10))
+		if err := p.read("t1", Range{}); err == nil || p.a.Damage().CopyWanted {
+			p.Errorf("the other is only behind: got %v, %+v", err, p.a.Damage())
+		}
+		if _, err := p.a.Snapshot(); err == nil || !p.a.Damage().CopyWanted {
+			p.Errorf("it asks for a copy: got %v, %+v", err, p.a.Damage())
+		}
+	})
+}

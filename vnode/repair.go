@@ -47,6 +47,8 @@ type repairs struct {
 	stuck atomic.Pointer[string] // why gaps stay; nil: nobody has given up
 	turn  chan struct{}          // holds a token while somebody repairs
 
+	copyWanted atomic.Bool // a copy was refused for the gaps that are open
+
 	// Owned by who has the turn:
 	advanced time.Time // gaps were last found, or fetched
 	gaveUp   time.Time
@@ -114,6 +116,7 @@ func (s *state) repair(ctx context.Context) {
 		switch {
 		case err == nil:
 			r.stuck.Store(nil)
+			r.copyWanted.Store(false)
 			return
 		case ctx.Err() != nil:
 			return

@@ -42,6 +42,7 @@ func (v *Vnode) Snapshot() (consensus.Snapshot, error) {
 		return nil, ErrReplaying
 	}
 	if err := s.complete(); err != nil {
+		s.repairs.copyWanted.Store(true)
 		return nil, err
 	}
 	n := &snapshot{state: s, index: s.position().index, size: s.store.Size(), dump: s.dump(), sum: summary{hash: sha256.New()}}

@@ -1,0 +1,26 @@
+package node
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/vnode"
+)
+
+func TestAdviceOnDamage(t *testing.T) {
+	for want, c := range map[string]struct {
+		vnode.Damage
+		alone bool
+	}{
+		"being repaired":          {vnode.Damage{}, false},
+		"bring back":              {vnode.Damage{Ranges: 1}, false},
+		"DELETE FROM":             {vnode.Damage{Ranges: 1, CopyWanted: true}, true},
+		"save its data directory": {vnode.Damage{Ranges: 1, CopyWanted: true}, false},
+		"replace this replica":    {vnode.Damage{Old: true}, false},
+		"keep this directory":     {vnode.Damage{Old: true}, true},
+	} {
+		if _, next := explainDamage(c.Damage, "d", c.alone); !strings.Contains(next, want) {
+			t.Errorf("%+v: got %q, want %q", c, next, want)
+		}
+	}
+}
