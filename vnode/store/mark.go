@@ -13,6 +13,13 @@ const markSuffix = ".damaged"
 
 var markMagic = checkfile.Magic{'T', 'A', 'R', 'L', 'O', 'S', 'S', '1'}
 
+func parseMark(src []byte) (_ hlc.Stamp, ok bool) {
+	if len(src) != 8 {
+		return 0, false
+	}
+	return hlc.Stamp(binary.BigEndian.Uint64(src)), true
+}
+
 // leaveMark makes an empty mark, unless there is one.
 func (s *Store) leaveMark(f *file) error {
 	mark, err := os.OpenFile(numbered(s.cfg.Dir, f.number, markSuffix), os.O_WRONLY|os.O_CREATE, 0o600)
@@ -26,8 +33,10 @@ func (s *Store) leaveMark(f *file) error {
 // bounds its rows as well, but would open the gaps again that a DELETE has closed since.
 func (s *Store) firstStamp(f *file, newest hlc.Stamp) hlc.Stamp {
 	path := numbered(s.cfg.Dir, f.number, markSuffix)
-	if kept, err := checkfile.Read(path, markMagic); err == nil && len(kept) == 8 {
-		return hlc.Stamp(binary.BigEndian.Uint64(kept))
+	if kept, err := checkfile.Read(path, markMagic); err == nil {
+		if stamp, ok := parseMark(kept); ok {
+			return stamp
+		}
 	}
 	if err := checkfile.Write(path, markMagic, binary.BigEndian.AppendUint64(nil, uint64(newest))); err != nil {
 		s.cfg.Log.Warn("damage can't be noted: after a restart the alarm may name ranges again that were deleted", "err", err)
