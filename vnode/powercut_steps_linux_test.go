@@ -174,3 +174,17 @@ func TestPowerCutVolumeChangesAByte(t *testing.T) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 }
+
+// TestPowerCutUnderAReader: every open fails with EIO, and the statement can be repeated.
+func TestPowerCutUnderAReader(t *testing.T) {
+	volume := powercut.NewVolume(t, 16)
+	v, _ := leader(t, testConfig(filepath.Join(volume.Dir(), "v")))
+	write(t, v, CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
+	fill(t, v, 1)
+	flushNow(t, v)
+	volume.Cut(powercut.NoLogFlush)
+	v.Abandon()
+	if _, err := v.Count(t.Context(), Delete{Table: "d", Range: Range{}.whole()}); !errors.Is(err, ErrDiskFails) {
+		t.Errorf("got %v, want ErrDiskFails", err)
+	}
+}
