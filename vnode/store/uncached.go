@@ -64,7 +64,8 @@ func readUncached(path string, rest func(bytes int) error) (content []byte, err 
 	}
 	defer in.Close()
 	for err == nil {
-		at, n := len(content), 0
+		var n int
+		at := len(content)
 		content = slices.Grow(content, scrubPiece)
 		n, err = in.ReadAt(content[at:at+scrubPiece], int64(at))
 		if content = content[:at+n]; errors.Is(err, io.EOF) {
