@@ -87,12 +87,15 @@ func (d *Dump) Walk(ctx context.Context, after []byte, do func(key, value []byte
 	return d.view.Walk(nil, do)
 }
 
-// walkHeads gives the heads as one run. They are packed as they are asked for, so at the pace of
+// walkHeads gives the heads as one run. Their tails are packed as they are asked for, so at the pace of
 // the copy.
 func (d *Dump) walkHeads(ctx context.Context, run, n int, do func(key, value []byte) error) (err error) {
 	s := d.view.store
 	if d.recent == nil {
-		d.recent, err = s.beginPacking(d.view.heads, d.view.Records)
+		if d.recent, err = s.beginPacking(d.view.heads, d.view.Records); err != nil {
+			return err
+		}
+		d.recent.tailsOnly = true
 	}
 	for p := newPacer(ctx, s.cfg.Disk.tight.Load); err == nil; n++ {
 		if err := d.recent.reach(n+1, p); err != nil {

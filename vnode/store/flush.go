@@ -178,6 +178,8 @@ type packing struct {
 	reader  *Reader
 	left    []Series
 	blocks  []*Block // so far
+	// tailsOnly leaves all other blocks as they are. So no series is much work, however long.
+	tailsOnly bool
 }
 
 func (s *Store) beginPacking(heads []head, records Records) (*packing, error) {
@@ -194,16 +196,34 @@ func (s *Store) beginPacking(heads []head, records Records) (*packing, error) {
 }
 
 // reach packs until there are n blocks, or all. After an error the packing is of no more use.
-func (k *packing) reach(n int, p *pacer) error {
-	for ; len(k.blocks) < n && len(k.left) > 0; k.left = k.left[1:] {
-		err := k.catalog.Pack(k.reader, k.left[0], func(b *Block) error {
-			own := b.clone()
-			k.blocks = append(k.blocks, &own)
-			return p.step()
-		})
-		if err != nil {
-			return err
+func (k *packing) reach(n int, p *pacer) (err error) {
+	keep := func(b *Block) error {
+		own := b.clone()
+		k.blocks = append(k.blocks, &own)
+		return p.step()
+	}
+	for ; len(k.blocks) < n && len(k.left) > 0 && err == nil; k.left = k.left[1:] {
+		if k.tailsOnly {
+			err = k.packTails(k.left[0], keep)
+		} else {
+			err = k.catalog.Pack(k.reader, k.left[0], keep)
 		}
 	}
-	return nil
+	return err
+}
+
+func (k *packing) packTails(of Series, keep func(*Block) error) error {
+	at := len(k.blocks)
+	var tails []head
+	for _, h := range k.reader.heads {
+		if x := h[of]; x != nil {
+			tails = append(tails, head{of: {tail: x.tail}})
+			for i := range x.blocks {
+				k.blocks = append(k.blocks, &x.blocks[i])
+			}
+		}
+	}
+	err := k.catalog.Pack(newReader(tails, nil), of, keep)
+	slices.SortStableFunc(k.blocks[at:], func(a, b *Block) int { return cmp.Compare(a.First, b.First) })
+	return err
 }
