@@ -13,7 +13,7 @@ func TestWhatLevelZeroReads(t *testing.T) {
 		if kind == opTrash || kind == opUndrop || kind == opPurge {
 			continue // level.Trash
 		}
-		if kind == opAlter || kind == opDelete || kind == opForeign {
+		if kind == opAlter || kind == opDelete || kind == opForeign || kind == opSetKeep {
 			continue // level.Files
 		}
 		if d := (decoder{}); d.op(kind) != nil || !errors.Is(d.err, ErrNewer) {
