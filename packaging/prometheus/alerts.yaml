@@ -56,6 +56,11 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations: *alarm
+      - alert: UpgradeDoesNotEnd
+        expr: max without (instance) (tnode_alarm{code="OLD_STORE"}) == 1
+        for: 1h
+        labels: {severity: warning}
+        annotations: *alarm
 
       # ---- soon ----
       - alert: DiskFillsUp
