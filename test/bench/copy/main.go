@@ -46,6 +46,7 @@ var (
 	wire    = flag.Int("wire", 0, "Mbit/s of that host's cable; zero: as fast as it goes")
 	disk    = flag.Bool("disk", false, "host A writes to this machine's disk, not to memory; so it does with -beside")
 	move    = flag.Bool("move", false, "a third host joins, and a replica of each vgroup moves there")
+	grow    = flag.Bool("grow", false, "a third host is added, and dropped again; the cluster moves what it likes, at its default pace")
 	keep    = flag.Bool("keep", false, "keep the logs")
 )
 
@@ -65,7 +66,7 @@ func run(ctx context.Context) (err error) {
 	if *missed == 0 {
 		options.Config = []string{"walKeepForReplica 64KiB"}
 	}
-	if *move {
+	if *move || *grow {
 		if err := withThirdHost(&options, dir); err != nil {
 			return err
 		}
@@ -86,6 +87,9 @@ func run(ctx context.Context) (err error) {
 	steady.PrintHead()
 	if *beside > 0 {
 		return measureBeside(ctx, r)
+	}
+	if *grow {
+		return measureGrowth(ctx, r)
 	}
 	if *move {
 		return measureMoves(ctx, r)

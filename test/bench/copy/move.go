@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"path/filepath"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/keyfile"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/test/bench/steady"
 	"github.com/tarbitrator/tarbitrator/test/rig"
 )
@@ -16,7 +18,10 @@ import (
 // withThirdHost makes C the host that gets the copies.
 func withThirdHost(o *rig.Options, dir string) error {
 	key := filepath.Join(dir, "join.key")
-	o.Spares, o.Apart, o.Config = true, rig.C, []string{"joinKey " + key, "balance 0"}
+	o.Spares, o.Apart, o.Config = true, rig.C, []string{"joinKey " + key}
+	if *move {
+		o.Config = append(o.Config, "balance 0")
+	}
 	return keyfile.Make(key)
 }
 
@@ -61,14 +66,57 @@ func moveGroup(ctx context.Context, r *rig.Rig, l *steady.Load, vgroup, stays in
 	if err := r.SQL(ctx, rig.A, fmt.Sprintf("REDISTRIBUTE VGROUP %d DNODE %d DNODE 3", vgroup, stays)); err != nil {
 		return err
 	}
-	c := &http.Client{Timeout: 10 * time.Second}
+	return awaitTasks(ctx, r, l)
+}
+
+func hasTasks(ctx context.Context, r *rig.Rig) (bool, error) {
+	time.Sleep(time.Second / 2)
+	tasks, err := rig.Ask(ctx, &http.Client{Timeout: 10 * time.Second}, r.EndPoint(rig.A), "SHOW TRANSACTIONS")
+	return !strings.Contains(tasks, `"rows":0`), err
+}
+
+// awaitTasks waits until the cluster has nothing left to do.
+func awaitTasks(ctx context.Context, r *rig.Rig, l *steady.Load) error {
 	err := l.Until(func() (bool, error) {
-		time.Sleep(time.Second / 2)
-		tasks, err := rig.Ask(ctx, c, r.EndPoint(rig.A), "SHOW TRANSACTIONS")
-		return strings.Contains(tasks, `"rows":0`), err
+		busy, err := hasTasks(ctx, r)
+		return !busy, err
 	})
 	if err != nil {
 		return err
 	}
 	return l.During(time.Second) // the old replica is removed when the move is over
+}
+
+// measureGrowth measures all that follows by itself from CREATE DNODE and from DROP DNODE, with the
+// pauses between moves. A new master begins no round for ten minutes.
+func measureGrowth(ctx context.Context, r *rig.Rig) error {
+	if err := errors.Join(r.Start(rig.C), r.SQL(ctx, rig.A, "CREATE DNODE '"+r.PeerEndPoint(rig.C)+"'"), loop.Pause(ctx, 9*time.Minute)); err != nil {
+		return err
+	}
+	l, err := steady.Start(ctx, r.EndPoint(rig.A), *rate, *rows)
+	if err != nil {
+		return err
+	}
+	defer l.Stop()
+	time.Sleep(digest)
+	var phases []steady.Phase
+	for _, step := range []struct {
+		name   string
+		during func() error
+	}{
+		{"calm", func() error { return l.Until(func() (bool, error) { return hasTasks(ctx, r) }) }},
+		{"added", func() error { return awaitTasks(ctx, r, l) }},
+		{"calm", func() error { return l.During(*window) }},
+		{"dropped", func() error { return errors.Join(r.SQL(ctx, rig.A, "DROP DNODE 3"), awaitTasks(ctx, r, l)) }},
+		{"calm", func() error { return l.During(*window) }},
+	} {
+		p, err := l.Watch(r, rig.Everybody, step.during)
+		if err != nil {
+			return err
+		}
+		p.Print(step.name)
+		phases = append(phases, p)
+	}
+	calm := []steady.Phase{phases[0], phases[2], phases[4]}
+	return errors.Join(steady.Judge("an addition", phases[1:2], calm), steady.Judge("a drop", phases[3:4], calm))
 }
