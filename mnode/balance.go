@@ -68,8 +68,8 @@ const (
 	meanIntervals   = 6  // 30 min over which writes are averaged
 	restIntervals   = 12 // 1 h for which a replica stays where it came, and a stopped round stays so
 	promptPart      = 5  // 1 min for an empty or drained host: time to give it labels, or to add another
-	// pausePart makes 30 s between two moves that nobody has asked for. Only the copy is paced: to
-	// open one store and remove another takes a burst of work, and the pace needs calm to compare with.
+	// pausePart makes 30 s between two moves of a round or of a dropped dnode. Only the copy is paced:
+	// to change members and master takes a burst of work, and the pace needs calm to compare with.
 	pausePart = 10
 )
 

@@ -53,7 +53,7 @@ func (b *BalanceFacts) unfollowed(line GroupReport) time.Time {
 // noticeLoad keeps Balance.Due, looking once a status interval.
 func (f *Facts) noticeLoad(now time.Time, v *View) {
 	b := &f.Balance
-	if v.moving() {
+	if v.moving() || f.evacuating(now, v) {
 		b.moved = now
 	}
 	if hosts, _ := f.answering(now, v); len(hosts) < max(v.DataHosts(), balance.LeastHosts) || v.Balance.Round.Number != 0 {

@@ -476,7 +476,13 @@ func (w *testCluster) rounds(n int, crash func() bool) {
 	for range n {
 		w.now = w.now.Add(100 * time.Millisecond)
 		w.reconcile()
-		actions, _ := Plan(w.now, w.v, &w.facts)
+		actions, tasks := Plan(w.now, w.v, &w.facts)
+		waits := slices.ContainsFunc(tasks, func(t Task) bool { return t.Waiting == awaitsItsTurn })
+		if b := &w.facts.Balance; waits && len(actions) == 0 && b.pauses(w.now) && b.moved.Before(w.now) {
+			fmt.Fprintln(w.log, "a pause")
+			w.now, idle = w.now.Add(b.Interval/pausePart), 0
+			continue
+		}
 		done := false
 		before := w.log.Len()
 		for _, a := range actions {

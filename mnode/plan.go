@@ -21,6 +21,8 @@ type planner struct {
 	placed  *balance.Layout // see layout
 	actions []Action
 	tasks   []Task
+
+	turnTaken bool // see takeTurn
 }
 
 // Plan names the next step of everything that is unfinished: a pure function

@@ -25,7 +25,7 @@ func (p *planner) balance() {
 		return
 	}
 	task := Task{ID: round.Number, What: taskBalance, Waiting: p.unrest()}
-	if b := &p.f.Balance; task.Waiting == "" && round.Reason != "" && p.now.Sub(b.moved) < b.Interval/pausePart {
+	if task.Waiting == "" && round.Reason != "" && p.f.Balance.pauses(p.now) {
 		task.Waiting = "it pauses after a move"
 	}
 	p.tasks = append(p.tasks, task)

@@ -92,6 +92,10 @@ func (p *planner) fill(g Group, t int) bool {
 		p.task(g, "add replica", "no other dnode is there for a replica of group %d: bring one back, or CREATE DNODE another; RESTORE DNODE is for one whose directory is lost for good", g.ID)
 		return false
 	}
+	if p.unhurried(g, t) && !p.takeTurn() {
+		p.task(g, "add replica", awaitsItsTurn)
+		return false
+	}
 	beside := p.f.weigh(p.v, g)
 	beside.Hosts = hostsOf(p.staying(g))
 	d, _ := p.v.Dnode(p.layout().Place(beside, 1, candidates(hosts))[0])

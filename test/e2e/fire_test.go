@@ -40,7 +40,7 @@ func onFire(t *testing.T, hosts int) *fire {
 		n = rand.Uint64N(1_000_000) + 1
 	}
 	t.Logf("replay: go test ./test/e2e -long -run '^%s$' -rounds %d -seed %d", t.Name(), *rounds, n)
-	f := &fire{cluster: gather(t, hosts), rng: rand.New(rand.NewPCG(n, 0)), dnodes: map[*process]string{}, told: map[string]bool{}}
+	f := &fire{cluster: gather(t, hosts, shortPauses...), rng: rand.New(rand.NewPCG(n, 0)), dnodes: map[*process]string{}, told: map[string]bool{}}
 	for i, h := range f.hosts {
 		f.dnodes[h] = fmt.Sprint(i + 1)
 	}

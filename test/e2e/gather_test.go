@@ -63,3 +63,6 @@ func (cl *cluster) ready() bool {
 	last := len(cl.hosts)
 	return !slices.Contains(status[:last], "offline") && (status[last] == "ready" || strings.HasPrefix(why[last], "not asked"))
 }
+
+// shortPauses lets the vgroups of a dropped dnode follow each other at once.
+var shortPauses = []string{"balanceInterval 1", "balance 0"}

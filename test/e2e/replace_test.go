@@ -139,8 +139,8 @@ func TestArbitratorReplaced(t *testing.T) {
 // its replicas moved away.
 func TestReplicaCount(t *testing.T) {
 	takesLong(t)
-	arb, a, b, c := pairWithTable(t)
-	third := newHost(t, a.Peer, arb.Peer).Start()
+	arb, a, b, c := pairWithTable(t, shortPauses...)
+	third := newHost(t, a.Peer, arb.Peer, shortPauses...).Start()
 	query(t, c, "CREATE DNODE '"+third.Peer+"'")
 	serving(t, third)
 	for i, n := range []int{3, 2, 1, 2} {
