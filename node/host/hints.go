@@ -80,8 +80,25 @@ func (h *Host) applyPeers(v *mnode.View) {
 	if arb := v.Arbitrator; !arb.UUID.IsZero() && arb.EndPoint != "" && (survived || v.NeedsArbitrator() || v.Cluster.Former != peer.Secret{}) {
 		peers = append(peers, peer.Peer{UUID: arb.UUID, Addrs: []string{arb.EndPoint}, Arbitrator: true, AdmissionKey: h.cfg.EnrolKey})
 	}
-	for _, arb := range v.Former { // until every group has the new one
+	for _, arb := range slices.Concat(v.Former, displaced(v)) { // until every group has the new one
 		peers = append(peers, peer.Peer{UUID: arb.UUID, Addrs: []string{arb.EndPoint}, Arbitrator: true, AdmissionKey: h.cfg.EnrolKey})
 	}
 	h.net.SetPeers(peers)
+}
+
+// displaced is the directories that still vote although another one has answered at the
+// arbitrator's address. If one is put back, it may be the only majority there is.
+func displaced(v *mnode.View) (list []mnode.Arbitrator) {
+	if v.Arbitrator.EndPoint == "" {
+		return nil
+	}
+	for _, g := range v.Groups {
+		for _, m := range g.Members {
+			is := func(a mnode.Arbitrator) bool { return a.UUID == m.UUID }
+			if m.Witness && !m.Joining && !m.Leaving && !is(v.Arbitrator) && !slices.ContainsFunc(v.Former, is) && !slices.ContainsFunc(list, is) {
+				list = append(list, mnode.Arbitrator{UUID: m.UUID, EndPoint: v.Arbitrator.EndPoint})
+			}
+		}
+	}
+	return list
 }

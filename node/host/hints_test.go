@@ -102,3 +102,14 @@ func TestSurvivorKeepsToTheArbitrator(t *testing.T) {
 		t.Errorf("a survivor dials %+v, want the arbitrator", w.peers)
 	}
 }
+
+func TestDisplacedArbitratorIsDialled(t *testing.T) {
+	wiped, voter, former, left := id.UUID{1}, id.UUID{2}, id.UUID{3}, id.UUID{4}
+	g := mnode.Group{Members: []mnode.Member{
+		{UUID: id.UUID{9}}, {Witness: true, UUID: wiped}, {Witness: true, UUID: voter}, {Witness: true, UUID: former}, {Witness: true, UUID: left, Leaving: true},
+	}}
+	v := &mnode.View{Arbitrator: mnode.Arbitrator{EndPoint: "w:1", UUID: wiped}, Former: []mnode.Arbitrator{{UUID: former}}, Groups: []mnode.Group{g, g}}
+	if got, want := displaced(v), []mnode.Arbitrator{{EndPoint: "w:1", UUID: voter}}; !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
