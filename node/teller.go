@@ -34,9 +34,10 @@ type teller struct {
 	trouble atomic.Pointer[string]       // why nobody can be told; nil: nothing is wrong
 
 	// ---- owned by run ----
-	ledger alarm.Ledger // what the master tells
-	alone  alarm.Ledger // what this host tells while there is none
-	master time.Time    // since when this host is it; zero: it is not
+	ledger  alarm.Ledger // what the master tells
+	alone   alarm.Ledger // what this host tells while there is none
+	master  time.Time    // since when this host is it; zero: it is not
+	adopted time.Time    // Duty.ToldAt of what the ledger has taken last
 }
 
 // Told is what this host has told as the master.
@@ -70,9 +71,10 @@ func (t *teller) look(ctx context.Context) bool {
 		t.master = now
 	case !leads:
 		t.master = time.Time{}
-		if duty.Master != 0 && duty.Told != nil {
-			t.ledger.Adopt(duty.Told)
-		}
+	}
+	if duty.Told != nil && duty.ToldAt.After(t.adopted) { // also if that master has died since the last look
+		t.ledger.Adopt(duty.Told)
+		t.adopted = duty.ToldAt
 	}
 	busy := false
 	if t.command != "" {

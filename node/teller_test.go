@@ -62,7 +62,7 @@ func startTellers(ctx context.Context, command alertCommand) *pairOfTellers {
 				defer p.Unlock()
 				d := host.Duty{Master: p.master, Self: self}
 				if p.master != 0 && p.master != self {
-					d.Told = p.tellers[p.master].Told()
+					d.Told, d.ToldAt = p.tellers[p.master].Told(), time.Now()
 				}
 				return d
 			},
@@ -230,5 +230,14 @@ func TestAlertExamples(t *testing.T) {
 		if err != nil || !strings.Contains(said(), want) {
 			t.Errorf("example %d: %v %s, and %q is not in\n%s", i+1, err, output, want, said())
 		}
+	}
+}
+
+// The last answer of a master came between two looks, and so did its death.
+func TestLastWordOfAMasterIsAdopted(t *testing.T) {
+	duty := host.Duty{Master: 2, Self: 2, Told: []alarm.Told{{Code: alarm.DefaultPassword}}, ToldAt: time.Now()}
+	next := &teller{alarms: func() []alarm.Alarm { return nil }, duty: func() host.Duty { return duty }}
+	if next.look(t.Context()); len(next.Told()) != 1 {
+		t.Errorf("it takes %v for told, want %v", next.Told(), duty.Told)
 	}
 }

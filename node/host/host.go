@@ -160,6 +160,7 @@ type Host struct {
 	// What it has heard last.
 	view         atomic.Pointer[mnode.View]               // the newest that this host has
 	told         atomic.Pointer[told]                     // the master's last answer
+	toldByOther  atomic.Pointer[told]                     // the last of these that was not its own
 	asked        atomic.Pointer[error]                    // what came of asking the arbitrator, as a guest
 	others       atomic.Pointer[[]string]                 // where the arbitrator has seen other members
 	probed       atomic.Pointer[map[string]mnode.Unready] // why nobody reports from an end point

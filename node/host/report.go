@@ -128,6 +128,9 @@ func (h *Host) hear(a mnode.Answer, at time.Time) {
 		a.Tasks[i].Since = at.Add(-a.Tasks[i].For)
 	}
 	h.told.Store(&told{answer: a, at: at})
+	if a.Master != h.Self() {
+		h.toldByOther.Store(h.told.Load())
+	}
 	if m := h.metadata(); m != nil && a.Master != h.Self() {
 		m.Remember(a.Others, a.Tasks, at)
 	}
