@@ -140,6 +140,7 @@ func (n *Node) open() error {
 	}
 	options := wal.OptionsFor(c.DataDir)
 	n.space = newSpace(c.DataDir, uint64(options.SegmentBytes), n.roomChanged, n.log)
+	n.space.stores.LogBytes = c.WALKeepForReplica
 	if n.wal, err = wal.Open(fs, options); err != nil {
 		return fmt.Errorf("%s: %w", filepath.Join(c.DataDir, "wal"), err)
 	}

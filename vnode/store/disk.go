@@ -17,6 +17,9 @@ import (
 type Disk struct {
 	space   func() (free, size uint64)
 	merging chan struct{} // holds a token while a store merges or sweeps
+	// LogBytes, unless zero, is how much of its log a store should hold at most: with more it flushes
+	// within seconds. It is set before the first one opens.
+	LogBytes uint64
 
 	size      atomic.Uint64 // at the last look
 	tight     atomic.Bool

@@ -27,7 +27,7 @@ type generation struct {
 const (
 	// flushEvery bounds for how long rows are in the log alone.
 	flushEvery = 10 * time.Minute
-	// litterEvery is that for a head that has made garbage, which stays until it is flushed.
+	// litterEvery is that for a head that has made garbage, or holds too much log: both stay until it is flushed.
 	litterEvery = 2 * time.Second
 	// backlog is how many flushes a host may have in memory before Apply waits.
 	backlog = 3
@@ -46,7 +46,8 @@ func (s *Store) flushIsDue() bool {
 	case age >= flushEvery, p.urgent, d.tight.Load(), d.clock.Load()-p.clock >= d.flushBytes():
 		return true
 	case age >= litterEvery:
-		return p.garbage > s.saved.index || slices.ContainsFunc(s.files, func(f *file) bool { return f.last < p.oldest })
+		return p.garbage > s.saved.index || d.LogBytes > 0 && uint64(p.weight) >= d.LogBytes ||
+			slices.ContainsFunc(s.files, func(f *file) bool { return f.last < p.oldest })
 	}
 	return false
 }
