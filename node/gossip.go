@@ -50,6 +50,7 @@ type gossip struct {
 		sync.Mutex
 		refused map[id.UUID]time.Time // since when the end point of a directory refuses connections
 		places  map[id.UUID]asked     // what connected hosts have answered
+		starts  map[id.UUID]uint64    // which start of each is connected
 	}
 }
 
@@ -62,7 +63,7 @@ type asked struct {
 
 func newGossip(c conf.Config, ports *membership.Ports, log *slog.Logger) *gossip {
 	g := &gossip{config: c, ports: ports, log: log, wake: loop.NewBell()}
-	g.mu.refused, g.mu.places = map[id.UUID]time.Time{}, map[id.UUID]asked{}
+	g.mu.refused, g.mu.places, g.mu.starts = map[id.UUID]time.Time{}, map[id.UUID]asked{}, map[id.UUID]uint64{}
 	return g
 }
 
@@ -84,19 +85,32 @@ func (g *gossip) Gone(u id.UUID) (since time.Time, why string) {
 		return since, "its process has ended"
 	}
 	if m := g.heard.Load(); m != nil {
-		switch h := m.Host(u); h.State {
-		case membership.Silent:
-			return h.Since, "it does not answer"
-		case membership.Left:
-			return h.Since, "it was stopped"
-		}
+		h := m.Host(u)
+		return h.Since, g.missed(h)
 	}
 	return time.Time{}, ""
+}
+
+// missed says why gossip takes a host for gone; empty if it does not.
+func (g *gossip) missed(h membership.Host) string {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	switch start, linked := g.mu.starts[h.UUID]; {
+	case linked && start != h.Start: // news of a clone, which gossips until it is refused
+	case h.State == membership.Silent:
+		return "it does not answer"
+	case h.State == membership.Left:
+		return "it was stopped"
+	}
+	return ""
 }
 
 // linked takes news of a connection. It never waits.
 func (g *gossip) linked(r peer.Remote, s peer.LinkState) {
 	g.mu.Lock()
+	if delete(g.mu.starts, r.UUID); s == peer.LinkUp {
+		g.mu.starts[r.UUID] = r.Start.Boot
+	}
 	if s == peer.LinkRefused {
 		g.mu.refused[r.UUID] = time.Now()
 	} else {

@@ -97,3 +97,18 @@ func TestGoneByConnection(t *testing.T) {
 		}
 	}
 }
+
+// A clone that leaves says nothing of the true host, as long as that is connected.
+func TestGossipOfAnotherStart(t *testing.T) {
+	g, remote := testGossip(&bytes.Buffer{}), linkTo(2, 1, "b:1").Remote
+	for _, c := range []struct {
+		link peer.LinkState
+		left uint64
+		want string
+	}{{peer.LinkUp, 1, "it was stopped"}, {peer.LinkUp, 2, ""}, {peer.LinkDown, 2, "it was stopped"}} {
+		g.linked(remote, c.link)
+		if got := g.missed(membership.Host{UUID: remote.UUID, Start: c.left, State: membership.Left}); got != c.want {
+			t.Errorf("start 1 is %s, start %d has left: got %q, want %q", c.link, c.left, got, c.want)
+		}
+	}
+}
