@@ -53,7 +53,7 @@ type TooManyGuessesError struct {
 }
 
 func (e *TooManyGuessesError) Error() string {
-	return fmt.Sprintf("%conn: too many wrong passwords from %s, the next one is looked at in %conn", ErrAuthFailed, nameOf(e.From), e.Wait.Round(time.Second)+time.Second)
+	return fmt.Sprintf("%v: too many wrong passwords from %s, the next one is looked at in %v", ErrAuthFailed, nameOf(e.From), e.Wait.Round(time.Second)+time.Second)
 }
 
 func (e *TooManyGuessesError) Unwrap() error { return ErrAuthFailed }
