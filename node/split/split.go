@@ -8,11 +8,11 @@ import (
 	"context"
 	"log/slog"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/jobs"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/vnode"
@@ -41,10 +41,6 @@ type Splitter struct {
 	cluster Cluster
 	pace    func(ctx context.Context, bytes int) error
 	log     *slog.Logger
-
-	// ---- owned by Run ----
-	jobs    map[duty]job
-	running sync.WaitGroup
 }
 
 // duty is something that the View wants of a replica that leads.
@@ -55,15 +51,9 @@ type duty struct {
 	unseal uint64 // a round
 }
 
-// job carries a duty out.
-type job struct {
-	stop context.CancelFunc
-	done chan struct{} // closed at its end
-}
-
 // New makes a Splitter. pace waits until so many bytes may be read.
 func New(cluster Cluster, pace func(ctx context.Context, bytes int) error, log *slog.Logger) *Splitter {
-	return &Splitter{cluster: cluster, pace: pace, log: log, jobs: map[duty]job{}}
+	return &Splitter{cluster: cluster, pace: pace, log: log}
 }
 
 // Adopt is the handler of Method.
@@ -77,7 +67,8 @@ func (s *Splitter) Adopt(ctx context.Context, _ id.UUID, g id.Group, body []byte
 
 // Run works until ctx ends.
 func (s *Splitter) Run(ctx context.Context) error {
-	defer s.running.Wait()
+	var running jobs.Set[duty] // so a replica has one shipper at a time
+	defer running.Follow(ctx, nil)
 	for pause := time.Duration(0); loop.Pause(ctx, pause) == nil; {
 		pause = idleLook
 		view, duties := s.cluster.View(), map[duty]func(context.Context){}
@@ -86,7 +77,7 @@ func (s *Splitter) Run(ctx context.Context) error {
 				pause = busyLook
 			}
 		}
-		s.follow(ctx, duties)
+		running.Follow(ctx, duties)
 	}
 	return nil
 }
@@ -113,30 +104,6 @@ func (s *Splitter) look(view *mnode.View, db mnode.Database, duties map[duty]fun
 			x := &shipping{Splitter: s, v: v, db: db, place: slices.Index(db.Groups, n)}
 			duties[duty{v: v, term: v.Leads(), ship: db.Split.Epoch}] = x.run
 		}
-	}
-}
-
-// follow has one job run for each duty. Those that are over end first: a replica has one
-// shipper at a time.
-func (s *Splitter) follow(ctx context.Context, duties map[duty]func(context.Context)) {
-	for d, j := range s.jobs {
-		if duties[d] == nil {
-			j.stop()
-			<-j.done
-			delete(s.jobs, d)
-		}
-	}
-	for d, run := range duties {
-		if _, runs := s.jobs[d]; runs {
-			continue
-		}
-		ctx, stop := context.WithCancel(ctx)
-		j := job{stop: stop, done: make(chan struct{})}
-		s.jobs[d] = j
-		s.running.Go(func() {
-			defer close(j.done)
-			run(ctx)
-		})
 	}
 }
 
