@@ -64,6 +64,15 @@ func (a *applier) alter(op Alter) outcome {
 	if fault != faultNone {
 		return outcome{fault: fault}
 	}
+	switch {
+	case op.Stable && a.date.Stamp != 0:
+		next.naming = now.dated(longAgo).namingAfter(op.Alteration, a.date)
+	case !op.Stable && a.state.piping.used:
+		next.naming = t.datedSchema().namingAfter(op.Alteration, Date{a.me.stamp, a.state.piping.on})
+	}
+	if len(next.naming.retired) > maxRetirements {
+		return outcome{fault: faultTableLimit}
+	}
 	if next.changed = a.pos; a.me.above(next.altered) {
 		next.altered = a.me
 	}
@@ -169,5 +178,6 @@ func widens(from, to sql.Column) bool {
 
 // withinLimits reports whether CREATE would make such a table: a restore has to.
 func (s *Schema) withinLimits() bool {
-	return len(s.Columns) < MaxColumns && len(s.tags) <= MaxTags && s.slots() <= maxTagSlots && sql.CheckTable(s.all, s.tags) == nil
+	return len(s.Columns) < MaxColumns && len(s.tags) <= MaxTags && s.slots() <= maxTagSlots &&
+		len(s.naming.retired) <= maxRetirements && sql.CheckTable(s.all, s.tags) == nil
 }

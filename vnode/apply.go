@@ -7,6 +7,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/dedup"
 )
@@ -26,6 +27,7 @@ type applier struct {
 	pos       objectID // of the statement at hand
 	me        version  // its stamp and origin
 	marks     bool     // it is a drop that leaves a mark
+	date      Date     // of a Dated one
 	ids       []byte   // record of the ids of the entry at hand
 	last      StatementID
 	redefined bool // the catalog has changed
@@ -59,6 +61,9 @@ func (v *Vnode) Apply(entries []consensus.Entry) ([]any, error) {
 	return results, nil
 }
 
+// index is that of the entry at hand.
+func (a *applier) index() id.Index { return dedup.Place(a.pos).Index() }
+
 // entryWeight is what an entry costs a replay beside its data, counted in bytes of data.
 const entryWeight = 256
 
@@ -68,6 +73,10 @@ func (a *applier) commit(weight int) {
 	s.store.Set([]byte{keyApplied}, a.at.append(nil))
 	if s.setPosition(a.at); a.redefined {
 		s.redefined.Add(1)
+	}
+	if s.piping.used {
+		s.store.Set([]byte{keyPiping}, s.piping.append(nil))
+		s.publishPiping()
 	}
 	if !s.settled() {
 		return
@@ -93,7 +102,7 @@ func (a *applier) entry(e consensus.Entry) ([]outcome, error) {
 	}
 	outcomes := make([]outcome, a.head.count)
 	a.ids, a.last = nil, StatementID{}
-	before := a.at.stamp
+	before, concerned := a.at.stamp, false
 	known := a.state.dedup.Knows(e.Index)
 	next := objectID(e.Index) << positionBits
 	for i := range outcomes {
@@ -103,11 +112,13 @@ func (a *applier) entry(e consensus.Entry) ([]outcome, error) {
 		}
 		place := next
 		next += places(kind, body)
-		a.pos = place
+		a.pos, a.date, a.marks = place, Date{}, false
+		concerned = concerned || a.state.piping.on && concernsPipes(kind, body)
 		a.me = version{stamp: a.head.first + hlc.Stamp(i), origin: a.head.origin}
 		if !who.IsZero() {
 			if r, ok := a.state.dedup.Seen(who, dedup.Place(a.pos), a.head.dedupFrom); ok {
 				outcomes[i] = outcome{result: r.result(), fault: r.fault}
+				a.void(kind, i)
 				continue
 			}
 		}
@@ -115,7 +126,9 @@ func (a *applier) entry(e consensus.Entry) ([]outcome, error) {
 		if err != nil {
 			return nil, fmt.Errorf("statement %d: %w", i, err)
 		}
-		outcomes[i] = out
+		if outcomes[i] = out; out.fault != faultNone {
+			a.void(kind, i)
+		}
 		if !who.IsZero() && !known && out.fault != faultSealed { // that one comes again
 			a.record(place, who, out)
 		}
@@ -126,6 +139,7 @@ func (a *applier) entry(e consensus.Entry) ([]outcome, error) {
 	a.at.index = max(a.at.index, e.Index)
 	a.at.stamp = max(a.at.stamp, a.head.first+hlc.Stamp(a.head.count-1))
 	a.at.age(before)
+	a.state.piping.passed(e.Index, concerned)
 	a.at.dedupFrom = max(a.at.dedupFrom, a.head.dedupFrom)
 	if len(a.ids) > 0 {
 		a.state.store.Set(objectKey(keyDedup, objectID(e.Index)), a.ids)
@@ -180,6 +194,16 @@ func (a *applier) statement(kind opKind, body []byte) (outcome, error) {
 		return a.adoptRows(&d)
 	case kind == opAdoptErasures:
 		return a.adoptErasures(&d)
+	case kind == opAdoptDrops:
+		return a.adoptDrops(&d)
+	case kind == opSetPipes:
+		return a.setPipes(&d)
+	case kind == opHold:
+		return a.hold(&d)
+	case kind == opUniteTables:
+		return a.uniteTables(&d)
+	case kind == opDeliver:
+		return a.deliver(&d)
 	}
 	op := d.op(kind)
 	a.marks = kind.drops() && len(d.src) > 0 && d.byte() == leavesMark
@@ -228,6 +252,11 @@ func (a *applier) op(op Op) outcome {
 		return a.once(op.Numbered, func() outcome { return a.delete(op) })
 	case Foreign:
 		return a.foreign(op)
+	case Dated:
+		a.date = op.Date
+		return a.op(op.Op)
+	case UniteStable:
+		return a.once(op.Numbered, func() outcome { return a.uniteStable(op) })
 	case SetTags:
 		return a.setTags(op)
 	case SetKeep:

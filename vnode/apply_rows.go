@@ -133,6 +133,7 @@ func (a *applier) putRows(t *Table, v version, oldest hlc.Stamp, block []byte, h
 		Series: store.Series(t.id), First: h.first, Last: h.last, Rows: h.rows,
 		Stamp: v.stamp, Origin: v.origin, Oldest: oldest, Size: len(block), Data: block,
 	}
+	a.wrote(t.id, v)
 	return a.state.store.Add(&b, a.packTail)
 }
 

@@ -86,7 +86,9 @@ func (a *applier) createStable(op CreateStable) outcome {
 		return outcome{}
 	}
 	o := object{kind: objectStable, created: a.me.stamp, name: op.Name, schema: newSchema(op.Columns, a.pos), history: a.newHistory()}
-	o.schema.tags = op.Tags
+	if o.schema.tags = op.Tags; a.date.Stamp != 0 {
+		o.schema.naming.born = a.stableStamp(op.Name)
+	}
 	s := newStable(a.pos, &o)
 	a.state.catalog.addStable(s)
 	a.putObject(s.id, appendStable(nil, s))
@@ -122,6 +124,9 @@ func (a *applier) newTable(o *object, stable *Stable) *Table {
 	}
 	o.created, o.history = a.me.stamp, a.newHistory()
 	t := newTable(a.pos, o, stable)
+	if a.state.piping.used {
+		t.floor = lastDropOf(a.state.store.Records(), t.identity()).floor
+	}
 	a.state.catalog.addTable(t)
 	a.putObject(t.id, appendTable(nil, t))
 	return t
@@ -139,6 +144,7 @@ func (a *applier) dropTable(op DropTable) outcome {
 		return outcome{fault: faultNoTable}
 	}
 	a.noteDrop(t.Name)
+	a.tableDropped(t)
 	stone := &tombstone{id: t.id, name: t.Name, under: t.under(), dropped: a.pos}
 	a.state.catalog.dropTable(t, stone)
 	a.markDropped(stone)
@@ -157,6 +163,7 @@ func (a *applier) dropStable(op DropStable) outcome {
 		return outcome{fault: faultNoStable}
 	}
 	a.noteDrop(s.Name)
+	a.stableDropped(s)
 	stone := &tombstone{id: s.id, name: s.Name, stable: true, dropped: a.pos}
 	for _, child := range a.state.catalog.dropStable(s, stone) {
 		a.markDropped(child)
@@ -168,6 +175,7 @@ func (a *applier) dropStable(op DropStable) outcome {
 // markDropped ends an object. Without a record its rows are garbage.
 func (a *applier) markDropped(stone *tombstone) {
 	a.state.catalog.addTombstone(stone)
+	a.unwatch(stone.id)
 	a.redefined = true
 	s := a.state.store
 	for _, of := range appendSeries(nil, s.Records(), stone.id) {

@@ -12,7 +12,11 @@ func (a *applier) trash(op Trash) outcome {
 	}
 	switch {
 	case t.Stable != nil, t.Table != nil:
-		a.noteDrop(t.Name)
+		if a.noteDrop(t.Name); op.Stable {
+			a.stableDropped(t.Stable)
+		} else {
+			a.tableDropped(t.Table)
+		}
 		a.putTrashed(t)
 		return outcome{}
 	case op.IfExists:
@@ -73,6 +77,7 @@ func (a *applier) undropStable(old *Trashed) outcome {
 		c.addStable(live)
 		a.putObject(live.id, appendStable(nil, live))
 	}
+	a.stableUndropped(live)
 	a.moveChildren(old, live)
 	a.purgeTrashed(old)
 	return outcome{}
@@ -106,13 +111,16 @@ func (a *applier) fits(t *Table) bool {
 
 // undropTable brings a table back that fits, with the rows of its namesake.
 func (a *applier) undropTable(t *Table) {
+	floor := t.floor
 	if namesake := a.state.catalog.table(t.Name); namesake != nil {
-		a.join(namesake, t)
+		if a.join(namesake, t); floor.above(namesake.floor) {
+			floor = namesake.floor
+		}
 		if hasErasures(a.state.store.Records(), t.id) {
 			t = t.movedTo(t.Stable)
 			t.joined = a.me.stamp
 		}
 	}
-	a.state.catalog.unhide(t)
-	a.putObject(t.id, appendTable(nil, t))
+	a.replaceTable(t)
+	a.tableUndropped(t, floor)
 }

@@ -28,6 +28,7 @@ type batcher struct {
 		leader id.UUID // zero: none known
 		queue  []*waiter
 		bytes  int
+		floor  hlc.Stamp // see lift
 	}
 	some loop.Bell // the queue may have something
 
@@ -131,6 +132,15 @@ func (b *batcher) push(waiters ...*waiter) error {
 	return nil
 }
 
+// lift makes the stamps of all further entries larger than one of another cluster, also those of
+// statements that share an entry with what brings it. It returns the largest so far.
+func (b *batcher) lift(floor hlc.Stamp) hlc.Stamp {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.mu.floor = max(b.mu.floor, floor)
+	return b.mu.floor
+}
+
 // withdraw takes a statement back that was not proposed yet. It stays in the
 // queue, where nextEntry passes over it.
 func (b *batcher) withdraw(w *waiter) bool {
@@ -197,8 +207,8 @@ func (b *batcher) propose(ctx context.Context, waiters []*waiter) {
 	// lower parts take little room in merged blocks.
 	wall := b.v.now().UnixNano() &^ (1<<stampShift - 1)
 	head := entryHead{
-		first:     b.clock.Next(wall, at.stamp),
-		origin:    b.v.cfg.Cluster,
+		first:     b.clock.Next(wall, b.lift(at.stamp)),
+		origin:    b.v.cfg.Origin(),
 		count:     len(waiters),
 		dedupFrom: at.dedupFrom,
 	}

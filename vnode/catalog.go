@@ -254,7 +254,7 @@ func parseObject(src []byte) (object, error) {
 		d.stop(checkVersion("table record", v, trashedVersion))
 	}
 	kind := d.byte()
-	o := object{kind: kind &^ hasHistory, created: hlc.Stamp(d.uint64()), name: d.name()}
+	o := object{kind: kind &^ (hasHistory | hasNaming), created: hlc.Stamp(d.uint64()), name: d.name()}
 	switch o.kind {
 	case objectStable:
 		o.schema = d.schema()
@@ -270,6 +270,11 @@ func parseObject(src []byte) (object, error) {
 	}
 	if kind&hasHistory != 0 {
 		d.history(&o)
+	}
+	if kind&hasNaming != 0 {
+		if o.history.floor = d.version(); o.schema != nil {
+			d.naming(o.schema)
+		}
 	}
 	if v == trashedVersion {
 		if o.trashed, o.grace = objectID(d.uvarint()), d.grace(); o.trashed == 0 {

@@ -204,6 +204,10 @@ func appendOp(dst []byte, op Op) []byte {
 		return op.append(dst)
 	case Delete:
 		return op.append(dst)
+	case Dated:
+		return op.append(dst)
+	case UniteStable:
+		return op.append(dst)
 	case Foreign:
 		return appendOp(op.head(dst), op.Op)
 	case SetTags:
@@ -251,6 +255,10 @@ func (d *decoder) op(kind opKind) Op {
 		return d.alter()
 	case opDelete:
 		return d.delete()
+	case opDated:
+		return d.dated()
+	case opUniteStable:
+		return d.uniteStable()
 	case opForeign:
 		return d.foreign()
 	case opSetTags:

@@ -9,7 +9,6 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/vnode/dedup"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
@@ -66,6 +65,14 @@ func (list erasures) within(first, last int64) erasures {
 	return list[:sort.Search(len(list), func(i int) bool { return list[i].From > last })]
 }
 
+// newest is the largest version that they erase.
+func (list erasures) newest() (newest version) {
+	for _, e := range list {
+		newest = newest.max(e.upTo)
+	}
+	return newest
+}
+
 // touch reports whether they may erase a value of a block that they are within.
 func (list erasures) touch(b *store.Block) bool {
 	return slices.ContainsFunc(list, func(e erasure) bool { return e.upTo.stamp >= b.Oldest })
@@ -101,7 +108,7 @@ func (list erasures) with(e erasure) (next erasures) {
 // erase erases the values of a table in a range, up to a version. Erasures that KEEP has
 // overtaken go on this occasion.
 func (a *applier) erase(t *Table, span Range, upTo version) {
-	s, e := a.state.store, erasure{span.whole(), upTo, dedup.Place(a.pos).Index()}
+	s, e := a.state.store, erasure{span.whole(), upTo, a.index()}
 	if e.From >= e.To {
 		return
 	}

@@ -51,6 +51,15 @@ var (
 	// ErrSealed means that it is about to be. Repeat the statement here, under the same ID.
 	ErrSealed       = errors.New("the database is switching to new vgroups: see SHOW TRANSACTIONS")
 	errLateShipment = errors.New("shipment was overtaken by a later one")
+	// ErrGap means that the log does not tell all that a pipe has missed: it has to compare rows.
+	ErrGap = errors.New("the log does not tell all that has happened")
+	// ErrStaleDelivery means that the receipt or the tables are no longer those that a delivery was made for.
+	ErrStaleDelivery = errors.New("the delivery was overtaken")
+	// ErrUndescribed means that a parcel has rows of a table that is not known: see Sink.Describe.
+	ErrUndescribed = errors.New("rows of a table that was not described")
+	// ErrAhead means that a delivery has to wait: what is written after it would get its stamps.
+	ErrAhead = errors.New("the stamps of the source are more than an hour ahead")
+
 	// ErrCorrupt means that stored or received bytes are not what this version
 	// writes.
 	ErrCorrupt = store.ErrCorrupt
@@ -88,6 +97,7 @@ const (
 	faultNotWider
 	faultTableLimit
 	faultTooOld
+	faultStaleDelivery
 )
 
 var faultErrors = [...]error{
@@ -110,6 +120,7 @@ var faultErrors = [...]error{
 	faultNotWider:      ErrNotWider,
 	faultTableLimit:    ErrTableLimit,
 	faultTooOld:        errTooOld,
+	faultStaleDelivery: ErrStaleDelivery,
 }
 
 // err is the error that a caller sees, nil for faultNone.

@@ -16,22 +16,26 @@ import (
 // hasHistory is the bit in the kind of a record which says that its history follows.
 const hasHistory = 0x10
 
+// hasNaming is the bit which says that then its floor follows, and the naming of its schema (level.Piped).
+const hasNaming = 0x20
+
 // history is that of a table or super table, but for what its schema and tags know.
 type history struct {
 	origin id.Cluster // of the statement that created it; zero: this cluster
 	// joined is when it last took in a namesake while either had erasures. It makes the table
 	// another item, which a split ships anew: see commonErasures.
 	joined hlc.Stamp
+	floor  version // of the last drop that a table has outlived
 }
 
 // creation is the version of the statement that created an object.
 func (a *applier) creation(at time.Time, origin id.Cluster) version {
-	return version{hlc.At(at), cmp.Or(origin, a.head.origin)}
+	return version{hlc.At(at), cmp.Or(origin, a.state.cfg.Cluster)}
 }
 
 // newHistory is that of what the statement at hand creates.
 func (a *applier) newHistory() history {
-	if a.me.origin == a.head.origin {
+	if a.me.origin == a.state.cfg.Cluster {
 		return history{}
 	}
 	return history{origin: a.me.origin}
@@ -59,9 +63,16 @@ func appendHistory(dst []byte, start int, h history, s *Schema, tags *tagValues)
 		}
 	}
 	if slices.Max(dst[end:]) == 0 { // nothing to tell
-		return dst[:end]
+		dst = dst[:end]
+	} else {
+		dst[start+1] |= hasHistory
 	}
-	dst[start+1] |= hasHistory
+	if h.floor != absent || s != nil && s.naming.born != 0 {
+		dst[start+1] |= hasNaming
+		if dst = appendVersion(dst, h.floor); s != nil {
+			dst = appendNaming(dst, s)
+		}
+	}
 	return dst
 }
 

@@ -163,6 +163,8 @@ func (v *Vnode) Adopt(ctx context.Context, request []byte) ([]byte, error) {
 		d.rowsShipment()
 	case opAdoptErasures:
 		d.erasuresShipment()
+	case opAdoptDrops:
+		d.dropsShipment()
 	default:
 		d.fail("unknown request of a split")
 	}

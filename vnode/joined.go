@@ -67,5 +67,7 @@ func (a *applier) join(from, to *Table) {
 		s.Set(joinedKey(to.id, objectID(of)), nil)
 	}
 	s.Delete(objectKey(keyObject, from.id))
+	a.unwatch(from.id)
+	a.unwatch(to.id)
 	a.state.changes.note(to.id, Range{}.whole(), 0)
 }

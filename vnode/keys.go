@@ -20,6 +20,14 @@ const (
 	keySplit   = 's' // the seal, and the last shipment (see seal.go)
 	keyDropped = 'x' // id: a tombstone; only below level.Files
 	keyErased  = 'z' // id: the erasures of a table
+
+	// From level.Piped on.
+	keyLastDrop = 'h' // identity: its last DROP or UNDROP
+	keyReceipt  = 'i' // stream: what has come of it
+	keyPiping   = 'p' // the pipes that leave the database
+	keyHoldNote = 'q' // pipe: the note of its hold
+	keyWatch    = 'u' // id: a table that another cluster has dropped
+	keyVoid     = 'v' // entry and statement: its rows were not stored
 )
 
 // objectKeyBytes is the length of a key with one number.

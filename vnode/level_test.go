@@ -16,6 +16,9 @@ func TestWhatLevelZeroReads(t *testing.T) {
 		if kind == opAlter || kind == opDelete || kind == opForeign || kind == opSetKeep {
 			continue // level.Files
 		}
+		if kind == opDated || kind == opUniteStable {
+			continue // level.Piped
+		}
 		if d := (decoder{}); d.op(kind) != nil || !errors.Is(d.err, ErrNewer) {
 			t.Errorf("programs of level 0 stop at a statement of kind %d", kind)
 		}

@@ -20,8 +20,8 @@ func (v *Vnode) Restore(ctx context.Context, tables []TableRows) (rows int64, er
 	erased := make([]erasures, len(tables))
 	s.store.Lock()
 	for i := range tables {
-		if t := s.catalog.table(tables[i].Table); t != nil && tables[i].Origin != 0 {
-			erased[i] = erasuresOf(s.store.Records(), store.Series(t.id))
+		if tables[i].Origin != 0 {
+			erased[i] = s.hiddenLocked(&tables[i])
 		}
 	}
 	s.store.Unlock()
@@ -46,6 +46,20 @@ func (v *Vnode) Restore(ctx context.Context, tables []TableRows) (rows int64, er
 		}
 	}
 	return rows, nil
+}
+
+// hiddenLocked is the erasures of a table, and its last drop as one more: other clusters heed that.
+func (s *state) hiddenLocked(in *TableRows) (erased erasures) {
+	who := identity{name: in.Table}
+	if t := s.catalog.table(in.Table); t != nil {
+		who, erased = t.identity(), erasuresOf(s.store.Records(), store.Series(t.id))
+	} else if in.Using != nil {
+		who.under = in.Using.Stable
+	}
+	if floor := lastDropOf(s.store.Records(), who).floor; floor != absent {
+		erased = erased.with(erasure{Range: Range{}.whole(), upTo: floor})
+	}
+	return erased
 }
 
 // restoredOrigin is above every cluster. With the stamp of an erasure it makes a version between

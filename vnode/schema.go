@@ -47,6 +47,7 @@ type Schema struct {
 	altered version      // of the newest Alter; zero: there was none
 	tags    []sql.Column // of a super table
 	vacant  []int        // the slots of tags that were dropped, rising: see tags.go
+	naming  naming
 }
 
 // Shape names the columns and tags of a table: the place in the group's log of the

@@ -7,14 +7,16 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
 // successor is what a Shipper knows of one of the groups that it fills.
 type successor struct {
 	*Shipper
-	number int
-	has    map[item]objectID // with the ids that they have there; nil: it was not asked yet
-	marked hlc.Stamp         // of the last drop mark that it was sent
+	number    int
+	has       map[item]objectID // with the ids that they have there; nil: it was not asked yet
+	marked    hlc.Stamp         // of the last drop mark that it was sent
+	dropsUpTo id.Index          // it was sent the last drops up to this entry
 }
 
 // pass makes a successor equal to its share of a moment.
@@ -45,6 +47,9 @@ func (s *successor) pass(ctx context.Context, m *moment, stables, tables []item)
 		if err := s.add(ctx, m, items); err != nil {
 			return err
 		}
+	}
+	if err := s.shipLastDrops(ctx, m); err != nil {
+		return err
 	}
 	if err := s.mark(ctx, m); err != nil {
 		return err

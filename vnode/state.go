@@ -37,6 +37,10 @@ type state struct {
 	split     atomic.Pointer[splitState] // written by Apply
 	applied   atomic.Pointer[position]   // written by Apply
 
+	piping  piping                     // guarded by the store's lock
+	watches map[objectID]watch         // likewise
+	piped   atomic.Pointer[pipingView] // written by Apply
+
 	whole    id.Index      // the store lacked nothing up to here when it was opened: a replay skips it
 	floor    id.Index      // and it held nothing beyond
 	replayed atomic.Uint64 // last index that Apply has met since
@@ -98,7 +102,7 @@ func (s *state) load(records store.Records) error {
 		return err
 	}
 	_, err = readJoins(records, []byte{keyJoined})
-	return errors.Join(err, s.drops.load(records),
+	return errors.Join(err, s.drops.load(records), s.loadPiping(records),
 		walkObjects(records, []byte{keyErased}, func(_ objectID, record []byte) error {
 			_, err := parseErasures(record)
 			return err

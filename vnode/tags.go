@@ -104,7 +104,6 @@ func (a *applier) setTags(op SetTags) outcome {
 	}
 	t = t.movedTo(t.Stable) // a query that has picked it by its tags goes on with those
 	t.tags.Store(next)
-	a.state.catalog.unhide(t)
-	a.putObject(t.id, appendTable(nil, t))
+	a.replaceTable(t)
 	return outcome{}
 }

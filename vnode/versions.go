@@ -24,6 +24,14 @@ func (v version) above(o version) bool {
 	return v.stamp > o.stamp || v.stamp == o.stamp && v.origin > o.origin
 }
 
+// max is the newer of two.
+func (v version) max(o version) version {
+	if o.above(v) {
+		return o
+	}
+	return v
+}
+
 // versionOf is the newest version of a block: that of all its rows, unless they carry their own.
 func versionOf(b *store.Block) version { return version{b.Stamp, b.Origin} }
 

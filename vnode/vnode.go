@@ -34,7 +34,7 @@ type Replicator interface {
 type Config struct {
 	Dir       string        // of this replica alone; dropping the replica is removing it
 	Group     id.Group      // whose log it applies
-	Cluster   id.Cluster    // the origin of what is written here
+	Cluster   id.Cluster    // its first origin
 	Precision sql.Precision // unit of all timestamps; default milliseconds
 	// Keep is how long rows are kept until the log says otherwise (SetKeep): older ones are
 	// refused, and go away. It is the same for all replicas, for ever. Default 3650 days.
@@ -55,6 +55,8 @@ type Config struct {
 	// Level says what all replicas can read, and every program that starts on this directory.
 	// It only rises. Nil: level.Newest.
 	Level func() level.Level
+	// Origin is that of what is written here now. It must not wait. Nil: Cluster.
+	Origin func() id.Cluster
 	// WayBack is closed from level.Files on, or earlier. Nil: it is.
 	WayBack WayBack
 }
@@ -134,6 +136,9 @@ func Open(cfg Config, checkpointed id.Index, rep Replicator, now func() time.Tim
 	}
 	if cfg.Peers == nil {
 		cfg.Peers = func() []Peer { return nil }
+	}
+	if cfg.Origin == nil {
+		cfg.Origin = func() id.Cluster { return cfg.Cluster }
 	}
 	if cfg.Level == nil {
 		cfg.Level = func() level.Level { return level.Newest }

@@ -118,6 +118,12 @@ func (v *Vnode) prepare(op Op) ([]byte, error) {
 	case SetKeep:
 		op.wall = hlc.At(v.now())
 		return appendOp(nil, op), nil
+	case Dated:
+		_, err := v.prepare(op.Op)
+		return appendOp(nil, op), err
+	case UniteStable:
+		_, err := op.definition()
+		return appendOp(nil, op), err
 	case Foreign:
 		return v.prepareForeign(op)
 	case DropTable, DropStable, Trash:

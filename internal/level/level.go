@@ -24,10 +24,11 @@ const (
 	Trash    Level = 4 // dropped databases and tables are kept for a while
 	Balanced Level = 5 // moves of vgroups, labels of dnodes, a drained machine
 	Files    Level = 6 // rows in files of their own, rows in parts, DELETE, ALTER TABLE, a KEEP that changes
+	Piped    Level = 7 // pipes between clusters
 )
 
 // Newest is what this program has.
-const Newest = Files
+const Newest = Piped
 
 // Most is the highest level that fits into a hello of the wire format.
 const Most Level = 127

@@ -69,7 +69,7 @@ func (d *Dump) Walk(ctx context.Context, after []byte, do func(key, value []byte
 			return err
 		}
 	case after[0] > dumpBlock:
-		return d.view.walkFrom(append(bytes.Clone(after), 0), nil, do)
+		return d.view.WalkFrom(append(bytes.Clone(after), 0), nil, do)
 	case len(after) == blockKeyBytes:
 		run, n = int(binary.BigEndian.Uint32(after[1:])), int(binary.BigEndian.Uint32(after[5:]))+1
 	case len(after) > 1:

@@ -48,10 +48,11 @@ func (r Records) Get(key []byte) []byte {
 
 // Walk calls do for every key with a prefix, in order, until it fails.
 func (r Records) Walk(prefix []byte, do func(key, value []byte) error) error {
-	return r.walkFrom(prefix, prefix, do)
+	return r.WalkFrom(prefix, prefix, do)
 }
 
-func (r Records) walkFrom(from, prefix []byte, do func(key, value []byte) error) (err error) {
+// WalkFrom is Walk from a key on, which has the prefix.
+func (r Records) WalkFrom(from, prefix []byte, do func(key, value []byte) error) (err error) {
 	r.tree.AscendGreaterOrEqual(record{from, len(from)}, func(x record) bool {
 		key := x.both[:x.key:x.key]
 		if !bytes.HasPrefix(key, prefix) {

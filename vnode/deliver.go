@@ -1,0 +1,246 @@
+package vnode
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
+)
+
+// Delivery is one parcel of a stream on its way into a vgroup of the sink.
+type Delivery struct {
+	Stream StreamID
+	// Receipt is that which the vgroup has, as far as the source knows, with the position and the
+	// omissions that it is to get.
+	Receipt
+	// Cut is set in a comparison: only versions up to this stamp count, and only rows that are
+	// lacking are stored.
+	Cut    hlc.Stamp `json:",omitzero"`
+	Parcel []byte    `json:"-"` // empty: the receipt alone changes
+}
+
+// Delivered is what has come of a delivery.
+type Delivered struct {
+	Receipt Receipt
+	Tally
+	Differ []int `json:",omitempty"` // those of the parcel's stretches that are not so here
+}
+
+// Tally counts rows that have reached a sink (P9).
+type Tally struct {
+	Stored  int64 `json:",omitzero"`
+	TooOld  int64 `json:",omitzero"` // for its KEEP
+	Dropped int64 `json:",omitzero"` // their table was
+}
+
+// Add adds another.
+func (t *Tally) Add(o Tally) {
+	t.Stored, t.TooOld, t.Dropped = t.Stored+o.Stored, t.TooOld+o.TooOld, t.Dropped+o.Dropped
+}
+
+// Reception is what Deliver needs of the cluster around a vgroup.
+type Reception struct {
+	Piped bool                    // a pipe leaves the database
+	Grace Grace                   // of tables that are dropped now
+	Owns  func(table string) bool // the name hashes to this vgroup
+	// Define returns once all vgroups of the database have carried out a UniteStable.
+	Define func(ctx context.Context, stable string, definition []byte) error
+}
+
+// Deliver takes a delivery in, on the host that leads the group: first the definitions, if they say
+// anything new, then the rows with the receipt. It may be repeated. Beside the errors of Write it
+// returns ErrStaleDelivery, ErrUndescribed, ErrAhead and *ConflictError.
+func (v *Vnode) Deliver(ctx context.Context, d Delivery, r Reception) (Delivered, error) {
+	if err := v.batcher.notLeader(); err != nil {
+		return Delivered{}, err
+	}
+	s, err := v.enter()
+	if err != nil {
+		return Delivered{}, err
+	}
+	defer s.leave()
+	ctx, done := s.during(ctx)
+	defer done()
+	in := &intake{v: v, state: s, Delivery: d, Reception: r, parcel: &parcel{}}
+	for _, step := range []func(context.Context) error{in.open, in.stables, in.uniteTables, in.rows} {
+		if err := step(ctx); err != nil {
+			return Delivered{}, err
+		}
+	}
+	return in.done, nil
+}
+
+// intake carries one Deliver.
+type intake struct {
+	v     *Vnode
+	state *state
+	Delivery
+	Reception
+	*parcel
+	conflict error // of a super table: a table that the parcel drops may end it
+	done     Delivered
+}
+
+// open checks a delivery, and makes the group ready for it.
+func (in *intake) open(ctx context.Context) (err error) {
+	if in.v.superseded.Load() {
+		return ErrStaleDelivery
+	}
+	if in.done.Receipt = in.v.Receipt(in.Stream); in.done.Receipt.Count != in.Count {
+		return ErrStaleDelivery
+	}
+	if len(in.Omitted) > MaxClusters {
+		return corruptf("%d origins are omitted", len(in.Omitted))
+	}
+	if len(in.Parcel) > 0 {
+		if err := in.unpack(); err != nil {
+			return err
+		}
+	}
+	switch on, _ := in.v.Piped(); {
+	case on:
+	case in.Piped: // so that a table which comes now is not dropped without a trace
+		_, err = in.v.propose(ctx, opSetPipes, []byte{pipesLeave})
+	case in.done.Receipt.Index == 0:
+		_, err = in.v.propose(ctx, opSetPipes, []byte{pipeComes})
+	}
+	return err
+}
+
+func (in *intake) unpack() error {
+	d := decoder{src: in.Parcel}
+	if in.parcel = d.parcel(); d.end() != nil {
+		return d.err
+	}
+	for i := range in.tables {
+		if !in.Owns(in.tables[i].name) {
+			return corruptf("table %s is of another vgroup", in.tables[i].name)
+		}
+	}
+	for i := range in.blocks {
+		t := &in.tables[in.blocks[i].table]
+		t.active = t.active.max(in.blocks[i].newest)
+	}
+	newest, now := in.newest(), in.v.now()
+	if newest > in.v.Newest() && newest.Ahead(now.UnixNano()) > maxAhead {
+		return fmt.Errorf("%w: %s there, %s here", ErrAhead, newest.Time().Format(time.RFC3339), now.UTC().Format(time.RFC3339))
+	}
+	in.v.batcher.lift(newest)
+	return nil
+}
+
+// stables has the mnode spread what is new about super tables.
+func (in *intake) stables(ctx context.Context) error {
+	for _, f := range in.definitions {
+		if f.name == "" {
+			continue
+		}
+		in.state.store.Lock()
+		p, err := in.state.planStableLocked(f)
+		in.state.store.Unlock()
+		if in.conflict = cmp.Or(in.conflict, err); err != nil || p == (stablePlan{}) {
+			continue
+		}
+		if err := in.Define(ctx, f.name, f.append(nil)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// uniteRounds is how often tables are proposed: once to watch those that are dropped, once to drop
+// them, and again if a client came between.
+const uniteRounds = 6
+
+// uniteTables proposes the states of tables until they say nothing new.
+func (in *intake) uniteTables(ctx context.Context) error {
+	for range uniteRounds {
+		news, conflict := &parcel{}, in.conflict
+		for i := range in.tables {
+			t := &in.tables[i]
+			if !t.described {
+				continue
+			}
+			var step tableStep
+			err := in.state.despiteDamage(ctx, func() (err error) {
+				step, err = in.plan(t)
+				return err
+			})
+			if _, conflicts := errors.AsType[*ConflictError](err); conflicts {
+				conflict = cmp.Or(conflict, err)
+			} else if err != nil {
+				return err
+			} else if step == stepDrop || step != stepNone && in.conflict == nil {
+				news.tables = append(news.tables, *t)
+			}
+		}
+		if len(news.tables) == 0 {
+			return conflict
+		}
+		if err := in.propose(ctx, opUniteTables, news.append(appendGrace(nil, in.Grace))); err != nil {
+			return err
+		}
+	}
+	return ErrStaleDelivery
+}
+
+// plan is the next step for a table. If that may drop it, its rows are looked at.
+func (in *intake) plan(t *tableState) (tableStep, error) {
+	s := in.state
+	t.written, t.watched = absent, 0
+	s.store.Lock()
+	p, err := s.planTableLocked(t, s.position())
+	if p.step != stepDrop || p.own == nil || !p.last.floor.above(p.own.floor) {
+		if s.store.Unlock(); p.step == stepCreate {
+			err = in.v.roomFor(CreateTable{})
+		}
+		return p.step, err
+	}
+	t.watched = s.watches[p.own.id].since
+	view := s.store.View(appendSeries(nil, s.store.Records(), p.own.id), store.Always)
+	s.store.Unlock()
+	defer view.Close()
+	r := newReader(view)
+	defer r.close()
+	t.written, err = r.newestRow(p.own)
+	return p.step, err
+}
+
+func (in *intake) propose(ctx context.Context, kind opKind, body []byte) error {
+	if len(body) > MaxStatementBytes {
+		return fmt.Errorf("%w: %d bytes, at most %d", ErrTooLarge, len(body), MaxStatementBytes)
+	}
+	_, err := in.v.propose(ctx, kind, body)
+	return err
+}
+
+// rows stores the rows, and moves the receipt. Only if they are too many for one statement can a
+// failure leave some that come again.
+func (in *intake) rows(ctx context.Context) error {
+	var x *translation
+	err := in.state.despiteDamage(ctx, func() (err error) {
+		x, err = in.translate(ctx)
+		return err
+	})
+	if err == nil && x.Stored > 0 {
+		err = in.v.roomFor(Insert{})
+	}
+	if err != nil {
+		return err
+	}
+	in.done.Tally, in.done.Differ = x.Tally, x.differ
+	for i, blocks := range x.statements {
+		r := &in.done.Receipt
+		if r.Count, r.Heard = r.Count+1, hlc.At(in.v.now()); i == len(x.statements)-1 {
+			r.Position, r.Omitted = in.Position, in.Omitted
+		}
+		if err := in.propose(ctx, opDeliver, append(r.append(in.Stream.key()), blocks...)); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,229 @@
+package vnode
+
+import (
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+)
+
+// Sink says for whom a batch is made.
+type Sink struct {
+	Stream StreamID
+	// Has says for each of its vgroups up to which entry it has this log.
+	Has []id.Index
+	// Of is the place among them of the vgroup that a name hashes to.
+	Of func(name string) int
+	// Direct is the origins that have pipes of their own to it: their rows are left out.
+	Direct []id.Cluster
+	// OwnOnly leaves out all rows that another pipe has brought.
+	OwnOnly bool
+	// Oldest is the smallest timestamp that it keeps.
+	Oldest int64
+	// Describe sends the state of every table that has rows, and of every super table that was dropped.
+	Describe bool
+	// Skips reports whether an operator has had a table or super table left out of an entry.
+	Skips func(name string, entry id.Index) bool
+}
+
+// Batch is what a stream has under way.
+type Batch struct {
+	Parcels [][]Parcel // for each vgroup of the sink, in the order in which it is to get them
+	// Upto is the last entry that concerns pipes, and Since the stamp of the first; zero: none does.
+	Since   hlc.Stamp
+	Upto    Position
+	Omitted []id.Cluster // those of Sink.Direct that had rows
+	// Rows are in the parcels. Filtered ones the sink has, or gets from their origin.
+	Rows, Filtered, Skipped int64
+}
+
+// Parcel is a Delivery.Parcel, with what it asks the sink to compare.
+type Parcel struct {
+	Bytes     []byte
+	Stretches []Stretch
+}
+
+// dispatch fills the parcels of one batch. It does not stop Apply, so it may see a table that is
+// dropped a moment later. It reads the last drop after the table: a table never travels with an
+// older drop than the one that it has outlived.
+type dispatch struct {
+	Sink
+	Batch
+	state *state
+	entry id.Index // at hand; in a comparison the anchor
+	// erasedAfter leaves out erasures that earlier batches had.
+	erasedAfter id.Index
+	comparing   bool
+
+	open        []*openParcel // by vgroup
+	definitions map[*Schema]*definition
+	mentioned   map[string]bool
+}
+
+// openParcel is a parcel that takes more.
+type openParcel struct {
+	parcel
+	asked  []Stretch
+	known  map[*definition]bool
+	places map[tableAs]int
+	rows   []byte
+	last   pipedBlock
+	count  int // of blocks
+	size   int // of all but rows
+}
+
+// tableAs is a table with the columns that it had when its rows were read.
+type tableAs struct {
+	*Table
+	schema *Schema
+}
+
+func asItIs(t *Table) tableAs { return tableAs{t, t.Schema()} }
+
+func (s *state) newDispatch(to Sink) *dispatch {
+	return &dispatch{
+		Sink: to, Batch: Batch{Parcels: make([][]Parcel, len(to.Has))}, state: s,
+		open: make([]*openParcel, len(to.Has)), definitions: map[*Schema]*definition{}, mentioned: map[string]bool{},
+	}
+}
+
+// due is the vgroup of a name, unless that has the entry at hand.
+func (x *dispatch) due(name string) (vgroup int, ok bool) {
+	vgroup = x.Of(name)
+	return vgroup, x.comparing || x.entry > x.Has[vgroup]
+}
+
+func (x *dispatch) skips(who identity) bool {
+	return x.Skips != nil && (x.Skips(who.name, x.entry) || who.under != "" && x.Skips(who.under, x.entry))
+}
+
+// room is the parcel of a vgroup that takes one more thing.
+func (x *dispatch) room(vgroup int) *openParcel {
+	p := x.open[vgroup]
+	if p != nil && p.size+len(p.rows) < fullParcelBytes && p.count < maxParcelBlocks && max(len(p.known), len(p.tables), len(p.asked)) < maxParcelItems {
+		return p
+	}
+	x.seal(vgroup)
+	x.open[vgroup] = &openParcel{known: map[*definition]bool{}, places: map[tableAs]int{}}
+	if p == nil && x.Describe { // a child of one of them may stand in the way of a namesake
+		for _, r := range listDrops(x.state.records(), allDrops, func(r dropRecord) bool { return r.stable && !x.skips(r.identity) }) {
+			x.room(vgroup).define(&definition{name: r.name, lastDrop: r.lastDrop})
+		}
+	}
+	return x.open[vgroup]
+}
+
+func (x *dispatch) seal(vgroup int) {
+	if p := x.open[vgroup]; p != nil {
+		bytes := append(p.append(make([]byte, 0, p.size+len(p.rows))), p.rows...)
+		x.Parcels[vgroup] = append(x.Parcels[vgroup], Parcel{bytes, p.asked})
+	}
+}
+
+// end gives the batch, or ErrGap if what follows an entry may be missing in it.
+func (x *dispatch) end(after id.Index) (*Batch, error) {
+	for vgroup := range x.open {
+		x.seal(vgroup)
+	}
+	x.state.store.Lock()
+	defer x.state.store.Unlock()
+	if p := &x.state.piping; after < p.gap || p.holdOf(x.Stream.Pipe) == nil {
+		return nil, ErrGap
+	}
+	return &x.Batch, nil
+}
+
+func (p *openParcel) define(f *definition) {
+	if !p.known[f] {
+		p.known[f], p.definitions, p.size = true, append(p.definitions, f), p.size+len(f.append(nil))
+	}
+}
+
+// add adds a table, and returns its number in the parcel.
+func (p *openParcel) add(t tableState) int {
+	p.define(t.def)
+	if p.tables, p.size = append(p.tables, t), p.size+len(t.name)+4; t.described {
+		p.size += len(t.append(nil))
+	}
+	return len(p.tables) - 1
+}
+
+func (x *dispatch) stableDefinition(s *Stable, schema *Schema) *definition {
+	if x.definitions[schema] == nil {
+		x.state.store.Lock()
+		defer x.state.store.Unlock()
+		x.definitions[schema] = &definition{s.Name, lastDropOf(x.state.store.Records(), s.identity()), schema.dated(longAgo)}
+	}
+	return x.definitions[schema]
+}
+
+// describe adds the state of a table to the parcel of its vgroup, with its erasures after an entry.
+func (x *dispatch) describe(vgroup int, t tableAs, erasedAfter id.Index) {
+	var def *definition
+	if t.Stable != nil {
+		def = x.stableDefinition(t.Stable, t.schema)
+	} else {
+		def = &definition{schema: t.schema.dated(hlc.At(t.Created))}
+	}
+	x.state.store.Lock()
+	state := x.state.stateLocked(t.Table, def)
+	x.state.store.Unlock()
+	left := slices.DeleteFunc(state.erased, func(e erasure) bool { return e.index <= erasedAfter })
+	for more := true; more; more = len(left) > 0 {
+		p, n := x.room(vgroup), min(len(left), shipmentItems)
+		state.erased, left = left[:n], left[n:]
+		p.places[t] = p.add(state)
+	}
+}
+
+// place is the parcel that takes rows of a table, and its number there.
+func (x *dispatch) place(vgroup int, t tableAs) (*openParcel, int) {
+	p := x.room(vgroup)
+	if n, ok := p.places[t]; ok {
+		return p, n
+	}
+	switch {
+	case x.Describe:
+		x.describe(vgroup, t, 0)
+	case t.Stable == nil:
+		x.describe(vgroup, t, x.erasedAfter)
+	default:
+		p.places[t] = p.add(tableState{name: t.Name, def: x.stableDefinition(t.Stable, t.schema)})
+	}
+	return x.open[vgroup], x.open[vgroup].places[t]
+}
+
+func (x *dispatch) addBlock(vgroup int, t tableAs, b pipedBlock) {
+	p, n := x.place(vgroup, t)
+	b.table = objectID(n)
+	p.rows = b.append(p.rows, &p.last)
+	p.last, p.count, x.Rows = b, p.count+1, x.Rows+int64(b.head.rows)
+}
+
+// mention adds all that there is under a name now: drops, and a table or super table.
+func (x *dispatch) mention(name string) {
+	vgroup, due := x.due(name)
+	t, s := x.state.catalog.table(name), x.state.catalog.stable(name)
+	if !due || x.mentioned[name] || x.skips(identity{name: name}) || t != nil && x.skips(t.identity()) {
+		return
+	}
+	x.mentioned[name] = true
+	x.state.store.Lock()
+	drops := listDrops(x.state.store.Records(), dropsOf(name), func(r dropRecord) bool {
+		return (t == nil || r.identity != t.identity()) && (s == nil || !r.stable)
+	})
+	x.state.store.Unlock()
+	for _, r := range drops {
+		if r.stable {
+			x.room(vgroup).define(&definition{name: name, lastDrop: r.lastDrop})
+		} else {
+			x.room(vgroup).add(tableState{name: name, def: &definition{name: r.under}, described: true, lastDrop: r.lastDrop})
+		}
+	}
+	if s != nil {
+		x.room(vgroup).define(x.stableDefinition(s, s.Schema()))
+	}
+	if t != nil {
+		x.describe(vgroup, asItIs(t), x.erasedAfter)
+	}
+}

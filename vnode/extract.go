@@ -1,0 +1,167 @@
+package vnode
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
+)
+
+// Extract makes a batch of the entries that follow after, which this replica has applied. Rows are not
+// decoded. Those of a table that is gone by now are left out: its drop stands behind them in the log.
+// It fails with ErrGap if the log does not tell all that has happened since.
+func (v *Vnode) Extract(after id.Index, entries []consensus.Entry, to Sink) (*Batch, error) {
+	s, err := v.enter()
+	if err != nil {
+		return nil, err
+	}
+	defer s.leave()
+	x := &extraction{dispatch: s.newDispatch(to), own: []id.Cluster{to.Stream.Source}}
+	if !to.Describe {
+		x.erasedAfter = after
+	}
+	if s.piped.Load().voids > 0 {
+		records := s.records()
+		x.voids = &records
+	}
+	for _, e := range entries {
+		if err := x.add(e); err != nil {
+			return nil, fmt.Errorf("read entry %d of group %d: %w", e.Index, v.cfg.Group, err)
+		}
+	}
+	return x.end(after)
+}
+
+// extraction carries one Extract.
+type extraction struct {
+	*dispatch
+	own   []id.Cluster   // the path of what was written here
+	voids *store.Records // nil: there are none
+}
+
+func (x *extraction) add(e consensus.Entry) error {
+	if len(e.Data) == 0 {
+		return nil
+	}
+	d := decoder{src: e.Data}
+	head, next := d.entryHead(), objectID(e.Index)<<positionBits
+	for i := 0; i < head.count && d.err == nil; i++ {
+		kind, _, body := d.statement()
+		if next += places(kind, body); d.err != nil || !concernsPipes(kind, body) {
+			continue
+		}
+		x.entry, x.Upto, x.Since = e.Index, Position{e.Index, head.first}, cmp.Or(x.Since, head.first)
+		if x.voids != nil && x.voids.Get(voidKey(e.Index, i)) != nil {
+			continue
+		}
+		statement := decoder{src: body}
+		switch kind {
+		case opInsert:
+			x.insert(&statement, version{head.first + hlc.Stamp(i), head.origin}, next)
+		case opDeliver:
+			x.forward(&statement)
+		case opUniteTables:
+			statement.grace()
+			for _, t := range statement.parcel().tables {
+				x.mention(t.name)
+			}
+		case opAdoptTables, opAdoptRows, opAdoptErasures, opAdoptDrops: // late, and refused
+		default:
+			x.op(statement.op(kind))
+		}
+		d.stop(statement.err)
+	}
+	return d.end()
+}
+
+// insert adds the rows of an insert whose places in the log end before end.
+func (x *extraction) insert(d *decoder, own version, end objectID) {
+	for n := d.count(3); n > 0 && d.err == nil; n-- {
+		in := d.insertTable()
+		t := x.state.catalog.tableOf(in.id)
+		if in.id == 0 {
+			x.mention(in.name)
+			if t = x.state.catalog.table(in.name); t != nil && t.id >= end { // a later namesake
+				t = nil
+			}
+		}
+		for ; in.blocks > 0 && d.err == nil; in.blocks-- {
+			b := pipedBlock{shippedBlock{newest: cmp.Or(in.own, own), block: d.bytes()}, x.own}
+			var err error
+			b.head, err = parseHead(b.block)
+			d.stop(err)
+			x.block(t, b)
+		}
+	}
+}
+
+// forward adds rows that a pipe has brought, unless the sink has them or gets them from their origin.
+// A path grows with each hop and names no cluster twice, so they come to rest (P5).
+func (x *extraction) forward(d *decoder) {
+	d.deliveryHead()
+	for _, b := range d.pipedBlocks() {
+		switch {
+		case d.err != nil:
+			return
+		case x.OwnOnly, slices.Contains(b.path, x.Stream.Sink):
+		case !slices.Contains(x.Direct, b.path[0]):
+			b.path = slices.Concat(b.path, x.own)
+			x.block(x.state.catalog.tableOf(b.table), b)
+			continue
+		case !slices.Contains(x.Omitted, b.path[0]):
+			x.Omitted = append(x.Omitted, b.path[0])
+		}
+		x.Filtered += int64(b.head.rows)
+	}
+}
+
+func (x *extraction) block(t *Table, b pipedBlock) {
+	if t == nil {
+		return
+	}
+	switch vgroup, due := x.due(t.Name); {
+	case !due:
+	case x.skips(t.identity()):
+		x.Skipped += int64(b.head.rows)
+	default:
+		x.addBlock(vgroup, asItIs(t), b)
+	}
+}
+
+// op adds what a statement is about, whatever came of it.
+func (x *extraction) op(op Op) {
+	switch op := op.(type) {
+	case Dated:
+		x.op(op.Op)
+	case CreateStable:
+		x.mention(op.Name)
+	case CreateTable:
+		x.mention(op.Name)
+	case CreateChild:
+		x.mention(op.Name)
+	case DropTable:
+		x.mention(op.Name)
+	case DropStable:
+		x.mention(op.Name)
+	case Trash:
+		x.mention(op.Name)
+	case Alter:
+		x.mention(op.Name)
+	case SetTags:
+		x.mention(op.Table)
+	case UniteStable:
+		f, _ := op.definition() // the decoder has read it
+		x.mention(f.name)
+	case Delete:
+		tables, _ := x.state.catalog.named(op.Table, op.Stable)
+		for _, t := range tables {
+			if op.picks(t) {
+				x.mention(t.Name)
+			}
+		}
+	}
+}

@@ -1,0 +1,252 @@
+package vnode
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/vnode/dedup"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
+)
+
+// The statements of pipes, from level.Piped on: docs/format/pipe.md.
+const (
+	opDated       opKind = 27
+	opUniteStable opKind = 28
+	// These are no Op.
+	opSetPipes    opKind = 29
+	opHold        opKind = 30
+	opUniteTables opKind = 31
+	opDeliver     opKind = 32
+	opAdoptDrops  opKind = 33
+)
+
+// piping is what a replica knows of the pipes that leave its database.
+//
+// Only while there is one do DROP, RENAME and DELETE leave what takes effect elsewhere. So joining
+// two clusters unites them: nothing that either did before removes anything from the other.
+type piping struct {
+	used bool // a pipe has ever left or reached it: it has a record
+	on   bool // one leaves it now
+
+	changed id.Index // the last entry that has something for a pipe
+	gap     id.Index // who has not passed this entry can't learn from the log what has happened
+	voids   int      // records of keyVoid
+	holds   []Hold   // without their notes
+	// receiptsFrom is the count of a stream that has no receipt. It never comes again.
+	receiptsFrom uint64
+}
+
+const pipingVersion = 1
+
+func (p *piping) append(dst []byte) []byte {
+	dst = appendBool(append(dst, pipingVersion), p.on)
+	for _, n := range [...]uint64{uint64(p.changed), uint64(p.gap), uint64(p.voids), p.receiptsFrom} {
+		dst = binary.AppendUvarint(dst, n)
+	}
+	for _, h := range p.holds {
+		dst = binary.AppendUvarint(h.At.append(h.Anchor.append(binary.AppendUvarint(dst, h.Pipe))), uint64(h.After))
+	}
+	return dst
+}
+
+func parsePiping(src []byte) (piping, error) {
+	if len(src) == 0 {
+		return piping{}, nil
+	}
+	d := decoder{src: src}
+	d.stop(checkVersion("record of pipes", d.byte(), pipingVersion))
+	p := piping{used: true, on: d.byte() != 0, changed: id.Index(d.uvarint()), gap: id.Index(d.uvarint()), voids: int(d.uvarint()), receiptsFrom: d.uvarint()}
+	for len(d.src) > 0 {
+		p.holds = append(p.holds, Hold{Pipe: d.uvarint(), Anchor: d.position(), At: d.position(), After: id.Index(d.uvarint())})
+	}
+	return p, d.end()
+}
+
+// loadPiping is the part of load that is about pipes.
+func (s *state) loadPiping(records store.Records) (err error) {
+	s.piping, err = parsePiping(records.Get([]byte{keyPiping}))
+	s.publishPiping()
+	_, unread := readReceipts(records)
+	return errors.Join(err, unread, s.loadWatches(records), walkDrops(records, allDrops, allDrops, func(dropRecord) error { return nil }))
+}
+
+// pipingView is piping as of one call of Apply, for who does not hold the store's lock.
+type pipingView struct {
+	piping
+	outdated chan struct{} // closed when there is a newer one
+}
+
+func (s *state) publishPiping() {
+	next := &pipingView{s.piping, make(chan struct{})}
+	next.holds = slices.Clone(next.holds)
+	if old := s.piped.Swap(next); old != nil {
+		close(old.outdated)
+	}
+}
+
+// Latest is the last entry that has something for a pipe. The channel is closed when there may be
+// another.
+func (v *Vnode) Latest() (id.Index, <-chan struct{}) {
+	p := v.current.Load().piped.Load()
+	return p.changed, p.outdated
+}
+
+// Piped reports whether the log says that pipes leave the database, and which of them hold it.
+func (v *Vnode) Piped() (on bool, holders []uint64) {
+	p := v.current.Load().piped.Load()
+	for _, h := range p.holds {
+		holders = append(holders, h.Pipe)
+	}
+	return p.on, holders
+}
+
+// What opSetPipes says.
+const (
+	pipesAre   = 1 // those that follow, and no others
+	pipesLeave = 2 // there is one at least
+	pipeComes  = 3 // a stream of another cluster begins
+)
+
+// SetPipes says which pipes leave the database, and lets go of what others hold. Without any the
+// drops are forgotten, so the caller's View must be the newest.
+func (v *Vnode) SetPipes(ctx context.Context, pipes []uint64) error {
+	body := []byte{pipesAre}
+	for _, n := range pipes {
+		body = binary.AppendUvarint(body, n)
+	}
+	_, err := v.propose(ctx, opSetPipes, body)
+	return err
+}
+
+func (a *applier) setPipes(d *decoder) (outcome, error) {
+	what, p := d.byte(), &a.state.piping
+	var pipes []uint64
+	for len(d.src) > 0 {
+		pipes = append(pipes, d.uvarint())
+	}
+	if err := d.end(); err != nil {
+		return outcome{}, err
+	}
+	if p.used = true; what == pipesAre {
+		a.release(pipes)
+	}
+	switch {
+	case what == pipesLeave, len(pipes) > 0:
+		a.beginPiping()
+	case what == pipesAre:
+		a.endPiping()
+	case !p.on:
+		a.shedOwnErasures()
+	}
+	return outcome{}, nil
+}
+
+func (a *applier) beginPiping() {
+	if p := &a.state.piping; !p.on {
+		p.used, p.on = true, true
+		a.shedOwnErasures()
+		a.doubt() // what was removed here until now comes back from the sources
+	}
+}
+
+func (a *applier) endPiping() {
+	if p := &a.state.piping; p.on {
+		p.on = false
+		for _, r := range listDrops(a.state.store.Records(), allDrops, func(r dropRecord) bool { return !r.undropped() }) {
+			a.state.store.Delete(r.key())
+		}
+	}
+}
+
+// shedOwnErasures keeps the DELETEs that were run here so far from the rows of other clusters.
+func (a *applier) shedOwnErasures() {
+	var tables []*Table
+	_ = walkObjects(a.state.store.Records(), []byte{keyErased}, func(of objectID, _ []byte) error { // state.load has read them all
+		if t := a.state.catalog.tableOf(of); t != nil {
+			tables = append(tables, t)
+		}
+		return nil
+	})
+	for _, t := range tables {
+		a.shedErasures(t, func(e erasure) bool { return e.upTo.origin == a.head.origin || e.upTo.origin == a.state.cfg.Cluster })
+	}
+}
+
+// doubt has every stream that leaves or reaches this vgroup compare all rows.
+func (a *applier) doubt() {
+	if p := &a.state.piping; p.used {
+		p.gap = a.index()
+		a.forgetReceipts()
+	}
+}
+
+// concernsPipes reports whether a statement may have something for a pipe.
+func concernsPipes(kind opKind, body []byte) bool {
+	switch kind {
+	case opSetPipes, opHold, opAge, opSetKeep, opNote, opSeal, opPurge:
+		return false
+	case opDeliver:
+		d := decoder{src: body}
+		d.deliveryHead()
+		return len(d.src) > 0
+	}
+	return true
+}
+
+// passed ends an entry. Pipes that lack nothing need none that is not for them: an idle group holds
+// no log.
+func (p *piping) passed(index id.Index, concerned bool) {
+	if concerned = concerned || p.gap == index; !p.on {
+		return
+	}
+	for i := range p.holds {
+		if h := &p.holds[i]; h.At.Index >= p.changed {
+			if h.After = index; concerned {
+				h.After = max(h.At.Index, index-1)
+			}
+		}
+	}
+	if concerned {
+		p.changed = index
+	}
+}
+
+// maxVoids bounds the records of keyVoid: some 3 MB.
+const maxVoids = 1 << 16
+
+// voidKey names a statement by its entry and its number there.
+func voidKey(index id.Index, statement int) []byte {
+	return objectKey(keyVoid, objectID(index)<<positionBits|objectID(statement))
+}
+
+// void notes that rows in the entry at hand were not stored: they were refused, or are a repetition.
+// The log does not say so, and they must not leave the cluster.
+func (a *applier) void(kind opKind, statement int) {
+	p := &a.state.piping
+	if len(p.holds) == 0 || kind != opInsert && kind != opDeliver {
+		return
+	}
+	a.state.store.Set(voidKey(a.index(), statement), []byte{1})
+	if p.voids++; p.voids > maxVoids {
+		a.forgetVoids(a.index())
+		p.gap = a.index()
+	}
+}
+
+func (a *applier) forgetVoids(upTo id.Index) {
+	var gone []objectID
+	_ = walkObjects(a.state.store.Records(), []byte{keyVoid}, func(at objectID, _ []byte) error { // it ends with errEnough
+		if dedup.Place(at).Index() > upTo {
+			return errEnough
+		}
+		gone = append(gone, at)
+		return nil
+	})
+	for _, at := range gone {
+		a.state.store.Delete(objectKey(keyVoid, at))
+	}
+	a.state.piping.voids -= len(gone)
+}

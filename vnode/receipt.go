@@ -1,0 +1,199 @@
+package vnode
+
+import (
+	"encoding/binary"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
+)
+
+// StreamID names a pipe at one vgroup of its source. The clusters are named by their origins, so after
+// tnode recover on either side it is another stream, of which the sink has nothing.
+type StreamID struct {
+	Source, Sink id.Cluster
+	Group        id.Group
+	Pipe         uint64
+}
+
+// Receipt is what a vgroup has got from a stream. It is stored together with the rows.
+type Receipt struct {
+	// Count rises by one with each delivery, which has effect only if it names the count before it
+	// (P3). So a former master and a second try do no harm, and a sink that was put back is found out.
+	Count uint64
+	// Position is up to where it has the source's log; zero: the stream has to compare all rows.
+	Position
+	// Omitted is the origins whose rows the source has left out, as they have pipes of their own.
+	Omitted []id.Cluster `json:",omitempty"`
+	Heard   hlc.Stamp    // when the last delivery came
+}
+
+const (
+	// maxReceipts bounds the streams that a vgroup remembers. Then it forgets all, and those that
+	// still exist compare their rows.
+	maxReceipts = 1 << 14
+	// MaxClusters bounds a path, and Receipt.Omitted.
+	MaxClusters = 256
+)
+
+func (s StreamID) key() []byte {
+	key := []byte{keyReceipt}
+	for _, n := range [...]uint64{uint64(s.Source), uint64(s.Sink), uint64(s.Group), s.Pipe} {
+		key = binary.AppendUvarint(key, n)
+	}
+	return key
+}
+
+func (r *Receipt) append(dst []byte) []byte {
+	return binary.AppendUvarint(appendClusters(r.Position.append(binary.AppendUvarint(dst, r.Count)), r.Omitted), uint64(r.Heard))
+}
+
+// deliveryHead reads the key of a stream and a receipt: a record, or how opDeliver begins.
+func (d *decoder) deliveryHead() (StreamID, Receipt) {
+	d.byte()
+	return StreamID{id.Cluster(d.uvarint()), id.Cluster(d.uvarint()), id.Group(d.uvarint()), d.uvarint()}, d.receipt()
+}
+
+func (d *decoder) receipt() Receipt {
+	return Receipt{d.uvarint(), d.position(), d.clusters(), hlc.Stamp(d.uvarint())}
+}
+
+func appendClusters(dst []byte, list []id.Cluster) []byte {
+	dst = binary.AppendUvarint(dst, uint64(len(list)))
+	for _, c := range list {
+		dst = binary.AppendUvarint(dst, uint64(c))
+	}
+	return dst
+}
+
+func (d *decoder) clusters() (list []id.Cluster) {
+	n := d.count(1)
+	if n > MaxClusters {
+		d.fail("too many clusters")
+		return nil
+	}
+	for range n {
+		list = append(list, id.Cluster(d.uvarint()))
+	}
+	return list
+}
+
+func readReceipts(records store.Records) (map[StreamID]Receipt, error) {
+	all := map[StreamID]Receipt{}
+	return all, records.Walk([]byte{keyReceipt}, func(key, value []byte) error {
+		d := decoder{src: slices.Concat(key, value)}
+		stream, r := d.deliveryHead()
+		all[stream] = r
+		return d.end()
+	})
+}
+
+// Receipts is those of all streams that reach this vgroup.
+func (v *Vnode) Receipts() map[StreamID]Receipt {
+	s := v.current.Load()
+	s.store.Lock()
+	defer s.store.Unlock()
+	all, _ := readReceipts(s.store.Records()) // state.load has read them all
+	return all
+}
+
+// Receipt is that of one stream, also if it has not delivered yet.
+func (v *Vnode) Receipt(of StreamID) Receipt {
+	s := v.current.Load()
+	s.store.Lock()
+	defer s.store.Unlock()
+	return s.receiptLocked(of)
+}
+
+func (s *state) receiptLocked(of StreamID) Receipt {
+	if record := s.store.Records().Get(of.key()); record != nil {
+		return (&decoder{src: record}).receipt() // state.load has read them all
+	}
+	return Receipt{Count: s.piping.receiptsFrom}
+}
+
+func (a *applier) forgetReceipts() {
+	all, _ := readReceipts(a.state.store.Records()) // state.load has read them all
+	for stream := range all {
+		a.state.store.Delete(stream.key())
+		a.state.piping.receiptsFrom = uint64(a.me.stamp)
+	}
+}
+
+// deliver stores rows of another cluster, all or none, with the receipt for them.
+func (a *applier) deliver(d *decoder) (outcome, error) {
+	stream, next := d.deliveryHead()
+	blocks := d.pipedBlocks()
+	if err := d.end(); err != nil {
+		return outcome{}, err
+	}
+	last := a.state.receiptLocked(stream)
+	if next.Count != last.Count+1 {
+		return outcome{fault: faultStaleDelivery}, nil
+	}
+	for i := range blocks {
+		if t := a.state.catalog.byID[blocks[i].table]; t == nil || blocks[i].head.schema > t.Schema().Version { // only Apply changes it
+			return outcome{fault: faultStaleDelivery}, nil
+		}
+	}
+	for i := range blocks {
+		if err := a.putPiped(&blocks[i]); err != nil {
+			return outcome{}, err
+		}
+	}
+	if last.Index == 0 {
+		if all, _ := readReceipts(a.state.store.Records()); len(all) >= maxReceipts {
+			a.forgetReceipts()
+		}
+	}
+	a.state.piping.used = true
+	a.state.store.Set(stream.key(), next.append(nil))
+	return outcome{}, nil
+}
+
+func (a *applier) putPiped(b *pipedBlock) error {
+	t := a.state.catalog.byID[b.table]
+	if t.floor != absent && b.oldest() <= t.floor.stamp {
+		if dropped := (erasure{Range: Range{}.whole(), upTo: t.floor}); a.state.lacks(t, dropped, a.at) {
+			a.erase(t, dropped.Range, dropped.upTo)
+		}
+	}
+	a.at.stamp = max(a.at.stamp, b.newest.stamp)
+	a.state.changes.note(t.id, Range{From: b.head.first, To: b.head.last + 1}, b.oldest())
+	return a.putRows(t, b.newest, b.oldest(), b.block, &b.head)
+}
+
+// pipedBlock is a block between clusters. In a parcel its table is a number there.
+type pipedBlock struct {
+	shippedBlock
+	// path is the clusters that have it, beginning with the one where it was written; with zero if
+	// a comparison has found it.
+	path []id.Cluster
+}
+
+// append appends a block. What it has in common with the one before is not repeated.
+func (b *pipedBlock) append(dst []byte, before *pipedBlock) []byte {
+	same := b.newest == before.newest && slices.Equal(b.path, before.path)
+	if dst = appendBool(dst, same); !same {
+		dst = appendClusters(appendVersion(dst, b.newest), b.path)
+	}
+	return appendBytes(binary.AppendVarint(dst, int64(b.table-before.table)), b.block)
+}
+
+// pipedBlocks reads blocks up to the end.
+func (d *decoder) pipedBlocks() (list []pipedBlock) {
+	for b := (pipedBlock{}); len(d.src) > 0; list = append(list, b) {
+		if d.byte() == 0 {
+			b.newest, b.path = d.version(), d.clusters()
+		}
+		b.table += objectID(d.varint())
+		b.block = d.bytes()
+		var err error
+		b.head, err = parseHead(b.block)
+		if d.stop(err); len(b.path) == 0 || len(list) == maxParcelBlocks {
+			d.fail("block without a path, or one too many")
+		}
+	}
+	return list
+}

@@ -1,0 +1,111 @@
+package vnode
+
+import (
+	"context"
+	"math"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+)
+
+// Summary says what tables hold, by names, times and versions: a version names one write (P1). It is
+// a sum, so those of vgroups add up, and two clusters with the same rows have the same however they
+// deal them out. It finds accidents, not forgeries.
+type Summary struct {
+	Tables      uint64 // and super tables
+	Definitions uint64 // the sum over their columns, in any order, and tags
+	Rows        uint64
+	Sum         uint64 // over their rows
+}
+
+// Add adds that of other tables.
+func (s *Summary) Add(o Summary) {
+	s.Tables, s.Definitions, s.Rows, s.Sum = s.Tables+o.Tables, s.Definitions+o.Definitions, s.Rows+o.Rows, s.Sum+o.Sum
+}
+
+// Summarize sums up the next rows from the timestamp oldest on, about so many bytes of them, and moves
+// the cursor, which begins as zero. Of super tables it takes those that this vgroup owns by their names.
+func (v *Vnode) Summarize(ctx context.Context, at *Cursor, oldest int64, bytes int, owns func(name string) bool) (sum Summary, err error) {
+	err = v.reading(ctx, func(ctx context.Context, s *state) error {
+		sum = Summary{}
+		w := walk{Cursor: *at, state: s, oldest: oldest, anchor: Position{math.MaxUint64, math.MaxUint64}, left: bytes}
+		w.stable = func(s *Stable) {
+			if owns(s.Name) {
+				sum.Add(summaryOf(s.identity(), s.Schema(), nil))
+			}
+		}
+		w.table = func(t tableAs) { sum.Add(summaryOf(t.identity(), t.schema, t.Table)) }
+		w.stretch = func(_ tableAs, _ Range, rows rowSum) { sum.Add(Summary{Rows: rows.rows, Sum: rows.sum}) }
+		if err := w.step(ctx); err != nil {
+			return err
+		}
+		*at = w.Cursor
+		return nil
+	})
+	return sum, err
+}
+
+// summaryOf is that of a table without its rows, or without t that of a super table.
+func summaryOf(who identity, s *Schema, t *Table) Summary {
+	sum := Summary{Tables: 1}
+	for i, f := range s.fields() {
+		text := append(appendColumn(who.key(), f.Column), byte(f.role))
+		if f.role == roleTag && t != nil {
+			text = appendValue(text, s.Tag(t, i-len(s.all)))
+		}
+		sum.Definitions += xxhash.Sum64(text)
+	}
+	return sum
+}
+
+// rowSum is a Summary of rows alone.
+type rowSum struct{ rows, sum uint64 }
+
+// summer sums up rows of one table: for each row and each value that is not absent a hash of table,
+// time and version, times a weight of the column. A row that was written at once takes one hash.
+type summer struct {
+	rowSum
+	cut     hlc.Stamp // newer versions do not count
+	table   uint64
+	weights []uint64
+	whole   uint64 // their sum, and one for the row
+}
+
+func newSummer(table string, s *Schema, cut hlc.Stamp) *summer {
+	x := &summer{cut: cut, table: xxhash.Sum64String(table), whole: 1}
+	for _, c := range s.Live() {
+		weight := xxhash.Sum64String(c.Name) << 1 // even, so that the whole is odd
+		x.weights, x.whole = append(x.weights, weight), x.whole+weight
+	}
+	return x
+}
+
+func (x *summer) add(r run) {
+	for row, stamps := r.lo, &r.block.stamps; row < r.hi; row++ {
+		place, v := mix(x.table+uint64(r.block.rows.Timestamps[row])), stamps.at(row)
+		hash := x.hash(place, v)
+		if x.sum += hash * x.whole; v.stamp <= x.cut {
+			x.rows++
+		}
+		for j, cells := range stamps.cells {
+			if len(cells) > 0 && cells[row] != v {
+				x.sum += (x.hash(place, cells[row]) - hash) * x.weights[j]
+			}
+		}
+	}
+}
+
+func (x *summer) hash(place uint64, v version) uint64 {
+	if v == absent || v.stamp > x.cut {
+		return 0
+	}
+	return mix(mix(place+uint64(v.stamp)) + uint64(v.origin))
+}
+
+// mix is the finalizer of SplitMix64 (Steele, Lea and Flood, 2014; constants by Stafford).
+func mix(x uint64) uint64 {
+	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
+	x = (x ^ x>>27) * 0x94d049bb133111eb
+	return x ^ x>>31
+}

@@ -1,0 +1,266 @@
+package vnode
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
+)
+
+// translation makes blocks of this vgroup of those of a parcel. Each is decoded, as one that Apply
+// can't read would stop all replicas; most then go on as they are.
+type translation struct {
+	*intake
+	Tally
+	statements [][]byte // the blocks of each; at least one
+	differ     []int
+
+	targets []destination // by table of the parcel
+	own     *Export       // the rows here, in a comparison
+	kept    Range
+	build   builder
+	last    pipedBlock
+	count   int    // of blocks in the last statement
+	take    []bool // of the rows of the block at hand
+}
+
+// destination is where the rows of one table of a parcel go.
+type destination struct {
+	table  *Table // nil: it was dropped
+	schema *Schema
+	from   *reader // decodes their blocks into the columns of schema
+}
+
+func (in *intake) translate(ctx context.Context) (*translation, error) {
+	x := &translation{intake: in, statements: make([][]byte, 1), kept: Range{in.v.Oldest(0), latest[in.v.cfg.Precision] + 1}}
+	x.build.width = in.v.cfg.window(in.v.position())
+	view, err := x.findTables()
+	if err != nil {
+		return nil, err
+	}
+	if view != nil {
+		defer view.Close()
+		x.own = &Export{r: newReader(view)}
+		defer x.own.close()
+		if err := x.compare(ctx); err != nil {
+			return nil, err
+		}
+	}
+	for i := range in.blocks {
+		if err := x.block(ctx, &in.blocks[i]); err != nil {
+			return nil, fmt.Errorf("table %s: %w", in.tables[in.blocks[i].table].name, err)
+		}
+	}
+	return x, nil
+}
+
+// findTables fills targets. For a comparison it opens their rows.
+func (x *translation) findTables() (*store.View, error) {
+	s := x.state
+	s.store.Lock()
+	defer s.store.Unlock()
+	x.targets = make([]destination, len(x.tables))
+	var found []*Table
+	readers := map[*definition]*reader{}
+	for _, f := range x.definitions {
+		if f.name == "" {
+			continue
+		}
+		if p, err := s.planStableLocked(f); err != nil || p != (stablePlan{}) { // a client came between
+			return nil, ErrStaleDelivery
+		}
+		if s.hasStableLocked(f) {
+			readers[f] = readerOf(f.schema, s.catalog.stable(f.name).Schema())
+		}
+	}
+	for i := range x.tables {
+		in := &x.tables[i]
+		t, from := s.catalog.table(in.name), readers[in.def]
+		if in.def.schema == nil || in.def.name != "" && from == nil {
+			continue
+		}
+		if t == nil || t.identity() != in.identity() {
+			if !in.described || in.active.above(lastDropOf(s.store.Records(), in.identity()).floor) {
+				return nil, ErrUndescribed
+			}
+			continue
+		}
+		if from == nil {
+			if p, err := s.planTableLocked(in, s.position()); err != nil || p.step != stepNone {
+				return nil, ErrStaleDelivery
+			}
+			from = readerOf(in.def.schema, t.Schema())
+		}
+		x.targets[i], found = destination{t, t.Schema(), from}, append(found, t)
+	}
+	if x.Cut == 0 {
+		return nil, nil
+	}
+	return s.store.View(seriesOf(s.store.Records(), found), store.Always), nil
+}
+
+// readerOf decodes blocks of another cluster's schema into the columns of one here.
+func readerOf(theirs, own *Schema) *reader {
+	columns, brought := own.liveColumns(), theirs.liveColumns()
+	for i, from := range own.sources(theirs)[1:len(own.all)] {
+		if columns[i].ID = 0; from > 0 {
+			columns[i].ID = brought[from-1].ID
+		}
+	}
+	r := &reader{}
+	r.want(theirs, columns)
+	return r
+}
+
+func (d *destination) frozen() *Table { return item{table: d.table, schema: d.schema}.frozen() }
+
+// compare finds the stretches that differ.
+func (x *translation) compare(ctx context.Context) error {
+	for i, theirs := range x.stretches {
+		to := &x.targets[theirs.table]
+		if to.table == nil {
+			continue
+		}
+		own := newSummer(to.table.Name, to.schema, x.Cut)
+		err := x.own.runs(ctx, to.frozen(), theirs.Range, func(r run) error {
+			if own.add(r); own.rows > theirs.rows {
+				return errEnough
+			}
+			return nil
+		})
+		if err != nil && !errors.Is(err, errEnough) {
+			return err
+		}
+		if own.rowSum != theirs.rowSum {
+			x.differ = append(x.differ, i)
+		}
+	}
+	return nil
+}
+
+func (x *translation) block(ctx context.Context, b *pipedBlock) (err error) {
+	to := &x.targets[b.table]
+	if to.table == nil || !b.newest.above(to.table.floor) {
+		x.Dropped += int64(b.head.rows)
+		return nil
+	}
+	c := to.from.acquire()
+	defer to.from.release(c)
+	c.Block, c.head = store.Block{First: b.head.first, Stamp: b.newest.stamp, Origin: b.newest.origin}, b.head
+	if c.from, err = to.from.planOf(b.head.schema); err != nil {
+		return err
+	}
+	if err := to.from.decode(c); err != nil {
+		return err
+	}
+	if err := x.check(c, to.schema); err != nil {
+		return err
+	}
+	x.take = x.take[:0]
+	for _, ts := range c.rows.Timestamps {
+		if x.take = append(x.take, ts >= x.kept.From); ts < x.kept.From {
+			x.TooOld++
+		}
+	}
+	if x.own != nil {
+		if err := x.leaveKnown(ctx, c, to); err != nil {
+			return err
+		}
+	}
+	if slices.Contains(x.take, false) || !c.from.plain() || b.head.last-b.head.first > x.build.width {
+		return x.rebuild(c, to, b.path)
+	}
+	x.emit(to.table, b.path, b.newest, withSchema(b.block, to.schema.Version), b.head.rows)
+	return nil
+}
+
+// plain reports whether a block has the wanted columns, in their order, and no others.
+func (p *plan) plain() bool {
+	return !p.lacking && len(p.columns) == len(p.want.from) && slices.IsSorted(p.want.from)
+}
+
+// withSchema is a block that names another version of the same columns.
+func withSchema(block []byte, version uint32) []byte {
+	was, n := binary.Uvarint(block[1:])
+	if was == uint64(version) {
+		return block
+	}
+	return append(binary.AppendUvarint([]byte{block[0]}, uint64(version)), block[1+n:]...)
+}
+
+// check proves of a decoded block what Write would have made sure of.
+func (x *translation) check(c *cursor, s *Schema) error {
+	times, newest := c.rows.Timestamps, versionOf(&c.Block)
+	for row, ts := range times {
+		if ts >= x.kept.To || row > 0 && ts <= times[row-1] || c.version(row).above(newest) {
+			return corruptf("row %d is out of order, or newer than its block", ts)
+		}
+	}
+	for _, cells := range c.stamps.cells {
+		for row, v := range cells {
+			if v.above(c.version(row)) {
+				return corruptf("value that is newer than its row")
+			}
+		}
+	}
+	if times[len(times)-1] != c.head.last {
+		return corruptf("block that ends elsewhere than it says")
+	}
+	return (&placed{rows: c.rows}).checkLengths(s, 0, len(times))
+}
+
+// leaveKnown takes only rows that have a version up to the cut which is newer than what is here.
+func (x *translation) leaveKnown(ctx context.Context, c *cursor, to *destination) error {
+	times, erased := c.rows.Timestamps, erasuresOf(x.own.r.view.Records, store.Series(to.table.id))
+	judge := func(row int, own *rowStamps, at int) {
+		floor := to.table.floor.max(erased.within(times[row], times[row]).newest())
+		lacks := func(v, here version) bool { return v.stamp <= x.Cut && v.above(here.max(floor)) }
+		news := lacks(c.version(row), own.at(at))
+		for j := range c.rows.Columns {
+			news = news || lacks(c.stamps.cell(j, row), own.cell(j, at))
+		}
+		x.take[row] = x.take[row] && news
+	}
+	for row := range times {
+		judge(row, &rowStamps{}, 0)
+	}
+	return x.own.runs(ctx, to.frozen(), Range{c.head.first, c.head.last + 1}, func(r run) error {
+		for at := r.lo; at < r.hi; at++ {
+			if row, both := slices.BinarySearch(times, r.block.rows.Timestamps[at]); both {
+				judge(row, &r.block.stamps, at)
+			}
+		}
+		return nil
+	})
+}
+
+// rebuild makes new blocks of the rows that are taken.
+func (x *translation) rebuild(c *cursor, to *destination, path []id.Cluster) error {
+	x.build.begin(store.Series(to.table.id), to.schema, func(b *store.Block) error {
+		x.emit(to.table, path, versionOf(b), b.Data, b.Rows)
+		return nil
+	})
+	for from, row := 0, 0; row <= len(x.take); row++ {
+		if row == len(x.take) || !x.take[row] {
+			if err := x.build.add(run{block: c, lo: from, hi: row}); err != nil {
+				return err
+			}
+			from = row + 1
+		}
+	}
+	return x.build.flush()
+}
+
+func (x *translation) emit(t *Table, path []id.Cluster, newest version, block []byte, rows int) {
+	const heads = 16 << 10 // of the statement and of the block, with their lists of clusters
+	if len(x.statements[len(x.statements)-1])+len(block)+heads > MaxStatementBytes || x.count == maxParcelBlocks {
+		x.statements, x.last, x.count = append(x.statements, nil), pipedBlock{}, 0
+	}
+	b, to := pipedBlock{shippedBlock{table: t.id, newest: newest, block: block}, path}, &x.statements[len(x.statements)-1]
+	*to = b.append(*to, &x.last)
+	x.last, x.count, x.Stored = b, x.count+1, x.Stored+int64(rows)
+}
