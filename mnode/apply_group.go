@@ -57,6 +57,7 @@ func (c CreateDatabase) apply(v *View, now time.Time) Result {
 }
 
 func (v *View) addDatabase(db Database) {
+	v.nameDropped(db.Name, false)
 	at, _ := slices.BinarySearchFunc(v.Databases, db.Name, func(d Database, n string) int { return cmp.Compare(d.Name, n) })
 	v.Databases = slices.Insert(v.Databases, at, db)
 }
@@ -132,6 +133,7 @@ func (c DropDatabase) apply(v *View, _ time.Time) Result {
 		v.dropGroups(db)
 	}
 	v.Databases = slices.Delete(v.Databases, i, i+1)
+	v.nameDropped(c.Name, true)
 	v.forgetGrants(func(g Grant) bool { return g.Database == c.Name })
 	v.Definitions = slices.DeleteFunc(v.Definitions, func(d Definition) bool { return d.Database == c.Name })
 	return Result{}

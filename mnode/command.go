@@ -149,6 +149,7 @@ type (
 		InTrash  bool   `json:",omitempty" level:"4"`
 		Alter    bool   `json:",omitempty" level:"6"`
 		Delete   Moment `json:",omitzero" level:"6"`
+		Unite    []byte `json:",omitempty" level:"7"`
 
 		// KeepMinutes makes it ALTER DATABASE ... KEEP, which is about no table.
 		KeepMinutes int64 `json:",omitempty" level:"6"`

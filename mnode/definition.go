@@ -1,6 +1,7 @@
 package mnode
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"maps"
@@ -8,7 +9,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 )
 
 // Definition is a statement about a super table that all vgroups of its database
@@ -37,7 +40,15 @@ type Definition struct {
 	Grace    Grace  `json:",omitzero" level:"4"`  // of a drop
 	InTrash  bool   `json:",omitempty" level:"4"` // it undrops or purges
 	Alter    bool   `json:",omitempty" level:"6"`
-	Delete   Moment `json:",omitzero" level:"6"` // zero: it is no DELETE
+	Delete   Moment `json:",omitzero" level:"6"`  // zero: it is no DELETE
+	Unite    []byte `json:",omitempty" level:"7"` // in place of Text: what another cluster has of the table
+	Date     Date   `json:",omitzero" level:"7"`
+}
+
+// Date is what orders a definition among those of other clusters: vnode.Date.
+type Date struct {
+	Stamp hlc.Stamp
+	Piped bool `json:",omitzero"`
 }
 
 // Moment gives the times in a statement one meaning for all vgroups, however late.
@@ -51,6 +62,8 @@ func (d *Definition) what() string {
 	switch {
 	case d.Table == "":
 		return "alter KEEP"
+	case len(d.Unite) > 0:
+		return "take super table from a pipe"
 	case d.Drop:
 		return "drop super table"
 	case d.InTrash:
@@ -89,6 +102,8 @@ type Order struct {
 	Text    string
 	Grace   Grace  `json:",omitzero"`
 	Moment  Moment `json:",omitzero"`
+	Unite   []byte `json:",omitempty"`
+	Date    Date   `json:",omitzero"`
 }
 
 func (c Define) apply(v *View, now time.Time) Result {
@@ -102,14 +117,14 @@ func (c Define) apply(v *View, now time.Time) Result {
 	if c.First < 0 || c.First >= len(db.Groups) {
 		return refuse(CodeParameter, "Invalid parameters: database %s has no vgroup %d", c.Database, c.First)
 	}
-	size := len(c.Text)
+	size := len(c.Text) + len(c.Unite)
 	for i := len(v.Definitions) - 1; i >= 0; i-- {
 		d := v.Definitions[i]
-		if size += len(d.Text); d.Database != c.Database || d.Table != c.Table {
+		if size += len(d.Text) + len(d.Unite); d.Database != c.Database || d.Table != c.Table {
 			continue
 		}
 		// A second DELETE has another moment: it also takes what was written since the first.
-		if d.Drop == c.Drop && d.InTrash == c.InTrash && d.Alter == c.Alter && d.Delete == c.Delete && (c.Lenient || d.Text == c.Text) {
+		if d.Drop == c.Drop && d.InTrash == c.InTrash && d.Alter == c.Alter && d.Delete == c.Delete && bytes.Equal(d.Unite, c.Unite) && (c.Lenient || d.Text == c.Text) {
 			return Result{Number: d.Number} // said again while it is under way: wait for that
 		}
 		break
@@ -122,10 +137,14 @@ func (c Define) apply(v *View, now time.Time) Result {
 			return refuseWith(err)
 		}
 	}
+	var date Date
+	if v.Level.Has(level.Piped) {
+		date = Date{hlc.At(now), len(v.PipesOf(c.Database)) > 0}
+	}
 	v.LastDefinition++
 	v.Definitions = append(v.Definitions, Definition{
 		Number: v.LastDefinition, Database: c.Database, Table: c.Table, Drop: c.Drop, Lenient: c.Lenient, Text: c.Text, First: c.First, Created: now,
-		Grace: c.Grace, InTrash: c.InTrash, Alter: c.Alter, Delete: c.Delete,
+		Grace: c.Grace, InTrash: c.InTrash, Alter: c.Alter, Delete: c.Delete, Unite: c.Unite, Date: date,
 	})
 	return Result{Number: v.LastDefinition}
 }
@@ -214,7 +233,10 @@ func (p *planner) order(d Definition, n id.Group, first bool) {
 		return
 	}
 	p.defining(d, n, "")
-	p.do(Spread{Group: n, Order: Order{Number: d.Number, Floor: p.v.Definitions[0].Number, Lenient: d.Lenient || !first, Text: d.Text, Grace: d.Grace, Moment: d.Delete}})
+	p.do(Spread{Group: n, Order: Order{
+		Number: d.Number, Floor: p.v.Definitions[0].Number, Lenient: d.Lenient || !first, Text: d.Text, Grace: d.Grace, Moment: d.Delete,
+		Unite: d.Unite, Date: d.Date,
+	}})
 }
 
 func (p *planner) defining(d Definition, g id.Group, waiting string, args ...any) {

@@ -44,6 +44,11 @@ type View struct {
 	// Drain names the one machine that is taken out for maintenance.
 	Drain   Drain   `json:",omitzero" level:"5"`
 	Balance Balance `json:",omitzero" level:"5"`
+
+	Pipes []Pipe `json:",omitempty" level:"7"` // by Name
+	Skips []Skip `json:",omitempty" level:"7"` // oldest first
+	// DroppedNames are those of the databases that were dropped last: no pipe creates them again.
+	DroppedNames []string `json:",omitempty" level:"7"`
 }
 
 // Cluster is what its hosts have in common.
@@ -112,6 +117,7 @@ type Database struct {
 	Groups  []id.Group // its vgroups in the order in which tables are dealt over them
 	Split   Split      `json:",omitzero" level:"5"`
 	Grown   bool       `json:",omitempty" level:"5"` // it had fewer vgroups once
+	Unpiped bool       `json:",omitempty" level:"7"` // REPLICATE 0: no pipe takes it
 }
 
 // Recent is the remembered answer to a Request.
@@ -221,6 +227,7 @@ func (v *View) clone() *View {
 	c.Databases = slices.Clone(v.Databases)
 	c.Groups = slices.Clone(v.Groups)
 	c.Trash = slices.Clone(v.Trash)
+	c.Pipes, c.Skips = slices.Clone(v.Pipes), slices.Clone(v.Skips)
 	c.Recent = slices.Clone(v.Recent)
 	for i := range c.Users {
 		c.Users[i].Grants = slices.Clone(c.Users[i].Grants)

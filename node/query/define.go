@@ -72,7 +72,7 @@ func (e *Engine) defineHere(ctx context.Context, g id.Group, body []byte) (*part
 	if err != nil {
 		return nil, err
 	}
-	_, err = v.Write(ctx, vnode.Statement{Op: op})
+	_, err = v.Write(ctx, vnode.Statement{Op: vnode.Date(o.Date).On(op)})
 	return &part{}, err
 }
 
@@ -81,7 +81,9 @@ func decodeOrder(body []byte) (o mnode.Order, parsed sql.Statement, err error) {
 	if err := json.Unmarshal(body, &o); err != nil {
 		return o, nil, fmt.Errorf("read order of the mnode: %w", err)
 	}
-	parsed, err = sql.Parse(o.Text)
+	if len(o.Unite) == 0 {
+		parsed, err = sql.Parse(o.Text)
+	}
 	return o, parsed, err
 }
 
@@ -89,6 +91,8 @@ func decodeOrder(body []byte) (o mnode.Order, parsed sql.Statement, err error) {
 func ordered(o mnode.Order, parsed sql.Statement) (vnode.Op, error) {
 	n := vnode.Numbered{Number: o.Number, Floor: o.Floor}
 	switch q := parsed.(type) {
+	case nil:
+		return vnode.UniteStable{Definition: o.Unite, Grace: vnode.Grace(o.Grace), Numbered: n}, nil
 	case *sql.CreateTable:
 		if len(q.Tags) == 0 {
 			break
