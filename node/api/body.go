@@ -37,13 +37,18 @@ type Body struct {
 // ReadBody reads the body of r, decompressing it if it says so. The caller
 // releases what it gets, and then no longer looks at its bytes.
 func (s *Server) ReadBody(r *http.Request) (*Body, error) {
+	return s.ReadBodyUpTo(r, s.config.MaxBodyBytes)
+}
+
+// ReadBodyUpTo is ReadBody for a path with a limit of its own, in bytes.
+func (s *Server) ReadBodyUpTo(r *http.Request, limit int64) (*Body, error) {
 	defer waits(r.Context())()
 	// A body of unknown length counts as the longest; it is corrected below.
 	held := r.ContentLength
 	if held < 0 || r.Header.Get("Content-Encoding") != "" {
-		held = s.config.MaxBodyBytes
+		held = limit
 	}
-	if held > s.config.MaxBodyBytes {
+	if held > limit {
 		drain(r)
 		return nil, ErrBodyTooLong
 	}
@@ -52,7 +57,7 @@ func (s *Server) ReadBody(r *http.Request) (*Body, error) {
 		return nil, ErrOverloaded
 	}
 	b := &Body{server: s, buffer: bodies.Get().(*bytes.Buffer), held: held}
-	if err := b.read(r, s.config.MaxBodyBytes); err != nil {
+	if err := b.read(r, limit); err != nil {
 		b.Release()
 		if errors.Is(err, ErrBodyTooLong) {
 			drain(r)

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"strings"
 )
 
 // SetReady sets what tells whether this host may serve clients. While ready returns an
@@ -40,8 +41,8 @@ func (s *Server) waitReady(w http.ResponseWriter, r *http.Request) (body *Body, 
 	if err == nil {
 		return nil, true
 	}
-	// A ping and a look at the status ask how things are now.
-	if r.URL.Path != "/-/ping" && r.URL.Path != statusPath {
+	// A ping and a look at the status ask how things are now. A pipe goes to the next host.
+	if r.URL.Path != "/-/ping" && r.URL.Path != statusPath && !strings.HasPrefix(r.URL.Path, "/pipe/") {
 		if body, err = s.bufferBody(r); err != nil {
 			refuse(w, Describe(err))
 			return nil, false

@@ -16,7 +16,7 @@ const module = "github.com/tarbitrator/tarbitrator/"
 // everything below it; packages of one such family may import each other.
 var floors = [][]string{
 	{"internal/id", "internal/hlc", "internal/conf", "internal/sql", "internal/alarm", "internal/connlimit", "internal/version", "internal/unpack", "internal/loop", "internal/level", "internal/golden", "internal/sample", "balance", "client"},
-	{"internal/checkfile", "internal/journal", "internal/keyfile", "internal/logqueue", "internal/mounts", "internal/owner", "vnode/dedup", "backup"},
+	{"internal/checkfile", "internal/journal", "internal/keyfile", "internal/logqueue", "internal/jobs", "internal/mounts", "internal/owner", "vnode/dedup", "backup"},
 	{"internal/wal/...", "internal/membership", "consensus/peer", "vnode/store"},
 	{"consensus/core", "arbitrator", "internal/probe", "vnode/legacy"},
 	{"consensus"},
@@ -24,8 +24,9 @@ var floors = [][]string{
 	{"node/outcome"},
 	{"node/host", "node/memory"},
 	{"node/query", "node/recovery", "node/split", "replication"},
+	{"node/pipes"},
 	{"node/api"},
-	{"node/api/rest", "node/api/ws", "node/api/line", "node/api/console"},
+	{"node/api/rest", "node/api/pipe", "node/api/ws", "node/api/line", "node/api/console"},
 	{"node"},
 	{"internal/cli/..."},
 	{"cmd/tnode", "cmd/tarbitrator"},

@@ -1,0 +1,174 @@
+// Package pipe is the paths by which other clusters ship to this one. It lets them in, bounds what they
+// take, and creates a database that is missing. The rest is replication.Receiver's.
+package pipe
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/api"
+	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/node/pipes"
+	"github.com/tarbitrator/tarbitrator/node/query"
+	"github.com/tarbitrator/tarbitrator/replication"
+)
+
+// maxAtOnce bounds the requests that are unpacked and served, each of replication.MaxRequestBytes at
+// most. Further ones wait, with their bodies counted among those of the server.
+const maxAtOnce = 16
+
+// Host is what the paths need of their host.
+type Host interface {
+	replication.Host
+	Refresh(ctx context.Context) (*mnode.View, error)
+	CreateDatabase(ctx context.Context, name string, o mnode.Options, owner string) error
+}
+
+// Rights says who may do what. *query.Engine does.
+type Rights interface {
+	Allow(ctx context.Context, s query.Session, what fmt.Stringer, needs ...sql.Need) error
+}
+
+type handler struct {
+	server *api.Server
+	auth   *api.Authenticator
+	rights Rights
+	host   Host
+	log    *slog.Logger
+	slots  chan struct{} // a token for each request that is served
+}
+
+// Serve hangs the paths on a server.
+func Serve(server *api.Server, auth *api.Authenticator, rights Rights, host Host, log *slog.Logger) {
+	h := &handler{server, auth, rights, host, log, make(chan struct{}, maxAtOnce)}
+	server.Handle(pipes.PathGreet, h.answering(h.greet))
+	server.Handle(pipes.PathDeliver, h.answering(h.deliver))
+}
+
+type method func(ctx context.Context, s query.Session, body []byte) (any, error)
+
+func (h *handler) answering(run method) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method != http.MethodPost {
+			w.Header().Set("Allow", http.MethodPost)
+			http.Error(w, "send a POST", http.StatusMethodNotAllowed)
+			return
+		}
+		answer, err := replication.EncodeAnswer(h.admit(r, run))
+		if err != nil {
+			http.Error(w, err.Error(), http.StatusInternalServerError)
+			return
+		}
+		w.Header().Set("Content-Type", "application/json; charset=utf-8")
+		_, _ = w.Write(answer) // else the source has gone, and asks again
+	})
+}
+
+func (h *handler) admit(r *http.Request, run method) (any, error) {
+	ctx := r.Context()
+	user, err := h.auth.Authenticate(ctx, r.Header.Get("Authorization"))
+	if err != nil {
+		return nil, fmt.Errorf("the sink does not let the pipe's account in: %w", err)
+	}
+	if !h.host.View().Level.Has(level.Piped) {
+		return nil, errors.New("not all hosts of the sink run a version with pipes: SHOW TRANSACTIONS there says whom that waits for")
+	}
+	packed, err := h.server.ReadBodyUpTo(r, replication.MaxRequestBytes)
+	if err != nil {
+		return nil, &replication.Failure{Cause: replication.Silent, Text: err.Error()}
+	}
+	defer packed.Release()
+	select {
+	case h.slots <- struct{}{}:
+		defer func() { <-h.slots }()
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	body, err := replication.Decompress(packed.Bytes())
+	if err != nil {
+		return nil, err
+	}
+	return run(ctx, query.Session{User: user, Address: r.RemoteAddr}, body)
+}
+
+// into is what a refusal says somebody wanted.
+type into string
+
+func (database into) String() string { return "a pipe into " + string(database) }
+
+func (h *handler) mayWrite(ctx context.Context, s query.Session, database string) error {
+	return h.rights.Allow(ctx, s, into(database), sql.Need{Right: sql.RightWrite, On: sql.TableName{Database: database}})
+}
+
+// greetWithin is shorter than the patience of a source, so that it is told which vgroup has no master.
+const greetWithin = 4 * time.Second
+
+func (h *handler) greet(ctx context.Context, s query.Session, body []byte) (any, error) {
+	var hello replication.Hello
+	if err := json.Unmarshal(body, &hello); err != nil {
+		return nil, fmt.Errorf("read a greeting: %w", err)
+	}
+	if hello.Stream.Source == h.host.Origin() {
+		return nil, errors.New("the sink is the source itself, or was cloned from its disks: name the hosts of another cluster")
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, greetWithin, outcome.ErrWaited)
+	defer cancel()
+	if _, ok := h.host.View().Database(hello.Database); !ok {
+		if err := h.create(ctx, s, &hello); err != nil {
+			return nil, err
+		}
+	}
+	if err := h.mayWrite(ctx, s, hello.Database); err != nil {
+		return nil, err
+	}
+	return replication.Receiver{Host: h.host}.Greet(ctx, hello)
+}
+
+// create creates the database of a source, with as many replicas as make sense here.
+func (h *handler) create(ctx context.Context, s query.Session, hello *replication.Hello) error {
+	view, err := h.host.Refresh(ctx)
+	if err != nil {
+		return err
+	}
+	name, o := hello.Database, hello.Options
+	if _, ok := view.Database(name); ok {
+		return nil
+	}
+	if err := h.rights.Allow(ctx, s, into(name), sql.Need{Right: sql.RightCreateDB}); err != nil {
+		return err
+	}
+	if slices.Contains(view.DroppedNames, name) {
+		return fmt.Errorf("database %s was dropped at the sink. UNDROP or CREATE it there to have it filled again; or at the source: ALTER DATABASE %[1]s REPLICATE 0", name)
+	}
+	if view.Arbitrator.EndPoint != "" {
+		o.Replica = max(o.Replica, 2)
+	}
+	o.Replica, o.FirstKeepMinutes = min(o.Replica, view.DataHosts()), 0
+	switch err = h.host.CreateDatabase(ctx, name, o, s.User); {
+	case err == nil:
+		h.log.Info("a pipe has created a database", "database", name, "options", o.String(), "user", s.User, "peer", s.Address)
+	case errors.Is(err, &mnode.Error{Code: mnode.CodeDatabaseExists}), errors.Is(err, &mnode.Error{Code: mnode.CodeCreating}): // by another stream
+		_, err = h.host.Refresh(ctx)
+	}
+	return err
+}
+
+func (h *handler) deliver(ctx context.Context, s query.Session, body []byte) (any, error) {
+	r, err := replication.DecodeRequest(body)
+	if err == nil {
+		err = h.mayWrite(ctx, s, r.Database)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return replication.Receiver{Host: h.host}.Deliver(ctx, r)
+}

@@ -1,0 +1,151 @@
+// Package pipes runs the streams of the vgroups that a host leads, as its View has them, and takes them
+// to their sinks over HTTP. It decides nothing: package mnode says which pipes there are, and package
+// replication what a stream does.
+package pipes
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/jobs"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/replication"
+	"github.com/tarbitrator/tarbitrator/vnode"
+)
+
+// lookEvery is how soon a stream begins under a new master, or heeds a change of its pipe.
+const lookEvery = 100 * time.Millisecond
+
+// Host is what Streams needs of its host.
+type Host interface {
+	replication.Host
+	// Refresh is the metadata as of now.
+	Refresh(ctx context.Context) (*mnode.View, error)
+	// Committed and Pace are those of replication.Config.
+	Committed(ctx context.Context, g id.Group, after id.Index, bytes int) ([]consensus.Entry, error)
+	Pace(ctx context.Context, bytes int) error
+}
+
+// Key names a stream within its cluster.
+type Key struct {
+	Pipe  uint64 // its Number
+	Group id.Group
+}
+
+// Streams follows the View.
+type Streams struct {
+	host     Host
+	endPoint string
+	log      *slog.Logger
+
+	senders sync.Map // Key to *replication.Sender, of those that run
+}
+
+// duty is a stream as the View wants it; without a pipe it is to tell the vgroup which there are.
+type duty struct {
+	Key
+	v      *vnode.Vnode
+	term   id.Term
+	origin id.Cluster
+	wanted string // all else that it is begun again for
+}
+
+// New makes Streams for the host at an end point.
+func New(host Host, endPoint string, log *slog.Logger) *Streams {
+	return &Streams{host: host, endPoint: endPoint, log: log}
+}
+
+// Run works until ctx ends.
+func (s *Streams) Run(ctx context.Context) error {
+	var running jobs.Set[duty]
+	defer running.Follow(ctx, nil)
+	for loop.Pause(ctx, lookEvery) == nil {
+		view, duties := s.host.View(), map[duty]func(context.Context){}
+		for _, db := range view.Databases {
+			for _, g := range db.Groups {
+				if v, ok := s.host.Vnode(g); ok && db.Ready && v.Leads() != 0 {
+					s.look(view, db, v, duties)
+				}
+			}
+		}
+		running.Follow(ctx, duties)
+	}
+	return nil
+}
+
+// look adds the duties of a vgroup that this host leads.
+func (s *Streams) look(view *mnode.View, db mnode.Database, v *vnode.Vnode, duties map[duty]func(context.Context)) {
+	pipes := view.PipesOf(db.Name)
+	if !knows(v, pipes) {
+		duties[duty{v: v}] = func(ctx context.Context) { s.tell(ctx, v, db.Name) }
+	}
+	for _, p := range pipes {
+		if !p.Runs(db.Name) {
+			continue
+		}
+		d := duty{Key{p.Number, v.Group()}, v, v.Leads(), s.host.Origin(), fmt.Sprint(db.Name, p.Sink, p.OwnOnly, p.Starts, p.Resyncs, len(view.Skips))}
+		duties[d] = func(ctx context.Context) { s.ship(ctx, d, view, db, p) }
+	}
+}
+
+func numbers(pipes []mnode.Pipe) (list []uint64) {
+	for _, p := range pipes {
+		list = append(list, p.Number)
+	}
+	return list
+}
+
+// knows reports whether a vgroup knows that it has pipes or none, and holds its log for no other.
+func knows(v *vnode.Vnode, pipes []mnode.Pipe) bool {
+	on, holders := v.Piped()
+	return on == (len(pipes) > 0) && !slices.ContainsFunc(holders, func(n uint64) bool { return !slices.Contains(numbers(pipes), n) })
+}
+
+// tell tells it, until ctx ends. A hold that is let go is gone, so it goes by the newest metadata.
+func (s *Streams) tell(ctx context.Context, v *vnode.Vnode, database string) {
+	for pause := time.Duration(0); loop.Pause(ctx, pause) == nil; pause = time.Second {
+		view, err := s.host.Refresh(ctx)
+		if err == nil && !view.InTrash(v.Group()) && !knows(v, view.PipesOf(database)) {
+			err = v.SetPipes(ctx, numbers(view.PipesOf(database)))
+		}
+		if err != nil { // why a group takes no entries is told by its alarms
+			s.log.Debug("a vgroup is told of its pipes later", "group", v.Group(), "err", err)
+		}
+	}
+}
+
+func (s *Streams) ship(ctx context.Context, d duty, view *mnode.View, db mnode.Database, p mnode.Pipe) {
+	sink := NewClient(p.Sink)
+	defer sink.Close()
+	sender := replication.NewSender(replication.Config{
+		Hello: replication.Hello{
+			Pipe: p.Name, Cluster: view.Cluster.ID, From: s.endPoint, Database: db.Name, Options: db.Options,
+			Stream: vnode.StreamID{Source: d.origin, Group: d.Group, Pipe: d.Pipe},
+		},
+		Pipe:  p,
+		Skips: slices.DeleteFunc(slices.Clone(view.Skips), func(k mnode.Skip) bool { return Key{k.Number, k.Group} != d.Key }),
+		Vnode: d.v, Sink: sink, Pace: s.host.Pace, Now: s.host.Now,
+		Committed: func(ctx context.Context, after id.Index, bytes int) ([]consensus.Entry, error) {
+			return s.host.Committed(ctx, d.Group, after, bytes)
+		},
+		Log: s.log.With("pipe", p.Name, "database", db.Name, "group", d.Group),
+	})
+	s.senders.Store(d.Key, sender)
+	defer s.senders.Delete(d.Key)
+	sender.Run(ctx)
+}
+
+// Status is that of a pipe at a replica of this host, whether its stream runs or not.
+func (s *Streams) Status(v *vnode.Vnode, pipe uint64) replication.Status {
+	if sender, runs := s.senders.Load(Key{pipe, v.Group()}); runs {
+		return sender.(*replication.Sender).Status()
+	}
+	return replication.StatusOf(v, pipe)
+}

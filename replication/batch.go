@@ -1,0 +1,193 @@
+package replication
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/vnode"
+)
+
+// The acts of a Sender that bring something to the sink.
+
+// Task is one batch.
+type Task struct {
+	Act   Act            // Ship or Compare
+	First id.Index       // its first entry; of a comparison the anchor
+	Upto  vnode.Position // its last
+	Ended time.Time
+	Took  time.Duration
+	Lag   time.Duration // from the stamp of its first entry until the sink had it
+	Counts
+}
+
+// Counts says what has become of rows.
+type Counts struct {
+	Bytes    int64 // of parcels, before they are compressed
+	Sent     int64
+	Filtered int64 // the sink has them, or gets them from their origin
+	Skipped  int64 // by an operator
+	vnode.Tally
+}
+
+// Add adds those of another batch.
+func (c *Counts) Add(o Counts) {
+	c.Bytes, c.Sent, c.Filtered, c.Skipped = c.Bytes+o.Bytes, c.Sent+o.Sent, c.Filtered+o.Filtered, c.Skipped+o.Skipped
+	c.Tally.Add(o.Tally)
+}
+
+// trip takes batches to the sink, for one act.
+type trip struct {
+	*Sender
+	began    time.Time
+	sink     vnode.Sink
+	cut      hlc.Stamp
+	receipts []vnode.Receipt
+	counts   Counts
+}
+
+func (s *Sender) newTrip() *trip {
+	t := &trip{Sender: s, began: s.cfg.Now(), receipts: slices.Clone(s.stream.Receipts)}
+	t.sink = vnode.Sink{
+		Stream: s.cfg.Hello.Stream, Direct: s.welcome.Direct, OwnOnly: s.cfg.Pipe.OwnOnly, Oldest: s.welcome.Oldest,
+		Of: func(name string) int { return mnode.Shard(name, len(t.receipts)) }, Describe: s.stream.Trouble.Describe,
+	}
+	t.sink.Stream.Sink = s.welcome.Origin
+	for _, r := range t.receipts {
+		t.sink.Has = append(t.sink.Has, r.Index)
+	}
+	if len(s.cfg.Skips) > 0 {
+		t.sink.Skips = func(name string, entry id.Index) bool {
+			return slices.ContainsFunc(s.cfg.Skips, func(k mnode.Skip) bool { return k.Covers(name, entry) })
+		}
+	}
+	return t
+}
+
+func (s *Sender) ship(ctx context.Context) (e Shipped, _ error) {
+	t, v := s.newTrip(), s.cfg.Vnode
+	latest, _ := v.Latest()
+	after := max(s.stream.Read, v.Held(s.cfg.Pipe.Number).After)
+	entries, err := s.cfg.Committed(ctx, after, s.stream.BatchBytes())
+	if err != nil {
+		return e, err
+	}
+	for len(entries) > 0 && entries[len(entries)-1].Index > latest { // they may not be applied
+		entries = entries[:len(entries)-1]
+	}
+	if len(entries) == 0 {
+		return e, &Failure{Cause: Silent, Text: fmt.Sprintf("the log has no entry after %d yet", after)}
+	}
+	b, err := v.Extract(after, entries, t.sink)
+	if err != nil {
+		return e, err
+	}
+	s.batch = Task{Act: Ship, First: after + 1, Upto: b.Upto}
+	if _, err := t.deliver(ctx, b); err != nil {
+		return e, err
+	}
+	if b.Upto.Index != 0 {
+		t.end(s.cfg.Now().Sub(b.Since.Time()))
+	}
+	read := entries[len(entries)-1].Index
+	return Shipped{Read: read, Upto: b.Upto, Omitted: b.Omitted, More: read < latest, Receipts: t.receipts}, nil
+}
+
+func (s *Sender) compare(ctx context.Context) (e Compared, _ error) {
+	t, v, anchor := s.newTrip(), s.cfg.Vnode, s.stream.Anchor
+	t.cut, e.Cursor, s.batch = anchor.Stamp, s.stream.Repair.Cursor, Task{Act: Compare, First: anchor.Index, Upto: anchor}
+	b, read, err := v.Survey(ctx, &e.Cursor, anchor, s.stream.BatchBytes(), t.sink)
+	if err != nil {
+		return e, err
+	}
+	differ, err := t.deliver(ctx, b)
+	if err == nil && len(differ) > 0 {
+		if b, err = v.Fetch(ctx, differ, anchor, t.sink); err == nil {
+			_, err = t.deliver(ctx, b)
+		}
+	}
+	if err != nil {
+		return e, err
+	}
+	t.end(0)
+	e.Mended, e.Receipts = t.counts.Stored, t.receipts
+	return e, s.cfg.Pace(ctx, read+int(t.counts.Bytes))
+}
+
+func (s *Sender) confirm(ctx context.Context, vgroups []int) (Confirmed, error) {
+	t := s.newTrip()
+	b := &vnode.Batch{Parcels: make([][]vnode.Parcel, len(t.receipts)), Upto: s.stream.At}
+	for _, i := range vgroups {
+		if b.Parcels[i] = make([]vnode.Parcel, 1); s.stream.Phase == Resetting {
+			t.receipts[i].Position = vnode.Position{} // it may be of another history, and further
+		}
+	}
+	_, err := t.deliver(ctx, b)
+	return Confirmed{t.receipts}, err
+}
+
+func (t *trip) end(lag time.Duration) {
+	if task := t.batch; t.cfg.Done != nil {
+		task.Ended, task.Lag, task.Counts = t.cfg.Now(), max(lag, 0), t.counts
+		task.Took = task.Ended.Sub(t.began)
+		t.cfg.Done(task)
+	}
+}
+
+// leg is what has come of a batch at one vgroup of the sink.
+type leg struct {
+	Counts
+	differ []vnode.Stretch
+	err    error
+}
+
+// deliver brings a batch to all vgroups that it has something for, and returns the stretches that differ.
+func (t *trip) deliver(ctx context.Context, b *vnode.Batch) (differ []vnode.Stretch, err error) {
+	legs, slots := make([]leg, len(b.Parcels)), make(chan struct{}, t.cfg.Parallel)
+	var all sync.WaitGroup
+	for i := range b.Parcels {
+		if len(b.Parcels[i]) == 0 {
+			continue
+		}
+		slots <- struct{}{}
+		all.Go(func() {
+			defer func() { <-slots }()
+			legs[i] = t.deliverTo(ctx, i, b)
+		})
+	}
+	all.Wait()
+	t.counts.Add(Counts{Sent: b.Rows, Filtered: b.Filtered, Skipped: b.Skipped})
+	for _, l := range legs {
+		t.counts.Add(l.Counts)
+		differ, err = append(differ, l.differ...), cmp.Or(err, l.err)
+	}
+	return differ, err
+}
+
+// deliverTo brings one vgroup its parcels. The last one moves its position.
+func (t *trip) deliverTo(ctx context.Context, vgroup int, b *vnode.Batch) (l leg) {
+	for i, p := range b.Parcels[vgroup] {
+		d := vnode.Delivery{Stream: t.sink.Stream, Receipt: t.receipts[vgroup], Cut: t.cut, Parcel: p.Bytes}
+		if d.Omitted = union(t.stream.Omitted, b.Omitted); i == len(b.Parcels[vgroup])-1 && b.Upto.Index > d.Index {
+			d.Position = b.Upto
+		}
+		var done vnode.Delivered
+		if done, l.err = t.cfg.Sink.Deliver(ctx, Request{t.cfg.Hello.Database, t.welcome.Groups[vgroup], d}); l.err != nil {
+			break
+		}
+		t.receipts[vgroup] = done.Receipt
+		l.Add(Counts{Bytes: int64(len(p.Bytes)), Tally: done.Tally})
+		for n, stretch := range p.Stretches {
+			if _, differs := slices.BinarySearch(done.Differ, n); differs {
+				l.differ = append(l.differ, stretch)
+			}
+		}
+	}
+	return l
+}

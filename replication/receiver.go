@@ -1,0 +1,149 @@
+package replication
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/vnode"
+)
+
+// The methods by which a Receiver reaches the masters of its cluster's vgroups.
+const (
+	MethodReceipt = "pipe.receipt"
+	MethodDeliver = "pipe.deliver"
+)
+
+// directFor is for how long after its last delivery an origin is trusted to bring its rows itself.
+const directFor = time.Hour
+
+// Host is what a Receiver needs of the host that it runs on.
+type Host interface {
+	View() *mnode.View
+	Origin() id.Cluster
+	Now() time.Time
+	// Vnode is this host's replica of a group, if it has one.
+	Vnode(g id.Group) (*vnode.Vnode, bool)
+	// Forward has the master of a group Serve a method.
+	Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error)
+	// Define returns once all vgroups of a database have carried a statement out.
+	Define(ctx context.Context, d mnode.Define) error
+	// Grace is that of what is dropped now.
+	Grace() mnode.Grace
+}
+
+// Receiver is the Sink that any host of a cluster is. It keeps nothing. Its caller has checked the
+// sender's rights, and made the database.
+type Receiver struct{ Host Host }
+
+// status is what one vgroup adds to a Welcome.
+type status struct {
+	Receipt vnode.Receipt
+	Direct  []id.Cluster
+	Oldest  int64
+}
+
+// Greet implements Sink.
+func (r Receiver) Greet(ctx context.Context, h Hello) (Welcome, error) {
+	view := r.Host.View()
+	db, ok := view.Database(h.Database)
+	switch {
+	case !ok || len(db.Groups) == 0:
+		return Welcome{}, &Failure{Cause: Stale, Text: "the sink has no database " + h.Database}
+	case db.Options.Precision != h.Options.Precision:
+		return Welcome{}, &Failure{Cause: Refused, Text: fmt.Sprintf(
+			"database %s has PRECISION '%s' at the source and '%s' at the sink, so they can't be joined: ALTER DATABASE %[1]s REPLICATE 0 leaves it out",
+			db.Name, h.Options.Precision, db.Options.Precision)}
+	}
+	w := Welcome{Cluster: view.Cluster.ID, Origin: r.Host.Origin(), Groups: db.Groups, Oldest: math.MinInt64}
+	h.Stream.Sink = w.Origin
+	for i, g := range db.Groups {
+		s, err := forward[status](ctx, r.Host, MethodReceipt, Request{db.Name, g, vnode.Delivery{Stream: h.Stream}})
+		if err != nil {
+			return Welcome{}, err
+		}
+		w.Direct = slices.DeleteFunc(s.Direct, func(c id.Cluster) bool { return i > 0 && !slices.Contains(w.Direct, c) })
+		w.Receipts, w.Oldest = append(w.Receipts, s.Receipt), max(w.Oldest, s.Oldest)
+	}
+	w.Clock = r.Host.Now()
+	return w, nil
+}
+
+// Deliver implements Sink.
+func (r Receiver) Deliver(ctx context.Context, req Request) (vnode.Delivered, error) {
+	if db, _ := r.Host.View().Database(req.Database); !slices.Contains(db.Groups, req.Group) || req.Stream.Sink != r.Host.Origin() {
+		return vnode.Delivered{}, vnode.ErrStaleDelivery
+	}
+	return forward[vnode.Delivered](ctx, r.Host, MethodDeliver, req)
+}
+
+func forward[T any](ctx context.Context, h Host, method string, req Request) (result T, _ error) {
+	body, err := req.Encode()
+	if err == nil {
+		body, err = h.Forward(ctx, req.Group, method, body)
+	}
+	if err != nil {
+		return result, err
+	}
+	return DecodeAnswer[T](body)
+}
+
+// Serve runs a method on the host that leads a group. An error says that another host is to be asked.
+func (r Receiver) Serve(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error) {
+	req, err := DecodeRequest(body)
+	if err != nil {
+		return nil, err
+	}
+	v, ok := r.Host.Vnode(g)
+	if !ok {
+		return nil, consensus.ErrNoGroup
+	}
+	var result any
+	if method == MethodReceipt {
+		result, err = r.status(ctx, v, req.Stream)
+	} else {
+		result, err = r.deliver(ctx, v, req)
+	}
+	if err != nil && outcome.Of(err) == outcome.Elsewhere {
+		return nil, err
+	}
+	return EncodeAnswer(result, err)
+}
+
+func (r Receiver) status(ctx context.Context, v *vnode.Vnode, of vnode.StreamID) (status, error) {
+	if err := v.Read(ctx); err != nil {
+		return status{}, err
+	}
+	s := status{Receipt: v.Receipt(of), Oldest: v.Oldest(0)}
+	for stream, receipt := range v.Receipts() {
+		if stream.Sink == of.Sink && r.Host.Now().Sub(receipt.Heard.Time()).Abs() < directFor {
+			s.Direct = union(s.Direct, []id.Cluster{stream.Source})
+		}
+	}
+	return s, nil
+}
+
+func (r Receiver) deliver(ctx context.Context, v *vnode.Vnode, req Request) (vnode.Delivered, error) {
+	view, grace := r.Host.View(), r.Host.Grace()
+	db, _ := view.Database(req.Database)
+	place := slices.Index(db.Groups, v.Group())
+	if place < 0 {
+		return vnode.Delivered{}, vnode.ErrStaleDelivery
+	}
+	return v.Deliver(ctx, req.Delivery, vnode.Reception{
+		Piped: len(view.PipesOf(db.Name)) > 0,
+		Grace: vnode.Grace(grace),
+		Owns:  func(table string) bool { return mnode.Shard(table, len(db.Groups)) == place },
+		Define: func(ctx context.Context, stable string, definition []byte) error {
+			return r.Host.Define(ctx, mnode.Define{
+				Database: db.Name, Table: stable, First: mnode.Shard(stable, len(db.Groups)), Unite: definition, Grace: grace,
+			})
+		},
+	})
+}

@@ -1,0 +1,182 @@
+package replication
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/vnode"
+)
+
+// Config says what a Sender ships. It is fixed after NewSender: when the pipe changes, another one goes on.
+type Config struct {
+	Hello Hello
+	Pipe  mnode.Pipe
+	Skips []mnode.Skip // of this stream
+	Vnode *vnode.Vnode // which leads its group
+	Sink  Sink
+	// Committed reads the committed entries of the group after one: at least one, and about so many bytes.
+	// If they are cut off it fails with vnode.ErrGap.
+	Committed func(ctx context.Context, after id.Index, bytes int) ([]consensus.Entry, error)
+	// Pace waits until a repair may have read so many bytes.
+	Pace func(ctx context.Context, bytes int) error
+	// Now is the clock that stamps are made of. Pauses do not go by it.
+	Now func() time.Time
+	// Parallel is to how many vgroups of the sink it delivers at a time. Default 8.
+	Parallel int
+	// Done, if set, is told of each batch that had something for a pipe. It must not wait.
+	Done func(Task)
+	Log  *slog.Logger
+}
+
+// Sender is the shell of a Stream. It belongs to one goroutine, but for Status.
+type Sender struct {
+	cfg    Config
+	status atomic.Pointer[Status]
+
+	// ---- owned by the caller of Run, or of Next and Do ----
+	stream  Stream
+	event   Event // what has come of the last effect
+	welcome Welcome
+	skew    time.Duration
+	batch   Task // the last one that was begun
+	said    Status
+}
+
+// NewSender makes a Sender that does nothing by itself.
+func NewSender(cfg Config) *Sender {
+	cfg.Parallel = cmp.Or(cfg.Parallel, 8)
+	s := &Sender{cfg: cfg}
+	s.publish(0)
+	return s
+}
+
+// Run ships until ctx ends.
+func (s *Sender) Run(ctx context.Context) {
+	for began := time.Now(); ctx.Err() == nil; {
+		_, moved := s.cfg.Vnode.Latest()
+		effect := s.Next(time.Since(began))
+		if effect.Act != Wait {
+			s.Do(ctx, effect)
+			continue
+		}
+		if !effect.ForLog {
+			moved = nil
+		}
+		select {
+		case <-ctx.Done():
+		case <-moved:
+		case <-time.After(effect.Until - time.Since(began)):
+		}
+	}
+}
+
+// Next steps the stream. Unless the effect is to wait, Do comes before the next call.
+func (s *Sender) Next(now time.Duration) Effect {
+	latest, _ := s.cfg.Vnode.Latest()
+	effect := s.stream.Step(now, latest, s.event)
+	s.event = nil
+	s.publish(now)
+	return effect
+}
+
+// Do carries an effect out.
+func (s *Sender) Do(ctx context.Context, e Effect) {
+	var err error
+	switch e.Act {
+	case Greet:
+		s.event, err = s.greet(ctx)
+	case Anchor:
+		s.event, err = s.anchor(ctx, e.Doubt)
+	case Ship:
+		s.event, err = s.ship(ctx)
+	case Compare:
+		s.event, err = s.compare(ctx)
+	case Confirm:
+		s.event, err = s.confirm(ctx, e.Vgroups)
+	case Note:
+		s.event, err = s.note(ctx)
+	}
+	if err != nil {
+		s.event = FailureOf(err)
+	}
+}
+
+func (s *Sender) greet(ctx context.Context) (g Greeted, _ error) {
+	asked := s.cfg.Now()
+	w, err := s.cfg.Sink.Greet(ctx, s.cfg.Hello)
+	if err != nil {
+		return g, err
+	}
+	s.skew = min(w.Clock.Sub(asked), max(w.Clock.Sub(s.cfg.Now()), 0))
+	if len(w.Groups) == 0 || len(w.Groups) != len(w.Receipts) {
+		return g, fmt.Errorf("the sink has %d receipts for %d vgroups", len(w.Receipts), len(w.Groups))
+	}
+	// After the answer: a master that was deposed must not take the positions of the next for unknown.
+	if err := s.cfg.Vnode.ReadOn(ctx); err != nil {
+		return g, err
+	}
+	s.welcome = w
+	g = Greeted{
+		Hold: s.cfg.Vnode.Held(s.cfg.Pipe.Number), Sink: fmt.Sprint(s.cfg.Hello.Stream.Source, w.Origin, w.Groups),
+		Resyncs: s.cfg.Pipe.Resyncs, Receipts: w.Receipts, Direct: w.Direct,
+	}
+	g.Noted = progressOf(g.Hold)
+	for i, r := range w.Receipts {
+		if known := s.stream.Receipts; i < len(known) && r.Position == known[i].Position && !s.stream.greeting.Unknown || r.Position == s.batch.Upto {
+			continue // its entry may be gone by now
+		}
+		found, err := s.finds(ctx, r.Position, g.Hold)
+		if g.Unknown = !found; g.Unknown {
+			return g, err
+		}
+	}
+	return g, nil
+}
+
+// progressOf is zero, which asks for a repair, unless the note of a hold can be read.
+func progressOf(h vnode.Hold) (p Progress) {
+	if json.Unmarshal(h.Note, &p) != nil {
+		return Progress{}
+	}
+	return p
+}
+
+// finds reports whether a position of the sink is one of this log, or too old to matter.
+func (s *Sender) finds(ctx context.Context, p vnode.Position, h vnode.Hold) (bool, error) {
+	switch {
+	case p.Index == 0, p.Index < h.At.Index, p == h.At:
+		return true, nil
+	case p.Index > s.cfg.Vnode.Applied():
+		return false, nil
+	}
+	entries, err := s.cfg.Committed(ctx, p.Index-1, 1)
+	if errors.Is(err, vnode.ErrGap) {
+		return false, nil
+	}
+	return len(entries) > 0 && vnode.PositionOf(entries[0]) == p, err
+}
+
+func (s *Sender) anchor(ctx context.Context, doubt bool) (Anchored, error) {
+	hold, err := s.cfg.Vnode.Anchor(ctx, s.cfg.Pipe.Number, doubt)
+	if err == nil && hold.At.Index == 0 { // it was let go in the same moment
+		err = vnode.ErrGap
+	}
+	return Anchored{hold}, err
+}
+
+func (s *Sender) note(ctx context.Context) (Noted, error) {
+	note, err := json.Marshal(s.stream.Progress)
+	if err != nil {
+		return Noted{}, fmt.Errorf("note the progress: %w", err)
+	}
+	return Noted{}, s.cfg.Vnode.Advance(ctx, s.cfg.Pipe.Number, s.stream.At, note)
+}

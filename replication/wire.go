@@ -1,0 +1,127 @@
+package replication
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/klauspost/compress/zstd"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/vnode"
+)
+
+// Sink is the other cluster. Both calls may be repeated. FailureOf says what their errors mean.
+type Sink interface {
+	Greet(ctx context.Context, h Hello) (Welcome, error)
+	Deliver(ctx context.Context, r Request) (vnode.Delivered, error)
+}
+
+// Hello begins a stream, and is said again every few seconds.
+type Hello struct {
+	Pipe     string
+	Cluster  id.Cluster
+	From     string         // the end point of the host that sends
+	Stream   vnode.StreamID // without its Sink
+	Database string
+	Options  mnode.Options // a database that is missing gets these
+}
+
+// Welcome is what a sink has of a stream.
+type Welcome struct {
+	Cluster  id.Cluster
+	Origin   id.Cluster
+	Groups   []id.Group      // of the database, as tables are dealt over them
+	Receipts []vnode.Receipt // of each
+	Direct   []id.Cluster    `json:",omitempty"` // the origins that all of them have heard of lately
+	Oldest   int64           // the smallest timestamp that all of them keep
+	Clock    time.Time
+}
+
+// Request is a delivery with its address.
+type Request struct {
+	Database string
+	Group    id.Group
+	vnode.Delivery
+}
+
+// MaxRequestBytes bounds a request, compressed or not.
+const MaxRequestBytes = 4 << 20
+
+// Encode is the bytes of a request: a line of JSON, and the parcel (docs/format/pipe.md).
+func (r *Request) Encode() ([]byte, error) {
+	head, err := json.Marshal(r)
+	return slices.Concat(head, []byte{'\n'}, r.Parcel), err
+}
+
+// DecodeRequest reads what Encode wrote. The parcel is a part of b, and is not looked at.
+func DecodeRequest(b []byte) (r Request, err error) {
+	head, parcel, _ := bytes.Cut(b, []byte{'\n'})
+	if err := json.Unmarshal(head, &r); err != nil {
+		return Request{}, fmt.Errorf("read a delivery: %w", err)
+	}
+	r.Parcel = parcel
+	return r, nil
+}
+
+// Blocks are packed already: what is left to gain is names and heads, which the fastest level finds.
+var (
+	compressor = sync.OnceValues(func() (*zstd.Encoder, error) {
+		return zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithWindowSize(1<<20))
+	})
+	decompressor = sync.OnceValues(func() (*zstd.Decoder, error) {
+		return zstd.NewReader(nil, zstd.WithDecoderMaxMemory(MaxRequestBytes))
+	})
+)
+
+// Compress is a body as it goes between clusters: zstd, with a checksum.
+func Compress(b []byte) ([]byte, error) {
+	z, err := compressor()
+	if err != nil {
+		return nil, fmt.Errorf("compress: %w", err)
+	}
+	return z.EncodeAll(b, nil), nil
+}
+
+// Decompress undoes Compress, up to MaxRequestBytes.
+func Decompress(b []byte) ([]byte, error) {
+	z, err := decompressor()
+	if err == nil {
+		b, err = z.DecodeAll(b, nil)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("decompress: %w", err)
+	}
+	return b, nil
+}
+
+// answer is what a call has returned, between hosts and between clusters.
+type answer[T any] struct {
+	Result  *T       `json:",omitempty"`
+	Failure *Failure `json:",omitempty"`
+}
+
+// EncodeAnswer is the JSON of what a call has returned.
+func EncodeAnswer[T any](result T, err error) ([]byte, error) {
+	if err != nil {
+		return json.Marshal(answer[T]{Failure: FailureOf(err)})
+	}
+	return json.Marshal(answer[T]{Result: &result})
+}
+
+// DecodeAnswer reads it. Its error is a *Failure.
+func DecodeAnswer[T any](b []byte) (result T, _ error) {
+	var a answer[T]
+	switch err := json.Unmarshal(b, &a); {
+	case err == nil && a.Failure != nil:
+		return result, a.Failure
+	case err != nil || a.Result == nil:
+		return result, &Failure{Cause: Silent, Text: fmt.Sprintf("that is no answer of a tnode: %.100q", b)}
+	}
+	return *a.Result, nil
+}
