@@ -381,6 +381,7 @@ func (h *Host) Create(ctx context.Context, spec GroupSpec, sm StateMachine) erro
 
 // begin gives a group its state machine and then its replica.
 func (h *Host) begin(ctx context.Context, g id.Group, sm StateMachine, e core.Event) error {
+	r := newReplica(g, sm)
 	h.shared.Lock()
 	if h.shared.ended || h.shared.replicas[g] != nil {
 		ended := h.shared.ended
@@ -390,7 +391,7 @@ func (h *Host) begin(ctx context.Context, g id.Group, sm StateMachine, e core.Ev
 		}
 		return fmt.Errorf("group %d runs already", g)
 	}
-	h.shared.replicas[g] = newReplica(g, sm)
+	h.shared.replicas[g] = r
 	h.shared.Unlock()
 	return h.do(ctx, e)
 }

@@ -17,8 +17,9 @@ import (
 // replica is a group's state machine on this host, with those who wait for what
 // it does.
 type replica struct {
-	group id.Group
-	sm    StateMachine
+	group    id.Group
+	sm       StateMachine
+	attached id.Index // what sm held at first
 	// busy is shared by Apply, Checkpoint, Snapshot and a Copy, and exclusive to
 	// Install and Close. Lock order: busy, then mu.
 	busy sync.RWMutex
@@ -53,7 +54,7 @@ type reader struct {
 }
 
 func newReplica(g id.Group, sm StateMachine) *replica {
-	r := &replica{group: g, sm: sm}
+	r := &replica{group: g, sm: sm, attached: sm.Applied()}
 	r.mu.proposals, r.mu.copies = map[id.Index]proposal{}, map[id.UUID]*reading{}
 	return r
 }

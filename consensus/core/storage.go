@@ -236,3 +236,17 @@ func walEntry(e *raftpb.Entry) wal.Entry {
 		Type: uint8(e.GetType()), Data: e.GetData(),
 	}
 }
+
+// ReadEntries reads the entries behind after, up to last, as a state machine sees them: those that are not
+// for it have no Data.
+func ReadEntries(log LogReader, g id.Group, after, last id.Index, maxBytes uint64) ([]Entry, error) {
+	stored, err := log.Entries(g, after+1, last+1, maxBytes)
+	entries := make([]Entry, len(stored))
+	for i, e := range stored {
+		entries[i] = Entry{Index: e.Index, Term: e.Term}
+		if raftpb.EntryType(e.Type) == raftpb.EntryNormal {
+			entries[i].Data = e.Data
+		}
+	}
+	return entries, err
+}

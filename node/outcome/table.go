@@ -58,6 +58,7 @@ var table = []row{
 	{err: consensus.ErrBusy, outcome: Later, reply: replyBusy, code: 0x0917, text: "Sync write stall: too much is waiting to be committed, try again"},
 	{err: consensus.ErrDiskFull, outcome: Later, reply: replyFull, code: 0x0917, text: "Sync write stall: the disk of the master is full"},
 	{err: consensus.ErrChanging, outcome: Refused, code: 0x03D3, text: "Conflict transaction not completed: another change of members is under way"},
+	{err: consensus.ErrCut, outcome: Refused},
 	{err: consensus.ErrRetired, outcome: Refused},
 	{err: consensus.ErrWitnessFull, outcome: Refused},
 
