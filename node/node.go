@@ -25,6 +25,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/api/rest"
 	"github.com/tarbitrator/tarbitrator/node/host"
+	"github.com/tarbitrator/tarbitrator/node/pipes"
 	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/node/split"
 )
@@ -67,6 +68,7 @@ type Node struct {
 	host     *host.Host
 	engine   *query.Engine
 	splitter *split.Splitter
+	streams  *pipes.Streams
 	server   *api.Server
 	parts    *layers
 
@@ -241,6 +243,7 @@ func (n *Node) start() {
 	n.parts.start("last holder", n.last.run)
 	n.parts.start("scrub", n.scrubber.run)
 	n.parts.start("splitter", n.splitter.Run)
+	n.parts.start("pipes", n.streams.Run)
 	n.parts.start("purger", (&purger{trash: n.trash, room: n.space.room, purge: n.engine.Purge, log: n.log}).run)
 	n.parts.start("give way", n.giveWay)
 	n.parts.start("gossip", n.runGossip)
@@ -327,6 +330,7 @@ func (n *Node) newHTTP() error {
 	api.Status(n.server, auth, n.engine, metrics, vnodes{n}, overall{n}, func() uint32 { return uint32(n.host.Dnode()) })
 	api.Safe(n.server, auth, n.engine, n.host)
 	api.Backups(n.server, auth, n.engine)
+	n.newPipes(auth)
 	n.server.SetReady(func(ctx context.Context) error { return n.host.AwaitReady(ctx, c.MaxRetryWaitTime) })
 	return nil
 }

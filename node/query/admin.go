@@ -39,7 +39,7 @@ func (e *Engine) administer(ctx context.Context, s Session, parsed sql.Statement
 	case *sql.CreateDatabase:
 		err = e.createDatabase(ctx, s, q)
 	case *sql.DropDatabase:
-		err = e.cluster.Exec(ctx, mnode.DropDatabase{Name: q.Name, Grace: e.grace(time.Now())})
+		err = e.cluster.Exec(ctx, mnode.DropDatabase{Name: q.Name, Grace: e.Grace(time.Now())})
 		if q.IfExists && errors.Is(err, &mnode.Error{Code: mnode.CodeNoDatabase}) {
 			err = nil
 		}

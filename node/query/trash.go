@@ -15,8 +15,8 @@ import (
 // UNDROP, PURGE and SHOW DROPPED. The mnode keeps dropped databases, and each vgroup its
 // dropped tables. A super table leaves the trash as it came there: in all vgroups or in none.
 
-// grace is that of a drop at now; zero if nothing is to be kept, or an older host could not.
-func (e *Engine) grace(now time.Time) mnode.Grace {
+// Grace is that of a drop at now; zero if nothing is to be kept, or an older host could not.
+func (e *Engine) Grace(now time.Time) mnode.Grace {
 	if e.config.DropGrace == 0 || !e.cluster.View().Level.Has(level.Trash) {
 		return mnode.Grace{}
 	}

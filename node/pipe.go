@@ -1,0 +1,50 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/api"
+	"github.com/tarbitrator/tarbitrator/node/api/pipe"
+	"github.com/tarbitrator/tarbitrator/node/pipes"
+	"github.com/tarbitrator/tarbitrator/replication"
+	"github.com/tarbitrator/tarbitrator/vnode"
+)
+
+// newPipes makes both ends of pipes: the streams that leave this host, and the way in for those of
+// other clusters.
+func (n *Node) newPipes(auth *api.Authenticator) {
+	h := pipeHost{cluster{Host: n.host}, n}
+	n.streams = pipes.New(h, n.config.EndPoint(), n.log)
+	for _, method := range []string{replication.MethodReceipt, replication.MethodDeliver} {
+		n.host.Handle(method, func(ctx context.Context, _ id.UUID, g id.Group, body []byte) ([]byte, error) {
+			return replication.Receiver{Host: h}.Serve(ctx, g, method, body)
+		})
+	}
+	pipe.Serve(n.server, auth, n.engine, h, n.log)
+}
+
+// pipeHost is a host as both ends of a pipe want it.
+type pipeHost struct {
+	cluster
+	node *Node
+}
+
+func (h pipeHost) Origin() id.Cluster { return h.View().Cluster.ID }
+func (h pipeHost) Now() time.Time     { return time.Now() }
+func (h pipeHost) Grace() mnode.Grace { return h.node.engine.Grace(time.Now()) }
+
+func (h pipeHost) Pace(ctx context.Context, bytes int) error { return h.node.groups.Pace(ctx, bytes) }
+
+func (h pipeHost) Committed(ctx context.Context, g id.Group, after id.Index, bytes int) ([]consensus.Entry, error) {
+	entries, err := h.node.groups.Committed(ctx, g, after, bytes)
+	if errors.Is(err, consensus.ErrCut) {
+		return nil, fmt.Errorf("%w: it was cut at its budget (WAL_RETENTION_SIZE), or for room on the disk", vnode.ErrGap)
+	}
+	return entries, err
+}
