@@ -331,6 +331,7 @@ func (n *Node) newHTTP() error {
 	api.Safe(n.server, auth, n.engine, n.host)
 	api.Backups(n.server, auth, n.engine)
 	n.newPipes(auth)
+	api.Summaries(n.server, auth, n.engine)
 	n.server.SetReady(func(ctx context.Context) error { return n.host.AwaitReady(ctx, c.MaxRetryWaitTime) })
 	return nil
 }

@@ -27,7 +27,6 @@ type Archiver interface {
 // backupHandler serves the paths of tnode backup and tnode restore.
 type backupHandler struct {
 	server   *Server
-	auth     *Authenticator
 	archiver Archiver
 }
 
@@ -37,21 +36,21 @@ type backupHandler struct {
 //	POST /api/v1/backup/7                       one of them, without the days whose digests are the body
 //	POST /api/v1/restore/a?stamp=1&origin=2     a frame with tables
 func Backups(server *Server, auth *Authenticator, archiver Archiver) {
-	k := &backupHandler{server, auth, archiver}
-	server.Handle("/api/v1/backup", k.known(http.MethodGet, k.shards))
-	server.Handle("/api/v1/backup/", k.known(http.MethodPost, k.part))
-	server.Handle("/api/v1/restore/", k.known(http.MethodPost, k.restore))
+	k := &backupHandler{server, archiver}
+	server.Handle("/api/v1/backup", auth.guard(http.MethodGet, k.shards))
+	server.Handle("/api/v1/backup/", auth.guard(http.MethodPost, k.part))
+	server.Handle("/api/v1/restore/", auth.guard(http.MethodPost, k.restore))
 }
 
-// known serves those whom the authenticator knows. An error is answered with its code.
-func (k *backupHandler) known(method string, serve func(http.ResponseWriter, *http.Request, query.Session) error) http.Handler {
+// guard serves those whom the authenticator knows. An error is answered with its code.
+func (a *Authenticator) guard(method string, serve func(http.ResponseWriter, *http.Request, query.Session) error) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != method {
 			w.Header().Set("Allow", method)
 			http.Error(w, "send a "+method, http.StatusMethodNotAllowed)
 			return
 		}
-		user, err := k.auth.Authenticate(r.Context(), r.Header.Get("Authorization"))
+		user, err := a.Authenticate(r.Context(), r.Header.Get("Authorization"))
 		if err == nil {
 			err = serve(w, r, query.Session{User: user, Address: r.RemoteAddr})
 		}

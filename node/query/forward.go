@@ -27,6 +27,7 @@ const (
 	MethodNewest  = "query.newest"  // the newest stamp of a group
 	MethodRelay   = "query.relay"   // a piece of a backup of a group
 	MethodRestore = "query.restore" // tables of a backup, for one group
+	MethodSummary = "query.summary" // a page of the summary of a group
 )
 
 // request is a statement that is run on the master of one group, restricted to
@@ -118,6 +119,7 @@ func (e *Engine) Handlers() map[string]host.Handler {
 		MethodNewest:      answering(e.newestHere),
 		MethodRestore:     answering(e.restoreHere),
 		MethodRelay:       e.relayHere,
+		MethodSummary:     e.summaryHere,
 	}
 }
 
