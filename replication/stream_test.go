@@ -1,0 +1,137 @@
+package replication
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/datadriven"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/vnode"
+)
+
+// story is a Stream between a log and a sink of two vgroups, of which the first gets all rows.
+type story struct {
+	Stream
+	now    time.Duration
+	event  Event
+	latest id.Index
+	ends   Greeted // what both remember
+	lacks  int64   // rows from before the anchor
+	fails  map[Act]Cause
+	lines  []string
+}
+
+// The commands change the world, and then the stream runs for=DURATION (default 1s):
+//
+//	run | write | new-master | fail ACT CAUSE | mend | put-back | other-history | third-silent | lack
+//
+// It prints each act but a greeting without consequence. Equal lines are counted.
+func TestStories(t *testing.T) {
+	datadriven.Walk(t, "testdata/stories", func(t *testing.T, path string) {
+		s := &story{ends: Greeted{Sink: "b", Receipts: make([]vnode.Receipt, 2)}, fails: map[Act]Cause{}}
+		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
+			s.change(t, d)
+			length := time.Second
+			d.MaybeScanArgs(t, "for", &length)
+			return s.run(s.now + length)
+		})
+	})
+}
+
+func (s *story) change(t *testing.T, d *datadriven.TestData) {
+	switch d.Cmd {
+	case "run":
+	case "write":
+		s.latest += 10
+	case "lack":
+		s.lacks = 1204
+	case "new-master":
+		s.Stream, s.event = Stream{}, nil
+	case "fail":
+		for act := range Note + 1 {
+			if d.CmdArgs[0].Key == act.String() {
+				s.fails[act] = Cause(d.CmdArgs[1].Key)
+			}
+		}
+	case "mend":
+		clear(s.fails)
+	case "put-back":
+		s.ends.Receipts[1].Count--
+	case "other-history":
+		s.ends.Unknown = true
+	case "third-silent":
+		s.ends.Receipts[0].Omitted = []id.Cluster{3}
+	default:
+		t.Fatalf("unknown command %s", d.Cmd)
+	}
+}
+
+func (s *story) run(until time.Duration) string {
+	for s.lines = nil; s.now < until; {
+		e := s.Step(s.now, s.latest, s.event)
+		if cause := s.fails[e.Act]; cause != "" {
+			s.event = &Failure{Cause: cause, Text: "the log was cut"}
+			s.say("%s: %s", e.Act, cause)
+		} else if s.event = s.do(e); e.Act == Wait {
+			s.now = min(e.Until, until)
+		}
+	}
+	var out strings.Builder
+	for len(s.lines) > 0 {
+		n := slices.IndexFunc(append(s.lines, ""), func(l string) bool { return l != s.lines[0] })
+		out.WriteString(strings.TrimSuffix(fmt.Sprintf("%s, %d times", s.lines[0], n), ", 1 times") + "\n")
+		s.lines = s.lines[n:]
+	}
+	return out.String() + fmt.Sprintf("=> %s at %d of %d, %d/30, batches of %d KiB", s.Phase, s.Read, s.latest, s.Trouble.Refusals, s.BatchBytes()>>10)
+}
+
+func (s *story) say(format string, args ...any) {
+	s.lines = append(s.lines, fmt.Sprintf(format, args...))
+}
+
+func (s *story) do(e Effect) Event {
+	end := vnode.Position{Index: s.latest}
+	switch e.Act {
+	case Greet:
+		g := s.ends
+		g.Receipts = s.deliver(end)
+		return g
+	case Anchor:
+		s.latest++
+		end.Index++
+		s.ends.Hold, s.ends.Noted, s.ends.Unknown = vnode.Hold{Anchor: end, At: end}, Progress{}, false
+		s.say("anchor at %d, doubt %t: %s", end.Index, e.Doubt, s.why)
+		return Anchored{s.ends.Hold}
+	case Ship:
+		s.say("ship %d to %d", s.Read+1, end.Index)
+		return Shipped{Read: end.Index, Upto: end, Receipts: s.deliver(end, 0)}
+	case Compare:
+		s.say("compare, pass %d: %d rows lack", s.Repair.Pass, s.lacks)
+		defer func() { s.lacks = 0 }()
+		return Compared{Cursor: vnode.Cursor{End: true}, Mended: s.lacks, Receipts: s.deliver(s.At, 0)}
+	case Confirm:
+		if len(e.Vgroups) > 0 {
+			s.say("confirm %d to %v", s.At.Index, e.Vgroups)
+		}
+		return Confirmed{s.deliver(s.At, e.Vgroups...)}
+	case Note:
+		s.say("hold the log after %d", s.At.Index)
+		s.ends.Hold.At, s.ends.Noted = s.At, s.Progress
+		return Noted{}
+	}
+	return nil
+}
+
+func (s *story) deliver(upto vnode.Position, vgroups ...int) []vnode.Receipt {
+	for _, i := range vgroups {
+		r := &s.ends.Receipts[i]
+		if r.Count, r.Omitted = r.Count+1, s.Omitted; upto.Index > r.Index {
+			r.Position = upto
+		}
+	}
+	return slices.Clone(s.ends.Receipts)
+}

@@ -1,0 +1,81 @@
+package replication
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/vnode"
+)
+
+var (
+	someStream  = vnode.StreamID{Source: 11, Sink: 12, Group: 2, Pipe: 13}
+	someReceipt = vnode.Receipt{Count: 5, Position: vnode.Position{Index: 6, Stamp: 7}, Omitted: []id.Cluster{14}, Heard: 8}
+	someRequest = Request{"d", 3, vnode.Delivery{Stream: someStream, Receipt: someReceipt, Cut: 9, Parcel: []byte("a\nparcel")}}
+)
+
+// bodies is one of each thing that another version has to read.
+func bodies(t testing.TB) (list [][]byte) {
+	add := func(b []byte, err error) {
+		if list = append(list, b); err != nil {
+			t.Fatal(err)
+		}
+	}
+	add(json.Marshal(Hello{Pipe: "p", Cluster: 10, From: "a:6030", Stream: someStream, Database: "d", Options: mnode.DefaultOptions()}))
+	add(EncodeAnswer(Welcome{Cluster: 12, Origin: 12, Groups: []id.Group{3}, Receipts: []vnode.Receipt{someReceipt}, Direct: []id.Cluster{14}, Oldest: -1, Clock: time.Unix(1, 0).UTC()}, nil))
+	add(someRequest.Encode())
+	add(EncodeAnswer(vnode.Delivered{Receipt: someReceipt, Tally: vnode.Tally{Stored: 1, TooOld: 2, Dropped: 3}, Differ: []int{4}}, nil))
+	add(EncodeAnswer(0, &Failure{Refused, "no", "t"}))
+	add(json.Marshal(Progress{"11 12 [3]", 1, []uint64{5}, Repair{2, "first copy", vnode.Cursor{Table: 1, Begun: true, Time: 2, Tables: 3}, true, 4}}))
+	return list
+}
+
+func TestCauses(t *testing.T) {
+	for err, want := range map[error]Cause{
+		&vnode.ConflictError{}: Refused, vnode.ErrNoRoom: Refused, consensus.ErrDiskFull: Refused, vnode.ErrCorrupt: Refused,
+		vnode.ErrGap: Gap, vnode.ErrAhead: Ahead, vnode.ErrUndescribed: Undescribed,
+		vnode.ErrStaleDelivery: Stale, vnode.ErrSuperseded: Stale, outcome.ErrDropped: Stale,
+		consensus.ErrUnknownOutcome: Silent, consensus.ErrBusy: Silent, &outcome.NoMasterError{}: Silent, context.Canceled: Silent,
+	} {
+		body, _ := EncodeAnswer(0, fmt.Errorf("wrapped: %w", err))
+		if _, got := DecodeAnswer[int](body); FailureOf(got).Cause != want {
+			t.Errorf("%v: got %s, want %s", err, FailureOf(got).Cause, want)
+		}
+	}
+}
+
+func TestBodiesAreBoundedAndChecked(t *testing.T) {
+	long, _ := Compress(make([]byte, MaxRequestBytes+1))
+	changed, _ := Compress([]byte("some rows"))
+	changed[len(changed)-6] ^= 1
+	for _, b := range [][]byte{long, changed} {
+		if got, err := Decompress(b); err == nil {
+			t.Errorf("got %d bytes", len(got))
+		}
+	}
+}
+
+// No bytes make a reader panic, and a request that is read has the same parcel when it is written again.
+func FuzzWire(f *testing.F) {
+	for _, b := range bodies(f) {
+		f.Add(b)
+	}
+	f.Fuzz(func(t *testing.T, b []byte) {
+		progressOf(vnode.Hold{Note: b})
+		_, _ = Decompress(b)
+		_, _ = DecodeAnswer[Welcome](b)
+		if r, err := DecodeRequest(b); err == nil {
+			b, _ = r.Encode()
+			if again, err := DecodeRequest(b); err != nil || !bytes.Equal(again.Parcel, r.Parcel) {
+				t.Errorf("got %+v, %v, want %+v", again, err, r)
+			}
+		}
+	})
+}

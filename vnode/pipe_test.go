@@ -1,0 +1,312 @@
+package vnode
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+)
+
+// site is a cluster of one vgroup that has pipes. All sites of a test share a clock.
+type site struct {
+	*Vnode
+	t     testing.TB
+	log   *testLog
+	clock *time.Time
+}
+
+// newSites makes clusters that have no pipes yet.
+func newSites(t testing.TB) (a, b *site) {
+	clock := testNow
+	open := func(cluster id.Cluster) *site {
+		cfg := testConfig(t.TempDir())
+		cfg.Cluster = cluster
+		s := &site{t: t, clock: &clock}
+		s.Vnode, s.log = leader(t, cfg)
+		s.now = func() time.Time { return clock }
+		return s
+	}
+	return open(testCluster), open(testCluster + 1)
+}
+
+// run runs statements, each a second after the last one of any site.
+func (s *site) run(ops ...Op) {
+	s.t.Helper()
+	for _, op := range ops {
+		*s.clock = s.clock.Add(time.Second)
+		piped, _ := s.Piped()
+		write(s.t, s.Vnode, Date{hlc.At(*s.clock), piped}.On(op))
+	}
+}
+
+// restart closes the replica, and opens it again.
+func (s *site) restart() {
+	s.must(s.Close())
+	now := s.now
+	s.Vnode = openTest(s.t, s.cfg, s.log)
+	s.log.v, s.now = s.Vnode, now
+	lead(s.t, s.Vnode)
+}
+
+func (s *site) must(err error) {
+	s.t.Helper()
+	if err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+func ownsAll(string) bool { return true }
+
+func (s *site) take(d Delivery) (Delivered, error) {
+	grace := Grace{s.clock.UnixMilli(), s.clock.UnixMilli() + 1}
+	return s.Deliver(s.t.Context(), d, Reception{Grace: grace, Owns: ownsAll, Define: func(ctx context.Context, _ string, definition []byte) error {
+		_, err := s.Write(ctx, Statement{Op: UniteStable{Definition: definition, Grace: grace}})
+		return err
+	}})
+}
+
+func (s *site) sink(to *site) Sink {
+	stream := StreamID{s.cfg.Cluster, to.cfg.Cluster, s.Group(), 1}
+	return Sink{Stream: stream, Has: []id.Index{to.Receipt(stream).Index}, Of: func(string) int { return 0 }, Oldest: math.MinInt64, Describe: true}
+}
+
+func (s *site) send(to *site, b *Batch, cut hlc.Stamp) (differ []Stretch, _ error) {
+	stream := s.sink(to).Stream
+	for _, p := range append(b.Parcels[0], Parcel{}) {
+		d := Delivery{stream, to.Receipt(stream), cut, p.Bytes}
+		if p.Bytes == nil {
+			d.Position = cmp.Or(b.Upto, d.Position)
+		}
+		done, err := to.take(d)
+		if err != nil {
+			return nil, err
+		}
+		for _, n := range done.Differ {
+			differ = append(differ, p.Stretches[n])
+		}
+	}
+	return differ, nil
+}
+
+// ship brings another site what it lacks: from the log, or else by a comparison.
+func (s *site) ship(to *site) error {
+	ctx, after := s.t.Context(), s.sink(to).Has[0]
+	b, err := s.Extract(after, s.log.entries[after:], s.sink(to))
+	if err == nil {
+		_, err = s.send(to, b, 0)
+		return err
+	}
+	hold, err := s.Anchor(ctx, 1, false)
+	s.must(err)
+	_, err = s.send(to, &Batch{Parcels: make([][]Parcel, 1), Upto: hold.At}, 0)
+	for at := (Cursor{}); !at.End && err == nil; {
+		b, _, err = s.Survey(ctx, &at, hold.At, 1, s.sink(to))
+		s.must(err)
+		var differ []Stretch
+		if differ, err = s.send(to, b, hold.At.Stamp); err == nil {
+			b, err = s.Fetch(ctx, differ, hold.At, s.sink(to))
+			s.must(err)
+			_, err = s.send(to, b, hold.At.Stamp)
+		}
+	}
+	return err
+}
+
+// exchange ships both ways, often enough for every answer to an answer.
+func exchange(a, b *site) (err error) {
+	for range 4 {
+		err = errors.Join(a.ship(b), b.ship(a))
+	}
+	return err
+}
+
+func (s *site) summary() (sum Summary) {
+	for at := (Cursor{}); !at.End; {
+		part, err := s.Summarize(s.t.Context(), &at, math.MinInt64, 1, ownsAll)
+		s.must(err)
+		sum.Add(part)
+	}
+	return sum
+}
+
+// text is all tables with their tags and rows, and the columns in the order of their names.
+func (s *site) text() string {
+	var lines []string
+	for _, t := range s.Tables() {
+		var columns, tags []string
+		for _, c := range t.Schema().Live() {
+			columns = append(columns, c.Name)
+		}
+		for i, c := range t.Schema().Tags() {
+			tags = append(tags, c.Name+"="+valueText(t.Tags()[i]))
+		}
+		slices.Sort(columns)
+		lines = append(lines, fmt.Sprint(columns, tags, scanText(s.t, s.Vnode, ScanRequest{Table: t.Name, Columns: columns})))
+	}
+	return strings.Join(lines, "; ")
+}
+
+func renamePumps(from, to string) Op {
+	return Alter{Name: "st", Stable: true, Alteration: sql.Alteration{Action: sql.AlterRename, Column: sql.Column{Name: from}, NewName: to}}
+}
+
+// Both sites have one row. While they are apart A does something, then B, then A again.
+func TestSitesBecomeEqual(t *testing.T) {
+	trash, trashAll := Trash{Name: "p", Grace: Grace{1, 2}}, Trash{Name: "st", Stable: true, Grace: Grace{1, 2}}
+	all, two := Delete{Table: "st", Stable: true, Range: Range{}.whole()}, []Op{pump(2, 2, 2)}
+	const tags = "[x=1 y=2]"
+	for _, c := range []struct {
+		name       string
+		a, b, late []Op
+		want       string
+	}{
+		{"the newer row", []Op{pump(1, 5, 5)}, []Op{pump(1, 6, 6)}, nil, "[n v] " + tags + " [p 1 6 6]"},
+		{"the newer of each tag", []Op{SetTags{"p", []string{"x", "y"}, ints(5, 5)}}, []Op{SetTags{"p", []string{"y"}, ints(6)}}, nil, "[n v] [x=5 y=6] [p 1 1 1]"},
+		{"a row before DELETE", nil, two, []Op{all}, "[n v] " + tags + " []"},
+		{"a row after DELETE", []Op{all}, two, nil, "[n v] " + tags + " [p 2 2 2]"},
+		{"a row before DROP", nil, two, []Op{trash}, ""},
+		{"a row after DROP", []Op{trash}, two, nil, "[n v] " + tags + " [p 2 2 2]"},
+		{"made anew", nil, two, []Op{trash, pump(3, 3, 3)}, "[n v] " + tags + " [p 3 3 3]"},
+		{"UNDROP", []Op{trash}, two, []Op{Undrop{Name: "p", Dropped: 1}}, "[n v] " + tags + " [p 1 1 1 p 2 2 2]"},
+		{"DROP STABLE", []Op{trashAll}, two, nil, ""},
+		{"a super table made anew", []Op{trashAll}, two, []Op{createPumps, pump(3, 3, 3)}, "[n v] " + tags + " [p 3 3 3]"},
+		{"UNDROP of a super table", []Op{trashAll}, two, []Op{Undrop{Name: "st", Dropped: 1}}, "[n v] " + tags + " [p 1 1 1 p 2 2 2]"},
+		{"two ADDs", []Op{alterPumps(sql.AlterAdd, false, "a")}, []Op{alterPumps(sql.AlterAdd, false, "b")}, nil, "[a b n v] " + tags + " [p 1 null null 1 1]"},
+		{"a row under the old name", []Op{renamePumps("v", "w")}, two, nil, "[n w] " + tags + " [p 1 1 1 p 2 2 2]"},
+		{"two RENAMEs", []Op{renamePumps("v", "a")}, []Op{renamePumps("v", "b")}, nil, "[a b n] " + tags + " [p 1 1 1 1]"},
+		{"a column made anew", []Op{alterPumps(sql.AlterDrop, false, "v"), alterPumps(sql.AlterAdd, false, "v")}, two, nil, "[n v] " + tags + " [p 1 1 null p 2 2 null]"},
+		{"DROP TAG", []Op{alterPumps(sql.AlterDrop, true, "x")}, []Op{SetTags{"p", []string{"x", "y"}, ints(5, 6)}}, nil, "[n v] [y=6] [p 1 1 1]"},
+	} {
+		for _, first := range []string{"A", "B"} {
+			t.Run(c.name+", "+first+" ships first", func(t *testing.T) {
+				a, b := newSites(t)
+				a.run(createPumps, pump(1, 1, 1))
+				a.must(exchange(a, b))
+				a.run(c.a...)
+				b.run(c.b...)
+				a.run(c.late...)
+				if a.restart(); first == "B" {
+					a, b = b, a
+				}
+				a.must(exchange(a, b))
+				if !strings.EqualFold(a.text(), c.want) || a.text() != b.text() || a.summary() != b.summary() {
+					t.Errorf("got\n%s, %v and\n%s, %v, want\n%s", a.text(), a.summary(), b.text(), b.summary(), c.want)
+				}
+			})
+		}
+	}
+}
+
+func TestJoiningRemovesNothing(t *testing.T) {
+	for _, trial := range []Op{DropStable{Name: "st"}, DropTable{Name: "p"}, Delete{Table: "p", Range: Range{}.whole()}, alterPumps(sql.AlterDrop, false, "v")} {
+		a, b := newSites(t)
+		a.run(createPumps, pump(1, 1, 1))
+		want := a.text()
+		b.run(createPumps, pump(), trial)
+		if a.must(exchange(b, a)); a.text() != want || b.text() != want {
+			t.Errorf("after %+v: got %s and %s, want %s", trial, a.text(), b.text(), want)
+		}
+	}
+}
+
+func TestUndropAfterTheDropHasArrived(t *testing.T) {
+	a, b := newSites(t)
+	a.run(createPumps, pump(1, 1, 1))
+	a.must(exchange(a, b))
+	a.run(Trash{Name: "p", Grace: Grace{1, 2}})
+	b.run(pump(2, 2, 2))
+	a.must(exchange(a, b))
+	mergeAll(t, b.Vnode)
+	a.run(Undrop{Name: "p", Dropped: 1})
+	a.must(exchange(a, b))
+	wantLines(t, scanText(t, b.Vnode, ScanRequest{Table: "p"}), "p 1 1 1", "p 2 2 2")
+}
+
+func TestConflictEndsByItsAdvice(t *testing.T) {
+	a, b := newSites(t)
+	a.must(exchange(a, b))
+	a.run(createPumps, pump(1, 1, 1))
+	b.run(CreateStable{Name: "st", Columns: tableColumns(intColumn("v")), Tags: createPumps.Tags})
+	if c, ok := errors.AsType[*ConflictError](exchange(a, b)); !ok || !strings.Contains(c.Source, "v DOUBLE") || !strings.Contains(c.Sink, "v INT") {
+		t.Fatalf("got %v, want both definitions", c)
+	}
+	b.run(renamePumps("v", "w"))
+	a.must(exchange(a, b))
+	wantLines(t, scanText(t, b.Vnode, ScanRequest{Table: "p", Columns: []string{"v"}}), "p 1 1")
+}
+
+// firstDelivery is one with everything in it that a parcel can have, for a sink that is empty.
+func firstDelivery(t testing.TB) (a, b *site, d Delivery) {
+	a, b = newSites(t)
+	a.must(exchange(a, b))
+	a.run(createPumps, pump(1, 1, 1, 2, 2, 2), renamePumps("v", "w"), Delete{Table: "p", Range: Range{0, testNow.UnixMilli() + 2}},
+		CreateTable{Name: "d", Columns: createPumps.Columns}, DropTable{Name: "d"}, CreateTable{Name: "d", Columns: createPumps.Columns}, insertInto("d", 3, 3, 3))
+	to := a.sink(b)
+	batch, err := a.Extract(to.Has[0], a.log.entries[to.Has[0]:], to)
+	a.must(err)
+	return a, b, Delivery{Stream: to.Stream, Receipt: Receipt{Count: b.Receipt(to.Stream).Count, Position: batch.Upto}, Parcel: batch.Parcels[0][0].Bytes}
+}
+
+func TestDeliveryHasEffectOnce(t *testing.T) {
+	_, b, d := firstDelivery(t)
+	if done, err := b.take(d); err != nil || done.Stored != 3 {
+		t.Fatalf("got %+v, %v", done, err)
+	}
+	b.restart()
+	if _, err := b.take(d); !errors.Is(err, ErrStaleDelivery) {
+		t.Errorf("a second time: got %v", err)
+	}
+}
+
+func TestStampsFarAheadWait(t *testing.T) {
+	_, b, d := firstDelivery(t)
+	*b.clock = b.clock.Add(-2 * maxAhead)
+	if _, err := b.take(d); !errors.Is(err, ErrAhead) || len(b.Stables()) > 0 {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestIdleGroupHoldsNoLog(t *testing.T) {
+	a, _, d := firstDelivery(t)
+	a.must(a.Advance(t.Context(), 1, d.Position, nil))
+	a.run(SetKeep{Keep: time.Hour})
+	idle := a.Applied()
+	a.run(insertInto("d", 4, 4, 4), SetKeep{Keep: time.Hour})
+	if after, held := a.Retained(); !held || after != idle {
+		t.Errorf("the log is held after %d (%t), want %d", after, held, idle)
+	}
+}
+
+// A parcel is refused, or leaves a vgroup that can be read, flushed and opened again.
+func FuzzDeliver(f *testing.F) {
+	_, _, d := firstDelivery(f)
+	f.Add(d.Parcel, false)
+	f.Add(d.Parcel, true)
+	f.Fuzz(func(t *testing.T, parcel []byte, comparing bool) {
+		_, b := newSites(t)
+		d := Delivery{Parcel: parcel}
+		if comparing {
+			d.Cut = math.MaxUint64
+		}
+		applied := 0
+		b.log.after = func(n int) error { applied = n; return nil }
+		if _, err := b.take(d); applied != len(b.log.entries) {
+			t.Fatalf("an entry has stopped the replica: %v", err)
+		} else if err != nil && applied == 0 {
+			return
+		}
+		before := b.summary()
+		if b.restart(); b.summary() != before {
+			t.Errorf("after a start: got %v, want %v", b.summary(), before)
+		}
+	})
+}
