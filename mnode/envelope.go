@@ -76,6 +76,13 @@ const (
 	kindUndrainMachine   kind = 54 // level.Balanced
 	kindSplitDatabase    kind = 60 // level.Balanced
 	kindStepSplit        kind = 61 // level.Balanced
+	kindCreatePipe       kind = 70 // level.Piped
+	kindAlterPipe        kind = 71 // level.Piped
+	kindSwitchPipe       kind = 72 // level.Piped
+	kindRepairPipe       kind = 73 // level.Piped
+	kindDropPipe         kind = 74 // level.Piped
+	kindSkipEntries      kind = 75 // level.Piped
+	kindSetReplicate     kind = 76 // level.Piped
 )
 
 // kinds makes an empty command of each kind.
@@ -125,6 +132,13 @@ var kinds = map[kind]func() Command{
 	kindKill:             func() Command { return new(Kill) },
 	kindDrainMachine:     func() Command { return new(DrainMachine) },
 	kindUndrainMachine:   func() Command { return new(UndrainMachine) },
+	kindCreatePipe:       func() Command { return new(CreatePipe) },
+	kindAlterPipe:        func() Command { return new(AlterPipe) },
+	kindSwitchPipe:       func() Command { return new(SwitchPipe) },
+	kindRepairPipe:       func() Command { return new(RepairPipe) },
+	kindDropPipe:         func() Command { return new(DropPipe) },
+	kindSkipEntries:      func() Command { return new(SkipEntries) },
+	kindSetReplicate:     func() Command { return new(SetReplicate) },
 }
 
 const (

@@ -54,6 +54,13 @@ var since = map[kind]level.Level{
 	kindUndrainMachine: level.Balanced,
 	kindSplitDatabase:  level.Balanced,
 	kindStepSplit:      level.Balanced,
+	kindCreatePipe:     level.Piped,
+	kindAlterPipe:      level.Piped,
+	kindSwitchPipe:     level.Piped,
+	kindRepairPipe:     level.Piped,
+	kindDropPipe:       level.Piped,
+	kindSkipEntries:    level.Piped,
+	kindSetReplicate:   level.Piped,
 }
 
 // needs is the level that a cluster must have before a command is written.

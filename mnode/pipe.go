@@ -2,6 +2,7 @@ package mnode
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -23,6 +24,8 @@ type Pipe struct {
 	Databases []string `json:",omitempty"`
 	// OwnOnly passes no rows on that another pipe has brought.
 	OwnOnly bool `json:",omitzero"`
+	// Users has the sink create the users and grants that it lacks.
+	Users bool `json:",omitzero"`
 
 	// Stopped says that an operator has stopped it; for the databases in Except the opposite holds. It
 	// keeps its positions and the log.
@@ -40,6 +43,11 @@ type PipeSink struct {
 	User     string
 	Password string // as secret as Cluster.Secret: nothing shows it
 	CA       string `json:",omitempty"` // PEM, for https; empty: those of the system
+}
+
+// Secure reports whether any of its URLs is one of https.
+func (s PipeSink) Secure() bool {
+	return slices.ContainsFunc(s.URLs, func(url string) bool { return strings.HasPrefix(url, "https://") })
 }
 
 // Skip is entries of one vgroup that an operator has had a pipe pass over. It is listed for ever.
@@ -60,6 +68,11 @@ func (s Skip) Covers(table string, entry id.Index) bool {
 	return s.First <= entry && entry <= s.Last && (s.Table == "" || s.Table == table)
 }
 
+// Takes reports whether a database of this name is one of the pipe's, unless it has REPLICATE 0.
+func (p Pipe) Takes(database string) bool {
+	return p.All && database != "log" && database != "audit" || slices.Contains(p.Databases, database)
+}
+
 // Runs reports whether a database of the pipe is to be shipped now.
 func (p Pipe) Runs(database string) bool { return p.Stopped == slices.Contains(p.Except, database) }
 
@@ -69,7 +82,7 @@ func (v *View) PipesOf(database string) (pipes []Pipe) {
 		return nil
 	}
 	for _, p := range v.Pipes {
-		if p.All && database != "log" && database != "audit" || slices.Contains(p.Databases, database) {
+		if p.Takes(database) {
 			pipes = append(pipes, p)
 		}
 	}

@@ -36,6 +36,8 @@ func (p *parser) create() Statement {
 		return p.createTable(false)
 	case p.accept("user"):
 		return p.createUser()
+	case p.accept("pipe"):
+		return p.createPipe()
 	}
 	p.unsupported("CREATE ", laterCreate)
 	p.unexpected()
@@ -60,6 +62,8 @@ func (p *parser) drop() Statement {
 		return p.dropTable(true)
 	case p.accept("user"):
 		return &DropUser{Name: p.userName()}
+	case p.accept("pipe"):
+		return &DropPipe{IfExists: p.accept("if", "exists"), Name: p.ident(MaxPipeName)}
 	}
 	p.unsupported("DROP ", laterCreate)
 	p.unexpected()
@@ -71,6 +75,9 @@ func (p *parser) alter() Statement {
 	switch {
 	case p.accept("database"):
 		s := &AlterDatabase{Name: p.ident(MaxDatabaseName)}
+		if p.accept("replicate") {
+			return &Replicate{Database: s.Name, On: p.uint(1) == 1}
+		}
 		if s.Given = p.settings(); len(s.Given) == 0 {
 			p.unexpected()
 		}
@@ -98,6 +105,8 @@ func (p *parser) alter() Statement {
 		return p.drain(0)
 	case p.accept("user"):
 		return p.alterUser()
+	case p.accept("pipe"):
+		return p.alterPipe()
 	}
 	p.unsupported("ALTER ", laterAlter)
 	p.unexpected()

@@ -172,6 +172,44 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Text:     "Removes an account with its grants.",
 	Examples: []string{"DROP USER grafana"},
 }, {
+	Name:   "CREATE PIPE",
+	Syntax: "CREATE PIPE [IF NOT EXISTS] pipe [WITH SOURCE ('key'='value', ...)]\n  WITH SINK ('key'='value', ...)",
+	Text: "Ships databases to another cluster, the sink: what they hold, and all that follows. A pipe back makes the two active-active; no row goes in a circle. " +
+		"It starts at once and does not wait for the sink: SHOW PIPES says how it does. At most 16 pipes leave a cluster.",
+	Table:    pipeKeyTable,
+	Examples: []string{"CREATE PIPE ab WITH SINK ('sink.node-urls'='localhost:7041')"},
+}, {
+	Name:     "ALTER PIPE",
+	Syntax:   "ALTER PIPE pipe {ADD DATABASE db, ... | ADD ALL DATABASES}\nALTER PIPE pipe MODIFY {SOURCE | SINK} ('key'='value', ...)",
+	Text:     "Changes what it names. The pipe goes on from where it is.",
+	Examples: []string{"ALTER PIPE ab ADD DATABASE log", "ALTER PIPE ab MODIFY SINK ('sink.password'='a new one')"},
+}, {
+	Name:   "STOP PIPE",
+	Syntax: "{STOP | START} PIPE pipe [DATABASE db, ...]",
+	Text: "A pipe that is stopped loses nothing. The log is held for it up to WAL_RETENTION_SIZE; beyond that it compares all rows when it is started. " +
+		"START also has a stream try at once that the sink has refused.",
+	Examples: []string{"STOP PIPE ab DATABASE plant", "START PIPE ab"},
+}, {
+	Name:     "REPAIR PIPE",
+	Syntax:   "REPAIR PIPE pipe",
+	Text:     "Compares all rows, and sends those that the sink lacks, skipped ones too. A pipe does that by itself whenever the log is not enough.",
+	Examples: []string{"REPAIR PIPE ab"},
+}, {
+	Name:     "SKIP PIPE",
+	Syntax:   "SKIP PIPE pipe TASK 'vgroup-index'",
+	Text:     "Passes over the task that SHOW REPLICATION TASKS lists as FAILED. The sink lacks its rows then; SHOW REPLICATION SKIPS says so for ever.",
+	Examples: []string{"SKIP PIPE ab TASK '2-938'"},
+}, {
+	Name:     "REPLICATE",
+	Syntax:   "ALTER DATABASE db REPLICATE {0 | 1}",
+	Text:     "With 0 no pipe takes the database, and no log is held. Back at 1, the default, its pipes compare all rows.",
+	Examples: []string{"ALTER DATABASE plant REPLICATE 0"},
+}, {
+	Name:     "DROP PIPE",
+	Syntax:   "DROP PIPE [IF EXISTS] pipe",
+	Text:     "Ends a pipe and lets its log go. Both clusters keep the rows that they have.",
+	Examples: []string{"DROP PIPE ab"},
+}, {
 	Name:     "CREATE DNODE",
 	Syntax:   "CREATE DNODE {'host:port' | host PORT n} [PROOF 'digits']",
 	Text:     "Lets a data host into the cluster. The log of the host that waits has this statement, with its proof.",

@@ -77,7 +77,7 @@ func (p *parser) unexpected() {
 	if p.tok.kind == end || rest == ";" && p.last == 0 {
 		rest = ""
 	}
-	if i := strings.IndexAny(rest, `'"`); p.secret && i >= 0 {
+	if i := strings.IndexAny(rest, `'"`); i >= 0 && (p.secret || strings.Contains(fold(rest), keyPassword)) {
 		rest = rest[:i] + "..."
 	}
 	p.fail(syntaxError(rest))
@@ -194,6 +194,14 @@ func (p *parser) statement() Statement {
 		return p.redistribute()
 	case p.accept("kill", "transaction"):
 		return p.killTransaction()
+	case p.accept("start", "pipe"):
+		return p.switchPipe(false)
+	case p.accept("stop", "pipe"):
+		return p.switchPipe(true)
+	case p.accept("repair", "pipe"):
+		return &RepairPipe{Name: p.ident(MaxPipeName)}
+	case p.accept("skip", "pipe"):
+		return p.skipPipe()
 	case p.accept("show"):
 		return p.show()
 	case p.accept("describe"), p.accept("desc"):
@@ -214,7 +222,7 @@ var (
 		"reset", "restore", "resume", "split", "start", "stop", "sync", "trim",
 	}
 	laterCreate = []string{
-		"function", "index", "mount", "pipe", "qnode", "snode", "sma", "stream", "topic", "tsma", "view", "or",
+		"function", "index", "mount", "qnode", "snode", "sma", "stream", "topic", "tsma", "view", "or",
 	}
 	laterAlter = []string{"cluster", "local", "topic", "vnode"}
 	laterShow  = []string{

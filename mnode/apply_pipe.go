@@ -1,0 +1,244 @@
+package mnode
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+)
+
+// The bounds of pipes: they go to every host with every change, and each reads the logs once more.
+const (
+	maxPipes         = 16
+	maxPipeDatabases = 1024
+	maxSinkHosts     = 16
+	maxSinkBytes     = 32 << 10
+	maxSkips         = 1024
+	maxSkipReason    = 512
+)
+
+// The commands about pipes.
+type (
+	// CreatePipe makes a pipe that runs. Unless its Change says otherwise it goes to root, with the default password.
+	CreatePipe struct {
+		Name    string
+		Lenient bool `json:",omitzero"` // one of that name is no error, and stays as it is
+		Change  PipeChange
+	}
+
+	// AlterPipe changes one. It keeps its positions.
+	AlterPipe struct {
+		Name   string
+		Change PipeChange
+	}
+
+	// SwitchPipe starts or stops a pipe, or some of its databases.
+	SwitchPipe struct {
+		Name      string
+		Stop      bool     `json:",omitzero"`
+		Databases []string `json:",omitempty"`
+	}
+
+	// RepairPipe has all its streams compare all rows.
+	RepairPipe struct{ Name string }
+
+	// DropPipe removes a pipe. Its skips stay.
+	DropPipe struct {
+		Name    string
+		Lenient bool `json:",omitzero"`
+	}
+
+	// SkipEntries adds to View.Skips. It may be repeated.
+	SkipEntries struct{ Skip Skip }
+
+	// SetReplicate says whether pipes take a database.
+	SetReplicate struct {
+		Database string
+		On       bool
+	}
+)
+
+// PipeChange is what a command says of a pipe; empty or nil: nothing.
+type PipeChange struct {
+	All        bool     `json:",omitzero"`
+	Databases  []string `json:",omitempty"` // beside those that it has
+	Forwarding *bool    `json:",omitempty"`
+	Users      *bool    `json:",omitempty"`
+	// Hosts replace the sink's URLs. One without a scheme gets https if the pipe had that, or has a CA.
+	Hosts    []string `json:",omitempty"`
+	User     string   `json:",omitempty"`
+	Password string   `json:",omitempty"`
+	CA       *string  `json:",omitempty"`
+}
+
+func (CreatePipe) kind() kind   { return kindCreatePipe }
+func (AlterPipe) kind() kind    { return kindAlterPipe }
+func (SwitchPipe) kind() kind   { return kindSwitchPipe }
+func (RepairPipe) kind() kind   { return kindRepairPipe }
+func (DropPipe) kind() kind     { return kindDropPipe }
+func (SkipEntries) kind() kind  { return kindSkipEntries }
+func (SetReplicate) kind() kind { return kindSetReplicate }
+
+// Pipe returns the pipe of this name, or what to tell whoever has asked for it.
+func (v *View) Pipe(name string) (Pipe, error) {
+	switch i, found := v.findPipe(name); {
+	case found:
+		return v.Pipes[i], nil
+	case len(v.Pipes) == 0:
+		return Pipe{}, fail(CodeParameter, "Pipe does not exist: %s. Replication is not enabled: no pipe leaves this cluster. "+
+			"Make one with tnode replica start, or CREATE PIPE name WITH SINK ('sink.node-urls'='host:6041')", name)
+	}
+	return Pipe{}, fail(CodeParameter, "Pipe does not exist: %s. SHOW PIPES lists those that leave this cluster", name)
+}
+
+func (v *View) findPipe(name string) (int, bool) {
+	return slices.BinarySearchFunc(v.Pipes, name, func(p Pipe, n string) int { return cmp.Compare(p.Name, n) })
+}
+
+// changePipe keeps what a function makes of a pipe, if that is within the bounds.
+func (v *View) changePipe(name string, change func(*Pipe)) Result {
+	p, err := v.Pipe(name)
+	if err == nil {
+		change(&p)
+		err = p.check()
+	}
+	if err != nil {
+		return refuseWith(err)
+	}
+	i, _ := v.findPipe(name)
+	v.Pipes[i] = p
+	return Result{}
+}
+
+func (p Pipe) check() error {
+	s, unfit := p.Sink, func(name string) bool { return name == "" || len(name) > sql.MaxDatabaseName }
+	switch {
+	case unfit(p.Name) || slices.ContainsFunc(p.Databases, unfit):
+		return fail(CodeParameter, "Invalid parameters: the name of a pipe or a database has 1 to %d bytes", sql.MaxDatabaseName)
+	case max(len(p.Databases), len(p.Except)) > maxPipeDatabases:
+		return fail(CodeParameter, "Invalid parameters: a pipe names %d databases at most: let it take all, and leave some out with ALTER DATABASE ... REPLICATE 0", maxPipeDatabases)
+	case len(s.URLs) == 0 || len(s.URLs) > maxSinkHosts:
+		return fail(CodeParameter, "Invalid parameters: %d hosts of the sink, want 1 to %d", len(s.URLs), maxSinkHosts)
+	case len(strings.Join(s.URLs, ""))+len(s.User)+len(s.Password)+len(s.CA) > maxSinkBytes:
+		return fail(CodeParameter, "Invalid parameters: hosts, account and certificates of a sink take %d bytes at most", maxSinkBytes)
+	}
+	return nil
+}
+
+func (c PipeChange) set(p *Pipe) {
+	p.All, p.Databases = p.All || c.All, united(p.Databases, c.Databases)
+	if c.Forwarding != nil {
+		p.OwnOnly = !*c.Forwarding
+	}
+	p.Users = *cmp.Or(c.Users, &p.Users)
+	s := &p.Sink
+	s.User, s.Password, s.CA = cmp.Or(c.User, s.User), cmp.Or(c.Password, s.Password), *cmp.Or(c.CA, &s.CA)
+	if len(c.Hosts) == 0 {
+		return
+	}
+	scheme := "http://"
+	if s.CA != "" || s.Secure() {
+		scheme = "https://"
+	}
+	s.URLs = nil
+	for _, host := range c.Hosts {
+		if !strings.Contains(host, "://") {
+			host = scheme + host
+		}
+		s.URLs = append(s.URLs, host)
+	}
+}
+
+// united is the names of two lists, in order and each once.
+func united(a, b []string) []string {
+	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(a, b))))
+}
+
+func (c CreatePipe) apply(v *View, now time.Time) Result {
+	// After tnode recover an index may come again, but then the time is another.
+	p := Pipe{Name: c.Name, Number: uint64(v.Index) + uint64(now.UnixNano()), Created: now, Sink: PipeSink{User: "root", Password: DefaultPassword}}
+	c.Change.set(&p)
+	i, taken := v.findPipe(c.Name)
+	switch err := p.check(); {
+	case taken && c.Lenient:
+		return Result{}
+	case taken:
+		return refuse(CodeParameter, "Pipe already exists: %s. ALTER PIPE changes it", c.Name)
+	case len(v.Pipes) >= maxPipes:
+		return refuse(CodeParameter, "too many pipes: at most %d leave a cluster. One pipe takes many databases, and a sink can pass rows on by pipes of its own", maxPipes)
+	case err != nil:
+		return refuseWith(err)
+	}
+	v.Pipes = slices.Insert(v.Pipes, i, p)
+	return Result{}
+}
+
+func (c AlterPipe) apply(v *View, _ time.Time) Result { return v.changePipe(c.Name, c.Change.set) }
+
+func (c RepairPipe) apply(v *View, _ time.Time) Result {
+	return v.changePipe(c.Name, func(p *Pipe) { p.Resyncs++ })
+}
+
+func (c SwitchPipe) apply(v *View, _ time.Time) Result {
+	p, err := v.Pipe(c.Name)
+	if err != nil {
+		return refuseWith(err)
+	}
+	for _, name := range c.Databases {
+		if _, exists := v.Database(name); !p.Takes(name) || !exists && !slices.Contains(p.Databases, name) {
+			return refuse(CodeNoDatabase, "Database not exist: pipe %s has no database %s. SHOW REPLICATION STREAMS lists those that it has", p.Name, name)
+		}
+	}
+	return v.changePipe(c.Name, func(p *Pipe) {
+		switch {
+		case len(c.Databases) == 0:
+			p.Stopped, p.Except = c.Stop, nil
+		case c.Stop != p.Stopped:
+			p.Except = united(p.Except, c.Databases)
+		default:
+			p.Except = united(nil, slices.DeleteFunc(slices.Clone(p.Except), func(name string) bool { return slices.Contains(c.Databases, name) }))
+		}
+		if !c.Stop {
+			p.Starts++
+		}
+	})
+}
+
+func (c DropPipe) apply(v *View, _ time.Time) Result {
+	if _, err := v.Pipe(c.Name); err != nil && !c.Lenient {
+		return refuseWith(err)
+	}
+	v.Pipes = slices.DeleteFunc(v.Pipes, func(p Pipe) bool { return p.Name == c.Name })
+	return Result{}
+}
+
+func (c SkipEntries) apply(v *View, now time.Time) Result {
+	s := c.Skip
+	has := func(k Skip) bool {
+		return k.Number == s.Number && k.Group == s.Group && k.Covers(s.Table, s.First) && k.Covers(s.Table, s.Last)
+	}
+	switch p, err := v.Pipe(s.Pipe); {
+	case err != nil:
+		return refuseWith(err)
+	case p.Number != s.Number || s.First == 0 || s.First > s.Last:
+		return refuse(CodeParameter, "Invalid parameters: pipe %s has no such task: see SHOW REPLICATION TASKS", s.Pipe)
+	case slices.ContainsFunc(v.Skips, has):
+		return Result{}
+	case len(v.Skips) >= maxSkips:
+		return refuse(CodeParameter, "too many skips: the list is full with %d, and forgets none. Mend the cause at the sink instead", maxSkips)
+	}
+	s.At, s.Reason = now, strings.ToValidUTF8(s.Reason[:min(len(s.Reason), maxSkipReason)], "")
+	v.Skips = append(v.Skips, s)
+	return Result{}
+}
+
+func (c SetReplicate) apply(v *View, _ time.Time) Result {
+	i := slices.IndexFunc(v.Databases, func(db Database) bool { return db.Name == c.Database })
+	if i < 0 {
+		return refuse(CodeNoDatabase, "Database not exist: %s", c.Database)
+	}
+	v.Databases[i].Unpiped = !c.On
+	return Result{}
+}

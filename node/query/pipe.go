@@ -1,0 +1,48 @@
+package query
+
+import (
+	"context"
+	"crypto/x509"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode"
+)
+
+// pipe runs the statements that change pipes. They answer once that is recorded, and wait for no sink.
+func (e *Engine) pipe(ctx context.Context, s Session, parsed sql.Statement) error {
+	switch q := parsed.(type) {
+	case *sql.CreatePipe:
+		c, err := pipeChange(q.Source, q.Sink)
+		if err != nil {
+			return err
+		}
+		c.All = len(c.Databases) == 0
+		return e.cluster.Exec(ctx, mnode.CreatePipe{Name: q.Name, Lenient: q.IfNotExists, Change: c})
+	case *sql.AlterPipe:
+		c, err := pipeChange(q.Source, q.Sink)
+		if err != nil {
+			return err
+		}
+		c.All, c.Databases = q.AddAll, q.Add
+		return e.cluster.Exec(ctx, mnode.AlterPipe{Name: q.Name, Change: c})
+	case *sql.SwitchPipe:
+		return e.cluster.Exec(ctx, mnode.SwitchPipe(*q))
+	case *sql.RepairPipe:
+		return e.cluster.Exec(ctx, mnode.RepairPipe(*q))
+	case *sql.DropPipe:
+		return e.cluster.Exec(ctx, mnode.DropPipe{Name: q.Name, Lenient: q.IfExists})
+	case *sql.Replicate:
+		return e.cluster.Exec(ctx, mnode.SetReplicate(*q))
+	}
+	return unsupported(parsed.String())
+}
+
+func pipeChange(source sql.PipeSource, sink sql.PipeSink) (mnode.PipeChange, error) {
+	if ca := sink.CA; ca != nil && *ca != "" && !x509.NewCertPool().AppendCertsFromPEM([]byte(*ca)) {
+		return mnode.PipeChange{}, &sql.Error{Code: sql.CodeInvalid, Text: "Invalid parameters: 'sink.ssl.ca' holds no certificate: give the text of the PEM file, not its name"}
+	}
+	return mnode.PipeChange{
+		Databases: source.Databases, Forwarding: source.Forwarding, Users: source.Users,
+		Hosts: sink.Hosts, User: sink.User, Password: sink.Password, CA: sink.CA,
+	}, nil
+}
