@@ -72,7 +72,7 @@ func (who identity) key() []byte {
 	return appendBytes(appendBool(dropsOf(who.name), who.stable), who.under)
 }
 
-// dropRecord is a last drop as the store has it: docs/format/vnode.md.
+// dropRecord is a last drop as the store has it: docs/format/pipe.md.
 type dropRecord struct {
 	identity
 	lastDrop

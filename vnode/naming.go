@@ -14,7 +14,7 @@ import (
 // RENAME leave a retirement, which holds for every column that had the name before it. So a
 // definition says all that was done to it, and two of them can be united in any order (unite.go).
 
-// naming is when a table and its columns got their names: docs/format/vnode.md. It never changes.
+// naming is when a table and its columns got their names: docs/format/pipe.md. It never changes.
 type naming struct {
 	born    hlc.Stamp            // of the table; zero: it was never dated
 	since   map[string]hlc.Stamp // of each column and tag; missing: born

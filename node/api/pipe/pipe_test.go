@@ -1,0 +1,116 @@
+package pipe
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/api"
+	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/node/pipes"
+	"github.com/tarbitrator/tarbitrator/node/query"
+	"github.com/tarbitrator/tarbitrator/replication"
+	"github.com/tarbitrator/tarbitrator/vnode"
+)
+
+// sink is a pair with the database d, whose vgroups have no master. Each user's password is "right",
+// and only root has rights.
+type sink struct {
+	replication.Host
+	view    mnode.View
+	created []mnode.Options
+}
+
+func (s *sink) View() *mnode.View                            { return &s.view }
+func (s *sink) Refresh(context.Context) (*mnode.View, error) { return &s.view, nil }
+func (*sink) Origin() id.Cluster                             { return 2 }
+func (*sink) PasswordHash(string) (string, bool)             { return "hash", true }
+func (*sink) FirstPassword(string) bool                      { return false }
+func (*sink) VerifyPassword(_, password string) bool         { return password == "right" }
+
+func (*sink) Forward(_ context.Context, g id.Group, _ string, _ []byte) ([]byte, error) {
+	return nil, &outcome.NoMasterError{Group: g}
+}
+
+func (s *sink) CreateDatabase(_ context.Context, _ string, o mnode.Options, _ string) error {
+	s.created = append(s.created, o)
+	return nil
+}
+
+func (*sink) Allow(_ context.Context, s query.Session, _ fmt.Stringer, _ ...sql.Need) error {
+	if s.User != "root" {
+		return errors.New("denied")
+	}
+	return nil
+}
+
+func newSink() *sink {
+	return &sink{view: mnode.View{
+		Level: level.Piped, DroppedNames: []string{"gone"}, Arbitrator: mnode.Arbitrator{EndPoint: "w:6042"},
+		Dnodes:    []mnode.Dnode{{ID: 1, UUID: id.UUID{1}}, {ID: 2, UUID: id.UUID{2}}},
+		Databases: []mnode.Database{{Name: "d", Options: mnode.DefaultOptions(), Groups: []id.Group{2}}},
+	}}
+}
+
+var quiet = slog.New(slog.DiscardHandler)
+
+func TestWhoIsLetIn(t *testing.T) {
+	s := newSink()
+	server, err := api.New(api.DefaultConfig(), quiet)
+	if err != nil {
+		t.Fatal(err)
+	}
+	Serve(server, api.NewAuthenticator(s, nil, quiet), s, s, quiet)
+	port := httptest.NewServer(server)
+	defer port.Close()
+	for _, c := range []struct {
+		user, password, database string
+		source                   id.Cluster
+		greet, deliver           string
+	}{
+		{"root", "right", "d", 1, "silent: group 2 has no master", "silent: group 2 has no master"},
+		{"root", "wrong", "d", 1, "refused: the sink does not let", "refused: the sink does not let"},
+		{"guest", "right", "d", 1, "refused: denied", "refused: denied"},
+		{"guest", "right", "new", 1, "refused: denied", "refused: denied"},
+		{"root", "right", "new", 2, "refused: the sink is the source itself", "stale"},
+		{"root", "right", "gone", 1, "refused: database gone was dropped", "stale"},
+		{"root", "right", "new", 1, "stale", "stale"}, // vgroup 2 is of another database
+	} {
+		client := pipes.NewClient(mnode.PipeSink{URLs: []string{port.URL}, User: c.user, Password: c.password})
+		stream := vnode.StreamID{Source: c.source, Sink: 2}
+		_, greeted := client.Greet(t.Context(), replication.Hello{Stream: stream, Database: c.database, Options: mnode.DefaultOptions()})
+		_, delivered := client.Deliver(t.Context(), replication.Request{Database: c.database, Group: 2, Delivery: vnode.Delivery{Stream: stream}})
+		client.Close()
+		for err, want := range map[error]string{greeted: c.greet, delivered: c.deliver} {
+			if got := fmt.Sprintf("%s: %v", replication.FailureOf(err).Cause, err); !strings.HasPrefix(got, want) {
+				t.Errorf("%+v: got %s", c, got)
+			}
+		}
+	}
+	if len(s.created) != 1 || s.created[0].Replica != 2 {
+		t.Errorf("created: got %v, want one database on both hosts", s.created)
+	}
+}
+
+// Whatever somebody without rights sends is refused.
+func FuzzBodies(f *testing.F) {
+	f.Add([]byte(`{"Database":"new"}`))
+	f.Add([]byte(`{"Database":"d","Group":2,"Stream":{"Sink":2}}`))
+	f.Fuzz(func(t *testing.T, body []byte) {
+		s := newSink()
+		h := &handler{rights: s, host: s, log: quiet}
+		for _, run := range []method{h.greet, h.deliver} {
+			if _, err := run(t.Context(), query.Session{User: "guest"}, body); err == nil || replication.FailureOf(err).Cause != replication.Refused || s.created != nil {
+				t.Errorf("got %v", err)
+			}
+		}
+	})
+}
