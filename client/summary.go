@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"math"
 	"net/url"
 	"strconv"
 )
@@ -21,8 +22,13 @@ type Summary struct {
 // It takes READ on the database. Rows that are written meanwhile may or may not count. The client's hosts
 // must be of one cluster.
 func (c *Client) Summary(ctx context.Context, database string, oldest int64) (Summary, error) {
+	return c.SummaryBetween(ctx, database, oldest, math.MaxInt64)
+}
+
+// SummaryBetween is Summary without the rows from the timestamp before on, where writers may be at work.
+func (c *Client) SummaryBetween(ctx context.Context, database string, oldest, before int64) (Summary, error) {
 	var sum Summary
-	params := url.Values{"database": {database}, "oldest": {strconv.FormatInt(oldest, 10)}}
+	params := url.Values{"database": {database}, "oldest": {strconv.FormatInt(oldest, 10)}, "before": {strconv.FormatInt(before, 10)}}
 	for {
 		body, err := c.Get(ctx, "/api/v1/summary?"+params.Encode())
 		if err != nil {

@@ -54,7 +54,7 @@ func (v *Vnode) Survey(ctx context.Context, at *Cursor, anchor Position, bytes i
 	err = v.reading(ctx, func(ctx context.Context, s *state) (err error) {
 		x := s.newDispatch(to)
 		x.comparing, x.entry = true, anchor.Index
-		w := walk{Cursor: *at, state: s, oldest: to.Oldest, anchor: anchor, left: bytes, stretch: x.addStretch}
+		w := walk{Cursor: *at, state: s, span: Range{to.Oldest, math.MaxInt64}, anchor: anchor, left: bytes, stretch: x.addStretch}
 		w.stable = func(s *Stable) { x.mention(s.Name) }
 		w.table = func(t tableAs) { x.mention(t.Name) }
 		if w.Table > 0 || w.drops(x.mention) {
@@ -139,7 +139,7 @@ func (s *rowStamps) allAbove(row int, cut hlc.Stamp) bool {
 type walk struct {
 	Cursor
 	state  *state
-	oldest int64
+	span   Range
 	anchor Position
 	left   int // bytes
 
@@ -186,7 +186,7 @@ func (w *walk) step(ctx context.Context) error {
 		}
 		return nil
 	})
-	span := s.cfg.kept(s.position(), Range{w.oldest, math.MaxInt64})
+	span := s.cfg.kept(s.position(), w.span)
 	view := s.store.View(seriesOf(s.store.Records(), slices.Collect(maps.Values(tables))), store.Span(span))
 	s.store.Unlock()
 	defer view.Close()

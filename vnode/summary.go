@@ -26,10 +26,15 @@ func (s *Summary) Add(o Summary) {
 
 // Summarize sums up the next rows from the timestamp oldest on, about so many bytes of them, and moves
 // the cursor, which begins as zero. Of super tables it takes those that this vgroup owns by their names.
-func (v *Vnode) Summarize(ctx context.Context, at *Cursor, oldest int64, bytes int, owns func(name string) bool) (sum Summary, err error) {
+func (v *Vnode) Summarize(ctx context.Context, at *Cursor, oldest int64, bytes int, owns func(name string) bool) (Summary, error) {
+	return v.SummarizeRange(ctx, at, Range{oldest, math.MaxInt64}, bytes, owns)
+}
+
+// SummarizeRange is Summarize for a range of time.
+func (v *Vnode) SummarizeRange(ctx context.Context, at *Cursor, span Range, bytes int, owns func(name string) bool) (sum Summary, err error) {
 	err = v.reading(ctx, func(ctx context.Context, s *state) error {
 		sum = Summary{}
-		w := walk{Cursor: *at, state: s, oldest: oldest, anchor: Position{math.MaxUint64, math.MaxUint64}, left: bytes}
+		w := walk{Cursor: *at, state: s, span: span, anchor: Position{math.MaxUint64, math.MaxUint64}, left: bytes}
 		w.stable = func(s *Stable) {
 			if owns(s.Name) {
 				sum.Add(summaryOf(s.identity(), s.Schema(), nil))

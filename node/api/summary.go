@@ -21,7 +21,7 @@ type Summarizer interface {
 
 // Summaries hangs the path on a server by which two clusters are compared:
 //
-//	GET /api/v1/summary?database=a&oldest=1700000000000&from=TOKEN
+//	GET /api/v1/summary?database=a&oldest=1700000000000&before=1800000000000&from=TOKEN
 //
 // The answer is one page, with the token of the next unless it is the last. The numbers of all pages add up,
 // modulo 2^64.
@@ -29,7 +29,7 @@ func Summaries(server *Server, auth *Authenticator, source Summarizer) {
 	server.Handle("/api/v1/summary", auth.guard(http.MethodGet, func(w http.ResponseWriter, r *http.Request, s query.Session) error {
 		request, err := summaryRequest(r.URL.Query())
 		if err != nil {
-			return &outcome.CodedError{Code: CodeUnreadable, Text: "oldest is a timestamp as a number, and from is what the last page gave as next: " + err.Error()}
+			return &outcome.CodedError{Code: CodeUnreadable, Text: "oldest and before are timestamps as numbers, and from is what the last page gave as next: " + err.Error()}
 		}
 		page, err := source.Summary(r.Context(), s, request)
 		if err != nil {
@@ -50,9 +50,12 @@ func Summaries(server *Server, auth *Authenticator, source Summarizer) {
 }
 
 func summaryRequest(params url.Values) (r query.SummaryRequest, err error) {
-	r.Database, r.Oldest = params.Get("database"), math.MinInt64
+	r.Database, r.Span.From, r.Span.To = params.Get("database"), math.MinInt64, math.MaxInt64
 	if params.Has("oldest") {
-		r.Oldest, err = strconv.ParseInt(params.Get("oldest"), 10, 64)
+		r.Span.From, err = strconv.ParseInt(params.Get("oldest"), 10, 64)
+	}
+	if err == nil && params.Has("before") {
+		r.Span.To, err = strconv.ParseInt(params.Get("before"), 10, 64)
 	}
 	if err != nil || params.Get("from") == "" {
 		return r, err

@@ -26,10 +26,10 @@ type SummaryPlace struct {
 	Cursor vnode.Cursor
 }
 
-// SummaryRequest asks for a page of the rows from the timestamp Oldest on.
+// SummaryRequest asks for a page of the rows in a range of time.
 type SummaryRequest struct {
 	Database string
-	Oldest   int64
+	Span     vnode.Range
 	From     SummaryPlace
 }
 
@@ -99,7 +99,7 @@ func (e *Engine) summaryHere(ctx context.Context, _ id.UUID, g id.Group, body []
 	}
 	page := SummaryPage{Next: r.From}
 	owns := func(stable string) bool { return shardOf(stable, groups) == g }
-	page.Summary, err = v.Summarize(ctx, &page.Next.Cursor, r.Oldest, summaryPageBytes, owns)
+	page.Summary, err = v.SummarizeRange(ctx, &page.Next.Cursor, r.Span, summaryPageBytes, owns)
 	if err == nil && !page.Next.Cursor.End && e.config.Pace != nil {
 		err = e.config.Pace(ctx, summaryPageBytes)
 	}
