@@ -33,6 +33,8 @@ type destination struct {
 	table  *Table // nil: it was dropped
 	schema *Schema
 	from   *reader // decodes their blocks into the columns of schema
+	// mayReturn says that it was dropped by itself, not with its super table.
+	mayReturn bool
 }
 
 func (in *intake) translate(ctx context.Context) (*translation, error) {
@@ -87,6 +89,7 @@ func (x *translation) findTables() (*store.View, error) {
 			if !in.described || in.active.above(lastDropOf(s.store.Records(), in.identity()).floor) {
 				return nil, ErrUndescribed
 			}
+			x.targets[i].mayReturn = true
 			continue
 		}
 		if from == nil {
@@ -95,7 +98,7 @@ func (x *translation) findTables() (*store.View, error) {
 			}
 			from = readerOf(in.def.schema, t.Schema())
 		}
-		x.targets[i], found = destination{t, t.Schema(), from}, append(found, t)
+		x.targets[i], found = destination{table: t, schema: t.Schema(), from: from}, append(found, t)
 	}
 	if x.Cut == 0 {
 		return nil, nil
@@ -123,6 +126,9 @@ func (x *translation) compare(ctx context.Context) error {
 	for i, theirs := range x.stretches {
 		to := &x.targets[theirs.table]
 		if to.table == nil {
+			if to.mayReturn { // only the rows tell whether any is newer than the drop
+				x.differ = append(x.differ, i)
+			}
 			continue
 		}
 		own := newSummer(to.table.Name, to.schema, x.Cut)
