@@ -229,7 +229,8 @@ func (s *Stream) failed(now time.Duration, f *Failure) {
 	}
 	described := t.Describe
 	t.Failure, t.Act, t.Tries, t.Describe = *f, s.last.Act, t.Tries+1, described || f.Cause == Undescribed || f.Table != ""
-	s.Phase = Greeting // some of its deliveries may have had effect
+	s.owed.compare = false // the log goes on, though a repair can't
+	s.Phase = Greeting     // some of its deliveries may have had effect
 	pause := min(firstPause<<min(t.Tries-1, 10), longestPause)
 	switch {
 	case f.Cause == Gap && (t.Act == Ship || t.Act == Compare):

@@ -31,6 +31,7 @@ const (
 	callTime       = 5 * time.Second
 	bytesPerSecond = 32 << 10
 	mostOverruns   = 24
+	overrunsFor    = 5 * time.Minute
 
 	maxAnswerBytes = 1 << 20
 )
@@ -43,6 +44,7 @@ type Client struct {
 
 	turn     atomic.Uint32 // counts the changes of host
 	overruns atomic.Int64
+	overran  atomic.Pointer[time.Time] // when the last one began
 }
 
 // NewClient makes a Client, which the caller closes. The sink has one URL at least.
@@ -83,7 +85,8 @@ func (c *Client) Deliver(ctx context.Context, r replication.Request) (vnode.Deli
 	done, err := call[vnode.Delivered](ctx, c, PathDeliver, body, callTime*time.Duration(1+overruns))
 	if time.Since(began) >= callTime && err != nil {
 		c.overruns.Store(min(overruns+1, mostOverruns))
-	} else if err == nil && len(r.Parcel) > 0 {
+		c.overran.Store(&began)
+	} else if last := c.overran.Load(); last != nil && time.Since(*last) > overrunsFor {
 		c.overruns.Store(0)
 	}
 	return done, err
