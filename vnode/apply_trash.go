@@ -35,7 +35,9 @@ func (a *applier) purge(op Purge) outcome {
 	if t == nil {
 		return outcome{fault: faultNotInTrash}
 	}
-	a.purgeTrashed(t)
+	if a.purgeTrashed(t); t.Table != nil {
+		a.tablePurged(t.Table)
+	}
 	return outcome{}
 }
 

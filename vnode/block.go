@@ -154,7 +154,7 @@ func (dir *directory) parse(h *blockHead, columns []sql.Column) error {
 		flags := d.byte()
 		*c = columnHead{codec: flags & codecMask, exact: flags&codecAggregate != 0, cells: flags&codecCells != 0, size: d.size()}
 		if flags&codecNulls != 0 {
-			c.nulls = int(d.uvarint())
+			c.nulls = int(min(d.uvarint(), maxBlockRows+1))
 			if c.nulls > h.rows {
 				d.fail("more NULLs than rows")
 			}

@@ -8,10 +8,11 @@ import (
 
 // blockDecoder turns blocks into rows. It holds scratch memory only.
 type blockDecoder struct {
-	dir    directory
-	ints   []int64
-	floats []float64
-	texts  [][]byte
+	dir      directory
+	ints     []int64
+	floats   []float64
+	texts    [][]byte
+	unpacked int // bytes of texts that dictionaries of the block at hand have given
 }
 
 // projection says which columns of a block are wanted and where.
@@ -42,7 +43,7 @@ func project(from []int, n int) projection {
 func (b *blockDecoder) decode(dst *sql.Rows, stamps *rowStamps, h *blockHead, columns []sql.Column, want projection) error {
 	dst.Reset()
 	stamps.reset()
-	if h.oneRow {
+	if b.unpacked = 0; h.oneRow {
 		return decodeOneRow(dst, stamps, h, columns, want)
 	}
 	if err := b.dir.parse(h, columns); err != nil {
@@ -233,7 +234,7 @@ func (b *blockDecoder) decimals(d *decoder, dst []float64, single bool) {
 	}
 }
 
-// maxTextBytes bounds the texts of one column of one block when they are
+// maxTextBytes bounds the texts of one block when they are
 // unpacked, so that a dictionary can't blow up.
 const maxTextBytes = 64 << 20
 
@@ -256,14 +257,13 @@ func (b *blockDecoder) textColumn(d *decoder, v *sql.Values, codec uint8, rows, 
 			distinct[i] = d.bytes()
 		}
 		d.ints(b.ints)
-		total := 0
 		for _, n := range b.ints {
-			if n < 0 || n >= int64(len(distinct)) || total > maxTextBytes {
+			if n < 0 || n >= int64(len(distinct)) || b.unpacked > maxTextBytes {
 				d.fail("bad number of a text")
 				return
 			}
 			b.texts = append(b.texts, distinct[n])
-			total += len(distinct[n])
+			b.unpacked += len(distinct[n])
 		}
 	default:
 		d.fail("bad codec of texts")

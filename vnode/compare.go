@@ -93,7 +93,7 @@ func (v *Vnode) Fetch(ctx context.Context, stretches []Stretch, anchor Position,
 		view := s.store.View(seriesOf(s.store.Records(), slices.Collect(maps.Values(tables))), store.Always)
 		s.store.Unlock()
 		defer view.Close()
-		from, build := &Export{r: newReader(view)}, &builder{width: s.cfg.window(s.position())}
+		from, build := &Export{r: newReader(view), cut: anchor.Stamp}, &builder{width: s.cfg.window(s.position())}
 		defer from.close()
 		for _, stretch := range stretches {
 			if t := tables[stretch.table]; t != nil {
@@ -115,7 +115,7 @@ func (x *dispatch) fetch(ctx context.Context, from *Export, build *builder, t ta
 		x.addBlock(x.Of(t.Name), t, pipedBlock{shippedBlock{newest: versionOf(b), block: b.Data, head: blockHead{rows: b.Rows}}, path})
 		return nil
 	})
-	err := from.runs(ctx, item{table: t.Table, schema: t.schema}.frozen(), span, func(r run) error {
+	err := from.runs(ctx, t.frozen(), span, func(r run) error {
 		for row, end := r.lo, r.hi; row <= end; row++ {
 			if row == end || r.block.stamps.allAbove(row, cut) {
 				if err := build.add(run{block: r.block, lo: r.lo, hi: row}); err != nil {
@@ -149,8 +149,8 @@ type walk struct {
 }
 
 const (
-	// tableCost is what a table or a drop counts, in bytes of rows.
-	tableCost = 512
+	// tableCost is what a table or a drop counts, in bytes of rows; a plain table brings its columns.
+	tableCost, columnCost = 512, 32
 	// walkTables bounds how many tables a step opens while Apply waits.
 	walkTables = 1024
 )
@@ -190,7 +190,7 @@ func (w *walk) step(ctx context.Context) error {
 	view := s.store.View(seriesOf(s.store.Records(), slices.Collect(maps.Values(tables))), store.Span(span))
 	s.store.Unlock()
 	defer view.Close()
-	from := &Export{r: newReader(view)}
+	from := &Export{r: newReader(view), cut: w.anchor.Stamp}
 	defer from.close()
 
 	for _, of := range ids {
@@ -201,7 +201,9 @@ func (w *walk) step(ctx context.Context) error {
 			if err := w.rows(ctx, from, asItIs(t), span); err != nil || w.Begun {
 				return err
 			}
-			w.Tables++
+			if w.Tables++; t.Stable == nil {
+				w.left -= columnCost * len(t.Schema().Columns)
+			}
 		} else if stable := stables[of]; stable != nil && s.catalog.stable(stable.Name) == stable {
 			w.stable(stable)
 		}
@@ -225,7 +227,7 @@ func (w *walk) rows(ctx context.Context, from *Export, t tableAs, span Range) er
 		}
 		sum.rowSum = rowSum{}
 	}
-	err := from.runs(ctx, item{table: t.Table, schema: t.schema}.frozen(), span, func(r run) error {
+	err := from.runs(ctx, t.frozen(), span, func(r run) error {
 		times, before := r.block.rows.Timestamps, sum.rowSum
 		if w.Time = times[r.lo]; w.left <= 0 {
 			return errEnough

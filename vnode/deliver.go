@@ -106,9 +106,20 @@ func (in *intake) open(ctx context.Context) (err error) {
 	case in.Piped: // so that a table which comes now is not dropped without a trace
 		_, err = in.v.propose(ctx, opSetPipes, []byte{pipesLeave})
 	case in.done.Receipt.Index == 0:
-		_, err = in.v.propose(ctx, opSetPipes, []byte{pipeComes})
+		_, err = in.v.propose(ctx, opSetPipes, []byte{in.coming()})
 	}
 	return err
+}
+
+// coming is what opSetPipes says of a stream without a receipt.
+func (in *intake) coming() (what byte) {
+	what = pipeComes
+	for other := range in.v.Receipts() {
+		if what = pipeComesAnew; other.Source != in.Stream.Source || other.Pipe >= in.Stream.Pipe {
+			return pipeComes
+		}
+	}
+	return what
 }
 
 func (in *intake) unpack() error {

@@ -80,6 +80,13 @@ type tableAs struct {
 
 func asItIs(t *Table) tableAs { return tableAs{t, t.Schema()} }
 
+// frozen is the table for a reader.
+func (t tableAs) frozen() *Table {
+	frozen := t.movedTo(nil)
+	frozen.schema.Store(t.schema)
+	return frozen
+}
+
 func (s *state) newDispatch(to Sink) *dispatch {
 	return &dispatch{
 		Sink: to, Batch: Batch{Parcels: make([][]Parcel, len(to.Has))}, state: s,
@@ -152,7 +159,7 @@ func (x *dispatch) stableDefinition(s *Stable, schema *Schema) *definition {
 	if x.definitions[schema] == nil {
 		x.state.store.Lock()
 		defer x.state.store.Unlock()
-		x.definitions[schema] = &definition{s.Name, lastDropOf(x.state.store.Records(), s.identity()), schema.dated(longAgo)}
+		x.definitions[schema] = &definition{name: s.Name, lastDrop: lastDropOf(x.state.store.Records(), s.identity()), schema: schema.dated(longAgo)}
 	}
 	return x.definitions[schema]
 }

@@ -105,16 +105,25 @@ func (list erasures) with(e erasure) (next erasures) {
 	return next
 }
 
-// erase erases the values of a table in a range, up to a version. Erasures that KEEP has
-// overtaken go on this occasion.
+// erase erases the values of a table in a range, up to a version.
 func (a *applier) erase(t *Table, span Range, upTo version) {
-	s, e := a.state.store, erasure{span.whole(), upTo, a.index()}
-	if e.From >= e.To {
-		return
+	if span = span.whole(); span.From < span.To {
+		a.eraseAll(t, erasures{{Range: span, upTo: upTo}})
 	}
+}
+
+// eraseAll adds erasures to those of a table. Those that KEEP has overtaken go on this occasion.
+func (a *applier) eraseAll(t *Table, more erasures) {
+	s := a.state.store
 	for _, of := range appendSeries(nil, s.Records(), t.id) {
-		list := erasuresOf(s.Records(), of).with(e).within(a.state.cfg.oldest(a.at), math.MaxInt64)
-		s.Set(objectKey(keyErased, objectID(of)), list.append(nil))
+		list := erasuresOf(s.Records(), of)
+		for _, e := range more {
+			first := sort.Search(len(list), func(i int) bool { return list[i].To > e.From })
+			met := list.within(e.From, e.To-1)
+			e.index = a.index()
+			list = slices.Replace(list, first, first+len(met), met.with(e)...)
+		}
+		s.Set(objectKey(keyErased, objectID(of)), list.within(a.state.cfg.oldest(a.at), math.MaxInt64).append(nil))
 	}
 	s.Litter()
 }

@@ -27,9 +27,10 @@ type Export struct {
 	r     *reader
 	local id.Cluster
 	group id.Group
-	day   int64   // its length, in the precision of the database
-	span  Range   // what is kept
-	spans []Range // where each of Tables has rows, once Days has looked
+	day   int64     // its length, in the precision of the database
+	span  Range     // what is kept
+	spans []Range   // where each of Tables has rows, once Days has looked
+	cut   hlc.Stamp // if set, runs may leave out blocks that are all newer
 }
 
 // Export calls read with an export, which is valid until it returns. Its ctx ends when the
@@ -88,6 +89,9 @@ func (e *Export) runs(ctx context.Context, t *Table, span Range, take func(run) 
 		r, ok, err := e.r.next()
 		if err != nil || !ok {
 			return err
+		}
+		if r.whole && e.cut != 0 && r.block.Oldest > e.cut {
+			continue
 		}
 		if err := e.r.decode(r.block); err != nil {
 			return err

@@ -25,7 +25,9 @@ type history struct {
 	// joined is when it last took in a namesake while either had erasures. It makes the table
 	// another item, which a split ships anew: see commonErasures.
 	joined hlc.Stamp
-	floor  version // of the last drop that a table has outlived
+	// floor is that of the last drop that a table has outlived. Readers see nothing up to it, and
+	// merges keep it until the drop is purged.
+	floor version
 }
 
 // creation is the version of the statement that created an object.

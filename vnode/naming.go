@@ -149,11 +149,16 @@ func (list retirements) follow(f field) field {
 }
 
 // resolve is what has become of the fields of one table. One that would get the name of another
-// keeps its own.
+// keeps its own. All do if that goes on for more rounds than people can cause.
 func (list retirements) resolve(fields []field) (next []field, collided bool) {
+	const maxRounds = 16
 	fields, next = slices.Clone(fields), slices.Clone(fields)
-	for again := len(list) > 0; again; {
-		again = false
+	for round, again := 0, len(list) > 0; again; round++ {
+		if again = false; round == maxRounds {
+			for i := range fields {
+				fields[i].since = max(fields[i].since, list[len(list)-1].since)
+			}
+		}
 		bearers := map[string]int{}
 		for i, f := range fields {
 			next[i] = list.follow(f)

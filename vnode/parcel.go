@@ -36,6 +36,10 @@ type definition struct {
 	name     string
 	lastDrop         // of the super table
 	schema   *Schema // dated; nil: there is none
+
+	// At the sink, as all children ask for the same:
+	sourcesOf *Schema
+	sources   []int
 }
 
 func (f *definition) identity() identity { return identity{name: f.name, stable: true} }

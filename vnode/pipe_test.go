@@ -3,6 +3,7 @@ package vnode
 import (
 	"cmp"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"math"
@@ -309,4 +310,61 @@ func FuzzDeliver(f *testing.F) {
 			t.Errorf("after a start: got %v, want %v", b.summary(), before)
 		}
 	})
+}
+
+// The side that drops may not have had the rows yet.
+func TestRowsThatADropHidesAreInTheTrash(t *testing.T) {
+	for _, purged := range []bool{false, true} {
+		a, b := newSites(t)
+		a.run(createPumps, pump())
+		a.must(exchange(a, b))
+		a.run(pump(1, 1, 1))
+		b.run(Trash{Name: "p", Grace: Grace{1, 2}})
+		a.run(pump(2, 2, 2))
+		a.must(exchange(a, b))
+		mergeAll(t, a.Vnode)
+		wantLines(t, scanText(t, a.Vnode, ScanRequest{Table: "p"}), "p 2 2 2")
+		kept, want := Undrop{Name: "p", Dropped: a.clock.UnixMilli()}, []string{"p 1 1 1", "p 2 2 2"}
+		if purged {
+			a.run(Purge(kept))
+			b.run(Undrop{Name: "p", Dropped: 1})
+			want = want[1:]
+		} else {
+			a.run(kept)
+		}
+		a.must(exchange(a, b))
+		wantLines(t, scanText(t, b.Vnode, ScanRequest{Table: "p"}), want...)
+	}
+}
+
+func TestComparisonBringsRowsThatOutliveADrop(t *testing.T) {
+	a, b := newSites(t)
+	a.run(createPumps, pump(1, 1, 1))
+	a.must(exchange(a, b))
+	b.run(DropTable{Name: "p"})
+	a.run(pump(2, 2, 2))
+	a.must(a.SetPipes(t.Context(), []uint64{2})) // lets the log go
+	a.must(exchange(a, b))
+	wantLines(t, scanText(t, b.Vnode, ScanRequest{Table: "p"}), "p 2 2 2")
+}
+
+func TestPartingForgetsDrops(t *testing.T) {
+	for _, trial := range []Op{DropStable{Name: "st"}, DropTable{Name: "p"}, Delete{Table: "p", Range: Range{}.whole()}, alterPumps(sql.AlterDrop, false, "v")} {
+		a, b := newSites(t)
+		a.run(createPumps, pump(1, 1, 1))
+		a.must(exchange(a, b))
+		want := a.text()
+		b.run(trial)
+		b.must(b.SetPipes(t.Context(), nil))
+		if a.must(exchange(b, a)); a.text() != want || b.text() != want {
+			t.Errorf("after %+v: got %s and %s, want %s", trial, a.text(), b.text(), want)
+		}
+	}
+}
+
+func TestCountOfNullsIsBounded(t *testing.T) {
+	h := blockHead{rows: 2, body: binary.AppendUvarint([]byte{1, codecInts | codecNulls, 0}, math.MaxUint64)}
+	if err := new(directory).parse(&h, sensorColumns[1:]); !errors.Is(err, ErrCorrupt) {
+		t.Errorf("got %v", err)
+	}
 }

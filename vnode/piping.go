@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"slices"
+	"sync/atomic"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/vnode/dedup"
@@ -105,9 +106,10 @@ func (v *Vnode) Piped() (on bool, holders []uint64) {
 
 // What opSetPipes says.
 const (
-	pipesAre   = 1 // those that follow, and no others
-	pipesLeave = 2 // there is one at least
-	pipeComes  = 3 // a stream of another cluster begins
+	pipesAre      = 1 // those that follow, and no others
+	pipesLeave    = 2 // there is one at least
+	pipeComes     = 3 // a stream of another cluster begins
+	pipeComesAnew = 4 // and its pipe takes the place of the only source's earlier ones
 )
 
 // SetPipes says which pipes leave the database, and lets go of what others hold. Without any the
@@ -134,12 +136,14 @@ func (a *applier) setPipes(d *decoder) (outcome, error) {
 		a.release(pipes)
 	}
 	switch {
+	case what == pipeComesAnew && !p.on:
+		a.forgetRemovals()
 	case what == pipesLeave, len(pipes) > 0:
 		a.beginPiping()
 	case what == pipesAre:
 		a.endPiping()
 	case !p.on:
-		a.shedOwnErasures()
+		a.shedAll(func(e erasure) bool { return e.upTo.origin == a.head.origin || e.upTo.origin == a.state.cfg.Cluster })
 	}
 	return outcome{}, nil
 }
@@ -147,22 +151,54 @@ func (a *applier) setPipes(d *decoder) (outcome, error) {
 func (a *applier) beginPiping() {
 	if p := &a.state.piping; !p.on {
 		p.used, p.on = true, true
-		a.shedOwnErasures()
-		a.doubt() // what was removed here until now comes back from the sources
+		a.forgetRemovals()
 	}
 }
 
 func (a *applier) endPiping() {
 	if p := &a.state.piping; p.on {
 		p.on = false
-		for _, r := range listDrops(a.state.store.Records(), allDrops, func(r dropRecord) bool { return !r.undropped() }) {
-			a.state.store.Delete(r.key())
+		a.forgetDrops()
+	}
+}
+
+// forgetRemovals keeps all that was dropped or deleted so far from what other clusters have. The
+// sources that there are now say again what holds for them, and send what was removed here alone.
+func (a *applier) forgetRemovals() {
+	a.forgetDrops()
+	a.shedAll(func(erasure) bool { return true })
+	a.doubt()
+}
+
+// forgetDrops forgets those of tables, super tables, columns and tags.
+func (a *applier) forgetDrops() {
+	for _, r := range listDrops(a.state.store.Records(), allDrops, func(r dropRecord) bool { return !r.undropped() }) {
+		a.state.store.Delete(r.key())
+	}
+	forget := func(of *atomic.Pointer[Schema]) bool {
+		s := of.Load()
+		if s == nil || len(s.naming.retired) == 0 {
+			return false
+		}
+		next := *s
+		next.naming.retired = nil
+		of.Store(&next)
+		return true
+	}
+	for _, s := range a.state.catalog.stables { // only Apply changes them
+		if forget(&s.schema) {
+			a.putObject(s.id, appendStable(nil, s))
+		}
+	}
+	for _, t := range a.state.catalog.tables {
+		if forget(&t.schema) {
+			a.putObject(t.id, appendTable(nil, t))
 		}
 	}
 }
 
-// shedOwnErasures keeps the DELETEs that were run here so far from the rows of other clusters.
-func (a *applier) shedOwnErasures() {
+// shedAll is shedErasures for every table.
+func (a *applier) shedAll(shed func(erasure) bool) {
 	var tables []*Table
 	_ = walkObjects(a.state.store.Records(), []byte{keyErased}, func(of objectID, _ []byte) error { // state.load has read them all
 		if t := a.state.catalog.tableOf(of); t != nil {
@@ -171,7 +207,7 @@ func (a *applier) shedOwnErasures() {
 		return nil
 	})
 	for _, t := range tables {
-		a.shedErasures(t, func(e erasure) bool { return e.upTo.origin == a.head.origin || e.upTo.origin == a.state.cfg.Cluster })
+		a.shedErasures(t, shed)
 	}
 }
 

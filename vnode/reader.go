@@ -98,6 +98,9 @@ func (r *reader) feedFrom(t *Table) {
 		if r.feeds = append(r.feeds, seriesFeed{source: r.sources[i], of: of}); !r.plain {
 			r.feeds[i].erased = erasuresOf(r.view.Records, of)
 		}
+		if t.floor != absent {
+			r.feeds[i].erased = r.feeds[i].erased.with(erasure{Range: Range{}.whole(), upTo: t.floor})
+		}
 	}
 }
 

@@ -154,11 +154,6 @@ func (a *applier) deliver(d *decoder) (outcome, error) {
 
 func (a *applier) putPiped(b *pipedBlock) error {
 	t := a.state.catalog.byID[b.table]
-	if t.floor != absent && b.oldest() <= t.floor.stamp {
-		if dropped := (erasure{Range: Range{}.whole(), upTo: t.floor}); a.state.lacks(t, dropped, a.at) {
-			a.erase(t, dropped.Range, dropped.upTo)
-		}
-	}
 	a.at.stamp = max(a.at.stamp, b.newest.stamp)
 	a.state.changes.note(t.id, Range{From: b.head.first, To: b.head.last + 1}, b.oldest())
 	return a.putRows(t, b.newest, b.oldest(), b.block, &b.head)

@@ -50,13 +50,13 @@ func (v *Vnode) Restore(ctx context.Context, tables []TableRows) (rows int64, er
 
 // hiddenLocked is the erasures of a table, and its last drop as one more: other clusters heed that.
 func (s *state) hiddenLocked(in *TableRows) (erased erasures) {
-	who := identity{name: in.Table}
+	who, floor := identity{name: in.Table}, absent
 	if t := s.catalog.table(in.Table); t != nil {
-		who, erased = t.identity(), erasuresOf(s.store.Records(), store.Series(t.id))
+		who, floor, erased = t.identity(), t.floor, erasuresOf(s.store.Records(), store.Series(t.id))
 	} else if in.Using != nil {
 		who.under = in.Using.Stable
 	}
-	if floor := lastDropOf(s.store.Records(), who).floor; floor != absent {
+	if floor = floor.max(lastDropOf(s.store.Records(), who).floor); floor != absent {
 		erased = erased.with(erasure{Range: Range{}.whole(), upTo: floor})
 	}
 	return erased

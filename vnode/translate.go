@@ -25,8 +25,16 @@ type translation struct {
 	build   builder
 	last    pipedBlock
 	count   int    // of blocks in the last statement
+	decoded int    // values since freeReaders
 	take    []bool // of the rows of the block at hand
 }
+
+const (
+	// maxBlockValues is twice what splits lets into a block.
+	maxBlockValues = roughBlockBytes
+	// maxStatements bounds what a parcel may become when its blocks are made anew.
+	maxStatements = 32
+)
 
 // destination is where the rows of one table of a parcel go.
 type destination struct {
@@ -46,11 +54,12 @@ func (in *intake) translate(ctx context.Context) (*translation, error) {
 	}
 	if view != nil {
 		defer view.Close()
-		x.own = &Export{r: newReader(view)}
+		x.own = &Export{r: newReader(view), cut: in.Cut}
 		defer x.own.close()
 		if err := x.compare(ctx); err != nil {
 			return nil, err
 		}
+		x.own.cut = 0 // a newer row here makes an older one needless
 	}
 	for i := range in.blocks {
 		if err := x.block(ctx, &in.blocks[i]); err != nil {
@@ -119,7 +128,7 @@ func readerOf(theirs, own *Schema) *reader {
 	return r
 }
 
-func (d *destination) frozen() *Table { return item{table: d.table, schema: d.schema}.frozen() }
+func (d *destination) frozen() *Table { return tableAs{d.table, d.schema}.frozen() }
 
 // compare finds the stretches that differ.
 func (x *translation) compare(ctx context.Context) error {
@@ -160,8 +169,14 @@ func (x *translation) block(ctx context.Context, b *pipedBlock) (err error) {
 	if c.from, err = to.from.planOf(b.head.schema); err != nil {
 		return err
 	}
+	if b.head.rows*len(c.from.columns) > maxBlockValues || len(x.statements) > maxStatements {
+		return fmt.Errorf("%w: no source makes such a parcel", ErrTooLarge)
+	}
 	if err := to.from.decode(c); err != nil {
 		return err
+	}
+	if x.decoded += to.from.values(c) + to.from.dec.unpacked/8; x.decoded > 4*maxBlockValues {
+		x.freeReaders()
 	}
 	if err := x.check(c, to.schema); err != nil {
 		return err
@@ -182,6 +197,16 @@ func (x *translation) block(ctx context.Context, b *pipedBlock) (err error) {
 	}
 	x.emit(to.table, b.path, b.newest, withSchema(b.block, to.schema.Version), b.head.rows)
 	return nil
+}
+
+// freeReaders lets go of the memory that each keeps for its next block.
+func (x *translation) freeReaders() {
+	x.decoded = 0
+	for _, to := range x.targets {
+		if r := to.from; r != nil {
+			r.free, r.unused, r.dec = nil, nil, blockDecoder{}
+		}
+	}
 }
 
 // plain reports whether a block has the wanted columns, in their order, and no others.

@@ -66,8 +66,9 @@ func (s *state) planUnionLocked(p tablePlan, in *tableState, at position) (_ tab
 	} else if tags := s.stateLocked(p.own, &definition{schema: schema}).tags; in.setTags(schema, tags) {
 		p.tags = tags
 	}
+	erased := erasuresOf(s.store.Records(), store.Series(p.own.id))
 	for _, e := range in.erased {
-		if e.upTo.above(p.last.at) && s.lacks(p.own, e, at) {
+		if e.upTo.above(p.last.at) && erased.lack(e, s.cfg.oldest(at)) {
 			p.erased = append(p.erased, e)
 		}
 	}
@@ -79,7 +80,10 @@ func (s *state) planUnionLocked(p tablePlan, in *tableState, at position) (_ tab
 
 // setTags replaces those tags of a schema for which a state has newer values, and reports whether any were.
 func (t *tableState) setTags(schema *Schema, tags []tagState) (changed bool) {
-	for i, from := range schema.sources(t.def.schema)[len(schema.all):] {
+	if t.def.sourcesOf != schema {
+		t.def.sourcesOf, t.def.sources = schema, schema.sources(t.def.schema)
+	}
+	for i, from := range t.def.sources[len(schema.all):] {
 		if from < 0 {
 			continue
 		}
@@ -90,10 +94,10 @@ func (t *tableState) setTags(schema *Schema, tags []tagState) (changed bool) {
 	return changed
 }
 
-// lacks reports whether an erasure would erase more of a table. The caller holds the store's lock.
-func (s *state) lacks(t *Table, e erasure, at position) bool {
-	from := max(e.From, s.cfg.oldest(at))
-	for _, own := range erasuresOf(s.store.Records(), store.Series(t.id)).within(from, e.To-1) {
+// lack reports whether another erasure would erase more, from the timestamp oldest on.
+func (list erasures) lack(e erasure, oldest int64) bool {
+	from := max(e.From, oldest)
+	for _, own := range list.within(from, e.To-1) {
 		if own.From > from || e.upTo.above(own.upTo) {
 			break
 		}
@@ -172,8 +176,8 @@ func (a *applier) takeUnion(p tablePlan) {
 		a.storeTags(t, p.tags)
 		a.replaceTable(t)
 	}
-	for _, e := range p.erased {
-		a.erase(p.own, e.Range, e.upTo)
+	if p.erased != nil {
+		a.eraseAll(p.own, p.erased)
 		a.state.changes.noteErasure(p.own.id)
 	}
 	if p.contested {
@@ -187,7 +191,7 @@ func (a *applier) takeDrop(in *tableState, p tablePlan, grace Grace) {
 		own := a.state.stateLocked(t, &definition{schema: t.datedSchema()})
 		switch own.active = own.active.max(in.written); {
 		case own.active.above(p.last.floor):
-			a.survive(t, &own, p.last)
+			a.survive(t, &own, p.last, grace)
 		case !a.watched(t, p.last.floor, in.watched):
 			return
 		case grace == Grace{}:
@@ -200,14 +204,23 @@ func (a *applier) takeDrop(in *tableState, p tablePlan, grace Grace) {
 	a.putLastDrop(in.identity(), p.last)
 }
 
-// survive leaves a table what is above the floor of a drop.
-func (a *applier) survive(t *Table, own *tableState, last lastDrop) {
+// survive leaves a table what is above the floor of a drop. For the rest an empty namesake goes to the
+// trash: to undrop that lowers the floor again, and to purge it erases what is below.
+func (a *applier) survive(t *Table, own *tableState, last lastDrop, grace Grace) {
+	if t.floor.above(last.floor) && !last.undropped() { // its drop is forgotten, not taken back
+		a.erase(t, Range{}, t.floor)
+	}
 	if floor := t.floor; last.undropped() || floor.above(last.floor) {
 		t = a.shedErasures(t, func(e erasure) bool { return !e.upTo.above(last.at.max(floor)) })
 		a.state.piping.gap = a.index() // others have passed over rows that count again
 	}
-	if last.floor.above(t.floor) {
+	if last.floor.above(t.floor) && grace == (Grace{}) {
 		a.erase(t, Range{}, last.floor)
+	} else if last.floor.above(t.floor) {
+		a.pos++
+		kept := t.movedTo(t.Stable)
+		kept.id = a.pos
+		a.putTrashed(&Trashed{Name: t.Name, Table: kept, Grace: grace, place: a.pos})
 	}
 	t = t.movedTo(t.Stable)
 	if t.floor = last.floor; t.Stable != nil {
@@ -220,4 +233,22 @@ func (a *applier) survive(t *Table, own *tableState, last lastDrop) {
 	}
 	a.unwatch(t.id)
 	a.replaceTable(t)
+}
+
+// tablePurged erases what a table that has left the trash has kept hidden in its namesake.
+func (a *applier) tablePurged(gone *Table) {
+	t := a.state.catalog.table(gone.Name)
+	if t == nil || !t.floor.above(gone.floor) {
+		return
+	}
+	floor := t.floor
+	for _, kept := range a.state.catalog.trash { // only Apply changes it
+		if kept.Table != nil && kept.Name == t.Name && floor.above(kept.Table.floor) {
+			floor = kept.Table.floor
+		}
+	}
+	if floor != absent {
+		a.erase(t, Range{}, floor)
+		a.state.changes.noteErasure(t.id)
+	}
 }
