@@ -21,13 +21,14 @@ type Status struct {
 	Service  string    `json:"service"` // full, partly, none
 	// Mode is how safe what is acknowledged now is: sync, async, sync-recover;
 	// unknown without a master. The host knows it back to its own start.
-	Mode      string     `json:"mode"`
-	ModeSince time.Time  `json:"mode_since"`
-	Machines  []Machine  `json:"machines"`  // data hosts, then the arbitrator
-	Databases []Database `json:"databases"` // the metadata first
-	Alarms    []Alarm    `json:"alarms"`    // the most urgent first
-	Tasks     []Task     `json:"tasks"`     // changes of the cluster that are under way
-	Failovers []Failover `json:"failovers"` // the newest of SHOW FAILOVERS, the newest first
+	Mode        string     `json:"mode"`
+	ModeSince   time.Time  `json:"mode_since"`
+	Machines    []Machine  `json:"machines"`  // data hosts, then the arbitrator
+	Databases   []Database `json:"databases"` // the metadata first
+	Alarms      []Alarm    `json:"alarms"`    // the most urgent first
+	Tasks       []Task     `json:"tasks"`     // changes of the cluster that are under way
+	Failovers   []Failover `json:"failovers"` // the newest of SHOW FAILOVERS, the newest first
+	Replication            // about a second old
 }
 
 // Machine is a data host or the arbitrator.

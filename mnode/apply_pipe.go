@@ -81,14 +81,17 @@ func (DropPipe) kind() kind     { return kindDropPipe }
 func (SkipEntries) kind() kind  { return kindSkipEntries }
 func (SetReplicate) kind() kind { return kindSetReplicate }
 
+// ErrNoPipes is the answer to a question about pipes where there are none.
+var ErrNoPipes error = fail(CodeParameter, "Replication is not enabled: no pipe leaves this cluster. "+
+	"Make one with tnode replica start, or CREATE PIPE name WITH SINK ('sink.node-urls'='host:6041')")
+
 // Pipe returns the pipe of this name, or what to tell whoever has asked for it.
 func (v *View) Pipe(name string) (Pipe, error) {
 	switch i, found := v.findPipe(name); {
 	case found:
 		return v.Pipes[i], nil
 	case len(v.Pipes) == 0:
-		return Pipe{}, fail(CodeParameter, "Pipe does not exist: %s. Replication is not enabled: no pipe leaves this cluster. "+
-			"Make one with tnode replica start, or CREATE PIPE name WITH SINK ('sink.node-urls'='host:6041')", name)
+		return Pipe{}, fail(CodeParameter, "Pipe does not exist: %s. %v", name, ErrNoPipes)
 	}
 	return Pipe{}, fail(CodeParameter, "Pipe does not exist: %s. SHOW PIPES lists those that leave this cluster", name)
 }
@@ -142,12 +145,15 @@ func (c PipeChange) set(p *Pipe) {
 	if s.CA != "" || s.Secure() {
 		scheme = "https://"
 	}
-	s.URLs = nil
+	var urls []string
 	for _, host := range c.Hosts {
 		if !strings.Contains(host, "://") {
 			host = scheme + host
 		}
-		s.URLs = append(s.URLs, host)
+		urls = append(urls, host)
+	}
+	if !slices.Equal(urls, s.URLs) {
+		s.URLs, p.Known = urls, KnownSink{}
 	}
 }
 

@@ -83,6 +83,7 @@ const (
 	kindDropPipe         kind = 74 // level.Piped
 	kindSkipEntries      kind = 75 // level.Piped
 	kindSetReplicate     kind = 76 // level.Piped
+	kindLearnSink        kind = 77 // level.Piped
 )
 
 // kinds makes an empty command of each kind.
@@ -139,6 +140,7 @@ var kinds = map[kind]func() Command{
 	kindDropPipe:         func() Command { return new(DropPipe) },
 	kindSkipEntries:      func() Command { return new(SkipEntries) },
 	kindSetReplicate:     func() Command { return new(SetReplicate) },
+	kindLearnSink:        func() Command { return new(LearnSink) },
 }
 
 const (

@@ -61,6 +61,7 @@ var since = map[kind]level.Level{
 	kindDropPipe:       level.Piped,
 	kindSkipEntries:    level.Piped,
 	kindSetReplicate:   level.Piped,
+	kindLearnSink:      level.Piped,
 }
 
 // needs is the level that a cluster must have before a command is written.

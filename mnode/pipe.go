@@ -18,6 +18,7 @@ type Pipe struct {
 	Number  uint64
 	Created time.Time
 	Sink    PipeSink
+	Known   KnownSink `json:",omitzero"`
 	// All is every database, also later ones, but for those that are named log or audit. Databases are
 	// shipped in any case.
 	All       bool     `json:",omitzero"`

@@ -24,7 +24,7 @@ func (n overall) Cluster() client.Status {
 	s := describe(n.host.Overview(), n.alarms.outlook(), client.Status{
 		EndPoint: n.config.EndPoint(), Version: version.Build(), At: time.Now(), Started: n.began,
 	})
-	s.Failovers = failovers(n.host.Failovers())
+	s.Failovers, s.Replication = failovers(n.host.Failovers()), n.streams.Outlook().Replication
 	return s
 }
 

@@ -291,7 +291,9 @@ func (n *Node) newHTTP() error {
 		return err
 	}
 	memory := statementMemory(c.StatementMemory)
+	n.streams = pipes.New(pipeHost{cluster{Host: n.host}, n}, c.EndPoint(), n.log)
 	n.engine = query.New(query.Config{
+		Pipes:     n.streams,
 		Memory:    memory,
 		DropGrace: c.DropGrace,
 		Pace:      n.groups.Pace,
@@ -325,12 +327,14 @@ func (n *Node) newHTTP() error {
 	metrics.Add(n.collectTakeover)
 	metrics.Add(n.collectRisk)
 	metrics.Add(n.collectScrub)
+	metrics.Add(n.collectPipes)
+	metrics.Add(n.collectShipped)
 	metrics.Add(auth.Collect)
 	rest.New(rest.Config{RowLimit: int(c.RestfulRowLimit), StrictStatus: c.HTTPCodeServerError}, n.server, auth, statements)
 	api.Status(n.server, auth, n.engine, metrics, vnodes{n}, overall{n}, func() uint32 { return uint32(n.host.Dnode()) })
 	api.Safe(n.server, auth, n.engine, n.host)
 	api.Backups(n.server, auth, n.engine)
-	n.newPipes(auth)
+	n.servePipes(auth)
 	api.Summaries(n.server, auth, n.engine)
 	n.server.SetReady(func(ctx context.Context) error { return n.host.AwaitReady(ctx, c.MaxRetryWaitTime) })
 	return nil

@@ -16,11 +16,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// newPipes makes both ends of pipes: the streams that leave this host, and the way in for those of
-// other clusters.
-func (n *Node) newPipes(auth *api.Authenticator) {
+// servePipes lets the streams of other clusters in, and other hosts ask about those of this one.
+func (n *Node) servePipes(auth *api.Authenticator) {
 	h := pipeHost{cluster{Host: n.host}, n}
-	n.streams = pipes.New(h, n.config.EndPoint(), n.log)
+	n.host.Handle(pipes.MethodReport, n.streams.Serve)
 	for _, method := range []string{replication.MethodReceipt, replication.MethodDeliver} {
 		n.host.Handle(method, func(ctx context.Context, _ id.UUID, g id.Group, body []byte) ([]byte, error) {
 			return replication.Receiver{Host: h}.Serve(ctx, g, method, body)
@@ -48,3 +47,5 @@ func (h pipeHost) Committed(ctx context.Context, g id.Group, after id.Index, byt
 	}
 	return entries, err
 }
+
+func (h pipeHost) Runway(*vnode.Vnode, uint64) pipes.Runway { return pipes.Runway{} }

@@ -44,6 +44,9 @@ const (
 	AlertFails            Code = "ALERT_FAILS"
 	SyncRecover           Code = "SYNC_RECOVER"
 	OldStore              Code = "OLD_STORE"
+	StreamStopped         Code = "STREAM_STOPPED"
+	StreamInterrupted     Code = "STREAM_INTERRUPTED"
+	RunwayLow             Code = "RUNWAY_LOW"
 )
 
 // Level says how soon someone must come.
@@ -82,6 +85,7 @@ const (
 	passing    = 3 * time.Second  // longer than an election usually takes (Board.Election), and than a restarted host takes to come back
 	selfHealed = 5 * time.Second  // longer than the cluster takes to enrol an arbitrator anew
 	lasting    = 10 * time.Second // R36; two pulses of the feed
+	restarted  = time.Minute      // longer than another cluster takes to restart
 )
 
 // kinds lists all there are. Of one level, those that explain others come first.
@@ -94,6 +98,7 @@ var kinds = []kind{
 	{DiskFull, Critical, 0},
 	{DiskHung, Critical, 0},
 	{DiskDamaged, Critical, 0},
+	{StreamStopped, Critical, 0},
 	{HostOffline, Warning, passing},
 	{Async, Warning, passing},
 	{ArbitratorUnreachable, Warning, lasting},
@@ -108,6 +113,8 @@ var kinds = []kind{
 	{CertificateBroken, Warning, lasting},
 	{CertificateExpires, Warning, 0},
 	{ClockApart, Warning, lasting},
+	{StreamInterrupted, Warning, restarted},
+	{RunwayLow, Warning, passing},
 	{DiskNearlyFull, Warning, 0},
 	{NoArbitrator, Warning, 0},
 	{DefaultPassword, Warning, 0},

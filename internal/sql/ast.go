@@ -157,6 +157,13 @@ const (
 	ShowDroppedDatabases
 	ShowDroppedTables
 	ShowTags
+	ShowPipes
+	ShowReplicationStreams
+	ShowReplicationTasks
+	ShowReplicationMetrics
+	ShowReplicationSkips
+	ShowReplicationDatabases
+	ShowReplicationSources
 )
 
 // Show is SHOW, of any kind.
@@ -167,6 +174,7 @@ type Show struct {
 	Normal, Child bool      // ShowTables: only plain ones, only those of super tables
 	Like          string    // pattern of ShowTables, ShowStables; empty: all
 	Dnode         uint32    // ShowDnodeVariables; ShowVnodes: zero means all
+	Last          Duration  // ShowReplicationMetrics; zero: since the hosts started
 }
 
 // CreateUser is CREATE USER u PASS 'p', with what the account may do beside its

@@ -177,7 +177,7 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Text: "Ships databases to another cluster, the sink: what they hold, and all that follows. A pipe back makes the two active-active; no row goes in a circle. " +
 		"It starts at once and does not wait for the sink: SHOW PIPES says how it does. At most 16 pipes leave a cluster.",
 	Table:    pipeKeyTable,
-	Examples: []string{"CREATE PIPE ab WITH SINK ('sink.node-urls'='localhost:7041')"},
+	Examples: []string{"CREATE PIPE ab WITH SINK ('sink.node-urls'='b1.example.com:6041')"},
 }, {
 	Name:     "ALTER PIPE",
 	Syntax:   "ALTER PIPE pipe {ADD DATABASE db, ... | ADD ALL DATABASES}\nALTER PIPE pipe MODIFY {SOURCE | SINK} ('key'='value', ...)",

@@ -227,7 +227,7 @@ var (
 	laterAlter = []string{"cluster", "local", "topic", "vnode"}
 	laterShow  = []string{
 		"accounts", "apps", "bnodes", "connections", "consumers", "functions", "indexes", "licences",
-		"local", "pipes", "qnodes", "queries", "scores", "snodes", "streams", "subscriptions", "system", "table",
+		"local", "qnodes", "queries", "scores", "snodes", "streams", "subscriptions", "system", "table",
 		"topics", "views", "compacts", "modules", "configs",
 	}
 )

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"time"
 )
 
 // MaxPipeName bounds the name of a pipe, in bytes.
@@ -112,6 +113,21 @@ func (p *parser) skipPipe() Statement {
 		p.fail(errorf(CodeInvalid, "Invalid parameters: a task is named as in SHOW REPLICATION TASKS, such as '2-938'"))
 	}
 	return &SkipPipe{Name: name, Vgroup: vgroup, Index: index}
+}
+
+// MaxLast is how far back hosts remember when their pipes did what.
+const MaxLast = 24 * time.Hour
+
+// lastSpan reads [LAST duration].
+func (p *parser) lastSpan() Duration {
+	if !p.accept("last") {
+		return Duration{}
+	}
+	d := p.duration()
+	if length, _ := d.Fixed(); length < time.Second || length > MaxLast {
+		p.fail(errorf(CodeOutOfRange, "Value out of range: LAST takes 1s to 1d; without it, all is counted since the hosts started"))
+	}
+	return d
 }
 
 // databases reads db, ...

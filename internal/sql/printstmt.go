@@ -107,6 +107,8 @@ func (s *Show) String() string {
 		return fmt.Sprintf("SHOW DNODE %d VARIABLES", s.Dnode)
 	case s.Kind == ShowVnodes && s.Dnode != 0:
 		return fmt.Sprintf("SHOW VNODES ON DNODE %d", s.Dnode)
+	case !s.Last.IsZero():
+		words += " LAST " + s.Last.String()
 	case s.Kind == ShowCreateDatabase:
 		return "SHOW " + words + " " + quoteName(s.Database)
 	case s.Kind == ShowCreateTable || s.Kind == ShowCreateStable || s.Kind == ShowTags:

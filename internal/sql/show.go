@@ -30,6 +30,14 @@ var shows = []struct {
 	{[]string{"alarms"}, ShowAlarms, RightSysinfo},
 	{[]string{"transactions"}, ShowTransactions, RightSysinfo},
 	{[]string{"balance", "plan"}, ShowBalancePlan, RightSysinfo},
+	{[]string{"replications"}, ShowPipes, RightSysinfo},
+	{[]string{"pipes"}, ShowPipes, RightSysinfo},
+	{[]string{"replication", "streams"}, ShowReplicationStreams, RightSysinfo},
+	{[]string{"replication", "tasks"}, ShowReplicationTasks, RightSysinfo},
+	{[]string{"replication", "metrics"}, ShowReplicationMetrics, RightSysinfo},
+	{[]string{"replication", "skips"}, ShowReplicationSkips, RightSysinfo},
+	{[]string{"replication", "databases"}, ShowReplicationDatabases, RightSysinfo},
+	{[]string{"replication", "sources"}, ShowReplicationSources, RightSysinfo},
 	{[]string{"arbgroups"}, ShowArbgroups, RightSysinfo},
 	{[]string{"create", "database"}, ShowCreateDatabase, RightSee},
 	{[]string{"create", "stable"}, ShowCreateStable, RightSee},
@@ -72,6 +80,8 @@ func (p *parser) show() Statement {
 		if p.accept("like") {
 			s.Like = p.stringLit()
 		}
+	case ShowReplicationMetrics:
+		s.Last = p.lastSpan()
 	case ShowVnodes:
 		if p.accept("on") {
 			p.expect("dnode")

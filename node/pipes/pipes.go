@@ -1,14 +1,16 @@
 // Package pipes runs the streams of the vgroups that a host leads, as its View has them, and takes them
-// to their sinks over HTTP. It decides nothing: package mnode says which pipes there are, and package
-// replication what a stream does.
+// to their sinks over HTTP; it tells operators how they do. It decides nothing: package mnode says which
+// pipes there are, and package replication what a stream does.
 package pipes
 
 import (
 	"context"
 	"fmt"
+	"iter"
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
@@ -31,6 +33,11 @@ type Host interface {
 	// Committed and Pace are those of replication.Config.
 	Committed(ctx context.Context, g id.Group, after id.Index, bytes int) ([]consensus.Entry, error)
 	Pace(ctx context.Context, bytes int) error
+	// Runway is that of a pipe at a replica of this host.
+	Runway(v *vnode.Vnode, pipe uint64) Runway
+	// Others is the other hosts of the cluster that are not known to be away. Ask runs a method on one.
+	Others() []id.UUID
+	Ask(ctx context.Context, host id.UUID, g id.Group, method string, body []byte) ([]byte, error)
 }
 
 // Key names a stream within its cluster.
@@ -44,11 +51,25 @@ type Streams struct {
 	host     Host
 	endPoint string
 	log      *slog.Logger
+	began    time.Time
 
-	senders sync.Map // Key to *replication.Sender, of those that run
+	senders sync.Map // duty to *replication.Sender, of those that run
+	outlook atomic.Pointer[Outlook]
+	mu      struct {
+		sync.Mutex
+		ledgers   map[uint64]*ledger // by pipe, until it is dropped
+		greetings map[vnode.StreamID]greeting
+	}
+}
+
+// ledger is what this host remembers of a pipe.
+type ledger struct {
+	meter
+	users string // why they can't be copied; empty: they can, or it is not up to this host
 }
 
 // duty is a stream as the View wants it; without a pipe it is to tell the vgroup which there are.
+// The zero duty is to watch.
 type duty struct {
 	Key
 	v      *vnode.Vnode
@@ -59,7 +80,10 @@ type duty struct {
 
 // New makes Streams for the host at an end point.
 func New(host Host, endPoint string, log *slog.Logger) *Streams {
-	return &Streams{host: host, endPoint: endPoint, log: log}
+	s := &Streams{host: host, endPoint: endPoint, log: log, began: time.Now()}
+	s.mu.ledgers, s.mu.greetings = map[uint64]*ledger{}, map[vnode.StreamID]greeting{}
+	s.outlook.Store(&Outlook{})
+	return s
 }
 
 // Run works until ctx ends.
@@ -67,17 +91,26 @@ func (s *Streams) Run(ctx context.Context) error {
 	var running jobs.Set[duty]
 	defer running.Follow(ctx, nil)
 	for loop.Pause(ctx, lookEvery) == nil {
-		view, duties := s.host.View(), map[duty]func(context.Context){}
-		for _, db := range view.Databases {
-			for _, g := range db.Groups {
-				if v, ok := s.host.Vnode(g); ok && db.Ready && v.Leads() != 0 {
-					s.look(view, db, v, duties)
-				}
-			}
+		view, duties := s.host.View(), map[duty]func(context.Context){{}: s.watch}
+		for db, v := range s.led(view) {
+			s.look(view, db, v, duties)
 		}
 		running.Follow(ctx, duties)
 	}
 	return nil
+}
+
+// led is the vgroups that this host leads, each with its database.
+func (s *Streams) led(view *mnode.View) iter.Seq2[mnode.Database, *vnode.Vnode] {
+	return func(yield func(mnode.Database, *vnode.Vnode) bool) {
+		for _, db := range view.Databases {
+			for _, g := range db.Groups {
+				if v, ok := s.host.Vnode(g); ok && db.Ready && v.Leads() != 0 && !yield(db, v) {
+					return
+				}
+			}
+		}
+	}
 }
 
 // look adds the duties of a vgroup that this host leads.
@@ -90,9 +123,13 @@ func (s *Streams) look(view *mnode.View, db mnode.Database, v *vnode.Vnode, duti
 		if !p.Runs(db.Name) {
 			continue
 		}
-		d := duty{Key{p.Number, v.Group()}, v, v.Leads(), s.host.Origin(), fmt.Sprint(db.Name, p.Sink, p.OwnOnly, p.Starts, p.Resyncs, len(view.Skips))}
+		d := s.dutyOf(view, db.Name, v, p)
 		duties[d] = func(ctx context.Context) { s.ship(ctx, d, view, db, p) }
 	}
+}
+
+func (s *Streams) dutyOf(view *mnode.View, database string, v *vnode.Vnode, p mnode.Pipe) duty {
+	return duty{Key{p.Number, v.Group()}, v, v.Leads(), s.host.Origin(), fmt.Sprint(database, p.Sink, p.OwnOnly, p.Starts, p.Resyncs, len(view.Skips))}
 }
 
 func numbers(pipes []mnode.Pipe) (list []uint64) {
@@ -135,17 +172,21 @@ func (s *Streams) ship(ctx context.Context, d duty, view *mnode.View, db mnode.D
 		Committed: func(ctx context.Context, after id.Index, bytes int) ([]consensus.Entry, error) {
 			return s.host.Committed(ctx, d.Group, after, bytes)
 		},
+		Done: func(t replication.Task) {
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			s.ledgerLocked(p.Number).count(time.Since(s.began), db.Name, d.Group, t)
+		},
 		Log: s.log.With("pipe", p.Name, "database", db.Name, "group", d.Group),
 	})
-	s.senders.Store(d.Key, sender)
-	defer s.senders.Delete(d.Key)
+	s.senders.Store(d, sender)
+	defer s.senders.Delete(d)
 	sender.Run(ctx)
 }
 
-// Status is that of a pipe at a replica of this host, whether its stream runs or not.
-func (s *Streams) Status(v *vnode.Vnode, pipe uint64) replication.Status {
-	if sender, runs := s.senders.Load(Key{pipe, v.Group()}); runs {
-		return sender.(*replication.Sender).Status()
+func (s *Streams) ledgerLocked(pipe uint64) *ledger {
+	if s.mu.ledgers[pipe] == nil {
+		s.mu.ledgers[pipe] = &ledger{}
 	}
-	return replication.StatusOf(v, pipe)
+	return s.mu.ledgers[pipe]
 }

@@ -36,10 +36,10 @@ func audited(q sql.Statement) bool {
 	return true
 }
 
-// drops reports whether a statement takes data away or brings it back: the log has each one.
+// drops reports whether a statement takes data away or brings it back, here or at a sink: the log has each one.
 func drops(q sql.Statement) bool {
 	switch q.(type) {
-	case *sql.DropDatabase, *sql.DropTable, *sql.Undrop, *sql.Purge, *sql.Delete, *sql.AlterTable:
+	case *sql.DropDatabase, *sql.DropTable, *sql.Undrop, *sql.Purge, *sql.Delete, *sql.AlterTable, *sql.SwitchPipe, *sql.SkipPipe, *sql.DropPipe:
 		return true
 	}
 	return false

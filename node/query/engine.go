@@ -75,6 +75,8 @@ type Config struct {
 	DropGrace time.Duration
 	// Pace waits until so many bytes of a backup may be read. Default: at once.
 	Pace func(ctx context.Context, bytes int) error
+	// Pipes answers the statements about streams. No default: they need it.
+	Pipes Pipes
 	// Variables are the configuration of this host, Shared those that must be
 	// equal on all.
 	Variables, Shared []conf.Variable

@@ -44,6 +44,9 @@ func (e *Engine) show(ctx context.Context, s Session, q *sql.Show, text string) 
 		return e.showCluster(), nil
 	case sql.ShowFailovers:
 		return e.showFailovers(), nil
+	case sql.ShowPipes, sql.ShowReplicationStreams, sql.ShowReplicationTasks, sql.ShowReplicationMetrics,
+		sql.ShowReplicationSkips, sql.ShowReplicationDatabases, sql.ShowReplicationSources:
+		return e.showReplication(ctx, s, q)
 	case sql.ShowAlarms:
 		return e.showAlarms(), nil
 	case sql.ShowUsers:
@@ -88,7 +91,7 @@ func (e *Engine) showDatabases(s Session) *Result {
 func (e *Engine) showClusterDatabases(s Session) *Result {
 	t := newTable(varchar("name", 64), column("create_time", sql.TypeTimestamp), column("vgroups", sql.TypeInt),
 		column("ntables", sql.TypeBigInt), column("replica", sql.TypeTinyInt), varchar("strict", 4), varchar("duration", 10),
-		varchar("keep", 32), varchar("precision", 2), varchar("status", 10))
+		varchar("keep", 32), varchar("precision", 2), varchar("status", 10), replicateColumn)
 	tables := e.tableCounts()
 	for _, db := range e.databasesOf(s) {
 		o, status := db.Options, "ready"
@@ -102,7 +105,7 @@ func (e *Engine) showClusterDatabases(s Session) *Result {
 		keep := mnode.Span(o.KeepMinutes)
 		t.add(text(db.Name), milliseconds(db.Created), integer(int64(len(db.Groups))), integer(n), integer(int64(o.Replica)),
 			text(onOff(o.Strict)), text(mnode.Span(o.DurationMinutes)), text(strings.Join([]string{keep, keep, keep}, ",")),
-			text(o.Precision), text(status))
+			text(o.Precision), text(status), zeroOrOne(!db.Unpiped))
 	}
 	return t.result(sql.Millisecond)
 }

@@ -30,6 +30,10 @@ groups:
         expr: max without (instance) (tnode_alarm{code=~"DISK_DAMAGED|FAULTY|OLD_COPY|TWO_CLUSTERS"}) == 1
         labels: {severity: critical}
         annotations: *alarm
+      - alert: PipeIsStopped
+        expr: max without (instance) (tnode_alarm{code="STREAM_STOPPED"}) == 1
+        labels: {severity: critical}
+        annotations: *alarm
       - alert: StatementsFail
         expr: >-
           sum without (instance) (increase(tnode_statements_unserved_total[5m])) > 0
@@ -49,6 +53,10 @@ groups:
       - alert: NextFailureStopsService
         expr: >-
           max without (instance) (tnode_alarm{code=~"ARBITRATOR_UNREACHABLE|ARBITRATOR_FAR|ARBITRATOR_REFUSES|ARBITRATOR_FULL|TAINTED|WRONG_WITNESS|NO_ARBITRATOR"}) == 1
+        labels: {severity: warning}
+        annotations: *alarm
+      - alert: OtherClusterFallsBehind
+        expr: max without (instance) (tnode_alarm{code=~"STREAM_INTERRUPTED|RUNWAY_LOW"}) == 1
         labels: {severity: warning}
         annotations: *alarm
       - alert: CopyDoesNotEnd

@@ -19,7 +19,10 @@ func TestManualIsTrue(t *testing.T) {
 	config := client.DefaultConfig()
 	config.Database = "plant"
 	c := programs.DialWith(t, config, h)
-	machines := regexp.MustCompile(`DNODE|ARBITRATOR|BALANCE VGROUP|KILL`)
+	machines := regexp.MustCompile(`DNODE|ARBITRATOR|BALANCE VGROUP|KILL|CREATE PIPE|SKIP PIPE`)
+	if _, err := c.Exec(t.Context(), "CREATE PIPE ab WITH SINK ('sink.node-urls'='127.0.0.1:1')"); err != nil {
+		t.Fatal(err)
+	}
 	for _, topic := range sql.Grammar {
 		for _, s := range append(tableStatements(topic), topic.Examples...) {
 			if machines.MatchString(s) && topic.Name != "SHOW" {

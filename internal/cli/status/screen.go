@@ -20,6 +20,8 @@ func Screen(s *client.Status, paint screen.Paint) string {
 	p.head(s)
 	p.machines(s.Machines)
 	p.databases(s.Databases)
+	p.pipes(s.Pipes)
+	p.sources(s.Sources)
 	p.tasks(s.Tasks)
 	p.failovers(s.Failovers)
 	p.alarms(s.Alarms)

@@ -1,0 +1,193 @@
+package pipes
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+	"unicode"
+
+	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/replication"
+	"github.com/tarbitrator/tarbitrator/vnode"
+)
+
+// MethodReport asks any host of the cluster: a question, answered by a report, both JSON.
+const MethodReport = "pipe.report"
+
+const (
+	// A host has confirmWithin to learn that it still leads, and answerWithin to say so.
+	confirmWithin = time.Second
+	answerWithin  = 2 * time.Second
+)
+
+// question says what a report is to hold.
+type question struct {
+	// View, unless it is zero, asks for the truth as of now: by that metadata at least, and by masters
+	// that have confirmed that they lead.
+	View   id.Index      `json:",omitzero"`
+	Window time.Duration `json:",omitzero"` // of the totals; zero: since the start
+	Tasks  bool          `json:",omitzero"`
+}
+
+// report is what one host knows of pipes.
+type report struct {
+	Streams   []stream            // at the vgroups that it leads, whether they run or not
+	Pipes     map[uint64]progress // by Number
+	Arrivals  []arrival           // at the vgroups that it leads
+	Greetings []greeting
+}
+
+// stream is a pipe at one vgroup, as its master has it. Without a Term no master has answered.
+type stream struct {
+	Key
+	Term id.Term
+	From string // the master's end point
+	replication.Status
+	Runway Runway
+}
+
+// Runway is how much more of a log can be held for a stream. Zero: not known.
+type Runway struct {
+	LeftBytes, BudgetBytes uint64
+	Time                   time.Duration // at the present rate; zero also while nothing is written
+}
+
+// progress is what one host has done for a pipe.
+type progress struct {
+	Totals Totals
+	Tasks  []client.PipeTask `json:",omitempty"`
+	Users  string            `json:",omitempty"` // why it can't copy them
+}
+
+// Serve is the handler of MethodReport.
+func (s *Streams) Serve(ctx context.Context, _ id.UUID, _ id.Group, body []byte) ([]byte, error) {
+	q, err := decode[question](body)
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(s.report(ctx, q))
+}
+
+func decode[T question | report](b []byte) (v T, _ error) {
+	if err := json.Unmarshal(b, &v); err != nil {
+		return *new(T), fmt.Errorf("read %T: %w", v, err)
+	}
+	return v, nil
+}
+
+func (s *Streams) report(ctx context.Context, q question) report {
+	ctx, cancel := context.WithTimeout(ctx, confirmWithin)
+	defer cancel()
+	r, view := s.remembered(q), s.host.View()
+	if view.Index < q.View {
+		var err error
+		if view, err = s.host.Refresh(ctx); err != nil {
+			return r
+		}
+	}
+	var parts []*report
+	var all sync.WaitGroup
+	for db, v := range s.led(view) {
+		part := &report{}
+		parts = append(parts, part)
+		all.Go(func() {
+			if q.View == 0 || v.ReadOn(ctx) == nil {
+				part.Streams, part.Arrivals = s.streamsAt(view, db.Name, v), arrivalsAt(s.host.Origin(), db.Name, v)
+			}
+		})
+	}
+	all.Wait()
+	for _, part := range parts {
+		r.Streams, r.Arrivals = append(r.Streams, part.Streams...), append(r.Arrivals, part.Arrivals...)
+	}
+	return r
+}
+
+// remembered is the part of a report that no vgroup has.
+func (s *Streams) remembered(q question) report {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	r := report{Pipes: map[uint64]progress{}, Greetings: slices.Collect(maps.Values(s.mu.greetings))}
+	for number, l := range s.mu.ledgers {
+		p := progress{Totals: l.last(time.Since(s.began), q.Window), Users: l.users}
+		if q.Tasks {
+			p.Tasks = slices.Clone(l.tasks)
+		}
+		r.Pipes[number] = p
+	}
+	return r
+}
+
+func (s *Streams) streamsAt(view *mnode.View, database string, v *vnode.Vnode) (list []stream) {
+	for _, p := range view.PipesOf(database) {
+		d := s.dutyOf(view, database, v, p)
+		x := stream{Key: d.Key, Term: d.term, From: s.endPoint, Runway: s.host.Runway(v, p.Number)}
+		// A sender from before the last change of its pipe does not speak for it.
+		if sender, runs := s.senders.Load(d); runs && p.Runs(database) {
+			x.Status = sender.(*replication.Sender).Status()
+		} else {
+			x.Status = replication.StatusOf(v, p.Number)
+		}
+		x.Failure.Text, x.Skip.Reason = brief(x.Failure.Text, maxReason), brief(x.Skip.Reason, maxReason)
+		list = append(list, x)
+	}
+	return list
+}
+
+// maxReason bounds what another cluster has to say, in characters.
+const maxReason = 2000
+
+// brief makes a text of another cluster fit for one line of a terminal.
+func brief(text string, most int) string {
+	return strings.Join(strings.FieldsFunc(fmt.Sprintf("%.*s", most, text), unicode.IsControl), " ")
+}
+
+// gather asks all hosts at once. The first report is this host's; that of a silent one is empty.
+func (s *Streams) gather(ctx context.Context, q question) []report {
+	ctx, cancel := context.WithTimeout(ctx, answerWithin)
+	defer cancel()
+	others := s.host.Others()
+	reports := make([]report, 1+len(others))
+	var all sync.WaitGroup
+	for i, other := range others {
+		all.Go(func() {
+			var err error
+			if reports[1+i], err = s.ask(ctx, other, q); err != nil { // its streams show as interrupted
+				s.log.Debug("a host says nothing of its streams", "peer", other, "err", err)
+			}
+		})
+	}
+	reports[0] = s.report(ctx, q)
+	all.Wait()
+	return reports
+}
+
+func (s *Streams) ask(ctx context.Context, host id.UUID, q question) (report, error) {
+	body, err := json.Marshal(q)
+	if err == nil {
+		body, err = s.host.Ask(ctx, host, 0, MethodReport, body)
+	}
+	if err != nil {
+		return report{}, err
+	}
+	return decode[report](body)
+}
+
+// Survey implements query.Pipes.
+func (s *Streams) Survey(ctx context.Context, window time.Duration, tasks bool) client.Replication {
+	view := s.host.View()
+	return surveyOf(view, s.gather(ctx, question{View: view.Index, Window: window, Tasks: tasks})).replication(s.host.Now())
+}
+
+// Refused implements query.Pipes.
+func (s *Streams) Refused(ctx context.Context, pipe uint64, g id.Group) mnode.Skip {
+	view := s.host.View()
+	return surveyOf(view, s.gather(ctx, question{View: view.Index})).streams[Key{pipe, g}].Skip
+}

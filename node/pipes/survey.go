@@ -1,0 +1,246 @@
+package pipes
+
+import (
+	"cmp"
+	"fmt"
+	"iter"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/replication"
+)
+
+// survey makes what operators see out of the View and the reports of hosts. It is a pure value.
+//
+// Invariant: a stream is RUNNING only if its present master has heard from the sink, and nothing but
+// its diff is lacking there.
+type survey struct {
+	view    *mnode.View
+	reports []report
+	streams map[Key]stream // of two masters the later counts
+}
+
+func surveyOf(view *mnode.View, reports []report) survey {
+	s := survey{view, reports, map[Key]stream{}}
+	for _, r := range reports {
+		for _, x := range r.Streams {
+			if x.Term > s.streams[x.Key].Term {
+				s.streams[x.Key] = x
+			}
+		}
+	}
+	return s
+}
+
+// streamsOf is all streams that a pipe should have, each with its database.
+func (s survey) streamsOf(p mnode.Pipe) iter.Seq2[string, stream] {
+	return func(yield func(string, stream) bool) {
+		for _, db := range s.view.Databases {
+			if db.Unpiped || !p.Takes(db.Name) {
+				continue
+			}
+			for _, g := range db.Groups {
+				x := s.streams[Key{p.Number, g}]
+				if x.Group = g; !yield(db.Name, x) {
+					return
+				}
+			}
+		}
+	}
+}
+
+func (s survey) replication(now time.Time) client.Replication {
+	all := client.Replication{Sources: s.sources(now)}
+	for _, p := range s.view.Pipes {
+		all.Pipes = append(all.Pipes, s.pipe(p))
+	}
+	return all
+}
+
+func (s survey) pipe(p mnode.Pipe) client.Pipe {
+	row := client.Pipe{Name: p.Name, Sink: p.Sink.URLs, SinkCluster: clusterName(p.Known.Cluster), Databases: p.Databases, Created: p.Created}
+	if p.All {
+		row.Databases = append([]string{"*"}, p.Databases...)
+	}
+	refused := 0
+	for database, x := range s.streamsOf(p) {
+		line := x.row(p, database)
+		row.Streams, row.Tasks, refused = append(row.Streams, line), append(row.Tasks, x.unfinished(line)...), max(refused, x.Refusals)
+		row.SinkCluster = cmp.Or(row.SinkCluster, clusterName(x.Sink))
+	}
+	for _, k := range s.view.Skips {
+		if k.Number == p.Number {
+			row.Skips++
+		}
+	}
+	done := s.progress(p)
+	row.PipeHealth, row.Metrics, row.Tasks = worstOf(p, row.Streams), done.Totals.metrics(), append(row.Tasks, done.Tasks...)
+	row.Refusals, row.MaxRefusals, row.Note = refused, replication.MaxRefusals, s.note(p, &row, done.Users)
+	return row
+}
+
+// progress is that of all hosts, with the newest task first.
+func (s survey) progress(p mnode.Pipe) (all progress) {
+	for _, r := range s.reports {
+		part := r.Pipes[p.Number]
+		all.Totals.add(part.Totals)
+		all.Tasks, all.Users = append(all.Tasks, part.Tasks...), cmp.Or(all.Users, part.Users)
+	}
+	slices.SortStableFunc(all.Tasks, func(a, b client.PipeTask) int { return b.Ended.Compare(a.Ended) })
+	all.Tasks = all.Tasks[:min(len(all.Tasks), keptTasks)]
+	return all
+}
+
+// gravity orders states and statuses. A pipe is paused only if all its streams are.
+var gravity = map[string]int{client.PipeRunning: 1, client.PipeRepairing: 2, client.PipeInterrupted: 3, client.PipeStopped: 1}
+
+func worstOf(p mnode.Pipe, streams []client.PipeStream) client.PipeHealth {
+	switch {
+	case len(streams) == 0 && p.Stopped:
+		return client.PipeHealth{State: client.PipeDisabled, Status: client.PipePaused, Note: "stopped by an operator: type " + start(p)}
+	case len(streams) == 0:
+		return client.PipeHealth{State: client.PipeEnabled, Status: client.PipeRunning, Note: "it has no database to ship, so the sink is not tried"}
+	}
+	worst := slices.MaxFunc(streams, func(a, b client.PipeStream) int {
+		return gravity[a.State] + gravity[a.Status] - gravity[b.State] - gravity[b.Status]
+	})
+	h := worst.PipeHealth
+	if slices.ContainsFunc(streams, func(x client.PipeStream) bool { return x.Note != h.Note }) && h.Note != "" {
+		h.Note = fmt.Sprintf("database %s, vgroup %d: %s", worst.Database, worst.Vgroup, h.Note)
+	}
+	h.Diff = 0
+	for _, x := range streams {
+		if h.Diff += x.Diff; h.RunwaySeconds == nil || x.RunwaySeconds != nil && *x.RunwaySeconds < *h.RunwaySeconds {
+			h.RunwaySeconds = x.RunwaySeconds
+		}
+	}
+	return h
+}
+
+// note adds to that of a pipe's worst stream what else the sink does not get.
+func (s survey) note(p mnode.Pipe, row *client.Pipe, users string) string {
+	var notes, paused, missing []string
+	add := func(is bool, note string) {
+		if is {
+			notes = append(notes, note)
+		}
+	}
+	for _, x := range row.Streams {
+		if x.Status == client.PipePaused && row.Status != client.PipePaused {
+			paused = append(paused, x.Database)
+		}
+	}
+	for _, name := range p.Databases {
+		if db, exists := s.view.Database(name); !exists || db.Unpiped {
+			missing = append(missing, name)
+		}
+	}
+	add(row.Note != "", row.Note)
+	add(paused != nil, "stopped in part: type "+start(p, slices.Compact(paused)...))
+	add(missing != nil, "not in this cluster, or with REPLICATE 0: "+strings.Join(missing, ", "))
+	add(users != "", "users are not copied: "+users)
+	add(row.Skips > 0, fmt.Sprintf("tasks SKIPPED: %d, see SHOW REPLICATION SKIPS", row.Skips))
+	return strings.Join(notes, "; ")
+}
+
+// start is the statement that starts a pipe.
+func start(p mnode.Pipe, databases ...string) string {
+	return (&sql.SwitchPipe{Name: p.Name, Databases: databases}).String()
+}
+
+func (x *stream) row(p mnode.Pipe, database string) client.PipeStream {
+	row := client.PipeStream{
+		Database: database, Vgroup: uint32(x.Group), Task: taskName(x.Group, cmp.Or(x.Skip.First, x.Current+1)), Source: x.From,
+		Current: uint64(x.Current), Latest: uint64(x.Latest), MendedRows: x.Repair.Mended,
+	}
+	row.State, row.Status, row.Note = x.judge(p, database)
+	row.Refusals, row.MaxRefusals, row.Diff = x.Refusals, replication.MaxRefusals, uint64(x.Latest-x.Current)
+	if x.Repair.Pass > 0 {
+		row.RepairPercent = new(int64(x.Percent))
+	}
+	if r := x.Runway; r.Time > 0 || r.over() {
+		row.RunwaySeconds = new(int64(r.Time.Seconds()))
+	}
+	return row
+}
+
+func (x *stream) judge(p mnode.Pipe, database string) (state, status, note string) {
+	switch {
+	case !p.Runs(database):
+		return client.PipeDisabled, client.PipePaused, "stopped by an operator. " + x.holding() + ": " + x.advice(p, database)
+	case x.Term == 0:
+		return client.PipeEnabled, client.PipeInterrupted, "no master of the vgroup answers: see SHOW VGROUPS"
+	case x.Stopped():
+		return client.PipeStopped, client.PipeInterrupted, x.Failure.Text + "; " + x.advice(p, database)
+	case x.Failure.Cause != "":
+		return client.PipeEnabled, client.PipeInterrupted, x.Failure.Text + "; " + x.advice(p, database)
+	case x.Repair.Pass > 0:
+		return client.PipeEnabled, client.PipeRepairing, fmt.Sprintf("comparing all rows, %d %% of pass %d: %s", x.Percent, x.Repair.Pass, x.Repair.Why)
+	case !x.Joined:
+		return client.PipeEnabled, client.PipeRepairing, "connecting to the sink for the first copy"
+	case x.Sink == 0:
+		return client.PipeEnabled, client.PipeInterrupted, "connecting to the sink"
+	}
+	return client.PipeEnabled, client.PipeRunning, ""
+}
+
+// holding says what waits for a stream that stands still.
+func (x *stream) holding() string {
+	if x.Runway.over() || x.Term != 0 && !x.Joined {
+		return "It has no runway, so it will compare all rows"
+	}
+	return "The log is held until its runway ends, then it has to compare all rows"
+}
+
+// advice is what gets a stream further.
+func (x *stream) advice(p mnode.Pipe, database string) string {
+	switch {
+	case !p.Runs(database) && p.Stopped:
+		return "type " + start(p)
+	case !p.Runs(database):
+		return "type " + start(p, database)
+	case x.Failure.Cause == "":
+		return "if it does not catch up, look at the link and at the sink's load"
+	case x.Failure.Cause == replication.Ahead:
+		return adviseClocks
+	case x.Failure.Cause != replication.Refused:
+		return "it goes on by itself once the sink serves. If that has moved, type " + modify(p, "sink.node-urls")
+	}
+	next := "mend that, then type " + start(p, database) + " or wait a minute"
+	if x.Skip.First != 0 {
+		skip := sql.SkipPipe{Name: p.Name, Vgroup: uint64(x.Group), Index: uint64(x.Skip.First)}
+		return next + ". Only if the sink is to do without these rows: " + skip.String()
+	}
+	if x.Sink == 0 {
+		return next + ". If it is the account: " + modify(p, "sink.user", "sink.password")
+	}
+	return next
+}
+
+const adviseClocks = "look at the time service (NTP) of both clusters: of two writes to one row, that of the faster clock wins"
+
+// modify is the statement that gives keys of a sink other values.
+func modify(p mnode.Pipe, keys ...string) string {
+	return fmt.Sprintf("%s MODIFY SINK ('%s'='...')", &sql.AlterPipe{Name: p.Name}, strings.Join(keys, "'='...', '"))
+}
+
+// unfinished is the task that a stream is at, if it has one.
+func (x *stream) unfinished(row client.PipeStream) []client.PipeTask {
+	t := client.PipeTask{
+		Task: row.Task, Database: row.Database, Vgroup: row.Vgroup, Kind: replication.Ship.String(), State: "PENDING", Last: row.Latest, Details: row.Note,
+	}
+	compares := x.Repair.Pass > 0 || !x.Joined
+	if compares {
+		t.Kind = replication.Compare.String()
+	}
+	if x.Refusals > 0 {
+		t.State = "FAILED"
+	} else if x.Term == 0 || row.Diff == 0 && !compares {
+		return nil
+	}
+	return []client.PipeTask{t}
+}

@@ -1,0 +1,103 @@
+package pipes
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
+	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/replication"
+)
+
+const (
+	// A host that knows of no pipe, in or out, looks only every idleRounds times.
+	watchEvery = time.Second
+	idleRounds = 10
+	// clocksApart is how far the clocks of two clusters may differ: as far as those of two hosts.
+	clocksApart = 5 * time.Second
+)
+
+// Outlook is what a host knew at its last look, for those who must not wait. It is replaced, never changed.
+type Outlook struct {
+	client.Replication                   // of the whole cluster
+	Totals             map[string]Totals // of this host, by pipe
+	Findings           []alarm.Finding   // about the streams of this host
+}
+
+// Outlook is about a second old.
+func (s *Streams) Outlook() *Outlook { return s.outlook.Load() }
+
+// watch renews the Outlook until ctx ends.
+func (s *Streams) watch(ctx context.Context) {
+	for round := 0; loop.Pause(ctx, watchEvery) == nil; round++ {
+		view, was := s.host.View(), s.Outlook()
+		s.mu.Lock()
+		maps.DeleteFunc(s.mu.ledgers, func(n uint64, _ *ledger) bool { return !slices.Contains(numbers(view.Pipes), n) })
+		idle := len(view.Pipes)+len(was.Pipes)+len(was.Sources)+len(s.mu.greetings) == 0
+		s.mu.Unlock()
+		if !view.Level.Has(level.Piped) || idle && round%idleRounds != 0 {
+			continue
+		}
+		reports, now := s.gather(ctx, question{}), s.host.Now()
+		next := &Outlook{surveyOf(view, reports).replication(now), map[string]Totals{}, surveyOf(view, reports[:1]).findings(now, was.Findings)}
+		for _, p := range view.Pipes {
+			next.Totals[p.Name] = reports[0].Pipes[p.Number].Totals
+		}
+		s.outlook.Store(next)
+	}
+}
+
+// findings has one of each code for a pipe at most. CLOCK_APART keeps the times at which it was first found.
+func (s survey) findings(now time.Time, before []alarm.Finding) (found []alarm.Finding) {
+	for _, p := range s.view.Pipes {
+		add := func(code alarm.Code, what, next string) {
+			f := alarm.Finding{Code: code, Object: "pipe " + p.Name, What: what, Next: next}
+			same := func(o alarm.Finding) bool { return o.Code == code && o.Object == f.Object }
+			if i := slices.IndexFunc(before, same); i >= 0 && code == alarm.ClockApart {
+				f = before[i]
+			}
+			if !slices.ContainsFunc(found, same) {
+				found = append(found, f)
+			}
+		}
+		for database, x := range s.streamsOf(p) {
+			x.find(now, p, database, add)
+		}
+		if why := s.progress(p).Users; why != "" {
+			add(alarm.StreamInterrupted, "users do not reach the sink: "+why, "if it is the account, name a super user: "+modify(p, "sink.user", "sink.password"))
+		}
+	}
+	return found
+}
+
+func (x *stream) find(now time.Time, p mnode.Pipe, database string, add func(code alarm.Code, what, next string)) {
+	switch {
+	case x.Stopped():
+		add(alarm.StreamStopped, fmt.Sprintf("the sink has refused database %s %d times: %s", database, x.Refusals, x.Failure.Text), x.advice(p, database))
+	case x.Failure.Cause != "":
+		add(alarm.StreamInterrupted, fmt.Sprintf("database %s does not reach the sink: %s", database, x.Failure.Text), x.advice(p, database))
+	}
+	switch {
+	case x.Failure.Cause == replication.Ahead:
+		add(alarm.ClockApart, "the sink takes no rows, and says: "+x.Failure.Text, adviseClocks)
+	case x.Skew.Abs() > clocksApart:
+		add(alarm.ClockApart, fmt.Sprintf("the sink's clock showed %s when that of this cluster showed %s",
+			now.Add(x.Skew).UTC().Format(time.RFC3339), now.UTC().Format(time.RFC3339)), adviseClocks)
+	}
+	switch {
+	case x.Runway.over():
+		add(alarm.RunwayLow, "the log of database "+database+" is past its budget (WAL_RETENTION_SIZE): no row is lost, but all have to be compared", x.advice(p, database))
+	case x.Runway.low():
+		add(alarm.RunwayLow, "at most 25 % of the budget for the log of database "+database+" is left (WAL_RETENTION_SIZE): beyond it all rows have to be compared",
+			x.advice(p, database))
+	}
+}
+
+func (r Runway) low() bool  { return r.BudgetBytes > 0 && r.LeftBytes <= r.BudgetBytes/4 }
+func (r Runway) over() bool { return r.BudgetBytes > 0 && r.LeftBytes == 0 }

@@ -1,0 +1,182 @@
+package query
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode"
+)
+
+// Pipes asks all hosts about their streams, and goes without those that do not answer within moments.
+type Pipes interface {
+	// Survey has the metrics of a window, with zero all; and finished tasks if they are asked for.
+	Survey(ctx context.Context, window time.Duration, tasks bool) client.Replication
+	// Refused is what would get a stream past a refusal; zero: nothing would.
+	Refused(ctx context.Context, pipe uint64, g id.Group) mnode.Skip
+}
+
+var (
+	pipeColumn     = varchar("pipe", sql.MaxPipeName)
+	vgroupColumn   = column("vgroup_id", sql.TypeInt)
+	taskColumn     = varchar("task", 32)
+	stateColumn    = varchar("state", 8)
+	statusColumn   = varchar("status", 11)
+	sinkColumn     = varchar("sink", 4096)
+	refusalsColumn = varchar("refusals", 5)
+	noteColumn     = varchar("note", 4096)
+)
+
+func bigint(name string) sql.Column { return column(name, sql.TypeBigInt) }
+
+func fraction(f float64) sql.Value { return sql.Value{Type: sql.TypeDouble, Float: f} }
+
+func integerOrNull(n *int64) sql.Value {
+	if n == nil {
+		return sql.Value{}
+	}
+	return integer(*n)
+}
+
+// showReplication answers SHOW PIPES and SHOW REPLICATION, without the rows about databases that the
+// account may not see.
+func (e *Engine) showReplication(ctx context.Context, s Session, q *sql.Show) (*Result, error) {
+	view, u := e.cluster.View(), e.userOf(s)
+	if len(view.Pipes) == 0 && (q.Kind == sql.ShowReplicationTasks || q.Kind == sql.ShowReplicationMetrics) {
+		return nil, mnode.ErrNoPipes
+	}
+	sees := func(database string) bool { return u.MaySee(database, "", "") }
+	survey := func() client.Replication {
+		window, _ := q.Last.Fixed()
+		return e.config.Pipes.Survey(ctx, window, q.Kind == sql.ShowReplicationTasks)
+	}
+	var t *table
+	switch q.Kind {
+	case sql.ShowReplicationDatabases:
+		t = listReplicated(view, e.databasesOf(s))
+	case sql.ShowReplicationSkips:
+		t = listSkips(view.Skips, sees)
+	case sql.ShowReplicationSources:
+		t = listSources(survey().Sources, sees)
+	case sql.ShowReplicationStreams:
+		t = listStreams(survey().Pipes, sees)
+	case sql.ShowReplicationTasks:
+		t = listTasks(survey().Pipes, sees)
+	case sql.ShowReplicationMetrics:
+		t = listMetrics(survey().Pipes)
+	default:
+		t = listPipes(survey().Pipes)
+	}
+	return t.result(sql.Millisecond), nil
+}
+
+func listPipes(pipes []client.Pipe) *table {
+	t := newTable(varchar("name", sql.MaxPipeName), stateColumn, statusColumn, sinkColumn, varchar("sink_cluster", 20), varchar("databases", 4096),
+		refusalsColumn, bigint("runway_seconds"), noteColumn, createTime)
+	for _, p := range pipes {
+		t.add(text(p.Name), text(p.State), text(p.Status), text(strings.Join(p.Sink, ",")), text(p.SinkCluster), text(strings.Join(p.Databases, ",")),
+			text(p.Refused()), integerOrNull(p.RunwaySeconds), text(p.Note), milliseconds(p.Created))
+	}
+	return t
+}
+
+func listStreams(pipes []client.Pipe, sees func(string) bool) *table {
+	t := newTable(pipeColumn, databaseName, vgroupColumn, taskColumn, stateColumn, statusColumn, varchar("source", 134), sinkColumn,
+		bigint("current"), bigint("latest"), bigint("diff"), refusalsColumn, column("repair_percent", sql.TypeInt), bigint("mended_rows"),
+		bigint("runway_seconds"), noteColumn)
+	for _, p := range pipes {
+		for _, x := range p.Streams {
+			if !sees(x.Database) {
+				continue
+			}
+			var current, latest, diff sql.Value // only a master knows
+			if x.Source != "" {
+				current, latest, diff = integer(int64(x.Current)), integer(int64(x.Latest)), integer(int64(x.Diff))
+			}
+			t.add(text(p.Name), text(x.Database), integer(int64(x.Vgroup)), text(x.Task), text(x.State), text(x.Status), text(x.Source), text(strings.Join(p.Sink, ",")),
+				current, latest, diff, text(x.Refused()), integerOrNull(x.RepairPercent), integer(x.MendedRows), integerOrNull(x.RunwaySeconds), text(x.Note))
+		}
+	}
+	return t
+}
+
+func listTasks(pipes []client.Pipe, sees func(string) bool) *table {
+	t := newTable(pipeColumn, databaseName, vgroupColumn, taskColumn, varchar("kind", 8), stateColumn, bigint("last_entry"), bigint("rows"),
+		column("end_time", sql.TypeTimestamp), column("took_ms", sql.TypeDouble), varchar("details", 4096))
+	for _, p := range pipes {
+		for _, x := range p.Tasks {
+			var rows, took sql.Value
+			if !x.Ended.IsZero() {
+				rows, took = integer(x.Rows), fraction(x.Milliseconds)
+			}
+			if sees(x.Database) {
+				t.add(text(p.Name), text(x.Database), integer(int64(x.Vgroup)), text(x.Task), text(x.Kind), text(x.State), integer(int64(x.Last)), rows,
+					milliseconds(x.Ended), took, text(x.Details))
+			}
+		}
+	}
+	return t
+}
+
+func listMetrics(pipes []client.Pipe) *table {
+	t := newTable(pipeColumn, bigint("tasks"), column("mean_ms", sql.TypeDouble), column("lag_ms", sql.TypeDouble), bigint("bytes"), bigint("sent_rows"),
+		bigint("stored_rows"), bigint("filtered_rows"), bigint("mended_rows"), bigint("too_old_rows"), bigint("dropped_rows"), bigint("skipped_rows"))
+	for _, p := range pipes {
+		m := p.Metrics
+		t.add(text(p.Name), integer(m.Tasks), fraction(m.MeanMs), fraction(m.LagMs), integer(m.Bytes), integer(m.Sent),
+			integer(m.Stored), integer(m.Filtered), integer(m.Mended), integer(m.TooOld), integer(m.Dropped), integer(m.Skipped))
+	}
+	return t
+}
+
+func listSources(sources []client.PipeSource, sees func(string) bool) *table {
+	t := newTable(pipeColumn, varchar("source_cluster", 20), varchar("source", 134), databaseName, vgroupColumn, bigint("current"),
+		column("last_delivery", sql.TypeTimestamp), column("connected", sql.TypeTinyInt))
+	for _, x := range sources {
+		if sees(x.Database) {
+			t.add(text(x.Pipe), text(x.Cluster), text(x.From), text(x.Database), integer(int64(x.Vgroup)), integer(int64(x.Current)),
+				milliseconds(x.Delivered), zeroOrOne(x.Connected))
+		}
+	}
+	return t
+}
+
+// listReplicated calls a database enabled if a pipe takes it. Its own switch is the column replicate.
+func listReplicated(view *mnode.View, databases []mnode.Database) *table {
+	t := newTable(databaseName, column("enabled", sql.TypeTinyInt), varchar("pipes", 4096), replicateColumn)
+	for _, db := range databases {
+		var names []string
+		for _, p := range view.PipesOf(db.Name) {
+			names = append(names, p.Name)
+		}
+		t.add(text(db.Name), zeroOrOne(names != nil), text(strings.Join(names, ",")), zeroOrOne(!db.Unpiped))
+	}
+	return t
+}
+
+var replicateColumn = column("replicate", sql.TypeTinyInt)
+
+func listSkips(skips []mnode.Skip, sees func(string) bool) *table {
+	t := newTable(pipeColumn, databaseName, vgroupColumn, taskColumn, stateColumn, bigint("last_entry"), tableName, varchar("user", 24),
+		column("skip_time", sql.TypeTimestamp), varchar("reason", 512), varchar("export", 512))
+	for _, k := range skips {
+		if sees(k.Database) {
+			t.add(text(k.Pipe), text(k.Database), numberOf(k.Group), text(fmt.Sprintf("%d-%d", k.Group, k.First)), text("SKIPPED"), integer(int64(k.Last)),
+				text(k.Table), text(k.User), milliseconds(k.At), text(k.Reason), text(exportOf(k)))
+		}
+	}
+	return t
+}
+
+// exportOf is a query whose answer holds the rows that were skipped. If they may be in any table of the
+// vgroup, it names those.
+func exportOf(k mnode.Skip) string {
+	if k.Table == "" {
+		return fmt.Sprintf("SELECT table_name FROM information_schema.ins_tables WHERE db_name = %s AND vgroup_id = %d", text(k.Database).SQL(), k.Group)
+	}
+	return "SELECT tbname, * FROM " + sql.TableName{Database: k.Database, Name: k.Table}.String()
+}
