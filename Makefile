@@ -27,7 +27,7 @@ test: ## fast tests: no root, no network, up to seven minutes on two slow cores
 # that they leave. Tests that judge how long something takes have the machine to themselves.
 check: build ## what CI runs
 	$(MAKE) -j2 check-waiting check-computing
-	$(MAKE) -j1 race powercut faults doctors chaos chaos-grow stale
+	$(MAKE) -j1 race powercut faults doctors chaos chaos-grow chaos-pair stale
 
 check-waiting:
 	$(MAKE) test
@@ -75,6 +75,10 @@ chaos: build ## break real processes under load; histories, rows and digests are
 chaos-grow: build ## the same with four hosts that are added, dropped and heated: DURATION= (else one round) SEED= (root)
 	@if [ "$$(id -u)" = 0 ]; then $(GO) run ./test/chaos -grow -writers 8 $(if $(DURATION),-for $(DURATION),-rounds $(or $(ROUNDS),1)) $(if $(SEED),-seed $(SEED)); \
 	else echo "chaos-grow: skipped, it needs root (network namespaces, disks)"; fi
+
+chaos-pair: build ## the same with two pairs that are joined by pipes, and must end equal: DURATION= (else one short round) SEED= (root)
+	@if [ "$$(id -u)" = 0 ]; then $(GO) run ./test/chaos -pair $(if $(DURATION),-for $(DURATION) -hurts 10,-rounds 1 -hurts 2) $(if $(SEED),-seed $(SEED)); \
+	else echo "chaos-pair: skipped, it needs root (network namespaces, disks)"; fi
 
 chaos-room: build ## the same with small disks and a KEEP of a minute; the room in use must stay the same: DURATION= SEED= (root)
 	@if [ "$$(id -u)" = 0 ]; then $(GO) run ./test/chaos -room -for $(or $(DURATION),4m) $(if $(SEED),-seed $(SEED)); \
@@ -134,5 +138,5 @@ $(LINTER): tools/go.mod
 	cd tools && $(GO) build -trimpath -o bin/ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 	touch $@
 
-.PHONY: help build demo demo-grow test check race lint sim fuzz powercut faults doctors replace upgrade record-version failovers chaos chaos-grow chaos-room stale bench deb rpm install test-packages
+.PHONY: help build demo demo-grow test check race lint sim fuzz powercut faults doctors replace upgrade record-version failovers chaos chaos-grow chaos-pair chaos-room stale bench deb rpm install test-packages
 .PHONY: check-waiting check-computing

@@ -68,6 +68,9 @@ func run(ctx context.Context) (err error) {
 		}()
 	}
 	fmt.Printf("seed %d, logs in %s\n", *seed, workDir)
+	if *twoPairs {
+		return runJoined(ctx, workDir)
+	}
 	set := pairSetup
 	if *small {
 		set = roomSetup

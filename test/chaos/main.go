@@ -18,6 +18,8 @@
 //
 // With -room the disks are small, and many times their size is written with a short KEEP.
 //
+// With -pair there are two clusters with pipes both ways, which must end equal: see joined.
+//
 // It needs root, and nft for the faults of single links.
 package main
 
@@ -37,6 +39,7 @@ var (
 	bin       = flag.String("bin", "bin", "directory of tnode and tarbitrator")
 	grow      = flag.Bool("grow", false, "four data hosts that are added, dropped and heated, under a lighter load")
 	small     = flag.Bool("room", false, "small disks and rows that expire: the room in use must stay the same")
+	twoPairs  = flag.Bool("pair", false, "two pairs that are joined by pipes, with writers and DDL on both sides")
 	length    = flag.Duration("for", 0, "how long to go on; such a run fails if it has proved little")
 	rounds    = flag.Int("rounds", 10, "how often to hurt, heal and check, without -for")
 	hurts     = flag.Int("hurts", 6, "faults in a round, without -grow")

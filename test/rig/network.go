@@ -25,6 +25,8 @@ type network struct {
 	cut    map[string]bool
 	links  map[link]bool
 	ports  map[int]bool // that nothing is let through to
+
+	unrouted []string // machines that other rigs do not hear
 }
 
 // link is one direction of what two machines can say to each other.
@@ -148,6 +150,9 @@ func (n *network) filter() error {
 	rules.WriteString("table bridge cut\ndelete table bridge cut\ntable bridge cut { chain c { type filter hook forward priority -300; policy accept;\n")
 	for l := range n.links {
 		fmt.Fprintf(&rules, "iifname \"v%s\" oifname \"v%s\" drop\n", l.from, l.to)
+	}
+	for _, name := range n.unrouted {
+		fmt.Fprintf(&rules, "iifname \"v%s\" ip daddr != 10.77.%d.0/24 drop\n", name, n.number)
 	}
 	for port := range n.ports {
 		fmt.Fprintf(&rules, "meta l4proto { tcp, udp } th dport %d drop\n", port)

@@ -1,0 +1,238 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/test/rig"
+)
+
+// joined is the run of two pairs with pipes both ways. They have three databases:
+//
+//	d  rows whose fate is known: each side's counted tables, and the shared ones of a journal
+//	x  anything goes, on both sides under the same names: only the summaries judge it
+//	e  written in the east alone, with pipes of its own: whatever the west stores there is an echo
+type joined struct {
+	sides    [2]*side
+	random   *rand.Rand
+	journals []*journal // of the last rounds, the newest last
+	proved   proof
+
+	transcript *os.File // what users have sent, for whoever has to explain a failure
+}
+
+// side is one of the two pairs.
+type side struct {
+	*cluster
+	name string
+	// pipe and echoPipe lead to the other side.
+	pipe, echoPipe string
+}
+
+// proof counts what a run has done.
+type proof struct {
+	rounds, between, stays int
+	cuts                   int   // of a log, as streams have found them
+	mended                 int64 // rows that repairs have brought
+	rows, contested        int   // of journals
+	defined                int64 // acknowledged statements other than INSERT
+	filtered               bool  // the west was seen to keep rows of the east from going back
+}
+
+var joinedDatabases = []string{"d", "x", "e"}
+
+// budgetKB of log is held for the other side: more than a round writes, but for its ballast.
+const budgetKB = 2048
+
+func runJoined(ctx context.Context, workDir string) (err error) {
+	j := &joined{random: rand.New(rand.NewPCG(*seed, 0))}
+	if err := os.MkdirAll(workDir, 0o700); err != nil {
+		return err
+	}
+	if j.transcript, err = os.Create(filepath.Join(workDir, "statements.log")); err != nil {
+		return err
+	}
+	defer j.transcript.Close()
+	for i, name := range []string{"east", "west"} {
+		var r *rig.Rig
+		r, err = rig.New(filepath.Join(workDir, name), rig.Options{Bin: *bin, Disks: true, Config: []string{shortLog, "dropGrace 20s"}})
+		if err != nil {
+			return err
+		}
+		defer func() { err = errors.Join(err, r.Close()) }()
+		j.sides[i] = &side{&cluster{Rig: r, workDir: filepath.Join(workDir, name), random: j.random, kinds: map[string]int{}}, name, name, name + "_echo"}
+	}
+	if err := j.join(ctx); err != nil {
+		return err
+	}
+	defer j.summary()
+	for began := time.Now(); time.Since(began) < *length || *length == 0 && j.proved.rounds < *rounds; j.proved.rounds++ {
+		if err := j.round(ctx, j.proved.rounds); err != nil {
+			return fmt.Errorf("round %d: %w", j.proved.rounds, err)
+		}
+	}
+	if p := j.proved; p.contested == 0 || p.defined == 0 || p.mended == 0 || !p.filtered {
+		return errors.New("vacuous: wanted rows that both sides wrote, changes of tables, an echo held back, and rows mended after a log was cut")
+	}
+	return nil
+}
+
+// both does something at the two sides at once.
+func (j *joined) both(do func(i int, s *side) error) error {
+	var errs [2]error
+	var all sync.WaitGroup
+	for i, s := range j.sides {
+		all.Go(func() {
+			if err := do(i, s); err != nil {
+				errs[i] = fmt.Errorf("%s: %w", s.name, err)
+			}
+		})
+	}
+	all.Wait()
+	return errors.Join(errs[:]...)
+}
+
+func (j *joined) join(ctx context.Context) error {
+	if err := rig.Connect(j.sides[0].Rig, j.sides[1].Rig); err != nil {
+		return err
+	}
+	if err := j.both(func(i int, s *side) error { return s.prepare(ctx, i) }); err != nil {
+		return err
+	}
+	err := j.both(func(i int, s *side) error {
+		const create = "CREATE PIPE %s WITH SOURCE ('source.databases'='%s') WITH SINK ('sink.node-urls'='%s,%s', 'sink.password'='%s')"
+		a, b := j.sides[1-i].EndPoint(rig.A), j.sides[1-i].EndPoint(rig.B)
+		return s.must(ctx, fmt.Sprintf(create, s.pipe, "d,x", a, b, rig.Password), fmt.Sprintf(create, s.echoPipe, "e", a, b, rig.Password))
+	})
+	if err != nil {
+		return err
+	}
+	return j.settle(ctx)
+}
+
+// prepare starts side i. The two differ in their numbers of vgroups.
+func (s *side) prepare(ctx context.Context, i int) error {
+	ctx, cancel := context.WithTimeout(ctx, settleWithin)
+	defer cancel()
+	if err := s.Up(ctx); err != nil {
+		return err
+	}
+	statements := []string{
+		fmt.Sprintf(createReplicated+" WAL_RETENTION_SIZE %d", "d", 2+i, budgetKB),
+		fmt.Sprintf(createReplicated, "x", 2-i),
+		fmt.Sprintf(createReplicated, "e", 1),
+		"CREATE STABLE d.ballast" + rig.BulkColumns + " TAGS (n INT)",
+	}
+	tables := [2][]string{{"d.east0", "d.east1", "e.east"}, {"d.west0", "d.west1"}}[i]
+	s.load = newLoad(s.endPoints(pair{}.serving()), len(tables), pace{row: 200 * time.Millisecond})
+	for n, name := range tables {
+		s.load.writers[n].table = name
+		statements = append(statements, fmt.Sprintf("CREATE TABLE %s (ts TIMESTAMP, v BIGINT, padding VARCHAR(%d))", name, len(padding)))
+	}
+	return s.must(ctx, statements...)
+}
+
+// must runs statements while the side is well.
+func (s *side) must(ctx context.Context, statements ...string) error {
+	ctx, cancel := context.WithTimeout(ctx, settleWithin)
+	defer cancel()
+	for _, statement := range statements {
+		if err := s.SQL(ctx, rig.A, statement); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// ask repeats a query until it is answered.
+func (s *side) ask(ctx context.Context, statement string) (rows []row, err error) {
+	err = await(ctx, healWithin, func() error {
+		rows, err = query(ctx, s.load.patient(), s.EndPoint(rig.A), statement)
+		return err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", statement, err)
+	}
+	return rows, nil
+}
+
+// journalsKept is for how many rounds the shared rows stay, and are checked again.
+const journalsKept = 3
+
+// nextJournal makes the super table of round n on both sides at once, and drops the oldest on one.
+func (j *joined) nextJournal(ctx context.Context, n int) (*journal, error) {
+	if len(j.journals) == journalsKept {
+		if err := j.sides[n%2].must(ctx, "DROP STABLE IF EXISTS d."+j.journals[0].stable); err != nil {
+			return nil, err
+		}
+		j.journals = j.journals[1:]
+	}
+	next := &journal{stable: fmt.Sprintf("round%d", n), began: time.Now()}
+	j.journals = append(j.journals, next)
+	return next, j.both(func(_ int, s *side) error {
+		return s.must(ctx, "CREATE STABLE IF NOT EXISTS d."+next.stable+" (ts TIMESTAMP, v BIGINT) TAGS (n INT)")
+	})
+}
+
+func (j *joined) round(ctx context.Context, n int) error {
+	shared, err := j.nextJournal(ctx, n)
+	if err != nil {
+		return err
+	}
+	running, stop := context.WithCancel(ctx)
+	defer stop()
+	var all sync.WaitGroup
+	for i, s := range j.sides {
+		all.Go(func() { s.load.run(running, false) })
+		for _, h := range habits {
+			u := &user{side: i, load: s.load, journal: shared, transcript: j.transcript, random: rand.New(rand.NewPCG(j.random.Uint64(), 0))}
+			all.Go(func() { u.run(running, h) })
+		}
+	}
+	all.Go(func() { j.listen(running) })
+	if err = j.disturb(ctx, n); err == nil {
+		err = j.both(func(_ int, s *side) error { return errors.Join(s.alive(), s.writesAgain(ctx)) })
+	}
+	stop()
+	all.Wait()
+	healed := time.Now()
+	if err = errors.Join(err, j.sides[0].load.violation(), j.sides[1].load.violation()); err == nil {
+		err = j.check(ctx)
+	}
+	if err == nil {
+		fmt.Printf("round %d: equal and checked %.1f s after the last write; %s\n", n, time.Since(healed).Seconds(), j.footprint())
+	}
+	return errors.Join(err, ctx.Err())
+}
+
+// footprint is the most that one data host takes.
+func (j *joined) footprint() string {
+	var memory uint64
+	var disk int64
+	for _, s := range j.sides {
+		for _, host := range (pair{}).serving() {
+			resident, errMemory := s.ResidentBytes(host)
+			used, errDisk := s.DiskUsed(host)
+			if err := errors.Join(errMemory, errDisk); err != nil {
+				return err.Error()
+			}
+			memory, disk = max(memory, resident), max(disk, used)
+		}
+	}
+	return fmt.Sprintf("a host has at most %d MiB in memory, %d MiB on disk", memory>>20, disk>>20)
+}
+
+func (j *joined) summary() {
+	p := j.proved
+	for _, s := range j.sides {
+		fmt.Printf("%s: %d faults of %d kinds, %d counted rows\n", s.name, s.faults, len(s.kinds), s.load.acknowledged())
+	}
+	fmt.Printf("%d rounds, %d cuts between the sides, %d stays beyond the budget, %d logs cut, %d rows mended; %d shared rows, %d of them changed on both sides; %d times DDL or DELETE\n",
+		p.rounds, p.between, p.stays, p.cuts, p.mended, p.rows, p.contested, p.defined)
+}

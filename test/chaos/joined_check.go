@@ -1,0 +1,184 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/test/rig"
+)
+
+const (
+	// settleWithin has room for a stream that a full disk has stopped, which tries once a minute, and for its repair.
+	settleWithin = 3 * time.Minute
+	// stillFor is many times what an entry needs to go to the other side and back.
+	stillFor = 500 * time.Millisecond
+)
+
+// check judges the two sides, once they are healed and nobody writes.
+func (j *joined) check(ctx context.Context) error {
+	// A statement that its client has given up may still run.
+	err := await(ctx, maxWait+healWithin, func() error {
+		if err := j.settle(ctx); err != nil {
+			return err
+		}
+		return errors.Join(j.equal(ctx), j.both(func(_ int, s *side) error { return s.replicasAgree(ctx) }))
+	})
+	if err != nil {
+		return errors.Join(err, j.both(func(_ int, s *side) error { return s.dump(ctx) }))
+	}
+	newest := j.journals[len(j.journals)-1]
+	rows, contested := newest.counts()
+	j.proved.rows += rows
+	j.proved.contested += contested
+	j.proved.defined += newest.defined.Load()
+	return errors.Join(j.noEcho(ctx), j.countRepairs(), j.both(func(_ int, s *side) error {
+		return errors.Join(s.hasCounted(ctx, slices.Concat(j.sides[0].load.writers, j.sides[1].load.writers)), s.hasShared(ctx, j.journals))
+	}))
+}
+
+// settle waits until all streams are in sync and the logs stand still: nothing goes round.
+func (j *joined) settle(ctx context.Context) error {
+	var before [2]string
+	return await(ctx, settleWithin, func() error {
+		rest(ctx, stillFor)
+		return j.both(func(i int, s *side) error {
+			streams, err := s.ask(ctx, "SHOW REPLICATION STREAMS")
+			now := ""
+			for _, r := range streams {
+				if now += " " + r["latest"]; r["status"] != "RUNNING" || r["diff"] != "0" {
+					err = errors.Join(err, fmt.Errorf("a stream is not in sync: %v", r))
+				}
+			}
+			if now == "" || now != before[i] {
+				err = errors.Join(err, fmt.Errorf("the logs do not stand still: at%s, then at%s", before[i], now))
+			}
+			before[i] = now
+			return err
+		})
+	})
+}
+
+func (j *joined) equal(ctx context.Context) error {
+	for _, db := range joinedDatabases {
+		var sums [2]client.Summary
+		err := j.both(func(i int, s *side) error {
+			c, err := s.Client(rig.A, rig.B)
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			sums[i], err = c.Summary(ctx, db, math.MinInt64)
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		if sums[0] != sums[1] {
+			return fmt.Errorf("the summaries of %s differ: %+v in the east, %+v in the west", db, sums[0], sums[1])
+		}
+	}
+	return nil
+}
+
+func (s *side) replicasAgree(ctx context.Context) error {
+	a, errA := s.replicas(ctx, rig.A)
+	b, errB := s.replicas(ctx, rig.B)
+	return errors.Join(errA, errB, same(a, b))
+}
+
+// dump writes database x to a file, for diff.
+func (s *side) dump(ctx context.Context) error {
+	var text []byte
+	for _, statement := range []string{
+		"DESCRIBE x.s0", "DESCRIBE x.s1", "DESCRIBE x.p0", "DESCRIBE x.p1", "SHOW TABLE TAGS FROM x.s0", "SHOW TABLE TAGS FROM x.s1",
+		"SELECT tbname, * FROM x.s0", "SELECT tbname, * FROM x.s1", "SELECT * FROM x.p0", "SELECT * FROM x.p1",
+	} {
+		rows, err := query(ctx, s.load.patient(), s.EndPoint(rig.A), statement)
+		lines := []string{fmt.Sprintln(statement, err)}
+		for _, r := range rows {
+			lines = append(lines, fmt.Sprintln(statement, r))
+		}
+		slices.Sort(lines)
+		text = append(text, strings.Join(lines, "")...)
+	}
+	return os.WriteFile(filepath.Join(s.workDir, "x.txt"), text, 0o600)
+}
+
+// hasCounted wants exactly the rows that these writers were acknowledged since the run began.
+func (s *side) hasCounted(ctx context.Context, writers []*writer) error {
+	for _, w := range writers {
+		rows, err := s.ask(ctx, "SELECT COUNT(*) AS n, SUM(v) AS total FROM "+w.table)
+		if err != nil {
+			return err
+		}
+		if n := w.acked.Load(); len(rows) != 1 || rows[0]["n"] != fmt.Sprint(n) || rows[0]["total"] != fmt.Sprint(n*(n-1)/2) {
+			return fmt.Errorf("%s has %v, want the values 0 to %d", w.table, rows, n-1)
+		}
+	}
+	return nil
+}
+
+// hasShared reads every shared row.
+func (s *side) hasShared(ctx context.Context, journals []*journal) error {
+	for _, j := range journals {
+		rows, err := s.ask(ctx, "SELECT tbname, ts, v FROM d."+j.stable)
+		if err != nil {
+			return err
+		}
+		found := map[cell]int64{}
+		for _, r := range rows {
+			ts, errTime := time.Parse(time.RFC3339Nano, r["ts"])
+			value, errValue := strconv.ParseInt(r["v"], 10, 64)
+			at := cell{r["tbname"], ts.UnixMilli() - firstRow}
+			if errTime != nil || errValue != nil || found[at] != 0 {
+				return fmt.Errorf("a row is incomplete, or there twice: %v", r)
+			}
+			found[at] = value
+		}
+		if err := j.explains(found); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// listen looks for an echo while the faults go on: a host forgets its counts when it is killed.
+func (j *joined) listen(ctx context.Context) {
+	west := j.sides[1]
+	for host := 0; ctx.Err() == nil; host++ {
+		rows, _ := query(ctx, west.load.client, west.load.endPoint(host), "SHOW REPLICATION METRICS") // it may be down
+		if err := j.hear(rows); err != nil {
+			west.load.report(err)
+			return
+		}
+		rest(ctx, time.Second)
+	}
+}
+
+func (j *joined) noEcho(ctx context.Context) error {
+	rows, err := j.sides[1].ask(ctx, "SHOW REPLICATION METRICS")
+	return errors.Join(err, j.hear(rows))
+}
+
+// hear judges the metrics of the west.
+func (j *joined) hear(metrics []row) error {
+	for _, r := range metrics {
+		if r["pipe"] != j.sides[1].echoPipe {
+			continue
+		}
+		if r["stored_rows"] != "0" || r["mended_rows"] != "0" {
+			return fmt.Errorf("echo: the east has stored its own rows again: %v", r)
+		}
+		j.proved.filtered = j.proved.filtered || r["filtered_rows"] != "0"
+	}
+	return nil
+}

@@ -1,0 +1,138 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"math"
+	"math/rand/v2"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/client"
+)
+
+// user is a client of one side that works on tables which the other side changes, too. It repeats nothing.
+type user struct {
+	side    int
+	load    *load
+	journal *journal
+	random  *rand.Rand
+	host    int
+
+	transcript io.Writer // of all users
+}
+
+// habit is what a user does again and again.
+type habit struct {
+	do    func(*user, context.Context)
+	pause time.Duration
+}
+
+var habits = []habit{
+	{(*user).insert, 50 * time.Millisecond},
+	{(*user).alter, 700 * time.Millisecond},
+	{(*user).meddle, 150 * time.Millisecond},
+}
+
+func (u *user) run(ctx context.Context, h habit) {
+	for ctx.Err() == nil {
+		h.do(u, context.WithoutCancel(ctx))
+		rest(ctx, h.pause)
+	}
+}
+
+func (u *user) send(ctx context.Context, statement string) error {
+	_, err := query(ctx, u.load.client, u.load.endPoint(u.host), statement)
+	if err != nil {
+		u.host++
+	} else if !strings.HasPrefix(statement, "INSERT") {
+		u.journal.defined.Add(1)
+	}
+	fmt.Fprintf(u.transcript, "%s side %d: %s: %v\n", time.Now().Format(time.StampMilli), u.side, statement, err)
+	return err
+}
+
+const codeNoTable = 0x2603
+
+// change sends a statement and notes it, unless the answer promises that it has no effect.
+func (u *user) change(ctx context.Context, c change, statement string) {
+	c.side, c.sent, c.acked = u.side, time.Since(u.journal.began), openEnd
+	switch err := u.send(ctx, statement); {
+	case err == nil:
+		c.acked = time.Since(u.journal.began)
+	case dialFailed(err), refusedWith(err, codeNoTable, client.CodeWriteStall, client.CodeOutOfService, client.CodeNoConnection):
+		return
+	}
+	u.journal.add(c)
+}
+
+// Of the shared tables only the first are ever dropped, as a DROP excuses the loss of all rows before it.
+const sharedTables, droppedTables = 6, 2
+
+// stretch is a few rows of one of the first tables. They move on with the clock, about as fast as they
+// are written: some are written once and some often, and what a fault has lost is not covered up later.
+func (u *user) stretch(tables int) change {
+	from := int64(time.Since(u.journal.began)/(40*time.Millisecond)) + u.random.Int64N(200)
+	return change{table: fmt.Sprintf("%s_%d", u.journal.stable, u.random.IntN(tables)), from: from, to: from + 1 + u.random.Int64N(9)}
+}
+
+func (u *user) insert(ctx context.Context) {
+	c := u.stretch(sharedTables)
+	c.value = u.journal.values.Add(1)
+	statement := fmt.Appendf(nil, "INSERT INTO d.%s USING d.%s (n) TAGS (%d) (ts, v) VALUES", c.table, u.journal.stable, u.side)
+	for row := c.from; row < c.to; row++ {
+		statement = fmt.Appendf(statement, " (%d, %d)", firstRow+row, c.value)
+	}
+	u.change(ctx, c, string(statement))
+}
+
+// alter removes shared rows, or changes their tables in ways that must leave them alone.
+func (u *user) alter(ctx context.Context) {
+	switch c, n := u.stretch(sharedTables), u.random.IntN(10); {
+	case n == 0:
+		c = change{table: u.stretch(droppedTables).table, to: math.MaxInt64}
+		u.change(ctx, c, "DROP TABLE d."+c.table)
+	case n < 6:
+		u.change(ctx, c, fmt.Sprintf("DELETE FROM d.%s WHERE ts >= %d AND ts < %d", c.table, firstRow+c.from, firstRow+c.to))
+	default:
+		// Each side has a column of its own: to contest one would start a repair.
+		_ = u.send(ctx, draw(u.random, []string{
+			fmt.Sprintf("ALTER STABLE d.%s ADD COLUMN side%d INT", u.journal.stable, u.side),
+			fmt.Sprintf("ALTER STABLE d.%s DROP COLUMN side%d", u.journal.stable, u.side),
+			fmt.Sprintf("ALTER TABLE d.%s SET TAG n = %d", c.table, c.from),
+		}))
+	}
+}
+
+// What is done to database x. $i is 0 or 1, the same within a statement; $k is 0 to 2, $n any number, $t a
+// timestamp. A name always has one type, so there is no conflict that would need an operator.
+var (
+	building = []string{
+		"CREATE STABLE x.s$i (ts TIMESTAMP, v INT, c0 INT, w VARCHAR(8)) TAGS (n INT)",
+		"CREATE TABLE x.p$i (ts TIMESTAMP, v INT, c0 INT)",
+		"INSERT INTO x.s${i}_$k USING x.s$i (n) TAGS ($n) (ts, v, w) VALUES ($t, $n, '$n') ($t, $n, NULL)",
+		"INSERT INTO x.s${i}_$k USING x.s$i (n) TAGS ($n) (ts, c$k) VALUES ($t, $n) ($t, $n)",
+		"INSERT INTO x.p$i (ts, v) VALUES ($t, $n) ($t, $n)",
+		"INSERT INTO x.p$i (ts, c$k) VALUES ($t, $n) ($t, $n)",
+	}
+	changing = []string{
+		"ALTER STABLE x.s$i ADD COLUMN c$k INT", "ALTER STABLE x.s$i DROP COLUMN c$k", "ALTER STABLE x.s$i RENAME COLUMN c$k c$k",
+		"ALTER STABLE x.s$i ADD TAG g$k INT", "ALTER STABLE x.s$i DROP TAG g$k", "ALTER STABLE x.s$i RENAME TAG g$k g$k",
+		"ALTER TABLE x.p$i ADD COLUMN c$k INT", "ALTER TABLE x.p$i DROP COLUMN c$k", "ALTER TABLE x.p$i RENAME COLUMN c$k c$k",
+		"ALTER STABLE x.s$i MODIFY COLUMN w VARCHAR($n)", "ALTER TABLE x.s${i}_$k SET TAG n = $n", "ALTER TABLE x.s${i}_$k SET TAG g$k = $n",
+		"DELETE FROM x.s$i WHERE ts >= $t AND ts < $t", "DELETE FROM x.p$i WHERE ts >= $t AND ts < $t",
+		"DROP TABLE x.s${i}_$k", "DROP TABLE x.p0", "DROP STABLE x.s0",
+		"UNDROP TABLE x.s${i}_$k", "UNDROP TABLE x.p0", "UNDROP STABLE x.s0",
+	}
+)
+
+// meddle sends any statement about database x. Many are refused, and must then do nothing at the other side.
+func (u *user) meddle(ctx context.Context) {
+	i, pattern := u.random.IntN(2), draw(u.random, draw(u.random, [][]string{building, building, changing}))
+	_ = u.send(ctx, os.Expand(pattern, func(name string) string {
+		return strconv.Itoa(map[string]int{"i": i, "k": u.random.IntN(3), "n": u.random.IntN(1000), "t": firstRow + u.random.IntN(50)}[name])
+	}))
+}

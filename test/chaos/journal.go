@@ -1,0 +1,126 @@
+package main
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// journal is what clients of both sides have done to the tables of one super table, in one round.
+type journal struct {
+	stable  string
+	began   time.Time
+	values  atomic.Int64 // the last that was written: no two INSERTs have the same
+	defined atomic.Int64 // acknowledged statements other than INSERT, also about other tables
+	mu      struct {
+		sync.Mutex
+		changes []change
+	}
+}
+
+// change is an INSERT, DELETE or DROP TABLE that was not refused.
+type change struct {
+	side        int
+	table       string
+	from, to    int64         // rows from to to-1
+	value       int64         // zero: they are removed
+	sent, acked time.Duration // openEnd: it may have effect at any time, or never
+}
+
+// cell names a row.
+type cell struct {
+	table string
+	row   int64
+}
+
+// clocksApart is how far the stamps of two logs may disagree about what came first. All hosts read this
+// machine's clock, but each corrects it by what it hears of the others.
+const clocksApart = 100 * time.Millisecond
+
+func (j *journal) add(c change) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.mu.changes = append(j.mu.changes, c)
+}
+
+// histories is the changes of each row that was ever written.
+func (j *journal) histories() map[cell][]change {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	all := map[cell][]change{}
+	var removals []change
+	for _, c := range j.mu.changes {
+		if c.value == 0 {
+			removals = append(removals, c)
+			continue
+		}
+		for row := c.from; row < c.to; row++ {
+			all[cell{c.table, row}] = append(all[cell{c.table, row}], c)
+		}
+	}
+	for at := range all {
+		for _, c := range removals {
+			if c.table == at.table && c.from <= at.row && at.row < c.to {
+				all[at] = append(all[at], c)
+			}
+		}
+	}
+	return all
+}
+
+// explains wants each row to be as a change has left it after which no other was surely made.
+func (j *journal) explains(found map[cell]int64) error {
+	histories := j.histories()
+	for at, value := range found {
+		if histories[at] == nil {
+			return fmt.Errorf("row %d of %s is %d, and nobody wrote it", at.row, at.table, value)
+		}
+	}
+	for at, history := range histories {
+		if may := outcomes(history); !slices.Contains(may, found[at]) {
+			return fmt.Errorf("row %d of %s is %d, want one of %v (0: no row); from %s on: %v",
+				at.row, at.table, found[at], may, j.began.Format(time.StampMilli), history)
+		}
+	}
+	return nil
+}
+
+// outcomes is the values that a row may have in the end.
+func outcomes(history []change) (values []int64) {
+	last := time.Duration(-1) // when the last acknowledged change was sent
+	for _, c := range history {
+		if c.acked != openEnd {
+			last = max(last, c.sent)
+		}
+	}
+	if last < 0 {
+		values = append(values, 0)
+	}
+	for _, c := range history {
+		if c.acked >= last-clocksApart {
+			values = append(values, c.value)
+		}
+	}
+	return values
+}
+
+// counts is how many rows were written, and how many of them both sides have changed.
+func (j *journal) counts() (rows, contested int) {
+	histories := j.histories()
+	for _, history := range histories {
+		if slices.ContainsFunc(history, func(c change) bool { return c.side != history[0].side }) {
+			contested++
+		}
+	}
+	return len(histories), contested
+}
+
+func (c change) String() string {
+	end := "never"
+	if c.acked != openEnd {
+		end = c.acked.String()
+	}
+	return fmt.Sprintf("\n  side %d sets rows %d to %d to %d: sent %v, acknowledged %s", c.side, c.from, c.to-1, c.value, c.sent, end)
+}
