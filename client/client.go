@@ -1,6 +1,6 @@
-// Package client speaks to a cluster over HTTP. It knows several hosts, tries
-// the next one when one does not answer, and repeats only what is safe to
-// repeat.
+// Package client speaks to a cluster over HTTP, or to two that are joined by pipes. It
+// knows several hosts, tries the next one when one does not answer, and repeats only
+// what is safe to repeat.
 //
 // It needs nothing but the standard library and has no background work.
 package client
@@ -15,8 +15,8 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
-	"sync/atomic"
 	"time"
 )
 
@@ -32,6 +32,7 @@ type Config struct {
 	Unreachable time.Duration // to go on while no host can be connected to; default 30 s
 	Connections int           // kept open to each host; default 64
 	TLS         *tls.Config   // how to encrypt, as the function TLS makes it; default nil: not at all
+	Reconnect   Reconnect     // a second cluster; default none
 	// Dial connects to a host in another way than over TCP, as through a socket on
 	// this machine. Default none.
 	Dial func(ctx context.Context, endPoint string) (net.Conn, error)
@@ -42,16 +43,17 @@ func DefaultConfig() Config {
 	return Config{
 		EndPoints: []string{"127.0.0.1:6041"}, User: "root", Password: "taosdata",
 		TryTimeout: 2 * time.Second, Timeout: 30 * time.Second, Unreachable: 30 * time.Second, Connections: 64,
+		Reconnect: Reconnect{Interval: 2 * time.Second, Retries: 3},
 	}
 }
 
 // Check reports everything that is wrong with c.
 func (c Config) Check() error {
-	var wrong []error
+	wrong := []error{c.Reconnect.check()}
 	if len(c.EndPoints) == 0 {
 		wrong = append(wrong, errors.New("no end point given"))
 	}
-	for _, e := range c.EndPoints {
+	for _, e := range slices.Concat(c.EndPoints, c.Reconnect.Secondary) {
 		if _, _, err := net.SplitHostPort(e); err != nil {
 			wrong = append(wrong, fmt.Errorf("end point %q: %w", e, err))
 		}
@@ -66,8 +68,8 @@ func (c Config) Check() error {
 type Client struct {
 	config Config
 	http   *http.Client
-	// preferred counts the times that the client moved on to the next host.
-	preferred atomic.Uint32
+	// first leads to EndPoints, either to the second cluster as well. Without one they are the same.
+	first, either *route
 }
 
 // New makes a client. It dials nobody yet.
@@ -79,7 +81,12 @@ func New(config Config) (*Client, error) {
 	if config.Dial != nil {
 		dial = func(ctx context.Context, _, endPoint string) (net.Conn, error) { return config.Dial(ctx, endPoint) }
 	}
-	return &Client{config: config, http: &http.Client{Transport: &http.Transport{
+	first := newRoute(config.EndPoints)
+	either := first
+	if second := config.Reconnect.Secondary; len(second) > 0 {
+		either = newRoute(config.EndPoints, second)
+	}
+	return &Client{config: config, first: first, either: either, http: &http.Client{Transport: &http.Transport{
 		DialContext:           dial,
 		TLSClientConfig:       config.TLS,
 		MaxIdleConnsPerHost:   config.Connections,
@@ -109,7 +116,7 @@ func (c *Client) Exec(ctx context.Context, statement string) (int64, error) {
 // when it may have run already; anything else ends with ErrUnknownOutcome then. What
 // was running when a host went away is repeated once and not again.
 func (c *Client) Query(ctx context.Context, statement string) (*Rows, error) {
-	ctx, cancel := context.WithTimeout(ctx, c.config.Timeout)
+	ctx, cancel := context.WithTimeout(ctx, c.config.statementTime())
 	defer cancel()
 	var rows *Rows
 	err := c.run(ctx, statement, func(x *exchange) (err error) {
@@ -123,28 +130,30 @@ func (c *Client) Query(ctx context.Context, statement string) (*Rows, error) {
 // run tries hosts until take has what it wants of an answer. take closes the exchange,
 // unless it returns nil.
 func (c *Client) run(ctx context.Context, statement string, take func(*exchange) error) error {
-	t := tries{config: c.config, statement: statement, began: time.Now(), silent: map[string]bool{}}
-	pause := firstPause
-	for try := 1; ; try++ {
-		turn := c.preferred.Load()
-		host := c.config.EndPoints[int(turn)%len(c.config.EndPoints)]
+	r := c.first
+	if forEitherCluster(statement) {
+		r = c.either
+	}
+	t := tries{config: c.config, hosts: r.hosts, statement: statement, began: time.Now(), silent: map[string]bool{}}
+	for {
+		host, at := r.next()
 		x, err := c.exchange(ctx, host, statement, t.time())
 		if err == nil {
 			err = x.why(take(x))
 		}
 		if err == nil {
+			r.answered(at)
 			return nil
+		}
+		if final(err) {
+			r.answered(at)
+		} else if !errors.Is(context.Cause(ctx), context.Canceled) {
+			r.failed(at) // also if this statement ends here: the next one is to fare better
 		}
 		if err, over := t.note(ctx, host, err); over {
 			return err
 		}
-		c.preferred.CompareAndSwap(turn, turn+1) // others may have moved on already
-		// A round over all hosts without success: give them a moment.
-		if try%len(c.config.EndPoints) == 0 {
-			wait(ctx, pause)
-			pause = min(2*pause, longestPause)
-		}
-		if ctx.Err() != nil {
+		if wait(ctx, t.pause()); ctx.Err() != nil {
 			return t.giveUp()
 		}
 	}

@@ -4,7 +4,9 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"net/http/httptrace"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -25,8 +27,8 @@ type Stream struct {
 // Stream runs any statement. Until its first row is here it goes from host to host as
 // Query does; what goes wrong later ends the stream. It must be closed.
 func (c *Client) Stream(ctx context.Context, statement string) (*Stream, error) {
-	ctx, cancel := context.WithCancel(ctx)
-	tooLate := time.AfterFunc(c.config.Timeout, cancel)
+	ctx, cancel := context.WithCancelCause(ctx)
+	tooLate := time.AfterFunc(c.config.statementTime(), func() { cancel(context.DeadlineExceeded) })
 	s := &Stream{}
 	err := c.run(ctx, statement, func(x *exchange) error {
 		var err error
@@ -42,14 +44,14 @@ func (c *Client) Stream(ctx context.Context, statement string) (*Stream, error) 
 		err = fmt.Errorf("no host answered in time: %w", context.DeadlineExceeded)
 	}
 	if err != nil {
-		cancel()
+		cancel(nil)
 		return nil, err
 	}
 	s.exchange.patience = c.config.Timeout
 	end := s.exchange.cancel
 	s.exchange.cancel = func() {
 		end()
-		cancel()
+		cancel(nil)
 	}
 	return s, nil
 }
@@ -104,6 +106,8 @@ func (c *Client) exchange(ctx context.Context, host, statement string, patience 
 		cancel()
 	})
 	x.wait()
+	var connected atomic.Bool
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }})
 	req, err := c.request(ctx, host, statement)
 	if err != nil {
 		x.close()
@@ -112,6 +116,9 @@ func (c *Client) exchange(ctx context.Context, host, statement string, patience 
 	resp, err := c.ask(req) //nolint:bodyclose // close does it
 	if err != nil {
 		x.close()
+		if !connected.Load() && !dialFailed(err) {
+			return nil, fmt.Errorf("%w: %w", errUnsent, x.why(err))
+		}
 		return nil, x.why(err)
 	}
 	x.body, x.from = resp.Body, x

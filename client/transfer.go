@@ -24,12 +24,11 @@ func (c *Client) Post(ctx context.Context, path string, body []byte) (io.ReadClo
 	return c.transfer(ctx, http.MethodPost, path, body)
 }
 
-// transfer asks one host after the other.
+// transfer asks one host after the other, of the first cluster only: a page names its vgroups and entries.
 func (c *Client) transfer(ctx context.Context, method, path string, body []byte) (io.ReadCloser, error) {
 	began, pause := time.Now(), firstPause
 	for try := 1; ; try++ {
-		turn := c.preferred.Load()
-		host := c.config.EndPoints[int(turn)%len(c.config.EndPoints)]
+		host, at := c.first.next()
 		answer, err := c.send(ctx, method, c.url(host, path), body)
 		if err == nil {
 			return answer, nil
@@ -37,12 +36,12 @@ func (c *Client) transfer(ctx context.Context, method, path string, body []byte)
 		var refused *Error
 		said, round := errors.As(err, &refused), try%len(c.config.EndPoints) == 0
 		switch over := time.Since(began); {
-		case ctx.Err() != nil, over > c.config.Timeout, over > c.config.Unreachable && dialFailed(err):
+		case ctx.Err() != nil, over > c.config.Timeout, round && over > c.config.Unreachable && dialFailed(err):
 			return nil, err
 		case said && !refused.Temporary() && (refused.Code != codeNoVgroup || round):
 			return nil, err
 		}
-		c.preferred.CompareAndSwap(turn, turn+1)
+		c.first.failed(at)
 		if round {
 			wait(ctx, pause)
 			pause = min(2*pause, longestPause)

@@ -18,8 +18,11 @@ const outsideFor = 2 * time.Second
 // tries is what one statement has met.
 type tries struct {
 	config    Config
+	hosts     int // that it may go to
 	statement string
 	began     time.Time
+	failed    int             // tries
+	unsure    bool            // one of them may have run
 	reached   bool            // some host took a connection
 	lost      int             // how many hosts went away while they ran it
 	silent    map[string]bool // hosts that had it and did not answer in time
@@ -33,7 +36,7 @@ type tries struct {
 // only if another host can be asked the same. The longer nobody has answered, the
 // more likely is that the statement itself takes long.
 func (t *tries) time() time.Duration {
-	if len(t.config.EndPoints) == 1 {
+	if t.hosts == 1 {
 		return 0
 	}
 	if first := firstWord(t.statement); first != "INSERT" && !slices.Contains(harmless, first) {
@@ -43,7 +46,8 @@ func (t *tries) time() time.Duration {
 }
 
 // note takes the failure of a try at a host and says whether it is the last.
-func (t *tries) note(ctx context.Context, host string, err error) (final error, over bool) {
+func (t *tries) note(ctx context.Context, host string, err error) (_ error, over bool) {
+	t.failed++
 	var refused *Error
 	said := errors.As(err, &refused)
 	if said && refused.Code == CodeNoDnode {
@@ -53,12 +57,14 @@ func (t *tries) note(ctx context.Context, host string, err error) (final error, 
 	}
 	switch {
 	case t.outside > 0:
-		if t.outside >= len(t.config.EndPoints) && time.Since(t.began) >= outsideFor {
+		if t.outside >= t.hosts && time.Since(t.began) >= outsideFor {
 			return err, true
 		}
-	case said && !refused.Temporary():
+	case final(err) && t.unsure && firstWord(t.statement) == "INSERT":
+		return fmt.Errorf("%w at one host, and the next refused it: %w", ErrUnknownOutcome, err), true
+	case final(err):
 		return err, true
-	case mayHaveRun(err) && !Repeatable(t.statement):
+	case !Repeatable(t.statement) && (mayHaveRun(err) || said && severalTables(t.statement)):
 		return fmt.Errorf("%w: %w", ErrUnknownOutcome, err), true
 	case t.ended(host, err) && t.lost > mostLost:
 		return fmt.Errorf("not repeated again: %d hosts went away while they ran this statement. It may be what ends them: see their logs before you run it once more: %w", t.lost, err), true
@@ -66,11 +72,37 @@ func (t *tries) note(ctx context.Context, host string, err error) (final error, 
 	if t.last == nil || ctx.Err() == nil {
 		t.last = err // what a host has said tells more than that our time is up
 	}
-	t.reached = t.reached || !dialFailed(err)
-	if !t.reached && time.Since(t.began) > t.config.Unreachable {
+	t.reached, t.unsure = t.reached || !dialFailed(err), t.unsure || mayHaveRun(err)
+	if t.exhausted() {
 		return t.giveUp(), true
 	}
 	return nil, false
+}
+
+// final reports whether a host has refused what any other would refuse, too.
+func final(err error) bool {
+	var refused *Error
+	return errors.As(err, &refused) && !refused.Temporary() && refused.Code != CodeNoDnode
+}
+
+// exhausted reports whether it is no use to go on. Each host gets one try at least.
+func (t *tries) exhausted() bool {
+	rounds := t.failed / t.hosts
+	if r := t.config.Reconnect; r.Enabled {
+		return rounds > r.Retries
+	}
+	return rounds > 0 && !t.reached && time.Since(t.began) > t.config.Unreachable
+}
+
+// pause comes before the next try: when all hosts have failed, they are given a moment.
+func (t *tries) pause() time.Duration {
+	switch {
+	case t.failed%t.hosts != 0:
+		return 0
+	case t.config.Reconnect.Enabled:
+		return t.config.Reconnect.Interval
+	}
+	return min(firstPause<<min(t.failed/t.hosts-1, 10), longestPause)
 }
 
 // mostLost is how many hosts may go away under one statement before it is suspected:
@@ -114,8 +146,15 @@ func mayHaveRun(err error) bool {
 	if errors.As(err, &refused) {
 		return refused.Code == CodeUnknownOutcome
 	}
-	return !dialFailed(err)
+	return !dialFailed(err) && !errors.Is(err, errUnsent)
 }
+
+// errUnsent marks a try that ended while it waited for a connection.
+var errUnsent = errors.New("not sent")
+
+// severalTables reports whether a statement may have rows for several vgroups. If one of them
+// refuses, the others have stored theirs.
+func severalTables(statement string) bool { return count(statement, "values") > 1 }
 
 // dialFailed reports whether a try never got a connection.
 func dialFailed(err error) bool {
@@ -129,7 +168,7 @@ func dialFailed(err error) bool {
 func Repeatable(statement string) bool {
 	first := firstWord(statement)
 	if first == "INSERT" {
-		return !slices.ContainsFunc(clocks, func(word string) bool { return contains(statement, word) })
+		return !slices.ContainsFunc(clocks, func(word string) bool { return count(statement, word) > 0 })
 	}
 	return slices.Contains(harmless, first)
 }
@@ -148,17 +187,17 @@ var (
 	clocks   = []string{"now", "today"}
 )
 
-// contains reports whether a word stands in a text, in whatever case; one in
+// count is how often a word stands in a text, in whatever case; one in
 // quotes counts, too.
-func contains(text, word string) bool {
+func count(text, word string) (n int) {
 	for at := 0; at+len(word) <= len(text); at++ {
 		end := at + len(word)
 		if text[at]|0x20 == word[0] && strings.EqualFold(text[at:end], word) &&
 			(at == 0 || !inName(text[at-1])) && (end == len(text) || !inName(text[end])) {
-			return true
+			n++
 		}
 	}
-	return false
+	return n
 }
 
 func inName(b byte) bool {

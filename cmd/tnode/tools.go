@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/url"
 	"os"
 	"slices"
 	"strings"
@@ -62,6 +63,7 @@ func sqlCommand() *cli.Command {
 		Flags: append(hostFlags(),
 			&cli.StringFlag{Name: "statement", Aliases: []string{"s"}, Usage: "run this `SQL` and exit; several with semicolons"},
 			&cli.StringFlag{Name: "database", Aliases: []string{"d"}, Usage: "`DATABASE` of tables named without one"},
+			&cli.StringFlag{Name: "reconnect", Usage: "`KEYS` about a second cluster, with & between them: slaveClusterHost=HOSTS, slaveClusterPort=6041, enableAutoReconnect=true, reconnectIntervalMs=2000, reconnectRetryCount=3"},
 		),
 		OnUsageError: hostUsage,
 		Action: func(c *cli.Context) error {
@@ -70,6 +72,9 @@ func sqlCommand() *cli.Command {
 				return err
 			}
 			config.Database = c.String("database")
+			if err := readReconnect(c, &config.Reconnect); err != nil {
+				return usage(c, fmt.Errorf("--reconnect: %w", err), false)
+			}
 			s, err := shell.New(config, os.Stdin, os.Stdout)
 			if err != nil {
 				return usage(c, err, false)
@@ -80,6 +85,18 @@ func sqlCommand() *cli.Command {
 			return reached(s.Interact(c.Context))
 		},
 	}
+}
+
+// readReconnect reads --reconnect. To give it is to enable it.
+func readReconnect(c *cli.Context, r *client.Reconnect) error {
+	if r.Enabled = c.IsSet("reconnect"); r.Enabled && !c.IsSet("host") {
+		return errors.New("name the hosts of the first cluster with -h")
+	}
+	keys, err := url.ParseQuery(c.String("reconnect"))
+	if err != nil {
+		return err
+	}
+	return r.Set(keys)
 }
 
 func statusCommand() *cli.Command {
@@ -157,13 +174,7 @@ func clientConfig(c *cli.Context) (client.Config, error) {
 // connection is clientConfig for commands that have arguments.
 func connection(c *cli.Context) (client.Config, error) {
 	config := client.DefaultConfig()
-	config.EndPoints, config.Unreachable = nil, time.Second
-	for _, host := range strings.Split(c.String("host"), ",") {
-		if _, _, err := net.SplitHostPort(host); err != nil {
-			host = net.JoinHostPort(host, fmt.Sprint(c.Uint("port")))
-		}
-		config.EndPoints = append(config.EndPoints, host)
-	}
+	config.EndPoints, config.Unreachable = client.EndPoints(c.String("host"), fmt.Sprint(c.Uint("port"))), time.Second
 	if c.Bool("tls") || c.IsSet("ca") || c.IsSet("cert") || c.IsSet("key") {
 		var err error
 		if config.TLS, err = client.TLS(c.String("ca"), c.String("cert"), c.String("key")); err != nil {

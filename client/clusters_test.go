@@ -1,0 +1,137 @@
+package client
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// What a host of a wire does, if it gives no answer.
+const (
+	down      = ""          // refuses connections
+	unplugged = "unplugged" // never takes them
+	frozen    = "frozen"    // takes statements and says nothing
+	dying     = "dying"     // takes them and hangs up
+)
+
+// wire is hosts under fake time. It notes who was dialled when.
+type wire struct {
+	*Client
+	mu    sync.Mutex
+	hosts map[string]string
+	began time.Time
+	tries []string
+}
+
+func newWire(t *testing.T, config Config, hosts map[string]string) *wire {
+	t.Helper()
+	w := &wire{hosts: hosts}
+	config.Dial = w.dial
+	var err error
+	if w.Client, err = New(config); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(w.Close)
+	return w
+}
+
+func (w *wire) dial(ctx context.Context, endPoint string) (net.Conn, error) {
+	name, _, _ := net.SplitHostPort(endPoint)
+	w.mu.Lock()
+	does := w.hosts[name]
+	w.tries = append(w.tries, strings.TrimSuffix(fmt.Sprint(name, "@", time.Since(w.began)), "@0s"))
+	w.mu.Unlock()
+	if does == unplugged {
+		wait(ctx, w.config.TryTimeout+time.Millisecond)
+	}
+	if does == down || does == unplugged {
+		return nil, &net.OpError{Op: "dial", Err: syscall.EHOSTUNREACH}
+	}
+	near, far := net.Pipe()
+	go func() {
+		defer far.Close()
+		if r, err := http.ReadRequest(bufio.NewReader(far)); err == nil {
+			io.Copy(io.Discard, r.Body)
+		}
+		if does == frozen {
+			io.Copy(io.Discard, far)
+		} else if does != dying {
+			io.WriteString(far, "HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n"+does)
+		}
+	}()
+	return near, nil
+}
+
+// exec wants a statement to end so after these tries.
+func (w *wire) exec(t *testing.T, statement, tries string, want error) {
+	t.Helper()
+	w.mu.Lock()
+	w.began, w.tries = time.Now(), nil
+	w.mu.Unlock()
+	_, err := w.Exec(t.Context(), statement)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if got := strings.Join(w.tries, " "); got != tries || !errors.Is(err, want) {
+		t.Errorf("%s: got %v after %s, want %v after %s", statement, err, got, want, tries)
+	}
+}
+
+const (
+	insertRow = "INSERT INTO t VALUES (1, 1)"
+	insertNow = "INSERT INTO t VALUES (NOW, 1)"
+	full      = `{"code":2327,"desc":"no room for rows"}`
+)
+
+// listed is as tnode sql -h a,b has it.
+func listed() Config {
+	config := DefaultConfig()
+	config.EndPoints, config.Unreachable = []string{"a:1", "b:1"}, time.Second
+	return config
+}
+
+func TestOnlyWhatIsHarmlessIsRepeated(t *testing.T) {
+	for _, c := range []struct {
+		a, statement, tries string
+		want                error
+	}{
+		{dying, insertRow, "a b", nil},
+		{frozen, insertRow, "a b@2s", nil},
+		{dying, insertNow, "a", ErrUnknownOutcome},
+		{frozen, insertNow, "a", ErrUnknownOutcome},
+		{dying, "DELETE FROM t WHERE ts < 5", "a", ErrUnknownOutcome},
+		{dying, "DROP TABLE IF EXISTS t", "a", ErrUnknownOutcome},
+		{frozen, "ALTER TABLE t DROP COLUMN c", "a", ErrUnknownOutcome},
+		{down, "DELETE FROM t", "a b", nil},
+		{unplugged, insertNow, "a b@2s", nil},
+		{unplugged, "DELETE FROM t", "a b@2.001s", nil},
+		{full, insertNow, "a b", nil},
+		{full, insertRow + " u VALUES (1, 1)", "a b", nil},
+		{full, insertNow + " u values (NOW, 1)", "a", ErrUnknownOutcome}, // one of two vgroups may have stored its row
+	} {
+		t.Run(c.a+" "+c.statement, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := newWire(t, listed(), map[string]string{"a": c.a, "b": changed})
+				w.exec(t, c.statement, c.tries, c.want)
+				w.exec(t, c.statement, "b", nil) // the next one does not meet the same fate
+			})
+		})
+	}
+}
+
+// The other cluster may not have the table yet. That does not say that the row is nowhere.
+func TestRefusalAfterAnUnknownOutcome(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWire(t, listed(), map[string]string{"a": dying, "b": `{"code":9731,"desc":"Table does not exist"}`})
+		w.exec(t, insertRow, "a b", ErrUnknownOutcome)
+	})
+}

@@ -1,0 +1,94 @@
+package client
+
+import (
+	"errors"
+	"reflect"
+	"strings"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func parsed(t *testing.T, text string) Config {
+	t.Helper()
+	config, err := ParseURL(text)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return config
+}
+
+func TestParseURL(t *testing.T) {
+	want := DefaultConfig()
+	want.EndPoints, want.Reconnect = []string{"a:6041"}, Reconnect{Interval: 2 * time.Second, Retries: 3}
+	if got := parsed(t, "jdbc:TAOS-RS://a:6041/?user=root&password=taosdata"); !reflect.DeepEqual(got, want) {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+	want.EndPoints, want.Database, want.User, want.Password = []string{"a:1", "[::1]:6041"}, "plant", "app", "x&y"
+	want.Reconnect = Reconnect{true, []string{"b:7", "c:8"}, 5 * time.Millisecond, 9}
+	got := parsed(t, "http://a:1,[::1]/plant?user=app&password=x%26y&batchfetch=true&"+
+		"slaveClusterHost=b,c:8&slaveClusterPort=7&enableAutoReconnect=true&reconnectIntervalMs=5&reconnectRetryCount=9")
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+	for text, says := range map[string]string{
+		"jdbc:TAOS://a:6030?password=secret": "begins with",
+		"http://root:secret@a":               "ends with",
+		"http://a?password=secret%":          "escaped",
+		"http://":                            "no end point",
+		"http://a?slaveClusterHost=b":        "set enableAutoReconnect=true",
+		"http://a?slaveClusterPort=70000":    "out of range",
+		"http://a?reconnectRetryCount=-1":    "reconnectRetryCount=-1",
+		"http://a?passwort=secret":           "unknown key",
+	} {
+		if _, err := ParseURL(text); err == nil || !strings.Contains(err.Error(), says) || strings.Contains(err.Error(), "secret") {
+			t.Errorf("%s: got %v, want %q and no password", text, err, says)
+		}
+	}
+}
+
+func TestIntervalAndRetries(t *testing.T) {
+	for keys, tries := range map[string]string{
+		"":                      "a b a@2s b@2s a@4s b@4s a@6s b@6s",
+		"reconnectRetryCount=0": "a b",
+		"reconnectIntervalMs=0": "a b a b a b a b",
+		"reconnectIntervalMs=3600000&reconnectRetryCount=1": "a b a@1h0m0s b@1h0m0s",
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWire(t, parsed(t, "http://a?slaveClusterHost=b&enableAutoReconnect=true&"+keys), nil)
+			w.exec(t, insertRow, tries, syscall.EHOSTUNREACH)
+		})
+	}
+}
+
+const twoPairs = "http://a1,a2?slaveClusterHost=b1,b2&enableAutoReconnect=true&reconnectRetryCount=0"
+
+func TestClusterIsLeftOnlyWhenAllItsHostsFail(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWire(t, parsed(t, twoPairs), map[string]string{"a2": changed, "b1": changed})
+		w.exec(t, insertRow, "a1 a2", nil)
+		w.hosts["a1"], w.hosts["a2"] = changed, down
+		w.exec(t, insertRow, "a2 a1", nil)
+		w.hosts["a1"], w.hosts["a2"] = frozen, frozen
+		w.exec(t, insertNow, "a1", ErrUnknownOutcome)
+		w.exec(t, insertNow, "a2", ErrUnknownOutcome)
+		w.hosts["a1"] = changed
+		w.exec(t, insertNow, "b1", nil)
+		w.hosts["b1"] = down
+		w.exec(t, insertRow, "b1 b2 a1", nil)
+	})
+}
+
+func TestWhatIsAboutOneClusterStaysThere(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWire(t, parsed(t, twoPairs), map[string]string{"b1": changed})
+		w.exec(t, " drop\ntable t", "a1 a2 b1", nil)
+		for _, statement := range []string{"DROP DNODE 2", "DROP DATABASE d", "ALTER DATABASE d KEEP 1", "STOP PIPE p", "PURGE TABLE t ID 7", "DROP"} {
+			w.exec(t, statement, "a1 a2", syscall.EHOSTUNREACH)
+		}
+		if _, err := w.Get(t.Context(), "/api/v1/summary"); !errors.Is(err, syscall.EHOSTUNREACH) {
+			t.Errorf("a page: got %v, want that no host of the first cluster answers", err)
+		}
+	})
+}
