@@ -20,6 +20,9 @@ demo: build ## a whole pair on this machine, with real failovers, under a minute
 demo-grow: build ## a pair under load becomes four hosts: the plan, the spread, p99 of writes; two minutes
 	bin/tnode demo --grow
 
+demo-pair: build ## two pairs joined by pipes, both take writes, one is killed; half a minute: SINGLE=1 for two single hosts
+	bin/tnode demo --pair $(if $(SINGLE),--single)
+
 test: ## fast tests: no root, no network, up to seven minutes on two slow cores
 	$(GO) test -parallel 4 -skip PowerCut ./...
 
@@ -32,6 +35,7 @@ check: build ## what CI runs
 check-waiting:
 	$(MAKE) test
 	$(MAKE) demo
+	$(MAKE) demo-pair
 	$(MAKE) replace
 	$(MAKE) upgrade
 	$(MAKE) test-packages
@@ -138,5 +142,5 @@ $(LINTER): tools/go.mod
 	cd tools && $(GO) build -trimpath -o bin/ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 	touch $@
 
-.PHONY: help build demo demo-grow test check race lint sim fuzz powercut faults doctors replace upgrade record-version failovers chaos chaos-grow chaos-pair chaos-room stale bench deb rpm install test-packages
+.PHONY: help build demo demo-grow demo-pair test check race lint sim fuzz powercut faults doctors replace upgrade record-version failovers chaos chaos-grow chaos-pair chaos-room stale bench deb rpm install test-packages
 .PHONY: check-waiting check-computing

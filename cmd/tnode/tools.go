@@ -144,13 +144,19 @@ func demoCommand() *cli.Command {
 		Name: "demo", Usage: "run an arbitrator and two hosts on this machine, and kill them in turn",
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "grow", Usage: "kill none: add two hosts under load, and show how the data spreads"},
+			&cli.BoolFlag{Name: "pair", Usage: "join two such clusters by pipes, write to both, and kill one of them for a while"},
+			&cli.BoolFlag{Name: "single", Usage: "with --pair: each cluster is a single host"},
 			&cli.BoolFlag{Name: "keep", Usage: "leave the cluster running, and say what to try on it"},
 		},
 		Action: func(c *cli.Context) error {
 			if c.Args().Present() {
 				return usage(c, fmt.Errorf("unexpected argument %q", c.Args().First()), false)
 			}
-			err := demo.Run(c.Context, demo.Config{Grow: c.Bool("grow"), Keep: c.Bool("keep"), Out: os.Stdout})
+			config := demo.Config{Grow: c.Bool("grow"), Pair: c.Bool("pair"), Single: c.Bool("single"), Keep: c.Bool("keep"), Out: os.Stdout}
+			if config.Pair && config.Grow || config.Single && !config.Pair {
+				return usage(c, errors.New("choose one of --grow, --pair and --pair --single"), false)
+			}
+			err := demo.Run(c.Context, config)
 			if c.Context.Err() != nil {
 				return &exitError{exitFailed, nil} // stopped by the user, who knows
 			}

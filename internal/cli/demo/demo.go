@@ -1,6 +1,6 @@
 // Package demo runs an arbitrator and two data hosts on this machine, writes to
 // them while it kills them in turn, and counts what is left. Or it adds two
-// more hosts, and shows how the data spreads.
+// more hosts, and shows how the data spreads. Or it joins two clusters, and kills one.
 //
 // It holds no rule of the product: it sees what any client sees.
 package demo
@@ -20,8 +20,10 @@ import (
 
 // Config says how the demo runs.
 type Config struct {
-	Grow bool // add two hosts instead of killing any; there is no live view of that
-	Keep bool // leave the cluster running when the story is told
+	Grow   bool // add two hosts instead of killing any; there is no live view of that
+	Pair   bool // join two clusters by pipes, and kill one of them; no live view either
+	Single bool // with Pair: each is one host
+	Keep   bool // leave the cluster running when the story is told
 	// Out takes a line for each thing that happens. A terminal gets a live view
 	// first, and the lines when that ends.
 	Out io.Writer
@@ -51,6 +53,9 @@ func Run(ctx context.Context, config Config) (err error) {
 	dir, err := os.MkdirTemp("", "tarbitrator-demo-")
 	if err != nil {
 		return fmt.Errorf("make a directory for the demo: %w", err)
+	}
+	if config.Pair {
+		return runPair(ctx, config, dir)
 	}
 	s := &story{config: config, journal: newJournal(config.Out)}
 	hosts, more := 2, "numOfMnodes 2\n"

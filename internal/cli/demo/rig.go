@@ -61,6 +61,9 @@ func newRig(dir string, hosts int, config string, keep bool) (*rig, error) {
 		name: "arbitrator", keep: keep, path: tarbitrator, listen: at(0), http: at(1), log: filepath.Join(dir, "arbitrator.log"),
 		args: []string{"-p", strconv.Itoa(ports[0]), "--bind", "127.0.0.1", "--http", at(1), "--data-dir", filepath.Join(dir, "arbitrator")},
 	}
+	if hosts > 1 {
+		config += "arbitrator " + r.arbitrator.listen + "\n"
+	}
 	for i := range r.hosts {
 		name := string(rune('A' + i))
 		file := filepath.Join(dir, name+".cfg")
@@ -69,8 +72,8 @@ func newRig(dir string, hosts int, config string, keep bool) (*rig, error) {
 			listen: at(2 + 3*i), http: at(3 + 3*i), log: filepath.Join(dir, name+".log"),
 		}
 		r.hosts[i] = h
-		text := fmt.Sprintf("firstEp %s\nfqdn 127.0.0.1\nbind 127.0.0.1\nserverPort %d\nhttpPort %d\ngossipPort %d\narbitrator %s\ndataDir %s\nlogDir %s\n",
-			r.hosts[0].listen, ports[2+3*i], ports[3+3*i], ports[4+3*i], r.arbitrator.listen, filepath.Join(dir, name), filepath.Join(dir, name+"-log"))
+		text := fmt.Sprintf("firstEp %s\nfqdn 127.0.0.1\nbind 127.0.0.1\nserverPort %d\nhttpPort %d\ngossipPort %d\ndataDir %s\nlogDir %s\n",
+			r.hosts[0].listen, ports[2+3*i], ports[3+3*i], ports[4+3*i], filepath.Join(dir, name), filepath.Join(dir, name+"-log"))
 		if err := os.WriteFile(file, []byte(text+config), 0o600); err != nil {
 			return nil, fmt.Errorf("write configuration of %s: %w", h.name, err)
 		}
