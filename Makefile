@@ -120,7 +120,7 @@ test-packages: ## install, crash, upgrade and remove the packages on three machi
 	@if [ "$$(id -u)" = 0 ]; then packaging/test; \
 	else echo "test-packages: skipped, it needs root (containers)"; fi
 
-bench: build ## every figure of docs/benchmarks: hot paths, consensus, faults, copies, a backup, the arbitrator's cost, 300 power cuts, planted bugs (root, an idle machine)
+bench: build ## every figure of docs/benchmarks: hot paths, consensus, faults, copies, a backup, pipes, the arbitrator's cost, 300 power cuts, planted bugs (root, an idle machine)
 	$(GO) test -run xxx -bench . -benchtime 1s ./balance ./internal/sql ./internal/wal ./consensus ./vnode ./node/api/rest
 	$(GO) build -o bin/bench/ ./test/bench/...
 	bin/bench/consensus
@@ -135,6 +135,7 @@ bench: build ## every figure of docs/benchmarks: hot paths, consensus, faults, c
 	bin/bench/copy
 	bin/bench/copy -move -state 450 -vgroups 3 -rate 100
 	bin/bench/backup
+	bin/bench/pipe
 	$(GO) test -count=1 -run PowerCut ./internal/wal -cycles 300
 	$(GO) run ./test/sim/plant
 

@@ -169,6 +169,14 @@ func (r *Rig) Up(ctx context.Context) error {
 	return nil
 }
 
+// UpAlone makes a cluster of host A alone.
+func (r *Rig) UpAlone(ctx context.Context) error {
+	if err := errors.Join(r.Configure(A, A, A), r.Start(Arbitrator), r.Start(A)); err != nil {
+		return err
+	}
+	return r.setPassword(ctx)
+}
+
 // admission is the statement that lets the second host in: as its log says it, or, with a
 // joinKey, without a proof.
 func (r *Rig) admission(ctx context.Context) (string, error) {

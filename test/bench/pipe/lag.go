@@ -1,0 +1,82 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/test/bench/sender"
+)
+
+const (
+	// markEvery is out of step with the batches of a stream.
+	markEvery = 17 * time.Millisecond
+	// lookEvery is by how much a lag may be measured too long, beside the time of the query.
+	lookEvery = 5 * time.Millisecond
+)
+
+// lag writes marks beside the load, into the same log, and times each from its acknowledgement until a
+// SELECT at the sink has it. No mark waits for the one before to arrive: a stall counts for all that it delays.
+func (l *load) lag(ctx context.Context, rate float64) error {
+	table := l.stable + "_marks"
+	if err := l.define(ctx, "CREATE TABLE "+piped+"."+table+" (ts TIMESTAMP, v DOUBLE, n BIGINT)"); err != nil {
+		return err
+	}
+	var written turn
+	var lags []time.Duration
+	lasts := 4 * *length
+	acks := make(chan time.Time, lasts/markEvery+2) // never full; closed after the last mark
+	all, running := errgroup.WithContext(ctx)
+	all.Go(func() (err error) {
+		written, err = l.write(running, piped, lasts, rate)
+		return err
+	})
+	all.Go(func() error { return l.mark(running, table, lasts, acks) })
+	all.Go(func() (err error) {
+		lags, err = l.watch(running, table, lasts+time.Minute, acks)
+		return err
+	})
+	if err := all.Wait(); err != nil {
+		return fmt.Errorf("measure the lag: %w", err)
+	}
+	slices.Sort(lags)
+	n := len(lags)
+	fmt.Printf("  lag at           %9.0f rows/s: p50 %d ms, p99 %d ms, longest %d ms, of %d marks\n",
+		written.rate(), lags[n/2].Milliseconds(), lags[n*99/100].Milliseconds(), lags[n-1].Milliseconds(), n)
+	return l.inSync(ctx)
+}
+
+func (b *bench) mark(ctx context.Context, table string, lasts time.Duration, acks chan<- time.Time) error {
+	defer close(acks)
+	tick := time.Tick(markEvery)
+	for n, began := int64(0), time.Now(); time.Since(began) < lasts; n++ {
+		if _, err := b.atSource.Exec(ctx, fmt.Sprintf("INSERT INTO %s.%s VALUES %s", piped, table, sender.AppendRow(nil, n))); err != nil {
+			return err
+		}
+		acks <- time.Now()
+		<-tick
+	}
+	return nil
+}
+
+func (b *bench) watch(ctx context.Context, table string, within time.Duration, acks <-chan time.Time) (lags []time.Duration, err error) {
+	ctx, cancel := context.WithTimeout(ctx, within)
+	defer cancel()
+	var seen int64
+	for acked := range acks {
+		for seen <= int64(len(lags)) {
+			if err := loop.Pause(ctx, lookEvery); err != nil {
+				return nil, err
+			}
+			if seen, err = b.arrived(ctx, table); err != nil {
+				return nil, err
+			}
+		}
+		lags = append(lags, time.Since(acked))
+	}
+	return lags, nil
+}

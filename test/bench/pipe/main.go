@@ -1,0 +1,156 @@
+// Command pipe measures what a pipe costs its source, how far the sink lags, and how fast it catches up.
+//
+// The source is a pair with its arbitrator. The sink is a single host, which in the field has a machine of
+// its own: here it has the last processor and a disk in memory. Source and client share the rest. What is
+// compared is measured by turns, so ratios say more than rates.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/test/bench/sender"
+	"github.com/tarbitrator/tarbitrator/test/rig"
+)
+
+var (
+	bin    = flag.String("bin", "bin", "directory of tnode and tarbitrator")
+	length = flag.Duration("for", 4*time.Second, "length of one turn; lag and absence take four times that")
+	rounds = flag.Int("rounds", 5, "turns with and without a stream")
+	only   = flag.String("only", "", "measure only the cases whose name contains this")
+)
+
+const (
+	vgroups, connections = 2, 8
+	// The databases of the source: the first has a pipe.
+	piped, plain = "d", "plain"
+)
+
+// bench is the two clusters.
+type bench struct {
+	source, sink     *rig.Rig
+	atSource, atSink *client.Client
+	leader           string // of the source
+}
+
+func main() { rig.Main(run) }
+
+func run(ctx context.Context) (err error) {
+	dir, err := os.MkdirTemp("", "pipe")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	b := &bench{}
+	if b.sink, err = rig.New(filepath.Join(dir, "sink"), rig.Options{Bin: *bin, Disks: true, DiskMB: 4096, Memory: true, Apart: rig.A}); err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, b.sink.Close()) }()
+	if b.source, err = rig.New(filepath.Join(dir, "source"), rig.Options{Bin: *bin}); err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, b.source.Close()) }()
+	if err := b.prepare(ctx); err != nil {
+		return err
+	}
+	for _, c := range []struct {
+		name    string
+		measure func(context.Context) error
+	}{
+		{"a trading day: 5,000 new tables of 242 rows", b.tradingDay},
+		{"statements of 1,000 rows of one table", (&load{bench: b, stable: "deep", tables: 1}).measure},
+		{"statements of one row of each of 1,000 tables", (&load{bench: b, stable: "wide", tables: statementRows}).measure},
+	} {
+		if !strings.Contains(c.name, *only) {
+			continue
+		}
+		fmt.Println(c.name)
+		if err := c.measure(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (b *bench) prepare(ctx context.Context) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	const create = "CREATE DATABASE %s REPLICA %d VGROUPS %d"
+	err = errors.Join(rig.Connect(b.source, b.sink), b.source.Up(ctx), b.sink.UpAlone(ctx),
+		b.sink.SQL(ctx, rig.A, fmt.Sprintf(create, piped, 1, vgroups)), b.source.SQL(ctx, rig.A, fmt.Sprintf(create, piped, 2, vgroups)))
+	if err != nil {
+		return err
+	}
+	if b.leader, _, err = sender.Leader(ctx, b.source, vgroups); err != nil {
+		return err
+	}
+	if b.atSource, err = b.source.Client(b.leader); err != nil {
+		return err
+	}
+	if b.atSink, err = b.sink.Client(rig.A); err != nil {
+		return err
+	}
+	return b.define(ctx, fmt.Sprintf(create, plain, 2, vgroups), fmt.Sprintf(
+		"CREATE PIPE p WITH SOURCE ('source.databases'='%s') WITH SINK ('sink.node-urls'='%s', 'sink.password'='%s')", piped, b.sink.EndPoint(rig.A), rig.Password))
+}
+
+// define runs statements at the source, and waits for the sink.
+func (b *bench) define(ctx context.Context, statements ...string) error {
+	for _, statement := range statements {
+		if _, err := b.atSource.Exec(ctx, statement); err != nil {
+			return fmt.Errorf("%.80s: %w", statement, err)
+		}
+	}
+	return b.inSync(ctx)
+}
+
+// inSync waits until the sink has the whole log.
+func (b *bench) inSync(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
+	defer cancel()
+	for {
+		streams, err := b.atSource.Query(ctx, "SHOW REPLICATION STREAMS")
+		if err != nil {
+			return err
+		}
+		done := 0
+		for i := range streams.Data {
+			if streams.Text(i, streams.Index("status")) == "RUNNING" && streams.Text(i, streams.Index("diff")) == "0" {
+				done++
+			}
+		}
+		if done == vgroups {
+			return nil
+		}
+		if err := loop.Pause(ctx, 20*time.Millisecond); err != nil {
+			return fmt.Errorf("wait for the streams %v: %w", streams.Data, err)
+		}
+	}
+}
+
+// arrived counts the rows of a table at the sink.
+func (b *bench) arrived(ctx context.Context, table string) (int64, error) {
+	rows, err := b.atSink.Query(ctx, "SELECT COUNT(*) FROM "+piped+"."+table)
+	if err != nil || len(rows.Data) == 0 {
+		return 0, err
+	}
+	n, _ := rows.Int(0, 0)
+	return n, nil
+}
+
+// complete keeps a figure from counting rows that never came.
+func (b *bench) complete(ctx context.Context, table string, want int64) error {
+	got, err := b.arrived(ctx, table)
+	if err == nil && got != want {
+		return fmt.Errorf("the sink has %d rows of %s, want %d", got, table, want)
+	}
+	return err
+}
