@@ -236,3 +236,24 @@ func TestShorterSegmentsOnFullDisk(t *testing.T) {
 	disk.Kill()
 	entries(t, open(t, disk, wal.Options{SegmentBytes: 16 << 10}), 1, 1, 201)
 }
+
+// What Pinned says is what the disk holds: for a fifth of the traffic all segments, for a hundredth none.
+func TestPinnedCountsSegments(t *testing.T) {
+	const segmentBytes, last = 64 << 10, 1000
+	for _, size := range []int{500, 20} {
+		l := open(t, waltest.NewDisk(1), wal.Options{SegmentBytes: segmentBytes})
+		for at := id.Index(1); at <= last; at++ {
+			put(t, l, wal.Op{Group: 1, Entries: run(at, 1, 1, 2000), Compact: at - 1}, wal.Op{Group: 2, Entries: run(at, 1, 1, size)})
+			maintain(t, l)
+		}
+		live, _ := l.Segments()
+		if got := int(l.Pinned(2, 0)); got > live*segmentBytes || got < max((live-3)*segmentBytes*9/10, last*size) {
+			t.Errorf("entries of %d bytes pin %d, and the log has %d segments of %d", size, got, live, segmentBytes)
+		}
+		for at := range id.Index(last) {
+			if before, after := l.Pinned(2, at), l.Pinned(2, at+1); after > before || (after == 0) != (at+1 == last) {
+				t.Fatalf("%d bytes behind entry %d, and %d behind the next", before, at, after)
+			}
+		}
+	}
+}

@@ -70,7 +70,10 @@ func (l *MemoryLog) Groups() []wal.GroupState {
 // Entries returns entries lo..hi-1 of a group, as many as wal.Log would.
 func (l *MemoryLog) Entries(g id.Group, lo, hi id.Index, maxBytes uint64) ([]wal.Entry, error) {
 	m := l.groups[g]
-	if m == nil || lo <= m.state.Start.Index || hi > m.state.Last.Index+1 {
+	if m != nil && lo <= m.state.Start.Index {
+		return nil, wal.ErrCompacted
+	}
+	if m == nil || hi > m.state.Last.Index+1 {
 		return nil, fmt.Errorf("no entries %d to %d", lo, hi)
 	}
 	list := m.entries[lo-m.state.Start.Index-1 : hi-m.state.Start.Index-1]
@@ -110,4 +113,13 @@ func (l *MemoryLog) Spare(g id.Group, keepBytes uint64) id.Index {
 		return 0
 	}
 	return m.state.Last.Index - id.Index(keepBytes/100)
+}
+
+// Pinned counts as Spare does.
+func (l *MemoryLog) Pinned(g id.Group, after id.Index) uint64 {
+	m := l.groups[g]
+	if m == nil || after >= m.state.Last.Index {
+		return 0
+	}
+	return 100 * uint64(m.state.Last.Index-max(after, m.state.Start.Index))
 }
