@@ -82,6 +82,12 @@ func (l *lockedLog) Spare(g id.Group, keepBytes uint64) id.Index {
 	return l.mem.Spare(g, keepBytes)
 }
 
+func (l *lockedLog) Pinned(g id.Group, after id.Index) uint64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.mem.Pinned(g, after)
+}
+
 // listMachine applies by appending, and answers with the length.
 type listMachine struct {
 	mu      sync.Mutex

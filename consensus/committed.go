@@ -13,6 +13,37 @@ import (
 // ErrCut means that the log of this replica begins later than what was asked for.
 var ErrCut = errors.New("the log was cut")
 
+// Retainer is a StateMachine for which the log is kept beyond its checkpoint, to be read by Committed.
+type Retainer interface {
+	// Retained is behind which entry the log is needed. Only Apply and Install change that, and Apply
+	// asks for no entry before its own that was not held. It must not wait.
+	Retained() (after id.Index, held bool)
+}
+
+// retainedBy is the After of core.Retain.
+func retainedBy(sm StateMachine) id.Index {
+	if r, ok := sm.(Retainer); ok {
+		if after, held := r.Retained(); held {
+			return max(after, 1) // entry 1 is the initial record
+		}
+	}
+	return 0
+}
+
+// applied tells the machine how far a state machine is, and first what that holds by now.
+func (w *worker) applied(r *replica, index id.Index) {
+	if after := retainedBy(r.sm); after != r.retained {
+		r.retained = after
+		w.host.inbox.put(core.Retain{Group: r.group, After: after})
+	}
+	w.host.inbox.put(core.Applied{Group: r.group, Index: index})
+}
+
+// RetainAtMost bounds the bytes that the Retainer of a group pins on this disk. It never waits.
+func (h *Host) RetainAtMost(g id.Group, bytes uint64) {
+	h.inbox.put(core.RetainAtMost{Group: g, Bytes: bytes})
+}
+
 // Committed returns the entries of a group that follow after: one, for which it waits, and then as many
 // as have so many bytes of data together. Those of elections and of changes of members have no Data.
 // Any replica answers. Data must not be changed.

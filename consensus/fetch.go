@@ -231,7 +231,7 @@ func (w *worker) install(e core.Install) {
 		r.end()
 		return
 	}
-	w.host.inbox.put(core.Applied(e))
+	w.applied(r, e.Index)
 	r.abandon() // nobody here knows what became of their entries
 	r.finished(nil, nil, e.Index)
 }

@@ -370,7 +370,7 @@ func (h *Host) Stored() ([]Stored, error) { return core.ReadStored(h.wal) }
 
 // Attach starts a stored group with its state machine.
 func (h *Host) Attach(ctx context.Context, g id.Group, sm StateMachine) error {
-	return h.begin(ctx, g, sm, core.Attach{Group: g, Applied: sm.Applied()})
+	return h.begin(ctx, g, sm, core.Attach{Group: g, Applied: sm.Applied(), Retained: retainedBy(sm)})
 }
 
 // Create makes a new replica from the initial record (R40). When it returns nil

@@ -34,6 +34,7 @@ type replica struct {
 		ended     bool                    // closed, or an Apply has failed: nothing is applied any more
 	}
 	checkpointed id.Index // nothing up to here needs another checkpoint; owned by Host.checkpoints
+	retained     id.Index // as the machine was told last; owned by the worker
 }
 
 // proposal waits for the entry at its index.
@@ -54,7 +55,7 @@ type reader struct {
 }
 
 func newReplica(g id.Group, sm StateMachine) *replica {
-	r := &replica{group: g, sm: sm, attached: sm.Applied()}
+	r := &replica{group: g, sm: sm, attached: sm.Applied(), retained: retainedBy(sm)}
 	r.mu.proposals, r.mu.copies = map[id.Index]proposal{}, map[id.UUID]*reading{}
 	return r
 }
@@ -234,7 +235,7 @@ func (w *worker) apply(a core.Apply) {
 		r.end()
 		return
 	}
-	w.host.inbox.put(core.Applied{Group: a.Group, Index: a.Index})
+	w.applied(r, a.Index)
 	r.finished(a.Entries, results, a.Index)
 }
 

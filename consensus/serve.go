@@ -135,7 +135,7 @@ func (s *reading) state() (ended bool, idle time.Duration) {
 // whoever owns the network.
 func (h *Host) Methods() map[string]peer.Handler {
 	return map[string]peer.Handler{
-		callOpenCopy: h.serveOpen, callReadCopy: h.serveRead, callDigestCopy: h.serveDigest,
+		callOpenCopy: h.serveOpen, callReadCopy: h.serveRead, callDigestCopy: h.serveDigest, callReadLog: h.lend,
 	}
 }
 

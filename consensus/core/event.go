@@ -45,6 +45,19 @@ type (
 		Index id.Index
 	}
 
+	// Retain says that the log of Group is read from outside behind After; zero: it is not. It comes
+	// before the Applied of the entry that has changed this, so no checkpoint overtakes it.
+	Retain struct {
+		Group id.Group
+		After id.Index
+	}
+
+	// RetainAtMost bounds what Retain pins on the disk. Until it is said there is no bound.
+	RetainAtMost struct {
+		Group id.Group
+		Bytes uint64
+	}
+
 	// Propose asks to append entries to the group's log; one ticket for each.
 	// Every ticket gets exactly one Accepted or Refused.
 	Propose struct {
@@ -66,8 +79,9 @@ type (
 	// Attach starts a replica that the log already holds, once its state
 	// machine is ready. Until then the group is silent.
 	Attach struct {
-		Group   id.Group
-		Applied id.Index // StateMachine.Applied
+		Group    id.Group
+		Applied  id.Index // StateMachine.Applied
+		Retained id.Index // as After of Retain
 	}
 
 	// Form says that the mnode has committed the group as formed: the replica
@@ -114,7 +128,7 @@ type (
 	DiskSpace struct{ Full bool }
 
 	// DiskTight says that room is running out: of each log only KeepBytes stay for
-	// replicas that lack them, and nothing for copies (R3). Zero ends that.
+	// replicas and pipes that lack them, and nothing for copies (R3). Zero ends that.
 	DiskTight struct{ KeepBytes uint64 }
 
 	// DataHosts says how many the cluster has. With more than two, groups stay where
@@ -176,6 +190,8 @@ func (Link) event()          {}
 func (Written) event()       {}
 func (Applied) event()       {}
 func (Checkpointed) event()  {}
+func (Retain) event()        {}
+func (RetainAtMost) event()  {}
 func (Propose) event()       {}
 func (Read) event()          {}
 func (Create) event()        {}

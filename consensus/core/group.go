@@ -137,7 +137,7 @@ func (m *Machine) attach(e Attach) {
 		m.fail(g, fmt.Errorf("read the record of group %d: %w", gid, err))
 		return
 	}
-	g.retention = retention{checkpoint: max(s.Checkpoint, s.Start.Index), allowed: s.Start.Index}
+	g.retention = retention{checkpoint: max(s.Checkpoint, s.Start.Index), allowed: s.Start.Index, hold: hold{after: e.Retained}}
 	g.applying = applying{applied: g.retention.checkpoint, replayTo: e.Applied}
 	// The commit index is written lazily: what the state machine holds, and what
 	// changed the configuration, was committed (R4). And it is written before the

@@ -136,6 +136,10 @@ func (m *Machine) take(e Event) {
 		m.with(e.Group, func(g *group) { m.applied(g, e.Index) })
 	case Checkpointed:
 		m.with(e.Group, func(g *group) { m.checkpointed(g, e.Index) })
+	case Retain:
+		m.with(e.Group, func(g *group) { g.retention.hold.after = e.After; m.compact(g) })
+	case RetainAtMost:
+		m.with(e.Group, func(g *group) { g.retention.hold.budgetBytes = e.Bytes; m.compact(g) })
 	case Propose:
 		m.propose(e)
 	case Read:

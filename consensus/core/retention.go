@@ -16,6 +16,7 @@ import (
 type retention struct {
 	checkpoint id.Index // the state survives a power cut up to here; may be ahead of a replay
 	allowed    id.Index // the leader lets the log go up to here (KindCompact)
+	hold       hold
 }
 
 // checkpointed notes that the state machine survives a power cut up to i. It is
@@ -34,11 +35,11 @@ func (m *Machine) checkpointed(g *group, i id.Index) {
 }
 
 // compact drops the part of the log that nobody needs: it is in the checkpoint here
-// and was handed out, and the leader lets it go.
+// and was handed out, the leader lets it go, and it is not held.
 func (m *Machine) compact(g *group) { m.compactTo(g, g.retention.allowed) }
 
 func (m *Machine) compactTo(g *group, allowed id.Index) {
-	to := m.pinned(g, min(g.retention.checkpoint, g.applied, allowed))
+	to := m.unheld(g, m.pinned(g, min(g.retention.checkpoint, g.applied, allowed)))
 	if to <= g.log.start.Index {
 		return
 	}

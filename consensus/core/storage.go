@@ -23,6 +23,9 @@ type LogReader interface {
 	// Spare returns the last entry of a group that may go if keepBytes of its
 	// log are to stay, or zero. It does no I/O.
 	Spare(g id.Group, keepBytes uint64) id.Index
+	// Pinned returns how many bytes stay on the disk for the entries of a group behind
+	// after. It does no I/O.
+	Pinned(g id.Group, after id.Index) uint64
 }
 
 // groupLog is one group's log as the Raft library reads it: the newest entries

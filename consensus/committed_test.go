@@ -1,0 +1,147 @@
+package consensus
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/consensus/core"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+)
+
+// Retained implements Retainer: the last value "hold n" counts.
+func (m *listMachine) Retained() (after id.Index, held bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, value := range slices.Backward(m.applied) {
+		if text, ok := strings.CutPrefix(value, "hold "); ok {
+			n, _ := strconv.Atoi(text)
+			return id.Index(n), n != 0
+		}
+	}
+	return 0, false
+}
+
+// write proposes a value so many times, and waits until the log may have gone.
+func (r *testHost) write(t *testing.T, value string, times int) {
+	t.Helper()
+	for range times {
+		if _, err := r.Propose(t.Context(), 2, []byte(value)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	time.Sleep(2 * checkpointEvery)
+}
+
+func wantLogAfter(t *testing.T, want id.Index, hosts ...*testHost) {
+	t.Helper()
+	for _, h := range hosts {
+		if got := h.log.Groups()[0].Start.Index; got != want {
+			t.Fatalf("the log of %c begins after %d, want %d", h.uuid[0], got, want)
+		}
+		if _, err := h.Committed(t.Context(), 2, want-1, 1); !errors.Is(err, ErrCut) {
+			t.Fatalf("entry %d: got %v, want %v", want, err, ErrCut)
+		}
+	}
+}
+
+func values(entries []Entry) (text string) {
+	for _, e := range entries {
+		text += fmt.Sprintf("%d:%s ", e.Index, e.Data)
+	}
+	return text
+}
+
+// P6, on the leader and on the other one.
+func TestAHeldLogGoesOnlyBeyondItsBudgetOrForRoom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cl, master, other := newPair(t)
+		master.write(t, "hold 3", 1)
+		master.write(t, "x", 97) // up to entry 100
+		wantLogAfter(t, 3, master, other)
+
+		cl.kill(other)
+		other = cl.again(t, other)
+		if got, err := other.Committed(t.Context(), 2, 3, 2); values(got) != "4:x 5:x " {
+			t.Errorf("after a start: got %q, %v", values(got), err)
+		}
+		master.write(t, "x", 9)
+		wantLogAfter(t, 3, master, other)
+
+		master.write(t, "hold 20", 1) // entry 110
+		wantLogAfter(t, 20, master, other)
+
+		other.RetainAtMost(2, 50*100)
+		master.DiskTight(10 * 100)
+		time.Sleep(checkpointEvery)
+		wantLogAfter(t, 60, other)
+		wantLogAfter(t, 100, master)
+
+		master.write(t, "hold 0", 1)
+		wantLogAfter(t, 111, master, other)
+	})
+}
+
+func TestCommittedGivesNothingThatIsUndone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cl, master, other := newPair(t)
+		master.write(t, "hold 3", 1)
+		cl.alone.Store(master)
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		defer cancel()
+		if _, err := master.Propose(ctx, 2, []byte("undone")); !errors.Is(err, ErrUnknownOutcome) {
+			t.Fatal(err)
+		}
+		if got, err := master.Committed(ctx, 2, 3, 100); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("cut off: got %q, %v", values(got), err)
+		}
+		cl.alone.Store(nil)
+		if err := other.ChangeMembers(t.Context(), 2, Change{AddLearner: []Member{{Replica: 4, UUID: id.UUID{'c'}}}}); err != nil {
+			t.Fatal(err)
+		}
+		other.write(t, "done", 1)
+		if got, err := master.Committed(t.Context(), 2, 3, 1000); values(got) != "4: 5: 6:done " {
+			t.Errorf("got %q, %v, want an election, a change of members and a value", values(got), err)
+		}
+	})
+}
+
+func TestEntriesAreReadFromTheMemberThatHasThem(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cl, master, other := newPair(t)
+		master.RetainAtMost(2, 100)
+		master.write(t, "hold 3", 1)
+		master.write(t, "x", 7)
+		wantLogAfter(t, 9, master)
+		if got, err := master.CommittedAnywhere(t.Context(), 2, 3, 2); values(got) != "4:x 5:x " {
+			t.Errorf("got %q, %v", values(got), err)
+		}
+		if _, err := master.CommittedAnywhere(t.Context(), 2, 2, 2); !errors.Is(err, ErrCut) {
+			t.Errorf("what nobody has: %v", err)
+		}
+		if _, err := other.lend(t.Context(), id.UUID{'z'}, appendUvarints(nil, 2, 3, 1)); !errors.Is(err, core.ErrNotMember) {
+			t.Errorf("a stranger: %v", err)
+		}
+		cl.kill(other)
+		if _, err := master.CommittedAnywhere(t.Context(), 2, 3, 2); !errors.Is(err, ErrCut) {
+			t.Errorf("without that member: %v", err)
+		}
+	})
+}
+
+// An answer is refused, or is one entry at least without a gap.
+func FuzzLent(f *testing.F) {
+	f.Add([]byte{})
+	f.Add([]byte{2, 1, 'x', 3, 0})
+	f.Fuzz(func(t *testing.T, answer []byte) {
+		if got, err := parseLent(answer, 7); err == nil && got[len(got)-1].Index != id.Index(7+len(got)) {
+			t.Errorf("got %q", values(got))
+		}
+	})
+}
