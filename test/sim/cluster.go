@@ -33,6 +33,9 @@ type cluster struct {
 	gaps   []time.Duration // that a script looked at
 	away   time.Duration   // how much longer the arbitrator's answers take than those of the others
 
+	holdLeap   id.Index // see heldAfter; zero: no log is held
+	holdBudget uint64   // bytes; zero: no bound
+
 	copiesOffered, copiesBegun, copiesInstalled int           // of states, from host to host
 	pieceTakes                                  time.Duration // of a copy, at most
 

@@ -27,8 +27,9 @@ type host struct {
 	mayFail  bool          // its disk was tampered with: groups may be faulty
 	removed  bool          // wiped or retired: never started again
 
-	dir  directory
-	seen map[id.UUID]peer.LastSeen // what this life knows of others, kept now and then
+	holds holds
+	dir   directory
+	seen  map[id.UUID]peer.LastSeen // what this life knows of others, kept now and then
 
 	skew     time.Duration // of the clock on its wall
 	sequence uint64        // of the statements that it carries for clients
@@ -81,6 +82,7 @@ func (h *host) start() {
 		return
 	}
 	h.begin()
+	h.holds = holds{applied: map[id.Group]id.Index{}, excused: map[id.Group]id.Index{}}
 	h.machine = core.NewMachine(h.cluster.conf, h.uuid, h.store.log)
 	h.cluster.tracef("%s starts", h.name)
 	for _, s := range h.store.log.Groups() {
@@ -90,7 +92,7 @@ func (h *host) start() {
 		}
 		r.restart(s.Checkpoint)
 		h.later(h.cluster.between(time.Millisecond, 20*time.Millisecond), func() {
-			h.post(core.Attach{Group: s.Group, Applied: r.holds})
+			h.post(core.Attach{Group: s.Group, Applied: r.holds, Retained: h.cluster.heldAfter(r.holds)})
 		})
 	}
 	for _, g := range h.cluster.groups { // created, and not on disk: the create was lost
@@ -131,6 +133,7 @@ func (h *host) step() {
 	}
 	events := h.inbox
 	h.inbox = h.handled[:0]
+	h.excuseCuts(events)
 	effects := h.stepMachine(events)
 	clear(events)
 	h.handled = events
@@ -169,6 +172,7 @@ func (h *host) stepMachine(events []core.Event) []core.Effect {
 func (h *host) act(e core.Effect) {
 	switch e := e.(type) {
 	case core.Write:
+		h.checkCuts(e)
 		h.store.write(e)
 	case core.Send:
 		h.send(e)

@@ -135,6 +135,7 @@ func (r *replica) work() {
 // finished tells the machine.
 func (r *replica) finished(i id.Index) {
 	r.done = i
+	r.retain(max(i, r.holds))
 	r.host.post(core.Applied{Group: r.group.id, Index: i})
 }
 

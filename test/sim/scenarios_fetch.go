@@ -7,6 +7,7 @@ func fetches() []scenario {
 	return []scenario{
 		{"long-absence", short(longAbsence)},
 		{"absence-with-tight-disk", absenceWithTightDisk},
+		{"held-log-chaos", heldLogChaos},
 		{"tight-disks-chaos", tightDisksChaos},
 		{"copy-under-fire", short(copyUnderFire)},
 		{"copies-both-ways", short(copiesBothWays)},
