@@ -84,6 +84,7 @@ const (
 	kindSkipEntries      kind = 75 // level.Piped
 	kindSetReplicate     kind = 76 // level.Piped
 	kindLearnSink        kind = 77 // level.Piped
+	kindAlterRetention   kind = 85 // level.Piped
 )
 
 // kinds makes an empty command of each kind.
@@ -113,6 +114,7 @@ var kinds = map[kind]func() Command{
 	kindKeepDnode:        func() Command { return new(KeepDnode) },
 	kindMarkOffline:      func() Command { return new(MarkOffline) },
 	kindAlterReplica:     func() Command { return new(AlterReplica) },
+	kindAlterRetention:   func() Command { return new(AlterRetention) },
 	kindGrantRights:      func() Command { return new(GrantRights) },
 	kindRevokeRights:     func() Command { return new(RevokeRights) },
 	kindForgetTables:     func() Command { return new(ForgetTables) },

@@ -62,6 +62,7 @@ var since = map[kind]level.Level{
 	kindSkipEntries:    level.Piped,
 	kindSetReplicate:   level.Piped,
 	kindLearnSink:      level.Piped,
+	kindAlterRetention: level.Piped,
 }
 
 // needs is the level that a cluster must have before a command is written.

@@ -22,7 +22,7 @@ const (
 )
 
 // Options are the properties of a database. Replica, Vgroups, Keep and
-// Precision have effect; Others are accepted and shown.
+// Precision have effect; Others are accepted and shown, and but for RetentionBytes have none.
 type Options struct {
 	Replica   int      // data replicas, 1 to 4; default 1
 	Vgroups   int      // 1 to 1024; default 2

@@ -72,6 +72,8 @@ type Node struct {
 	server   *api.Server
 	parts    *layers
 
+	heldLogs atomic.Pointer[map[id.Group]heldLog] // written by watchHeldLogs
+
 	refused  chan refusal            // capacity 1: somebody says that it is one
 	letIn    atomic.Pointer[id.UUID] // the arbitrator that has let this process in last
 	unheeded sync.Once               // its later word is not believed, which is said once
@@ -243,6 +245,7 @@ func (n *Node) start() {
 	n.parts.start("last holder", n.last.run)
 	n.parts.start("scrub", n.scrubber.run)
 	n.parts.start("splitter", n.splitter.Run)
+	n.parts.start("held logs", n.watchHeldLogs)
 	n.parts.start("pipes", n.streams.Run)
 	n.parts.start("purger", (&purger{trash: n.trash, room: n.space.room, purge: n.engine.Purge, log: n.log}).run)
 	n.parts.start("give way", n.giveWay)

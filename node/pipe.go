@@ -41,9 +41,9 @@ func (h pipeHost) Grace() mnode.Grace { return h.node.engine.Grace(time.Now()) }
 func (h pipeHost) Pace(ctx context.Context, bytes int) error { return h.node.groups.Pace(ctx, bytes) }
 
 func (h pipeHost) Committed(ctx context.Context, g id.Group, after id.Index, bytes int) ([]consensus.Entry, error) {
-	entries, err := h.node.groups.Committed(ctx, g, after, bytes)
+	entries, err := h.node.groups.CommittedAnywhere(ctx, g, after, bytes)
 	if errors.Is(err, consensus.ErrCut) {
-		return nil, fmt.Errorf("%w: it was cut at its budget (WAL_RETENTION_SIZE), or for room on the disk", vnode.ErrGap)
+		return nil, fmt.Errorf("%w: it was cut at its budget (WAL_RETENTION_SIZE) or for room on the disk, or no host that has it answers", vnode.ErrGap)
 	}
 	return entries, err
 }

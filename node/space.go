@@ -130,7 +130,7 @@ func (s *space) say(was room, st standing) {
 	case was >= roomFull:
 		log.Info("disk has room again: rows are taken")
 	case now == roomTight:
-		log.Warn("disk nearly full: the log that is kept for absent hosts goes, then the trash")
+		log.Warn("disk nearly full: the log that is kept for absent hosts and for pipes goes, then the trash")
 	}
 }
 

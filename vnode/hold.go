@@ -65,6 +65,8 @@ func (p *piping) holdOf(pipe uint64) *Hold {
 	return nil
 }
 
+var _ consensus.Retainer = (*Vnode)(nil)
+
 // Retained is behind which entry pipes need the log, if any do. It never waits.
 func (v *Vnode) Retained() (after id.Index, held bool) {
 	p := v.current.Load().piped.Load()

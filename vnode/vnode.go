@@ -241,6 +241,14 @@ func (v *Vnode) Checkpoint(context.Context) (id.Index, error) {
 	return index, nil
 }
 
+// FlushIf has the state flushed soon, if it needs too much of the log: all behind its last flush.
+func (v *Vnode) FlushIf(tooMuch func(after id.Index) bool) {
+	s := v.current.Load().store
+	if index, err := s.Durable(); err == nil && tooMuch(index) { // Checkpoint reports the error
+		s.FlushSoon()
+	}
+}
+
 // overtake puts copies out of the way that a checkpoint at index has passed: once
 // the log has that checkpoint a finished one could be taken for the state.
 func (v *Vnode) overtake(index id.Index) error {

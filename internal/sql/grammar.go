@@ -19,15 +19,17 @@ var Grammar = []Topic{{
 	Name:   "CREATE DATABASE",
 	Syntax: "CREATE DATABASE [IF NOT EXISTS] db [option value]...",
 	Text: "REPLICA is how many hosts hold each row, VGROUPS into how many shards the tables are spread, KEEP at what age rows go " +
-		"(days, or with the unit m, h or d), PRECISION the unit of timestamps. The other options are taken because scripts set them, and have no effect.",
+		"(days, or with the unit m, h or d), PRECISION the unit of timestamps. " +
+		"WAL_RETENTION_SIZE is how many KB of log a vgroup keeps on the disk for pipes that are behind (0: 8 GiB, at most a tenth of the disk; -1: no bound); beyond that they compare rows. " +
+		"The other options are taken because scripts set them, and have no effect.",
 	Table:    optionTable,
 	Examples: []string{"CREATE DATABASE plant REPLICA 1 KEEP 36500d PRECISION 'ms'"},
 }, {
 	Name:   "ALTER DATABASE",
-	Syntax: "ALTER DATABASE db {REPLICA n | VGROUPS n | KEEP days}",
+	Syntax: "ALTER DATABASE db {REPLICA n | VGROUPS n | KEEP days | WAL_RETENTION_SIZE kb}",
 	Text: "Adds or removes copies, or spreads the tables over a multiple of today's vgroups, while the database serves. SHOW TRANSACTIONS says how far that is. " +
 		"A shorter KEEP removes the older rows at once and for good. A longer one brings none back, and rows of the time that is gone stay refused.",
-	Examples: []string{"ALTER DATABASE plant REPLICA 1", "ALTER DATABASE plant VGROUPS 2", "ALTER DATABASE plant KEEP 36000d"},
+	Examples: []string{"ALTER DATABASE plant REPLICA 1", "ALTER DATABASE plant VGROUPS 2", "ALTER DATABASE plant KEEP 36000d", "ALTER DATABASE plant WAL_RETENTION_SIZE 1048576"},
 }, {
 	Name:     "USE",
 	Syntax:   "USE db",

@@ -151,11 +151,14 @@ func (e *Engine) alterDatabase(ctx context.Context, q *sql.AlterDatabase) error 
 	if len(q.Given) == 1 && q.Given[0].Option == "replica" {
 		return e.cluster.AlterReplica(ctx, q.Name, int(q.Given[0].Ints[0]))
 	}
+	if len(q.Given) == 1 && q.Given[0].Option == "wal_retention_size" {
+		return e.cluster.Exec(ctx, mnode.AlterRetention{Name: q.Name, KiB: q.Given[0].Ints[0]})
+	}
 	if len(q.Given) == 1 && q.Given[0].Option == "vgroups" {
 		return e.cluster.Exec(ctx, mnode.SplitDatabase{Name: q.Name, Vgroups: int(q.Given[0].Ints[0])})
 	}
 	if keepMinutes(q) == 0 {
-		return unsupported("ALTER DATABASE of anything but one of REPLICA, VGROUPS and KEEP")
+		return unsupported("ALTER DATABASE of anything but one of REPLICA, VGROUPS, KEEP and WAL_RETENTION_SIZE")
 	}
 	db, err := e.database(ctx, q.Name)
 	if err != nil {

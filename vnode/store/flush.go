@@ -52,6 +52,13 @@ func (s *Store) flushIsDue() bool {
 	return false
 }
 
+// FlushSoon makes a flush due, if there is anything to flush.
+func (s *Store) FlushSoon() {
+	s.Lock()
+	defer s.Unlock()
+	s.pending.urgent = s.pending.urgent || s.pending.weight > 0
+}
+
 func (s *Store) flushIfDue(ctx context.Context) error {
 	if !s.flushIsDue() {
 		return nil

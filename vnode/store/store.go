@@ -68,7 +68,7 @@ type pending struct {
 	clock   int64    // of the disk, when it began
 	since   time.Time
 	records int64 // bytes that the disk knows of
-	urgent  bool  // a repair waits for the flush
+	urgent  bool  // a repair, or a log beyond its budget, waits for the flush
 
 	// Since the last Commit:
 	open     bool // something was changed

@@ -1,0 +1,16 @@
+package node
+
+import (
+	"testing"
+	"time"
+)
+
+func TestGrowthOfAHeldLog(t *testing.T) {
+	var shipped, stuck heldLog
+	for i := range uint64(100) {
+		shipped, stuck = shipped.next(0, i%10*1000, 1000, 2*time.Second), stuck.next(0, (i+1)*1000, 0, 2*time.Second)
+		if shipped.bytesPerSecond != 500 || stuck.bytesPerSecond != 500 {
+			t.Fatalf("look %d: %+v while it is shipped, %+v while others fill its segments; want 500 a second", i, shipped, stuck)
+		}
+	}
+}
