@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
 const minutesPerDay = 24 * 60
@@ -111,9 +113,17 @@ func (o Options) String() string {
 	fmt.Fprintf(&b, "REPLICA %d VGROUPS %d KEEP %s DURATION %s PRECISION '%s'",
 		o.Replica, o.Vgroups, Span(o.KeepMinutes), Span(o.DurationMinutes), o.Precision)
 	for _, x := range o.Others {
-		fmt.Fprintf(&b, " %s %s", strings.ToUpper(x.Name), x.Value)
+		fmt.Fprintf(&b, " %s", x)
 	}
 	return b.String()
+}
+
+// String prints an option as CREATE DATABASE takes it.
+func (x Option) String() string {
+	if x.Name == "comment" || x.Name == "cachemodel" {
+		return sql.Setting{Option: x.Name, Text: x.Value}.String()
+	}
+	return strings.ToUpper(x.Name) + " " + x.Value
 }
 
 // Span prints minutes as options show them: 10d, 90m.

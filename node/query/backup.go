@@ -77,11 +77,7 @@ func optionsText(o mnode.Options) string {
 		parts = append(parts, s.String())
 	}
 	for _, x := range o.Others {
-		if x.Name == "comment" || x.Name == "cachemodel" {
-			parts = append(parts, sql.Setting{Option: x.Name, Text: x.Value}.String())
-		} else {
-			parts = append(parts, strings.ToUpper(x.Name)+" "+x.Value)
-		}
+		parts = append(parts, x.String())
 	}
 	return strings.Join(parts, " ")
 }
