@@ -47,7 +47,7 @@ var errPasswordGiven = errors.New("-p takes no value, it asks for the password: 
 func hostUsage(c *cli.Context, err error, sub bool) error {
 	text := err.Error()
 	flag, unknown := strings.CutPrefix(text, "flag provided but not defined: -")
-	valued := strings.HasSuffix(text, " for -p: parse error") || strings.HasSuffix(text, " for -password: parse error")
+	valued := strings.HasSuffix(text, " for -p: parse error") || strings.HasSuffix(text, "-password: parse error")
 	switch {
 	case valued, unknown && strings.HasPrefix(flag, "p"):
 		err = errPasswordGiven
@@ -195,22 +195,29 @@ func connection(c *cli.Context) (client.Config, error) {
 	} else if c.IsSet("config") {
 		return config, usage(c, errors.New("-c names the host on this machine, -h and -P another one: give one of them"), false)
 	}
+	var err error
+	config.Password, err = passwordOf(c, "password", "Password: ", config.Password)
+	return config, err
+}
+
+// passwordOf reads the flags --NAME-file and --NAME, which asks.
+func passwordOf(c *cli.Context, name, prompt, otherwise string) (string, error) {
 	switch {
-	case c.IsSet("password-file"):
-		b, err := os.ReadFile(c.String("password-file"))
+	case c.IsSet(name + "-file"):
+		b, err := os.ReadFile(c.String(name + "-file"))
 		if err != nil {
-			return config, fmt.Errorf("read password: %w", err)
+			return "", fmt.Errorf("read password: %w", err)
 		}
-		config.Password, _, _ = strings.Cut(string(b), "\n")
-		config.Password = strings.TrimSuffix(config.Password, "\r")
-	case c.Bool("password"):
-		password, err := askPassword(c.Context, "Password: ")
+		line, _, _ := strings.Cut(string(b), "\n")
+		return strings.TrimSuffix(line, "\r"), nil
+	case c.Bool(name):
+		password, err := askPassword(c.Context, prompt)
 		if err != nil {
-			return config, fmt.Errorf("%w (scripts use --password-file)", err)
+			return "", fmt.Errorf("%w (scripts use --%s-file)", err, name)
 		}
-		config.Password = password
+		return password, nil
 	}
-	return config, nil
+	return otherwise, nil
 }
 
 // askSocket has the host on this machine asked, if there is one: over the socket in its

@@ -13,10 +13,22 @@ func Completion(app *cli.App) []byte {
 	var b strings.Builder
 	fmt.Fprintf(&b, "# bash completion for %s\n_%s() {\n", app.Name, app.Name)
 	b.WriteString("\tlocal words cur=${COMP_WORDS[COMP_CWORD]}\n\tcase \" ${COMP_WORDS[*]:1:COMP_CWORD-1} \" in\n")
+	offer := func(after string, words []string) {
+		anywhere := "*"
+		if len(app.Flags) == 0 { // so the command comes first, and "replica start" is not "start"
+			anywhere = ""
+		}
+		fmt.Fprintf(&b, "\t%s\" %s \"*) words=%q ;;\n", anywhere, after, strings.Join(words, " "))
+	}
 	var names []string
 	for _, c := range visible(app.Commands) {
 		names = append(names, c.Name)
-		fmt.Fprintf(&b, "\t*\" %s \"*) words=%q ;;\n", c.Name, strings.Join(flagWords(c.Flags), " "))
+		var verbs []string
+		for _, sub := range visible(c.Subcommands) {
+			verbs = append(verbs, sub.Name)
+			offer(c.Name+" "+sub.Name, flagWords(sub.Flags))
+		}
+		offer(c.Name, append(verbs, flagWords(c.Flags)...))
 	}
 	all := append(names, flagWords(append(app.Flags[:len(app.Flags):len(app.Flags)], cli.VersionFlag))...)
 	fmt.Fprintf(&b, "\t*) words=%q ;;\n\tesac\n", strings.Join(all, " "))

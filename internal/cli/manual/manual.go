@@ -36,11 +36,10 @@ func Page(app *cli.App, more ...Section) []byte {
 		p.line(".SH COMMANDS")
 	}
 	for _, c := range visible(app.Commands) {
-		p.line(".SS %s %s\n%s.", app.Name, c.Name, escape(c.Usage))
-		if c.Description != "" {
-			p.line(".PP\n%s", escape(c.Description))
+		p.command(app.Name+" "+c.Name, c)
+		for _, sub := range visible(c.Subcommands) {
+			p.command(app.Name+" "+c.Name+" "+sub.Name+" "+escape(sub.ArgsUsage), sub)
 		}
-		p.flags(c.Flags)
 	}
 	for _, s := range more {
 		p.line(".SH %s", strings.ToUpper(s.Title))
@@ -54,6 +53,14 @@ func Page(app *cli.App, more ...Section) []byte {
 type page struct{ text strings.Builder }
 
 func (p *page) line(format string, args ...any) { fmt.Fprintf(&p.text, format+"\n", args...) }
+
+func (p *page) command(title string, c *cli.Command) {
+	p.line(".SS %s\n%s.", title, escape(c.Usage))
+	if c.Description != "" {
+		p.line(".PP\n%s", escape(c.Description))
+	}
+	p.flags(c.Flags)
+}
 
 func (p *page) flags(flags []cli.Flag) {
 	for _, f := range flags {

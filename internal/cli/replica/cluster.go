@@ -1,0 +1,114 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/tarbitrator/tarbitrator/client"
+)
+
+// Access is the way into one cluster.
+type Access struct {
+	// Hosts are host, host:port with the server port or the HTTP port, or URLs. None: those of Config.
+	Hosts  []string
+	Config client.Config
+	CA     string // the authorities of Config.TLS in PEM, for a pipe to this cluster
+	// Chosen says that the account was named, and so replaces that of a pipe that exists.
+	Chosen bool
+}
+
+// ErrUnreachable is in the error of a cluster that does not answer.
+var ErrUnreachable = errors.New("does not answer")
+
+// cluster is one that has answered.
+type cluster struct {
+	Access
+	role   string // source or sink, as the command line has it
+	name   string // its first host, as written
+	id     string // empty: the account may not know
+	client *client.Client
+	urls   []string // for a pipe to it
+	silent []string // hosts whose HTTP port is not known
+
+	explored bool
+	aliases  []string // the URLs of its hosts by their own names
+}
+
+// open logs in.
+func (t *Tool) open(ctx context.Context, role string, a Access) (*cluster, error) {
+	c := &cluster{Access: a, role: role, name: a.Config.EndPoints[0]}
+	if len(a.Hosts) > 0 {
+		c.name = a.Hosts[0]
+		if err := c.resolve(ctx); err != nil {
+			return nil, err
+		}
+	}
+	var err error
+	if c.client, err = client.New(c.Config); err != nil {
+		return nil, fmt.Errorf("the %s %s: %w", role, c.name, err)
+	}
+	t.opened = append(t.opened, c)
+	for _, host := range c.Config.EndPoints {
+		c.urls = append(c.urls, c.url(host))
+	}
+	rows, err := c.query(ctx, "SHOW CLUSTER")
+	if len(rows) > 0 {
+		id, _ := strconv.ParseInt(rows[0]["id"], 10, 64) // a BIGINT here, and without a sign in SHOW PIPES
+		c.id = fmt.Sprint(uint64(id))
+	}
+	if refused, ok := errors.AsType[*client.Error](err); ok && refused.Code == client.CodeDenied {
+		return c, nil // the account of a pipe needs no SYSINFO
+	}
+	return c, err
+}
+
+// record is a row of an answer, by the names of its columns.
+type record map[string]string
+
+func (c *cluster) query(ctx context.Context, statement string) ([]record, error) {
+	rows, err := c.client.Query(ctx, statement)
+	if err != nil {
+		return nil, c.explain(err)
+	}
+	list := make([]record, len(rows.Data))
+	for i := range list {
+		list[i] = record{}
+		for j, column := range rows.Columns {
+			list[i][strings.ToLower(column.Name)] = rows.Text(i, j)
+		}
+	}
+	return list, nil
+}
+
+func (c *cluster) exec(ctx context.Context, statements ...string) error {
+	for _, s := range statements {
+		if _, err := c.query(ctx, s); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// explain says which side has failed, and what to do.
+func (c *cluster) explain(err error) error {
+	who, flag := "the "+c.role+" "+c.name, "--"
+	if c.role == "sink" {
+		flag = "--sink-"
+	}
+	switch refused, said := errors.AsType[*client.Error](err); {
+	case errors.Is(err, context.Canceled):
+		return errors.New("interrupted")
+	case errors.Is(err, client.ErrUnknownOutcome):
+		return fmt.Errorf("%s: %w: run the same command again", who, err)
+	case said && refused.Code == client.CodeAuthFailure:
+		return fmt.Errorf("%s does not let %s in: %w: %spassword asks for the password, %[4]spassword-file FILE has it", who, c.Config.User, err, flag)
+	case said:
+		return fmt.Errorf("%s refuses: %w", who, err)
+	case errors.Is(err, client.ErrTLS):
+		return fmt.Errorf("%s %w: %w: %sca FILE names whom to believe and encrypts, http:// does not encrypt", who, ErrUnreachable, err, flag)
+	}
+	return fmt.Errorf("%s %w: %w: start tnode there, or name another host of that cluster", who, ErrUnreachable, err)
+}

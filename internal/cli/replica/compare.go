@@ -1,0 +1,204 @@
+package replica
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// Verdict is what a comparison comes to. Of several the largest counts.
+type Verdict uint8
+
+// The verdicts.
+const (
+	Equal     Verdict = iota + 1
+	Note              // a difference that may be meant
+	Undecided         // it changed while it was compared
+	Differs
+)
+
+func (v Verdict) String() string { return [...]string{"", "equal", "note", "undecided", "differs"}[v] }
+
+// finding is one line of a check.
+type finding struct {
+	verdict       Verdict
+	subject, what string
+	remedy
+}
+
+// remedy is a statement that would mend a finding. Zero: there is none.
+type remedy struct {
+	side      int // where to run it
+	statement string
+	safe      bool // it takes nothing away, and gives nobody a right: --fix runs it
+}
+
+// comparison collects the findings about two clusters. It is pure.
+type comparison struct {
+	sides [2]inventory // source and sink
+	// mirror says that they are to stand in for each other. A one-way sink may well have its own users and KEEP.
+	mirror   bool
+	conflict bool // a repair would stop at some table
+	findings []finding
+}
+
+func (c *comparison) add(v Verdict, subject string, r remedy, format string, args ...any) {
+	c.findings = append(c.findings, finding{v, subject, fmt.Sprintf(format, args...), r})
+}
+
+// both says what each side has.
+func (c *comparison) both(a, b string) string {
+	return fmt.Sprintf("%s at %s, %s at %s", cmp.Or(a, "the default"), c.sides[0].host, cmp.Or(b, "the default"), c.sides[1].host)
+}
+
+// felt is the verdict on what clients would feel after a switch.
+func (c *comparison) felt() Verdict {
+	if c.mirror {
+		return Differs
+	}
+	return Note
+}
+
+func keysOf[V any](a, b map[string]V) []string {
+	keys := slices.AppendSeq(slices.Collect(maps.Keys(a)), maps.Keys(b))
+	slices.Sort(keys)
+	return slices.Compact(keys)
+}
+
+func (c *comparison) settings() {
+	a, b := c.sides[0].settings, c.sides[1].settings
+	for _, name := range keysOf(a, b) {
+		if verdict := Note; a[name] != b[name] {
+			if name == "timezone" { // the same INSERT would mean another time
+				verdict = c.felt()
+			}
+			c.add(verdict, "setting "+name, remedy{}, "%s", c.both(a[name], b[name]))
+		}
+	}
+}
+
+func (c *comparison) users() {
+	a, b, before := c.sides[0].users, c.sides[1].users, len(c.findings)
+	for _, name := range keysOf(a, b) {
+		if side := slices.Index([]string{a[name], b[name]}, ""); side >= 0 {
+			create := fmt.Sprintf("CREATE USER %s PASS <password> %s", quoted(name), a[name]+b[name])
+			c.add(c.felt(), "user "+name, remedy{side: side, statement: create}, "missing at %s", c.sides[side].host)
+		} else if a[name] != b[name] {
+			c.add(c.felt(), "user "+name, remedy{side: 1, statement: "ALTER USER " + quoted(name) + " " + a[name]}, "%s", c.both(a[name], b[name]))
+		}
+	}
+	order := func(g, h grant) int { return cmp.Or(cmp.Compare(g.user, h.user), cmp.Compare(g.right, h.right)) }
+	for side, inv := range c.sides {
+		for _, g := range slices.SortedFunc(maps.Keys(c.sides[1-side].grants), order) {
+			if !inv.grants[g] {
+				c.add(c.felt(), "user "+g.user, remedy{side: side, statement: "GRANT " + g.right + " TO " + quoted(g.user)}, "lacks %s at %s", g.right, inv.host)
+			}
+		}
+	}
+	if len(c.findings) == before {
+		c.add(Equal, "users", remedy{}, "the same accounts and rights; passwords are not compared")
+	}
+}
+
+// database compares options, and reports whether tables can be compared. wanted says for each side
+// whether the other one is to have its database.
+func (c *comparison) database(name string, wanted [2]bool) bool {
+	a, b, subject := c.sides[0].databases[name], c.sides[1].databases[name], "database "+name
+	switch lacks := slices.Index([]string{a.precision, b.precision}, ""); {
+	case lacks >= 0 && c.sides[lacks].trash[name]:
+		verdict := Note
+		if wanted[1-lacks] {
+			verdict = Differs
+		}
+		c.add(verdict, subject, remedy{side: lacks, statement: "UNDROP DATABASE " + quoted(name)}, "dropped at %s only: that does not travel", c.sides[lacks].host)
+	case lacks >= 0 && wanted[1-lacks]:
+		create := c.sides[1-lacks].databases[name].creation(name, c.sides[lacks].replicas)
+		c.add(Differs, subject, remedy{lacks, create, true}, "missing at %s", c.sides[lacks].host)
+	case lacks >= 0:
+		c.add(Note, subject, remedy{}, "only at %s, and not shipped", c.sides[1-lacks].host)
+	case wanted == [2]bool{}:
+		c.add(Note, subject, remedy{}, "on both sides, but not shipped and so not compared")
+	case a.precision != b.precision:
+		c.add(Differs, subject, remedy{}, "%s: they can't be joined", c.both(a.options["precision"], b.options["precision"]))
+	default:
+		c.options(name, a, b)
+		return true
+	}
+	return false
+}
+
+func (db database) creation(name string, replicas int) string {
+	statement := fmt.Sprintf("CREATE DATABASE IF NOT EXISTS %s REPLICA %d", quoted(name), replicas)
+	for _, option := range keysOf(db.options, nil) {
+		if option != "replica" {
+			statement += " " + db.options[option]
+		}
+	}
+	return statement
+}
+
+func (c *comparison) options(name string, a, b database) {
+	for _, option := range keysOf(a.options, b.options) {
+		if a.options[option] == b.options[option] {
+			continue
+		}
+		verdict, r := Note, remedy{}
+		if option == "keep" { // never the shorter one: that would remove rows
+			if a.keepMinutes > b.keepMinutes {
+				r.side = 1
+			}
+			verdict, r.statement = c.felt(), "ALTER DATABASE "+quoted(name)+" "+c.sides[1-r.side].databases[name].options[option]
+		}
+		c.add(verdict, "database "+name, r, "%s", c.both(a.options[option], b.options[option]))
+	}
+}
+
+// mostTables of a database are named that a pipe would mend. The summary counts all.
+const mostTables = 10
+
+// tables compares definitions. pending is the verdict on what may be on its way.
+func (c *comparison) tables(db string, sides [2]definitions, pending Verdict) {
+	named := 0
+	for _, name := range keysOf(sides[0], sides[1]) {
+		a, b, subject := sides[0][name], sides[1][name], "table "+db+"."+name
+		if slices.Equal(a, b) {
+			continue
+		}
+		texts := c.both(describe(a), describe(b))
+		clash := slices.IndexFunc(b, func(f field) bool {
+			return slices.ContainsFunc(a, func(g field) bool { return f.name == g.name && f.kind != g.kind })
+		})
+		switch {
+		case clash >= 0:
+			c.conflict = true
+			c.add(Differs, subject, remedy{side: 1, statement: renaming(db, name, b[clash])}, "%s: %s has two types", texts, b[clash].name)
+		case len(a) == len(b) && !slices.ContainsFunc(a, func(f field) bool { return !slices.Contains(b, f) }):
+			c.add(c.felt(), subject, remedy{}, "%s: the order differs, so writers and readers have to name their columns", texts)
+		case named < mostTables:
+			named++
+			c.add(pending, subject, remedy{}, "%s", texts)
+		}
+	}
+}
+
+func describe(fields []field) string {
+	if len(fields) == 0 {
+		return "missing"
+	}
+	var texts []string
+	for _, f := range fields {
+		texts = append(texts, f.text)
+	}
+	return "(" + strings.Join(texts, ", ") + ")"
+}
+
+// renaming gets a field out of the way, with its values.
+func renaming(db, table string, f field) string {
+	role := "COLUMN"
+	if strings.HasSuffix(f.kind, "TAG") {
+		role = "TAG"
+	}
+	return fmt.Sprintf("ALTER TABLE %s.%s RENAME %s %s %s", quoted(db), quoted(table), role, quoted(f.name), quoted(f.name+"_2"))
+}

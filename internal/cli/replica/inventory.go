@@ -1,0 +1,122 @@
+package replica
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+)
+
+// inventory is what one cluster has, but for its tables.
+type inventory struct {
+	host      string
+	databases map[string]database
+	trash     map[string]bool   // dropped databases that can be brought back
+	users     map[string]string // their options, as ALTER USER takes them
+	grants    map[grant]bool
+	settings  map[string]string
+	replicas  int // that a new database should have
+}
+
+type database struct {
+	precision   string
+	keepMinutes int64
+	options     map[string]string // all, each as CREATE DATABASE takes it
+}
+
+type grant struct{ user, right string }
+
+// ownSettings are keys that name a machine or its files.
+var ownSettings = strings.Fields(`firstEp secondEp fqdn bind serverPort gossipPort gossipKey joinKey httpPort tlsCert tlsKey
+	tlsClientCA arbitrator enrolKey dataDir logDir numOfMnodes alertCommand`)
+
+// reader asks one cluster several things, and keeps the first error.
+type reader struct {
+	*cluster
+	err error
+}
+
+func (r *reader) rows(ctx context.Context, statement string) (rows []record) {
+	if r.err == nil {
+		rows, r.err = r.query(ctx, statement)
+	}
+	return rows
+}
+
+func (c *cluster) inventory(ctx context.Context) (inventory, error) {
+	r, inv := reader{cluster: c}, inventory{
+		host: c.name, databases: map[string]database{}, trash: map[string]bool{},
+		users: map[string]string{}, grants: map[grant]bool{}, settings: map[string]string{},
+	}
+	for _, db := range r.rows(ctx, "SHOW DROPPED DATABASES") { // refused to an account that would see only a part of the rest
+		inv.trash[db["name"]] = true
+	}
+	for _, db := range r.rows(ctx, "SHOW DATABASES") {
+		for _, row := range r.rows(ctx, "SHOW CREATE DATABASE "+quoted(db["name"])) {
+			inv.databases[db["name"]], r.err = parseDatabase(row["create database"])
+		}
+	}
+	for _, u := range r.rows(ctx, "SHOW USERS") {
+		inv.users[u["name"]] = fmt.Sprintf("ENABLE %s SYSINFO %s CREATEDB %s", u["enable"], u["sysinfo"], u["createdb"])
+	}
+	for _, g := range r.rows(ctx, "SHOW GRANTS") {
+		on := sql.Scope{Database: strings.TrimPrefix(g["db_name"], "*"), Table: g["table_name"]}
+		inv.grants[grant{g["user_name"], fmt.Sprintf("%s ON %s", strings.ToUpper(g["privilege"]), on)}] = true
+	}
+	for _, v := range r.rows(ctx, "SHOW VARIABLES") {
+		inv.settings[v["name"]] = v["value"]
+	}
+	for _, name := range ownSettings {
+		delete(inv.settings, name)
+	}
+	inv.replicas = len(r.rows(ctx, "SHOW MNODES"))
+	return inv, r.err
+}
+
+func parseDatabase(statement string) (database, error) {
+	parsed, err := sql.Parse(statement)
+	create, ok := parsed.(*sql.CreateDatabase)
+	if !ok {
+		return database{}, fmt.Errorf("read %q: %w: use the tnode of the newer cluster", statement, err)
+	}
+	db := database{create.Options.Precision.String(), create.Options.KeepMinutes[2], map[string]string{}}
+	for _, s := range create.Given {
+		db.options[s.Option] = s.String()
+	}
+	return db, nil
+}
+
+// field is a column or a tag.
+type field struct {
+	name, kind string // its type without a length, and whether it is a tag
+	text       string
+}
+
+// definitions is the fields of the super tables and plain tables of a database, in their order.
+type definitions map[string][]field
+
+func (d definitions) add(table, name, typ, length, note string) {
+	typ, _, _ = strings.Cut(typ, "(")
+	f := field{name, typ + note, name + " " + typ}
+	if strings.HasPrefix(typ, "VAR") || typ == "NCHAR" {
+		f.text += "(" + length + ")"
+	}
+	f.text = strings.TrimSpace(f.text + " " + note)
+	d[table] = append(d[table], f)
+}
+
+func (c *cluster) definitions(ctx context.Context, db string) (definitions, error) {
+	r, all := reader{cluster: c}, definitions{}
+	for _, s := range r.rows(ctx, "SHOW "+quoted(db)+".STABLES") {
+		for _, f := range r.rows(ctx, "DESCRIBE "+quoted(db)+"."+quoted(s["stable_name"])) {
+			all.add(s["stable_name"], f["field"], f["type"], f["length"], f["note"])
+		}
+	}
+	for _, f := range r.rows(ctx, "SELECT * FROM information_schema.ins_columns WHERE table_type = 'NORMAL_TABLE' AND db_name = "+literal(db)) {
+		_, length, _ := strings.Cut(strings.TrimSuffix(f["col_type"], ")"), "(")
+		all.add(f["table_name"], f["col_name"], f["col_type"], cmp.Or(length, f["col_length"]), "")
+	}
+	return all, r.err
+}

@@ -1,0 +1,83 @@
+package replica
+
+import (
+	"math"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/client"
+)
+
+// What needs clusters is in test/seeds. Here is what they can't be made to do on cue.
+
+func TestVerdictOnRows(t *testing.T) {
+	stream := func(status, latest, diff string) []flow {
+		return []flow{{pipe: pipe{at: &cluster{}}, streams: []record{{"status": running}, {"status": status, "latest": latest, "diff": diff}}}}
+	}
+	rest, one := stream(running, "5", "0"), client.Summary{Rows: 1, Sum: 1}
+	for _, tc := range []struct {
+		name          string
+		extra         contents // that the source has
+		before, after []flow
+		want          Verdict
+		repairs       int
+	}{
+		{"nothing differs", contents{}, rest, rest, Equal, 0},
+		{"an old row, at rest", contents{settled: one}, rest, rest, Differs, 2},
+		{"a new row, at rest", contents{recent: one}, rest, rest, Differs, 2},
+		{"a tag, at rest", contents{settled: client.Summary{Definitions: 1}}, rest, rest, Differs, 2},
+		{"a new row, with writers", contents{recent: one}, rest, stream(running, "6", "0"), Equal, 0},
+		{"an old row, with writers", contents{settled: one}, rest, stream(running, "6", "0"), Undecided, 0},
+		{"an old row, on its way", contents{settled: one}, stream(running, "5", "1"), rest, Undecided, 0},
+		{"a repair has ended meanwhile", contents{settled: one}, stream(repairing, "5", "0"), rest, Undecided, 0},
+		{"a new row, paused", contents{recent: one}, stream(paused, "5", "1"), stream(paused, "6", "2"), Differs, 0},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			var c comparison
+			c.contents("d", [2]contents{tc.extra}, traffic{tc.before, tc.after, [2]string{"ab", "ba"}})
+			got := c.findings[0]
+			if repairs := len(slices.DeleteFunc(c.findings, func(f finding) bool { return !f.safe })); got.verdict != tc.want || repairs != tc.repairs {
+				t.Errorf("got %v with %d repairs, want %v with %d: %s", got.verdict, repairs, tc.want, tc.repairs, got.what)
+			}
+		})
+	}
+}
+
+func TestBoundsOfAThousandYearsInNanoseconds(t *testing.T) {
+	db := database{precision: "ns", keepMinutes: 365_000 * 24 * 60}
+	if oldest, recent := bounds(time.Unix(100, 0), db, db); oldest > math.MinInt64+1e9 || recent != 40e9 {
+		t.Errorf("got %d and %d, want the earliest second and the 40th", oldest, recent)
+	}
+}
+
+func TestAddresses(t *testing.T) {
+	for written, want := range map[string]address{
+		"B1": {"", "b1", "6041"}, "b1:6030": {"", "b1", "6030"}, "::1": {"", "::1", "6041"}, "https://[::1]:7/": {"https", "::1", "7"},
+		"": {}, "ws://b1": {}, "http://root:secret@b1": {}, "http://b1/rest": {},
+	} {
+		if got, err := parseAddress(written); got != want || (err != nil) != (want == address{}) {
+			t.Errorf("%q: got %#v, %v, want %#v", written, got, err, want)
+		}
+	}
+}
+
+func TestWordsAreEnoughAndPlain(t *testing.T) {
+	var taken []string
+	for range max(len(words), 2*16+1) {
+		word := newWord("12", taken)
+		if slices.Contains(taken, word) || quoted(word) != word {
+			t.Fatalf("got %s after %q", quoted(word), taken)
+		}
+		taken = append(taken, word)
+	}
+}
+
+func TestProgress(t *testing.T) {
+	line, over := progress([]flow{{streams: []record{
+		{"status": running, "mended_rows": "7"}, {"status": repairing, "repair_percent": "50", "mended_rows": "3"}, {"status": paused},
+	}}})
+	if want := "Comparing: 75 % of this pass, 10 rows copied, 1 of 2 vgroups done."; line != want || over {
+		t.Errorf("got %q, %v, want %q", line, over, want)
+	}
+}

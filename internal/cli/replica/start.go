@@ -1,0 +1,188 @@
+package replica
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"slices"
+	"strings"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+)
+
+// Wish is what Start is to bring about.
+type Wish struct {
+	ID        string   // empty: that of the pipe between the two clusters, or a new word
+	Databases []string // none: all, unless ID names a pipe that exists
+	Users     bool     // also users and grants
+	Wait      bool     // for the first copy
+}
+
+// Start makes a pipe, or adds to the one that there is. It may be repeated.
+func (t *Tool) Start(ctx context.Context, w Wish) error {
+	plan := t.planJoin
+	if len(t.Sink.Hosts) == 0 {
+		plan = t.planAddition
+	}
+	steps, err := plan(ctx, w)
+	if err != nil {
+		return err
+	}
+	var pipes []pipe
+	for _, s := range steps {
+		pipes = append(pipes, s.pipe)
+	}
+	if err := t.carryOut(ctx, steps); err != nil || !w.Wait {
+		return err
+	}
+	return t.await(ctx, pipes, w.Databases)
+}
+
+// planAddition is for a pipe that is named by its id alone. Its sink may be away.
+func (t *Tool) planAddition(ctx context.Context, w Wish) (steps []step, _ error) {
+	pipes, err := t.choose(ctx, []string{w.ID})
+	if err != nil {
+		return nil, err
+	}
+	var clusters []*cluster
+	for i, p := range pipes {
+		s := step{pipe: p, done: "started", statements: w.additions(p.name)}
+		if i == 0 && t.Sink.Chosen {
+			s.statements = slices.Insert(s.statements, 0, modifySink(p.name, t.Sink.keys()))
+		}
+		steps, clusters = append(steps, s), append(clusters, p.at)
+	}
+	return steps, w.findDatabases(ctx, clusters...)
+}
+
+// planJoin asks both clusters before anything is changed.
+func (t *Tool) planJoin(ctx context.Context, w Wish) ([]step, error) {
+	source, here, err := t.leaving(ctx)
+	if err != nil {
+		return nil, err
+	}
+	sink, err := t.open(ctx, "sink", t.Sink)
+	if err != nil {
+		return nil, err
+	}
+	if source.id == sink.id {
+		return nil, fmt.Errorf("%s and %s are hosts of one cluster, and share their data already: -t takes a host of another one", source.name, sink.name)
+	}
+	var there []pipe
+	if t.Both {
+		if there, err = sink.pipes(ctx); err != nil {
+			return nil, err
+		}
+	}
+	word := newWord(source.id+sink.id, namesOf(slices.Concat(here, there)))
+	forth, err := w.join(source, t.explored(ctx, sink), here, word)
+	if err != nil {
+		return nil, err
+	}
+	if !t.Both {
+		return []step{forth}, w.findDatabases(ctx, source)
+	}
+	if !slices.Contains(namesOf(there), forth.name) {
+		word = forth.name
+	}
+	back, err := w.join(sink, t.explored(ctx, source), there, word)
+	return []step{forth, back}, cmp.Or(err, w.findDatabases(ctx, source, sink))
+}
+
+func (t *Tool) explored(ctx context.Context, c *cluster) *cluster {
+	c.explore(ctx)
+	for _, host := range c.silent {
+		fmt.Fprintf(t.Log, "%s does not answer, and is not added: run this again when it does.\n", host)
+	}
+	return c
+}
+
+// join is what makes one direction as it is wished, given the pipes that its source has.
+func (w Wish) join(from, to *cluster, have []pipe, word string) (step, error) {
+	i := slices.IndexFunc(have, func(p pipe) bool { return p.name == w.ID })
+	if i >= 0 && !have[i].leadsTo(to) {
+		return step{}, fmt.Errorf("replica %s at %s leads to %s: choose another id. If that cluster has moved, type there: %s",
+			w.ID, from.name, strings.Join(have[i].urls, ","), modifySink(w.ID, urlsKey(to.urls)))
+	}
+	if i < 0 {
+		i = slices.IndexFunc(have, func(p pipe) bool { return p.leadsTo(to) })
+	}
+	if i < 0 {
+		p := pipe{at: from, name: cmp.Or(w.ID, word), urls: to.urls}
+		source := key("source.databases", cmp.Or(quoted(w.Databases...), "*")) + ", " + key("source.users", fmt.Sprint(w.Users))
+		create := fmt.Sprintf("CREATE PIPE %s WITH SOURCE (%s) WITH SINK (%s, %s)", quoted(p.name), source, urlsKey(p.urls), to.keys())
+		return step{p, "created", []string{create}}, nil
+	}
+	p := have[i]
+	otherScheme := func(url string) bool { return !strings.HasPrefix(url, to.url("")) }
+	p.urls = united(slices.DeleteFunc(slices.Clone(p.urls), otherScheme), to.urls)
+	keys := urlsKey(p.urls)
+	if to.Chosen {
+		keys += ", " + to.keys()
+	} else if to.CA != "" {
+		keys += ", " + key("sink.ssl.ca", to.CA)
+	}
+	return step{p, "started", append([]string{modifySink(p.name, keys)}, w.additions(p.name)...)}, nil
+}
+
+// additions is the statements for a pipe that exists.
+func (w Wish) additions(name string) (statements []string) {
+	if len(w.Databases) > 0 || w.ID == "" {
+		statements = append(statements, (&sql.AlterPipe{Name: name, Add: append([]string(nil), w.Databases...), AddAll: len(w.Databases) == 0}).String())
+	}
+	if w.Users {
+		statements = append(statements, (&sql.AlterPipe{Name: name, Source: sql.PipeSource{Users: &w.Users}}).String())
+	}
+	return append(statements, (&sql.SwitchPipe{Name: name, Databases: w.Databases}).String())
+}
+
+// findDatabases keeps a mistyped name from being a pipe that ships nothing.
+func (w Wish) findDatabases(ctx context.Context, in ...*cluster) error {
+	missing := slices.Clone(w.Databases)
+	for _, c := range in {
+		rows, err := c.query(ctx, "SHOW DATABASES")
+		if err != nil {
+			return err
+		}
+		for _, r := range rows {
+			missing = slices.DeleteFunc(missing, func(name string) bool { return name == r["name"] })
+		}
+	}
+	if len(missing) > 0 {
+		return errors.New("there is no database " + strings.Join(missing, ", ") + ": create it first, or name none to have all shipped, also later ones")
+	}
+	return nil
+}
+
+func key(name, value string) string { return "'" + name + "'=" + literal(value) }
+
+func literal(text string) string { return sql.Value{Type: sql.TypeVarchar, Text: text}.SQL() }
+
+func urlsKey(urls []string) string { return key("sink.node-urls", strings.Join(urls, ",")) }
+
+// keys let a pipe in. sql.PipeSink would not print the password.
+func (a Access) keys() string {
+	keys := key("sink.user", a.Config.User) + ", " + key("sink.password", a.Config.Password)
+	if a.CA != "" {
+		keys += ", " + key("sink.ssl.ca", a.CA)
+	}
+	return keys
+}
+
+func modifySink(name, keys string) string {
+	return "ALTER PIPE " + quoted(name) + " MODIFY SINK (" + keys + ")"
+}
+
+// words are more than the pipes that two clusters can have, and none is a word of SQL.
+var words = strings.Fields(`acorn amber apple badger bamboo birch bison camel canoe cedar cherry clover comet coral
+	dolphin eagle falcon fern ginger hazel heron koala lemon lotus mango maple meadow melon olive orchid otter panda
+	pebble pepper pine plum poppy rabbit raven river robin salmon tiger tulip walnut walrus willow zebra`)
+
+// newWord is an id that is not taken. It follows from the clusters, so that two operators who join
+// them at the same moment can't make two pipes.
+func newWord(clusters string, taken []string) string {
+	free := slices.DeleteFunc(slices.Clone(words), func(w string) bool { return slices.Contains(taken, w) })
+	return free[crc32.ChecksumIEEE([]byte(clusters))%uint32(len(free))]
+}

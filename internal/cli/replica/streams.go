@@ -1,0 +1,211 @@
+package replica
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/loop"
+)
+
+// streamsOf is the rows of SHOW REPLICATION STREAMS for each database of each pipe. No databases: all.
+func streamsOf(ctx context.Context, pipes []pipe, databases []string) (all []flow, _ error) {
+	for _, p := range pipes {
+		rows, err := p.at.query(ctx, "SHOW REPLICATION STREAMS")
+		if err != nil {
+			return nil, err
+		}
+		places := map[string]int{}
+		for _, r := range rows {
+			db := r["db_name"]
+			if r["pipe"] != p.name || len(databases) > 0 && !slices.Contains(databases, db) {
+				continue
+			}
+			if _, ok := places[db]; !ok {
+				places[db], all = len(all), append(all, flow{pipe: p, database: db})
+			}
+			all[places[db]].streams = append(all[places[db]].streams, r)
+		}
+	}
+	return all, nil
+}
+
+// flow is the streams of one database in one pipe: one at least.
+type flow struct {
+	pipe
+	database string
+	streams  []record
+}
+
+// The values of the column status.
+const (
+	running     = "RUNNING"
+	repairing   = "REPAIRING"
+	paused      = "PAUSED"
+	interrupted = "INTERRUPTED"
+)
+
+// count is the number that a cell begins with, as of 12/30; else zero.
+func (r record) count(column string) int {
+	text, _, _ := strings.Cut(r[column], "/")
+	n, _ := strconv.Atoi(text)
+	return n
+}
+
+// worst is the stream that an operator has to know of.
+func (f flow) worst() record {
+	rank := func(r record) int {
+		return slices.Index([]string{running, repairing, paused, interrupted}, r["status"])
+	}
+	return slices.MaxFunc(f.streams, func(a, b record) int {
+		return cmp.Or(rank(a)-rank(b), a.count("refusals")-b.count("refusals"), b.count("repair_percent")-a.count("repair_percent"), a.count("diff")-b.count("diff"))
+	})
+}
+
+func (f flow) sum(column string) (n int) {
+	for _, r := range f.streams {
+		n += r.count(column)
+	}
+	return n
+}
+
+// Status prints a row for each database of some pipes. No ids: of all.
+func (t *Tool) Status(ctx context.Context, ids []string) error {
+	pipes, err := t.choose(ctx, ids)
+	if err != nil {
+		return err
+	}
+	result := newTable("replica", "task", "source", "sink", "database", "status", "note")
+	for _, p := range pipes {
+		flows, err := streamsOf(ctx, []pipe{p}, nil)
+		if err != nil {
+			return err
+		}
+		sink := strings.Join(p.urls, ",")
+		if len(flows) == 0 {
+			result.add(p.name, "", p.at.name, sink, "", "idle", "it has no database to ship")
+		}
+		for _, f := range flows {
+			r := f.worst()
+			status := strings.ToLower(r["status"])
+			if r["state"] == "STOPPED" {
+				status = "stopped"
+			}
+			if r.count("refusals") > 0 {
+				r["note"] = "refused " + r["refusals"] + ": " + r["note"]
+			}
+			result.add(p.name, r["task"], cmp.Or(r["source"], p.at.name), sink, f.database, status, r["note"])
+		}
+	}
+	t.print(result)
+	return nil
+}
+
+// Diff prints for each vgroup how many entries of its log the sink has yet to get.
+func (t *Tool) Diff(ctx context.Context, ids, databases []string) error {
+	pipes, err := t.choose(ctx, ids)
+	if err != nil {
+		return err
+	}
+	flows, err := streamsOf(ctx, pipes, databases)
+	if err != nil {
+		return err
+	}
+	for _, db := range databases {
+		if !slices.ContainsFunc(flows, func(f flow) bool { return f.database == db }) {
+			return fmt.Errorf("replica %s ships no database %s: tnode replica status lists those that it does", pipes[0].name, db)
+		}
+	}
+	result := newTable("replica", "database", "source", "sink", "vgroup_id", "current", "latest", "diff")
+	for _, f := range flows {
+		for _, r := range f.streams {
+			result.add(f.name, f.database, r["source"], strings.Join(f.urls, ","), number(r["vgroup_id"]), number(r["current"]), number(r["latest"]), number(r["diff"]))
+		}
+	}
+	t.print(result)
+	for _, f := range flows {
+		if f.worst()["status"] != running { // a diff of 0 would say too much
+			fmt.Fprintln(t.Log, f.describe())
+		}
+	}
+	return nil
+}
+
+// describe is a sentence about a flow that is not running.
+func (f flow) describe() string {
+	r := f.worst()
+	return fmt.Sprintf("%s from %s is %s: %s", f.database, f.at.name, strings.ToLower(r["status"]), r["note"])
+}
+
+const (
+	lookEvery = 200 * time.Millisecond
+	tellEvery = 2 * time.Second
+	// Waiting ends at an interruption that outlasts an election and a call, or at a refusal that is no accident.
+	interruptedFor = 15 * time.Second
+	refusedTimes   = 4
+)
+
+// await tells of the progress of pipes until they have compared all rows. They go on if it is interrupted.
+func (t *Tool) await(ctx context.Context, pipes []pipe, databases []string) error {
+	well, told, last := time.Now(), time.Now(), ""
+	for loop.Pause(ctx, lookEvery) == nil {
+		flows, err := streamsOf(ctx, pipes, databases)
+		if err != nil && ctx.Err() == nil {
+			return err
+		} else if err != nil {
+			break
+		}
+		broken := false
+		for _, f := range flows {
+			if r := f.worst(); r["status"] == interrupted {
+				if broken = true; r.count("refusals") >= refusedTimes || time.Since(well) > interruptedFor {
+					return fmt.Errorf("%s\nReplica %s stays, and goes on once that is mended", f.describe(), f.name)
+				}
+			}
+		}
+		if !broken {
+			well = time.Now()
+		}
+		line, over := progress(flows)
+		if over || line != last && time.Since(told) >= tellEvery {
+			if !over && last == "" {
+				fmt.Fprintln(t.Log, "Ctrl-C ends the waiting, not the copy.")
+			}
+			fmt.Fprintln(t.Log, line)
+			told, last = time.Now(), line
+		}
+		if over {
+			return nil
+		}
+	}
+	return errors.New("the copy goes on: tnode replica status says how far it is")
+}
+
+// progress is a line about all streams that are not paused.
+func progress(flows []flow) (line string, over bool) {
+	var streams, done, percent, rows int
+	for _, f := range flows {
+		rows += f.sum("mended_rows")
+		for _, r := range f.streams {
+			switch r["status"] {
+			case paused:
+			case running:
+				streams, done, percent = streams+1, done+1, percent+100
+			default:
+				streams, percent = streams+1, percent+r.count("repair_percent")
+			}
+		}
+	}
+	switch streams {
+	case 0:
+		return "There is no database to ship yet.", true
+	case done:
+		return fmt.Sprintf("Running: the last comparison has copied %d rows, and new ones follow as they are written.", rows), true
+	}
+	return fmt.Sprintf("Comparing: %d %% of this pass, %d rows copied, %d of %d vgroups done.", percent/streams, rows, done, streams), false
+}
