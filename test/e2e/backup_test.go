@@ -86,7 +86,7 @@ func TestBackup(t *testing.T) {
 	query(t, c, "DROP DATABASE d")
 	must(t, "restore", "-h", b.HTTP, still)
 	equal(t, "after a DROP", contents(t, c, "d"), want)
-	if text := query(t, c, "SHOW CREATE DATABASE d").Text(0, 1); !strings.Contains(text, "it's ours") {
+	if text := query(t, c, "SHOW CREATE DATABASE d").Text(0, 1); !strings.Contains(text, `COMMENT 'it\'s ours'`) {
 		t.Errorf("the database has other options: %s", text)
 	}
 
