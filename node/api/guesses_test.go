@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -62,7 +63,7 @@ func TestGuessing(t *testing.T) {
 			}
 		}
 		var slowed *TooManyGuessesError
-		if err := a.Check(by(t, "10.0.0.7"), "root", "another"); !errors.As(err, &slowed) {
+		if err := a.Check(by(t, "10.0.0.7"), "root", "another"); !errors.As(err, &slowed) || !strings.HasPrefix(err.Error(), "Authentication failure: too many") {
 			t.Errorf("got %v, want a wait", err)
 		}
 		time.Sleep(burstOver)
