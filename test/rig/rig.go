@@ -111,13 +111,16 @@ func (r *Rig) layOut(name string, ownDisk bool) error {
 }
 
 // Configure writes the configuration of a data host, with first and second as the hosts
-// that it contacts when it starts with an empty directory.
+// that it contacts when it starts with an empty directory. second may be empty.
 func (r *Rig) Configure(name, first, second string) error {
 	lines := append([]string{
-		"firstEp " + r.PeerEndPoint(first), "secondEp " + r.PeerEndPoint(second), "fqdn " + r.net.address(name),
+		"firstEp " + r.PeerEndPoint(first), "fqdn " + r.net.address(name),
 		"dataDir " + filepath.Join(r.data(name), dataName), "logDir " + r.LogDir(name),
 		"arbitrator " + r.net.address(Arbitrator) + ":6042",
 	}, r.config...)
+	if second != "" {
+		lines = slices.Insert(lines, 1, "secondEp "+r.PeerEndPoint(second))
+	}
 	if err := os.WriteFile(r.ConfigFile(name), []byte(strings.Join(lines, "\n")+"\n"), 0o600); err != nil {
 		return fmt.Errorf("write configuration: %w", err)
 	}
@@ -171,7 +174,7 @@ func (r *Rig) Up(ctx context.Context) error {
 
 // UpAlone makes a cluster of host A alone.
 func (r *Rig) UpAlone(ctx context.Context) error {
-	if err := errors.Join(r.Configure(A, A, A), r.Start(Arbitrator), r.Start(A)); err != nil {
+	if err := errors.Join(r.Configure(A, A, ""), r.Start(Arbitrator), r.Start(A)); err != nil {
 		return err
 	}
 	return r.setPassword(ctx)

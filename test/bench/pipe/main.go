@@ -84,8 +84,10 @@ func (b *bench) prepare(ctx context.Context) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	const create = "CREATE DATABASE %s REPLICA %d VGROUPS %d"
-	err = errors.Join(rig.Connect(b.source, b.sink), b.source.Up(ctx), b.sink.UpAlone(ctx),
-		b.sink.SQL(ctx, rig.A, fmt.Sprintf(create, piped, 1, vgroups)), b.source.SQL(ctx, rig.A, fmt.Sprintf(create, piped, 2, vgroups)))
+	if err := errors.Join(rig.Connect(b.source, b.sink), b.sink.UpAlone(ctx), b.source.Up(ctx)); err != nil {
+		return err
+	}
+	err = errors.Join(b.sink.SQL(ctx, rig.A, fmt.Sprintf(create, piped, 1, vgroups)), b.source.SQL(ctx, rig.A, fmt.Sprintf(create, piped, 2, vgroups)))
 	if err != nil {
 		return err
 	}
