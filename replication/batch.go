@@ -55,7 +55,7 @@ type trip struct {
 func (s *Sender) newTrip() *trip {
 	t := &trip{Sender: s, began: s.cfg.Now(), receipts: slices.Clone(s.stream.Receipts)}
 	t.sink = vnode.Sink{
-		Stream: s.cfg.Hello.Stream, Direct: s.welcome.Direct, OwnOnly: s.cfg.Pipe.OwnOnly, Oldest: s.welcome.Oldest,
+		Stream: s.cfg.Hello.Stream, Direct: s.welcome.Direct, OwnOnly: s.cfg.Pipe.OwnOnly, Oldest: s.welcome.Oldest, Lost: s.welcome.Lost,
 		Of: func(name string) int { return mnode.Shard(name, len(t.receipts)) }, Describe: s.stream.Trouble.Describe,
 	}
 	t.sink.Stream.Sink = s.welcome.Origin
@@ -153,6 +153,10 @@ func (t *trip) deliver(ctx context.Context, b *vnode.Batch) (differ []vnode.Stre
 	var all sync.WaitGroup
 	for i := range b.Parcels {
 		if len(b.Parcels[i]) == 0 {
+			continue
+		}
+		if t.cfg.Parallel == 1 || len(legs) == 1 {
+			legs[i] = t.deliverTo(ctx, i, b)
 			continue
 		}
 		slots <- struct{}{}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
@@ -47,6 +48,7 @@ type status struct {
 	Receipt vnode.Receipt
 	Direct  []id.Cluster
 	Oldest  int64
+	Lost    hlc.Stamp `json:",omitzero"`
 }
 
 // Greet implements Sink.
@@ -69,7 +71,7 @@ func (r Receiver) Greet(ctx context.Context, h Hello) (Welcome, error) {
 			return Welcome{}, err
 		}
 		w.Direct = slices.DeleteFunc(s.Direct, func(c id.Cluster) bool { return i > 0 && !slices.Contains(w.Direct, c) })
-		w.Receipts, w.Oldest = append(w.Receipts, s.Receipt), max(w.Oldest, s.Oldest)
+		w.Receipts, w.Oldest, w.Lost = append(w.Receipts, s.Receipt), max(w.Oldest, s.Oldest), max(w.Lost, s.Lost)
 	}
 	w.Clock = r.Host.Now()
 	return w, nil
@@ -120,7 +122,7 @@ func (r Receiver) status(ctx context.Context, v *vnode.Vnode, of vnode.StreamID)
 	if err := v.Read(ctx); err != nil {
 		return status{}, err
 	}
-	s := status{Receipt: v.Receipt(of), Oldest: v.Oldest(0)}
+	s := status{Receipt: v.Receipt(of), Oldest: v.Oldest(0), Lost: v.Lost()}
 	for stream, receipt := range v.Receipts() {
 		if stream.Sink == of.Sink && r.Host.Now().Sub(receipt.Heard.Time()).Abs() < directFor {
 			s.Direct = union(s.Direct, []id.Cluster{stream.Source})

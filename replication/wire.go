@@ -11,6 +11,7 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/vnode"
@@ -40,6 +41,7 @@ type Welcome struct {
 	Receipts []vnode.Receipt // of each
 	Direct   []id.Cluster    `json:",omitempty"` // the origins that all of them have heard of lately
 	Oldest   int64           // the smallest timestamp that all of them keep
+	Lost     hlc.Stamp       `json:",omitzero"` // see vnode.Sink
 	Clock    time.Time
 }
 

@@ -104,6 +104,10 @@ func (x *extraction) insert(d *decoder, own version, end objectID) {
 func (x *extraction) forward(d *decoder) {
 	d.deliveryHead()
 	for _, b := range d.pipedBlocks() {
+		if len(b.path) > 1 && b.path[0] == x.Stream.Sink && b.newest.stamp < x.Lost {
+			// The sink was put back while they went round a ring: our comparison may have come before them.
+			b.path = slices.Concat([]id.Cluster{0}, b.path[1:])
+		}
 		switch {
 		case d.err != nil:
 			return

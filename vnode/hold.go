@@ -88,6 +88,9 @@ func (v *Vnode) Anchor(ctx context.Context, pipe uint64, doubt bool) (Hold, erro
 	return v.Held(pipe), err
 }
 
+// Lost is the stamp of the last Anchor with doubt: older rows that were written here may be missing here.
+func (v *Vnode) Lost() hlc.Stamp { return v.current.Load().piped.Load().lost }
+
 // Advance moves the hold of a pipe on, if it has one that is not further.
 func (v *Vnode) Advance(ctx context.Context, pipe uint64, to Position, note []byte) error {
 	_, err := v.propose(ctx, opHold, appendHold(pipe, to, false, note))
@@ -109,6 +112,7 @@ func (a *applier) hold(d *decoder) (outcome, error) {
 		at = Position{a.index(), a.me.stamp}
 		if a.beginPiping(); doubt {
 			a.forgetReceipts()
+			p.lost, p.receiptsFrom = a.me.stamp, uint64(a.me.stamp) // a stream without a receipt greets again, too
 		}
 		p.holds = append(slices.DeleteFunc(p.holds, func(h Hold) bool { return h.Pipe == pipe }), Hold{Pipe: pipe, Anchor: at})
 	}

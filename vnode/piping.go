@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/vnode/dedup"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
@@ -38,13 +39,14 @@ type piping struct {
 	holds   []Hold   // without their notes
 	// receiptsFrom is the count of a stream that has no receipt. It never comes again.
 	receiptsFrom uint64
+	lost         hlc.Stamp // see Lost
 }
 
 const pipingVersion = 1
 
 func (p *piping) append(dst []byte) []byte {
 	dst = appendBool(append(dst, pipingVersion), p.on)
-	for _, n := range [...]uint64{uint64(p.changed), uint64(p.gap), uint64(p.voids), p.receiptsFrom} {
+	for _, n := range [...]uint64{uint64(p.changed), uint64(p.gap), uint64(p.voids), p.receiptsFrom, uint64(p.lost)} {
 		dst = binary.AppendUvarint(dst, n)
 	}
 	for _, h := range p.holds {
@@ -60,6 +62,7 @@ func parsePiping(src []byte) (piping, error) {
 	d := decoder{src: src}
 	d.stop(checkVersion("record of pipes", d.byte(), pipingVersion))
 	p := piping{used: true, on: d.byte() != 0, changed: id.Index(d.uvarint()), gap: id.Index(d.uvarint()), voids: int(d.uvarint()), receiptsFrom: d.uvarint()}
+	p.lost = hlc.Stamp(d.uvarint())
 	for len(d.src) > 0 {
 		p.holds = append(p.holds, Hold{Pipe: d.uvarint(), Anchor: d.position(), At: d.position(), After: id.Index(d.uvarint())})
 	}
