@@ -139,7 +139,7 @@ func (c Define) apply(v *View, now time.Time) Result {
 	}
 	var date Date
 	if v.Level.Has(level.Piped) {
-		date = Date{hlc.At(now), len(v.PipesOf(c.Database)) > 0}
+		date = Date{hlc.At(now), v.Piped(c.Database)}
 	}
 	v.LastDefinition++
 	v.Definitions = append(v.Definitions, Definition{

@@ -90,6 +90,17 @@ func (v *View) PipesOf(database string) (pipes []Pipe) {
 	return pipes
 }
 
+// Piped reports whether the vgroups of a database are to know that pipes leave it. They forget drops when
+// that changes, so it waits for the definitions under way: each has to find the same in all vgroups.
+func (v *View) Piped(database string) bool {
+	for i := range v.Definitions {
+		if d := &v.Definitions[i]; d.Database == database {
+			return d.Date.Piped
+		}
+	}
+	return len(v.PipesOf(database)) > 0
+}
+
 // keptDroppedNames bounds View.DroppedNames.
 const keptDroppedNames = 256
 

@@ -139,7 +139,7 @@ func (r Receiver) deliver(ctx context.Context, v *vnode.Vnode, req Request) (vno
 		return vnode.Delivered{}, vnode.ErrStaleDelivery
 	}
 	return v.Deliver(ctx, req.Delivery, vnode.Reception{
-		Piped: len(view.PipesOf(db.Name)) > 0,
+		Piped: view.Piped(db.Name),
 		Grace: vnode.Grace(grace),
 		Owns:  func(table string) bool { return mnode.Shard(table, len(db.Groups)) == place },
 		Define: func(ctx context.Context, stable string, definition []byte) error {

@@ -72,6 +72,7 @@ func (a *applier) once(n Numbered, run func() outcome) outcome {
 			return outcome{result: Result{Existed: true}}
 		}
 	}
+	a.followDate()
 	out := run()
 	a.addExecuted(executed{n, a.pos, out})
 	return out

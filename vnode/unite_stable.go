@@ -16,8 +16,8 @@ type Date struct {
 	Piped bool // a pipe left the database then
 }
 
-// Dated is a CreateStable, DropStable, Alter, Trash or Undrop of a super table with its date. It needs
-// level.Piped.
+// Dated is a CreateStable, DropStable, Alter, Trash, Undrop or UniteStable of a super table with its date.
+// It needs level.Piped.
 type Dated struct {
 	Date
 	Op Op
@@ -40,7 +40,7 @@ func (d *decoder) dated() Dated {
 }
 
 func (k opKind) datable() bool {
-	return k == opCreateStable || k == opDropStable || k == opAlter || k == opTrash || k == opUndrop
+	return k == opCreateStable || k == opDropStable || k == opAlter || k == opTrash || k == opUndrop || k == opUniteStable
 }
 
 // On is a statement about a super table with a date, if it takes one and there is one.
@@ -49,6 +49,20 @@ func (d Date) On(op Op) Op {
 		return op
 	}
 	return Dated{d, op}
+}
+
+// followDate begins or ends piping before the statement at hand if its date says so, and nobody has told
+// this vgroup yet. Else it would forget what the statement leaves, and other vgroups would not.
+func (a *applier) followDate() {
+	switch {
+	case a.date.Stamp == 0, a.date.Piped == a.state.piping.on:
+	case a.date.Piped:
+		a.beginPiping()
+		a.pos++ // behind the places that this has taken
+	default:
+		a.release(nil)
+		a.endPiping()
+	}
 }
 
 // UniteStable takes in what another cluster has of a super table. It needs level.Piped.

@@ -116,6 +116,9 @@ func (s *Streams) led(view *mnode.View) iter.Seq2[mnode.Database, *vnode.Vnode] 
 // look adds the duties of a vgroup that this host leads.
 func (s *Streams) look(view *mnode.View, db mnode.Database, v *vnode.Vnode, duties map[duty]func(context.Context)) {
 	pipes := view.PipesOf(db.Name)
+	if waits(view, db.Name) {
+		return
+	}
 	if !knows(v, pipes) {
 		duties[duty{v: v}] = func(ctx context.Context) { s.tell(ctx, v, db.Name) }
 	}
@@ -139,6 +142,11 @@ func numbers(pipes []mnode.Pipe) (list []uint64) {
 	return list
 }
 
+// waits reports whether the first pipe of a database, or the end of its last, waits for a definition.
+func waits(view *mnode.View, database string) bool {
+	return view.Piped(database) != (len(view.PipesOf(database)) > 0)
+}
+
 // knows reports whether a vgroup knows that it has pipes or none, and holds its log for no other.
 func knows(v *vnode.Vnode, pipes []mnode.Pipe) bool {
 	on, holders := v.Piped()
@@ -149,7 +157,7 @@ func knows(v *vnode.Vnode, pipes []mnode.Pipe) bool {
 func (s *Streams) tell(ctx context.Context, v *vnode.Vnode, database string) {
 	for pause := time.Duration(0); loop.Pause(ctx, pause) == nil; pause = time.Second {
 		view, err := s.host.Refresh(ctx)
-		if err == nil && !view.InTrash(v.Group()) && !knows(v, view.PipesOf(database)) {
+		if err == nil && !view.InTrash(v.Group()) && !waits(view, database) && !knows(v, view.PipesOf(database)) {
 			err = v.SetPipes(ctx, numbers(view.PipesOf(database)))
 		}
 		if err != nil { // why a group takes no entries is told by its alarms
