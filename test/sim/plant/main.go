@@ -8,6 +8,7 @@
 //
 //	go run ./test/sim/plant                  every patch
 //	go run ./test/sim/plant -only above-cap  one of them
+//	go run ./test/sim/plant -only 'pipes-*'  those that test/sim/pipes has to find
 //	go run ./test/sim/plant -record docs/benchmarks/planted.md
 package main
 
@@ -33,7 +34,7 @@ var uncopied = []string{"bin", "tools"}
 const patches = "test/sim/planted"
 
 func main() {
-	only := flag.String("only", "", "plant only this `name`")
+	only := flag.String("only", "*", "plant only the names that match this `pattern`")
 	seeds := flag.Int("seeds", 2000, "give up after so many seeds")
 	from := flag.Int("from", 1, "first `seed`")
 	record := flag.String("record", "", "write the table to this `file` too")
@@ -58,7 +59,7 @@ func run(only string, from, seeds int, record string) error {
 	missed := 0
 	for _, f := range files {
 		name := strings.TrimSuffix(filepath.Base(f), ".patch")
-		if only != "" && name != only {
+		if wanted, _ := filepath.Match(only, name); !wanted {
 			continue
 		}
 		start := time.Now()
@@ -133,14 +134,22 @@ func plant(patch string, from, seeds int) (rule string, found finding, err error
 	if test := byTest.FindStringSubmatch(string(text)); test != nil {
 		found, err = runTest(dir, test[1], test[2])
 	} else {
-		found, err = simulate(dir, from, seeds)
+		found, err = simulate(dir, simulationOf(patch), from, seeds)
 	}
 	return rule, found, err
 }
 
-// simulate runs the simulation of a tree until a seed fails.
-func simulate(dir string, from, seeds int) (found finding, err error) {
-	if err := in(dir, "go", "build", "-trimpath", "-o", "sim", "./test/sim"); err != nil {
+// simulationOf is the command that has to find a patch.
+func simulationOf(patch string) string {
+	if strings.HasPrefix(filepath.Base(patch), "pipes-") {
+		return "./test/sim/pipes"
+	}
+	return "./test/sim"
+}
+
+// simulate runs a simulation of a tree until a seed fails.
+func simulate(dir, simulation string, from, seeds int) (found finding, err error) {
+	if err := in(dir, "go", "build", "-trimpath", "-o", "sim", simulation); err != nil {
 		return found, err
 	}
 	cmd := exec.Command(filepath.Join(dir, "sim"), "-procs", "1", "-from", fmt.Sprint(from), "-seeds", fmt.Sprint(seeds))

@@ -1,0 +1,226 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode"
+)
+
+// contents is what clients see in a vgroup or a cluster.
+type contents struct {
+	tables map[table]string // and super tables, with their fields in order of name
+	values map[place]int    // but for NULL
+}
+
+func newContents() contents { return contents{map[table]string{}, map[place]int{}} }
+
+func fieldsOf(s *vnode.Schema) (list []string) {
+	for _, c := range slices.Concat(s.All(), s.Tags()) {
+		list = append(list, c.String())
+	}
+	return list
+}
+
+// read adds what a replica has.
+func (c contents) read(v *replica) contents {
+	define := func(t table, s *vnode.Schema) {
+		c.tables[t] = strings.Join(slices.Sorted(slices.Values(fieldsOf(s))), ", ")
+	}
+	for _, s := range v.Stables() {
+		define(table{name: s.Name}, s.Schema())
+	}
+	for _, t := range v.Tables() {
+		define(tableOf(t), t.Schema())
+		for i, value := range t.Tags() {
+			c.put(place{tableOf(t), tagTime, t.Schema().Tags()[i].Name}, value)
+		}
+		check(v.Scan(ctx, vnode.ScanRequest{Table: t.Name}, func(_ *vnode.Table, rows *sql.Rows) error {
+			for i, ts := range rows.Timestamps {
+				c.values[place{tableOf(t), ts, ""}] = -1
+				for j := range rows.Columns {
+					c.put(place{tableOf(t), ts, rows.Columns[j].Name}, rows.Columns[j].Value(i))
+				}
+			}
+			return nil
+		}))
+	}
+	return c
+}
+
+func (c contents) put(at place, v sql.Value) {
+	if v.Type == sql.TypeVarchar {
+		c.values[at] = must(strconv.Atoi(v.Text))
+	} else if !v.IsNull() {
+		c.values[at] = int(v.Int)
+	}
+}
+
+func (c contents) places() []place {
+	return slices.SortedFunc(maps.Keys(c.values), func(a, b place) int {
+		return cmp.Or(cmp.Compare(a.name, b.name), cmp.Compare(a.time, b.time), cmp.Compare(a.field, b.field))
+	})
+}
+
+// values is those of a table or super table in a vgroup: in one field, or in all.
+func (g *group) values(name, field string) map[int]bool {
+	found := map[int]bool{}
+	for at, value := range newContents().read(g.master).values {
+		if (at.name == name || at.under == name) && (field == "" || at.field == field) {
+			found[value] = true
+		}
+	}
+	return found
+}
+
+func (c *cluster) keeps(time int64) bool { return time >= epoch.Add(-c.keep).UnixMilli() }
+
+// reaches reports whether pipes lead to another cluster, through those that keep a timestamp.
+func (c *cluster) reaches(to *cluster, time int64) bool {
+	return c.keeps(time) && to.keeps(time) && (c == to || slices.ContainsFunc(c.pipes, func(p *pipe) bool {
+		return p.sink == to || p.sink.keeps(time) && p.sink.pipeTo(to) != nil
+	}))
+}
+
+func (c *cluster) joinedWith(o *cluster, time int64) bool {
+	return c.reaches(o, time) && o.reaches(c, time)
+}
+
+// check checks clusters that have come to rest.
+func (w *world) check() {
+	all, united := map[*cluster]contents{}, true
+	for _, c := range w.clusters {
+		all[c] = c.checkGroups()
+		w.tracef("%s has %v %v", c, all[c].tables, all[c].values)
+	}
+	for _, c := range w.clusters {
+		c.checkPresent(all[c])
+		c.checkAbsent(all[c])
+		for _, o := range w.clusters {
+			if !c.joinedWith(o, tagTime) {
+				united = false
+			} else if c != o {
+				c.checkEqual(o, all[c], all[o])
+			}
+		}
+	}
+	if united {
+		w.model.settled = append(w.model.settled, w.number())
+	}
+}
+
+// checkGroups checks a cluster by itself, and returns its contents.
+func (c *cluster) checkGroups() contents {
+	all := newContents()
+	for _, g := range c.groups {
+		all.read(g.master)
+		if a, b := g.state(g.master), g.state(g.follower()); a != b {
+			c.w.failf("replicas", "those of %s differ: %s and %s", g, a, b)
+		}
+		if a, b := c.groups[0].stables(), g.stables(); a != b {
+			c.w.failf("vgroups", "%s has the super tables %s, and %s has %s", c.groups[0], a, g, b)
+		}
+		if after, held := g.master.Retained(); held != (len(c.pipes) > 0) || held && after < g.last() {
+			c.w.failf("P8", "%s, with %d pipes that lack nothing, holds its log after %d of %d", g, len(c.pipes), after, g.last())
+		}
+	}
+	return all
+}
+
+func (g *group) state(r *replica) string {
+	latest, _ := r.Latest()
+	retained, _ := r.Retained()
+	counts := uint64(0)
+	for _, receipt := range r.Receipts() {
+		counts += receipt.Count + uint64(receipt.Index)
+	}
+	return fmt.Sprintf("%x %x %d %d %d %d", must(r.Digest(ctx)).Sum, g.summary(r), len(r.Trashed()), latest, retained, counts)
+}
+
+func (g *group) stables() string {
+	var list []string
+	for _, s := range g.master.Stables() {
+		list = append(list, fmt.Sprint(s.Name, fieldsOf(s.Schema())))
+	}
+	return fmt.Sprint(list)
+}
+
+func (g *group) summary(r *replica) (sum vnode.Summary) {
+	for at := (vnode.Cursor{}); !at.End; {
+		sum.Add(must(r.Summarize(ctx, &at, timeOf(oldSlots), 2000, func(name string) bool { return g.c.groupOf(name) == g })))
+	}
+	return sum
+}
+
+func (c *cluster) summary() (sum vnode.Summary) {
+	for _, g := range c.groups {
+		sum.Add(g.summary(g.master))
+	}
+	return sum
+}
+
+// checkPresent: every value was acknowledged where it stands, and nothing has returned without cause.
+func (c *cluster) checkPresent(has contents) {
+	m := &c.w.model
+	for _, at := range has.places() {
+		if at.field == "" {
+			continue
+		}
+		x := m.writes[has.values[at]]
+		if x.cluster == nil || x.table != at.table || x.time != at.time || !slices.Contains(m.names(x), at.field) {
+			c.w.failf("P1", "%s has %s = %d, which nobody was told is there", c, at, x.value)
+			return
+		}
+		for _, by := range m.changes {
+			if m.forbids(by, x) && by.cluster.reaches(c, x.time) && by.cluster.reaches(x.cluster, x.time) {
+				c.w.failf("P7", "%s has %s, which %s has removed at %s", c, x, by.cluster, by.version)
+			}
+		}
+	}
+}
+
+// checkAbsent: no value is missing but for a newer one, a DELETE or a DROP.
+func (c *cluster) checkAbsent(has contents) {
+	m := &c.w.model
+	for _, x := range m.writes {
+		if x.cluster == nil || x.lost || !x.cluster.reaches(c, x.time) {
+			continue
+		}
+		stands := slices.ContainsFunc(m.names(x), func(field string) bool {
+			value, ok := has.values[place{x.table, x.time, field}]
+			return ok && !x.above(m.writes[value].version)
+		})
+		if !stands && !m.explains(x, c) {
+			c.w.failf("P4", "%s lacks %s", c, x)
+		}
+	}
+}
+
+// explains reports whether a value may have been removed, or one that has replaced it.
+func (m *model) explains(x *write, in *cluster) bool {
+	removed := func(x *write) bool { return m.any(func(by *change) bool { return m.mayRemove(by, x, in) }) }
+	return removed(x) || slices.ContainsFunc(m.writes, func(o *write) bool {
+		return o.time == x.time && o.table == x.table && o.above(x.version) && slices.Contains(m.names(x), o.field) && removed(o) &&
+			(o.cluster == x.cluster || !m.any(func(by *change) bool { return by.private && m.mayRemove(by, o, in) }))
+	})
+}
+
+// checkEqual: clusters that have had the same deliveries in other orders have the same.
+func (c *cluster) checkEqual(o *cluster, own, theirs contents) {
+	if !maps.Equal(own.tables, theirs.tables) {
+		c.w.failf("P2", "%s has the tables %v, and %s has %v", c, own.tables, o, theirs.tables)
+	}
+	for _, at := range own.places() {
+		if value, ok := theirs.values[at]; (!ok || value != own.values[at]) && c.joinedWith(o, at.time) {
+			c.w.failf("P2", "%s has %s = %d, and %s has not", c, at, own.values[at], o)
+		}
+	}
+	if c.name > o.name && c.summary() != o.summary() {
+		c.w.failf("P10", "%s has the summary %+v, and %s has %+v", c, c.summary(), o, o.summary())
+	}
+}

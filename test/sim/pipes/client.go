@@ -1,0 +1,219 @@
+package main
+
+import (
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode"
+)
+
+// What clients do. Each statement that is acknowledged is told to the model.
+
+// oldSlots are the first slots: they are too old for a KEEP of 100 days.
+const oldSlots = 2
+
+// timeOf is the timestamp of a slot.
+func timeOf(slot int) int64 {
+	if slot < oldSlots {
+		return epoch.AddDate(0, 0, -200).UnixMilli() + int64(slot)
+	}
+	return epoch.UnixMilli() + int64(slot)
+}
+
+// columnOf reads a field: "a" is a BIGINT, and "a:9" a VARCHAR(9). Names from x on are of tags.
+func columnOf(field string) (c sql.Column, tag bool) {
+	if name, length, ok := strings.Cut(field, ":"); ok {
+		return sql.Column{Name: name, Type: sql.TypeVarchar, Length: must(strconv.Atoi(length))}, name >= "x"
+	}
+	return sql.Column{Name: field, Type: sql.TypeBigInt, Length: 8}, field >= "x"
+}
+
+// spread has all vgroups carry a statement out. The trace tells if they refuse.
+func (c *cluster) spread(name string, run func(*group, order) error) { _ = c.mnode.define(name, run) }
+
+// about carries out a statement about a table or a super table, whichever has the name.
+func (c *cluster) about(name string, run func(g *group, o order, stable bool) error) {
+	if g := c.groupOf(name); g.master.Stable(name) != nil {
+		c.spread(name, func(g *group, o order) error { return run(g, o, true) })
+	} else if g.master.Table(name) != nil {
+		piped, _ := g.master.Piped()
+		_ = run(g, order{Date: vnode.Date{Piped: piped}}, false)
+	}
+}
+
+// change writes a statement, and tells the model what it means.
+func (g *group) change(o order, op vnode.Op, meaning ...change) error {
+	e, err := g.write(o.On(op))
+	if err != nil {
+		return err
+	}
+	for _, x := range meaning {
+		x.event, x.binding, x.private = e, o.Piped && len(g.c.pipes) > 0, !g.c.joined
+		g.c.w.model.changes = append(g.c.w.model.changes, &x)
+	}
+	return nil
+}
+
+func (c *cluster) create(name string, fields []string) {
+	columns, tags := []sql.Column{{Name: "ts", Type: sql.TypeTimestamp, Length: 8}}, []sql.Column(nil)
+	for _, f := range fields {
+		if column, tag := columnOf(f); tag {
+			tags = append(tags, column)
+		} else {
+			columns = append(columns, column)
+		}
+	}
+	meaning := change{kind: created, table: table{name: name}}
+	if tags == nil {
+		_ = c.groupOf(name).change(order{}, vnode.CreateTable{Name: name, Columns: columns}, meaning)
+		return
+	}
+	c.spread(name, func(g *group, o order) error {
+		return g.change(o, vnode.CreateStable{Name: name, Columns: columns, Tags: tags, IfNotExists: o.lenient, Numbered: o.Numbered}, meaning)
+	})
+}
+
+// using makes up the tags of a child.
+func (d *draft) using(s *vnode.Stable) *vnode.Using {
+	u := &vnode.Using{Stable: s.Name}
+	for _, tag := range s.Schema().Tags() {
+		u.Tags = append(u.Tags, d.value(tagTime, tag))
+	}
+	return u
+}
+
+// rows makes up rows, with those columns of a schema whose bits are set.
+func (d *draft) rows(s *vnode.Schema, slot, n, bits int) *sql.Rows {
+	rows := &sql.Rows{}
+	for i := range n {
+		rows.Timestamps = append(rows.Timestamps, timeOf(slot+i))
+	}
+	for i, c := range s.Live() {
+		if bits>>i&1 == 0 {
+			continue
+		}
+		values := sql.Values{Column: c}
+		for _, ts := range rows.Timestamps {
+			values.AppendValue(d.value(ts, c))
+		}
+		rows.Columns = append(rows.Columns, values)
+	}
+	return rows
+}
+
+func (c *cluster) createChild(name, stable string) {
+	g, tags := c.groupOf(name), c.w.model.draft(table{name, stable})
+	if s := g.master.Stable(stable); s != nil {
+		tags.end(g.write(vnode.CreateChild{Name: name, Using: *tags.using(s)}))
+	}
+}
+
+// insert writes rows, and creates a child if need be. Its repetition has other values, to be known by.
+func (c *cluster) insert(name, stable string, slot, n, bits int, twice bool) {
+	g, m, in := c.groupOf(name), &c.w.model, vnode.TableRows{Table: name}
+	tags := m.draft(table{name, stable})
+	var schema *vnode.Schema
+	if t := g.master.Table(name); t != nil {
+		schema, tags.table = t.Schema(), tableOf(t)
+	} else if s := g.master.Stable(stable); s != nil {
+		schema, in.Using = s.Schema(), tags.using(s)
+	} else {
+		return
+	}
+	values := m.draft(tags.table)
+	var repetitions []vnode.Op
+	if twice {
+		in.Rows = m.draft(tags.table).rows(schema, slot, n, bits)
+		repetitions = append(repetitions, vnode.Insert{Tables: []vnode.TableRows{in}})
+	}
+	in.Rows = values.rows(schema, slot, n, bits)
+	e, err := g.write(vnode.Insert{Tables: []vnode.TableRows{in}}, repetitions...)
+	if values.end(e, err); err != nil {
+		return
+	}
+	if m.offer(c, nil, int64(n)); hlc.At(g.master.Table(name).Created) == e.stamp { // nobody came between
+		tags.end(e, nil)
+	}
+}
+
+func (c *cluster) setTag(name string, n int) {
+	g := c.groupOf(name)
+	if t := g.master.Table(name); t != nil && t.Stable != nil {
+		d, tags := c.w.model.draft(tableOf(t)), t.Schema().Tags()
+		tag := tags[n%len(tags)]
+		d.end(g.write(vnode.SetTags{Table: name, Names: []string{tag.Name}, Tags: []sql.Value{d.value(tagTime, tag)}}))
+	}
+}
+
+func (c *cluster) delete(name string, span vnode.Range) {
+	c.about(name, func(g *group, o order, stable bool) error {
+		var meaning []change
+		for _, t := range g.master.Tables() {
+			if x := tableOf(t); x.name == name || x.under == name {
+				meaning = append(meaning, change{kind: deleted, table: x, span: span})
+			}
+		}
+		o.Piped, _ = g.master.Piped()
+		return g.change(o, vnode.Delete{Table: name, Stable: stable, Range: span, Numbered: o.Numbered}, meaning...)
+	})
+}
+
+func (c *cluster) drop(name string, trash bool) {
+	grace := vnode.Grace(c.Grace())
+	c.about(name, func(g *group, o order, stable bool) error {
+		var op vnode.Op = vnode.DropStable{Name: name, IfExists: o.lenient, Numbered: o.Numbered}
+		meaning := change{kind: droppedStable, table: table{name: name}, seen: g.values(name, "")}
+		if !stable {
+			op, meaning = vnode.DropTable{Name: name}, change{kind: droppedTable, table: tableOf(g.master.Table(name))}
+		}
+		if trash {
+			op = vnode.Trash{Name: name, Stable: stable, IfExists: o.lenient, Grace: grace, Numbered: o.Numbered}
+		}
+		return g.change(o, op, meaning)
+	})
+}
+
+func (c *cluster) untrash(name string, n int, purge bool) {
+	list := slices.DeleteFunc(c.groupOf(name).master.Trashed(), func(t *vnode.Trashed) bool { return t.Name != name })
+	if len(list) == 0 {
+		return
+	}
+	t := list[len(list)-1-n%len(list)]
+	run := func(g *group, o order) error {
+		op := vnode.Undrop{Name: name, Dropped: t.Dropped, Numbered: o.Numbered}
+		if purge {
+			return g.change(o, vnode.Purge(op))
+		}
+		back := map[int]bool{}
+		err := g.change(o, op, change{kind: undropped, table: table{name: name}, seen: back})
+		maps.Copy(back, g.values(name, ""))
+		return err
+	}
+	if t.Stable != nil {
+		c.spread(name, run)
+	} else {
+		_ = run(c.groupOf(name), order{})
+	}
+}
+
+func (c *cluster) alter(name string, action sql.AlterAction, field, newName string) {
+	x := sql.Alteration{Action: action, NewName: newName}
+	x.Column, x.Tag = columnOf(field)
+	c.alterBy(name, x)
+}
+
+func (c *cluster) alterBy(name string, x sql.Alteration) {
+	c.about(name, func(g *group, o order, stable bool) error {
+		meaning := change{kind: created, table: table{name: name}, field: x.Column.Name, to: x.NewName}
+		if x.Action == sql.AlterRename {
+			meaning.kind = renamed
+		} else if x.Action == sql.AlterDrop {
+			meaning.kind, meaning.seen = droppedField, g.values(name, x.Column.Name)
+		}
+		return g.change(o, vnode.Alter{Name: name, Stable: stable, Alteration: x, Numbered: o.Numbered}, meaning)
+	})
+}

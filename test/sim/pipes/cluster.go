@@ -1,0 +1,158 @@
+package main
+
+import (
+	"context"
+	"math"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/replication"
+	"github.com/tarbitrator/tarbitrator/vnode"
+)
+
+const database = "d"
+
+// cluster has one database. It is the replication.Host of its receiver.
+type cluster struct {
+	w          *world
+	name       string
+	id, origin id.Cluster
+	keep, skew time.Duration
+	groups     []*group
+	pipes      []*pipe // that leave it
+	mnode      definitions
+	backup     *backup
+	joined     bool // a pipe has ever left or reached it
+}
+
+// backup is the logs of a cluster at one moment.
+type backup struct {
+	taken  uint64
+	groups []group
+}
+
+func (w *world) addCluster(name string, vgroups, keepDays int, skew time.Duration) {
+	c := &cluster{w: w, name: name, id: id.Cluster(w.number()), keep: time.Duration(keepDays) * 24 * time.Hour, skew: skew}
+	c.origin, c.mnode.c, c.groups = c.id, c, c.newGroups(vgroups)
+	w.clusters = append(w.clusters, c)
+}
+
+func (c *cluster) newGroups(n int) (list []*group) {
+	for range n {
+		list = append(list, c.newGroup(id.Group(c.w.number()), nil))
+	}
+	return list
+}
+
+func (c *cluster) closeGroups() {
+	for _, g := range c.groups {
+		g.endStreams()
+		g.master.close()
+		g.second.close()
+	}
+	c.groups = nil
+}
+
+func (c *cluster) String() string              { return c.name }
+func (c *cluster) groupOf(table string) *group { return c.groups[mnode.Shard(table, len(c.groups))] }
+func (c *cluster) Origin() id.Cluster          { return c.origin }
+func (c *cluster) Now() time.Time              { return epoch.Add(c.w.now + c.skew) }
+
+func (c *cluster) Grace() mnode.Grace {
+	return mnode.Grace{Dropped: int64(c.w.number()), Until: math.MaxInt64}
+}
+
+func (c *cluster) View() *mnode.View {
+	v := &mnode.View{Databases: []mnode.Database{{Name: database}}}
+	v.Cluster.ID = c.id
+	for _, g := range c.groups {
+		v.Databases[0].Groups = append(v.Databases[0].Groups, g.id)
+	}
+	for _, p := range c.pipes {
+		v.Pipes = append(v.Pipes, p.Pipe)
+	}
+	for _, d := range c.mnode.queue {
+		v.Definitions = append(v.Definitions, mnode.Definition{Database: database, Date: mnode.Date(d.Date)})
+	}
+	return v
+}
+
+func (c *cluster) Vnode(n id.Group) (*vnode.Vnode, bool) {
+	for _, g := range c.groups {
+		if g.id == n {
+			return g.proposer(), true
+		}
+	}
+	return nil, false
+}
+
+func (c *cluster) Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error) {
+	return replication.Receiver{Host: c}.Serve(ctx, g, method, body)
+}
+
+func (c *cluster) Define(_ context.Context, d mnode.Define) error {
+	c.w.interrupt()
+	defer c.w.interrupt()
+	return c.mnode.define(d.Table, func(g *group, o order) error {
+		return g.change(o, vnode.UniteStable{Definition: d.Unite, Grace: vnode.Grace(d.Grace), Numbered: o.Numbered})
+	})
+}
+
+func (c *cluster) backUp() {
+	c.mnode.finish()
+	c.backup = &backup{taken: c.w.number()}
+	for _, g := range c.groups {
+		c.backup.groups = append(c.backup.groups, *g)
+	}
+}
+
+// goBack loses all that came after the backup: its directories are put back, or tnode recover is run on
+// a host that had no more.
+func (c *cluster) goBack(recovered bool) {
+	if c.backup == nil {
+		return
+	}
+	if recovered {
+		c.origin = id.Cluster(c.w.number())
+	} else {
+		for _, g := range c.groups { // else P1 does not hold: see the limits in docs/pipes.md
+			c.w.now += max(0, g.master.Newest().Time().Sub(c.Now())+time.Second)
+		}
+	}
+	c.closeGroups()
+	c.mnode.queue = nil
+	for _, was := range c.backup.groups {
+		g := c.newGroup(was.id, was.log)
+		g.compacted, g.cut, c.groups = was.compacted, was.cut, append(c.groups, g)
+	}
+	c.w.model.lose(c, c.backup.taken)
+}
+
+// split doubles the vgroups, in one pass.
+func (c *cluster) split() {
+	n := len(c.groups)
+	if n > 2 {
+		return
+	}
+	c.mnode.finish()
+	c.w.amid = nil // successors are filled side by side
+	next := c.newGroups(2 * n)
+	for i, g := range c.groups {
+		round := c.w.number()
+		check(g.master.Seal(ctx, round))
+		shipper := g.master.NewShipper(vnode.Route{
+			Successors: 2, Pace: unpaced,
+			Of: func(table string) int { return mnode.Shard(table, 2*n) / n },
+			Send: func(ctx context.Context, to int, request []byte) ([]byte, error) {
+				return next[i+to*n].master.Adopt(ctx, request)
+			},
+		})
+		must(shipper.Pass(ctx, round))
+		shipper.Close()
+	}
+	c.closeGroups()
+	c.groups = next
+}
+
+func unpaced(context.Context, int) error { return nil }

@@ -1,0 +1,205 @@
+package main
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+)
+
+// layouts are the pipes of a run, each as source and sink.
+var layouts = []struct{ name, pipes string }{
+	{"one-way", "AB"},
+	{"pair", "AB BA"},
+	{"pair", "AB BA"},
+	{"pair", "AB BA"},
+	{"relay", "AB BC"},
+	{"ring", "AB BC CA"},
+	{"chain", "AB BA BC CB"},
+	{"mesh", "AB BA BC CB AC CA"},
+}
+
+// The verbs, as often as they are to be drawn. A run has the usual ones, and a random share of the
+// others: most bugs need a few kinds of step often, and a repair for another reason would hide them.
+const (
+	usualVerbs = "insert insert insert insert insert insert create ship ship act act act"
+	otherVerbs = "create child twice tag delete delete drop trash trash undrop undrop purge add add modify remove rename " +
+		"slow spread amid amid lose late wait settle tell elect restart powercut copy cut backup putback recover split stop unpipe"
+	// amidVerbs can be taken while another step is under way.
+	amidVerbs = "insert twice create child tag delete drop trash undrop purge add modify remove rename spread act ship late cut"
+)
+
+// themes are verbs that get in each other's way. Half of all runs have much of one.
+var themes = []string{
+	"trash undrop delete", "add remove rename", "drop create amid", "trash undrop add remove", "amid slow act", "tag rename trash",
+	"putback wait", "unpipe remove drop",
+}
+
+// generator writes the script of a seed. Names are few, so that statements meet.
+type generator struct {
+	*rand.Rand
+	clusters, pipes, verbs []string
+	tables                 []string // p: plain; s: super table; sN: its children
+	discord                bool     // a name may get two types, or be two kinds of table
+	lines                  []string
+}
+
+func generate(seed uint64) (_ script, layout string) {
+	g := &generator{Rand: rand.New(rand.NewPCG(seed, 19)), clusters: []string{"A", "B"}, verbs: strings.Fields(usualVerbs)}
+	l := layouts[g.IntN(len(layouts))]
+	if g.pipes, g.discord = strings.Fields(l.pipes), g.IntN(4) == 0; strings.Contains(l.pipes, "C") {
+		g.clusters = append(g.clusters, "C")
+	}
+	g.tables = strings.Fields(g.pick("p", "s s1", "s s1 s2 s3", "p s s1 s2", "p q s s1 s2 u u1"))
+	share := 2 + g.IntN(6)
+	for verb := range strings.FieldsSeq(otherVerbs) {
+		if g.IntN(10) < share {
+			g.verbs = append(g.verbs, verb)
+		}
+	}
+	if g.IntN(2) == 0 {
+		g.verbs = append(g.verbs, slices.Repeat(strings.Fields(g.pick(themes...)), 3)...)
+	}
+	for _, c := range g.clusters {
+		g.add("cluster", c, g.pick("1", "1", "2", "2", "3"), g.pick("3650", "3650", "100"), g.pick("0s", "0s", "0s", "3ms", "-2s", "20s", "-25m", "40m"))
+		for _, t := range g.tables {
+			if len(t) == 1 && (c == "A" || g.IntN(3) == 0) {
+				g.add("create", c, t, g.fields(t))
+			}
+		}
+	}
+	g.steps(g.IntN(12))
+	for _, i := range g.Perm(len(g.pipes)) {
+		g.add("pipe", g.pipes[i][:1], g.pipes[i][1:])
+		g.steps(g.IntN(3))
+	}
+	if g.IntN(4) > 0 {
+		g.add("settle")
+	}
+	g.steps(20 + g.IntN(60))
+	return parse(strings.Join(g.lines, "\n")), l.name
+}
+
+func (g *generator) pick(from ...string) string { return from[g.IntN(len(from))] }
+func (g *generator) add(words ...any)           { g.lines = append(g.lines, fmt.Sprintln(words...)) }
+func (g *generator) discords() bool             { return g.discord && g.IntN(6) == 0 }
+
+func (g *generator) steps(n int) {
+	for range n {
+		g.step(g.pick(g.verbs...))
+	}
+}
+
+func (g *generator) step(verb string) {
+	c, pipe := g.pick(g.clusters...), strings.Join(strings.Split(g.pick(g.pipes...), ""), " ")
+	switch verb {
+	case "settle":
+		g.add(verb)
+	case "wait":
+		g.add(verb, g.pick("1s", "6s", "11s", "11s", "11m", "2h", "72h"))
+	case "amid":
+		for !slices.Contains(strings.Fields(amidVerbs), verb) {
+			verb = g.pick(g.verbs...)
+		}
+		g.step(verb)
+		g.lines[len(g.lines)-1] = fmt.Sprint("amid ", g.IntN(8), " ", g.lines[len(g.lines)-1])
+	case "slow", "spread", "backup", "split":
+		g.add(verb, c)
+	case "putback", "recover":
+		g.around(fmt.Sprint("backup ", c), fmt.Sprint(verb, " ", c))
+	case "stop":
+		g.around("stop "+pipe, "start "+pipe)
+	case "unpipe":
+		g.around("unpipe "+pipe, g.pick("pipe ", "pipe ", "ship ")+pipe)
+	case "tell", "elect", "restart", "powercut", "copy", "cut":
+		g.add(verb, c, g.IntN(3))
+	case "ship":
+		g.add(verb, pipe)
+	case "act":
+		g.add(verb, pipe, g.IntN(3), 1+g.IntN(5), g.pick("1", "2", "99"))
+	case "lose":
+		g.add(verb, pipe, g.pick("request", "answer"), g.IntN(4))
+	case "late":
+		g.add(verb, pipe, g.IntN(5))
+	default:
+		g.statement(verb, c)
+	}
+}
+
+// around adds a step, and another one some steps before it.
+func (g *generator) around(earlier, now string) {
+	g.lines = append(slices.Insert(g.lines, max(0, len(g.lines)-g.IntN(16)), earlier), now)
+}
+
+func (g *generator) statement(verb, c string) {
+	name := g.pick(g.tables...)
+	defined, table := name[:1], name
+	if isStable(table) {
+		table += "1"
+	}
+	if g.discords() {
+		defined, table = g.pick(g.tables...), g.pick(g.tables...)
+	}
+	switch verb {
+	case "create":
+		g.add(verb, c, defined, g.fields(name[:1]))
+	case "child":
+		g.add(verb, c, table, defined)
+	case "insert", "twice":
+		rows := 1 + g.IntN(3)
+		if g.IntN(4000) == 0 {
+			rows = 5000 // more than a stretch
+		}
+		g.add(verb, c, table, defined, g.IntN(10), rows, g.pick("255", "255", "255", "1", "2", "5"))
+	case "tag":
+		g.add(verb, c, table, g.IntN(3))
+	case "delete":
+		g.add(verb, c, name, g.IntN(10), 1+g.IntN(6))
+	case "drop", "trash":
+		g.add(verb, c, g.pick(name, table))
+	case "undrop", "purge":
+		g.add(verb, c, name, g.pick("0", "0", "1"))
+	default:
+		g.alter(verb, c, defined)
+	}
+}
+
+func (g *generator) alter(verb, c, table string) {
+	names := []string{"a", "b", "c", "d"}
+	if isStable(table) && g.IntN(3) == 0 {
+		names = []string{"x", "y", "z", "z"}
+	}
+	switch {
+	case verb == "remove":
+		g.add(verb, c, table, g.pick(names...))
+	case verb == "modify":
+		g.add(verb, c, table, g.field(names[3]))
+	case verb == "add":
+		g.add(verb, c, table, g.field(g.pick(names...)))
+	case g.discords():
+		g.add(verb, c, table, g.pick("ts", "ts", "t2", names[3]), g.pick("ts", "t2", "t3", names[0]))
+	default:
+		g.add(verb, c, table, g.pick(names[:3]...), g.pick(names[:3]...))
+	}
+}
+
+func isStable(name string) bool { return name == "s" || name == "u" }
+
+// field gives a name a type: see columnOf.
+func (g *generator) field(name string) string {
+	if (name == "d" || name == "z") != g.discords() {
+		return fmt.Sprint(name, ":", 8+g.IntN(8))
+	}
+	return name
+}
+
+func (g *generator) fields(table string) string {
+	names := strings.Fields(g.pick("a", "a b", "a b", "b a", "a b d"))
+	if isStable(table) {
+		names = append(names, strings.Fields(g.pick("x", "x y", "x z"))...)
+	}
+	for i := range names {
+		names[i] = g.field(names[i])
+	}
+	return strings.Join(names, " ")
+}

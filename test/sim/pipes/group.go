@@ -1,0 +1,170 @@
+package main
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/vnode"
+)
+
+// group is a vgroup: a list for its log, and two real replicas.
+type group struct {
+	c   *cluster
+	id  id.Group
+	log []consensus.Entry
+	// Streams can't read the log up to these: it is compacted as soon as no hold forbids it, and cut
+	// in spite of them.
+	compacted, cut id.Index
+
+	master *replica
+	second *replica // opened, and brought up to date, when it is needed
+	// proposing says that the master's batcher is in Propose. What comes between is proposed by the second
+	// replica, as if it had been ahead in the master's queue.
+	proposing bool
+	client    vnode.Op // whose entry is the next; nil: that of a stream
+}
+
+type replica struct {
+	*vnode.Vnode
+	dir string
+}
+
+func (c *cluster) newGroup(n id.Group, log []consensus.Entry) *group {
+	g := &group{c: c, id: n, log: slices.Clip(log)}
+	g.master = g.replay(g.open(g.newDir(), 0))
+	return g
+}
+
+func (g *group) String() string { return fmt.Sprint(g.c.name, "/", g.id) }
+func (g *group) last() id.Index { return id.Index(len(g.log)) }
+func (g *group) newDir() string { return must(os.MkdirTemp(g.c.w.dir, "")) }
+
+func (g *group) open(dir string, checkpoint id.Index) *replica {
+	cfg := vnode.Config{Dir: dir, Group: g.id, Cluster: g.c.id, Keep: g.c.keep, Origin: g.c.Origin}
+	v := must(vnode.Open(cfg, checkpoint, g, g.c.Now, quiet))
+	go v.Run(ctx) //nolint:errcheck // it ends with Close, and says so
+	v.LeaderChanged(1, id.UUID{}, true)
+	return &replica{v, dir}
+}
+
+func (r *replica) close() {
+	if r != nil {
+		r.Abandon()
+		check(r.Close())
+	}
+}
+
+func (g *group) replay(r *replica) *replica {
+	must(r.Apply(g.log[r.Applied():]))
+	return r
+}
+
+func (g *group) follower() *replica {
+	if g.second == nil {
+		g.second = g.open(g.newDir(), 0)
+	}
+	return g.replay(g.second)
+}
+
+// proposer is the replica that takes statements now.
+func (g *group) proposer() *vnode.Vnode {
+	if g.proposing {
+		return g.follower().Vnode
+	}
+	return g.master.Vnode
+}
+
+// Read implements vnode.Replicator.
+func (g *group) Read(context.Context, id.Group) error { return nil }
+
+// Propose implements vnode.Replicator.
+func (g *group) Propose(_ context.Context, _ id.Group, data []byte) (any, error) {
+	defer g.c.w.catch()
+	client, between := g.client, g.proposing
+	g.client, g.proposing = nil, true
+	defer func() { g.proposing = between }()
+	if _, inserts := client.(vnode.Insert); inserts || client == nil {
+		before := g.last()
+		if g.c.w.interrupt(); g.last() > before { // it would have been stamped after those: docs/format/log-entry.md
+			binary.BigEndian.PutUint64(data[1:], max(binary.BigEndian.Uint64(data[1:]), uint64(g.master.Newest()+1)))
+		}
+	}
+	g.log = append(g.log, consensus.Entry{Index: g.last() + 1, Data: data})
+	results := must(g.master.Apply(g.log[g.last()-1:]))
+	if between {
+		g.follower()
+	}
+	retained, _ := g.master.Retained()
+	if g.compacted = max(g.compacted, min(retained, g.last())); client == nil {
+		g.c.w.interrupt()
+	}
+	return results[0], nil
+}
+
+// write carries out a statement of a client or of the mnode. Repetitions have its id, and share its entry.
+func (g *group) write(op vnode.Op, repetitions ...vnode.Op) (event, error) {
+	w := g.c.w
+	e := event{cluster: g.c, began: w.number()}
+	var list []vnode.Statement
+	for _, op := range slices.Insert(repetitions, 0, op) {
+		list = append(list, vnode.Statement{ID: vnode.StatementID{Boot: 1, Seq: e.began}, Op: op})
+	}
+	g.client = op
+	err := g.proposer().WriteMany(ctx, list)[0]
+	if g.client = nil; err != nil {
+		w.tracef("    %s refuses: %v", g, err)
+		return e, err
+	}
+	e.version = version{vnode.PositionOf(g.log[g.last()-1]).Stamp, g.c.origin}
+	w.tracef("    %s entry %d at %s", g, g.last(), e.version)
+	return e, nil
+}
+
+// elect makes the other replica the master.
+func (g *group) elect() {
+	next := g.follower()
+	g.master, g.second = next, g.master
+	g.endStreams()
+}
+
+func (g *group) endStreams() {
+	for _, p := range g.c.pipes {
+		delete(p.senders, g)
+	}
+}
+
+// restart has the master stop, with a flush or by a power cut, replay its log and lead again.
+func (g *group) restart(flush bool) {
+	checkpoint := must(g.master.Checkpoint(ctx))
+	if !flush {
+		g.master.Abandon()
+	}
+	check(g.master.Close())
+	g.master = g.open(g.master.dir, checkpoint)
+	must(g.master.Apply(g.log[checkpoint:]))
+	g.endStreams()
+}
+
+// copyOver replaces the master by a replica that is made of a copy of it.
+func (g *group) copyOver() {
+	if g.last() == 0 {
+		return
+	}
+	from, to := must(g.master.Snapshot()), g.open(g.newDir(), 0)
+	in := must(to.Receive(consensus.SnapshotID{1}, consensus.Image{Index: g.last(), Term: 1}))
+	for piece, next, err := from.Read(nil); !errors.Is(err, io.EOF); piece, next, err = from.Read(next) {
+		check(err)
+		check(in.Write(piece, next))
+	}
+	check(errors.Join(in.Finish(ctx, must(from.Digest(ctx))), in.Close(), from.Close(), to.Install(g.last())))
+	g.master.close()
+	g.master = to
+	g.endStreams()
+}

@@ -1,0 +1,122 @@
+// Command pipes runs two and three clusters with pipes between them through seeded simulations, in
+// virtual time, and checks P1 to P10 of docs/pipes.md. Vnodes, senders, receivers and the wire format are
+// the real ones. It is no test of consensus (that is test/sim): a log is a list, and the mnode a queue.
+//
+// A seed gives a script, and equal scripts give equal runs. One that fails is shrunk and printed;
+// saved in testdata, it is a regression test.
+//
+//	go run ./test/sim/pipes -from 1 -seeds 2000     a range of seeds
+//	go run ./test/sim/pipes -for 40s                a time budget, from a random seed
+//	go run ./test/sim/pipes -seed 4711 -trace       one seed, shrunk if it fails, told step by step
+//	go run ./test/sim/pipes -script FILE -trace     one script
+package main
+
+import (
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"os"
+	"runtime"
+	"runtime/debug"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// options are the flags.
+type options struct {
+	from, seeds     uint64
+	budget          time.Duration
+	procs, failures int
+	trace           bool
+}
+
+func main() {
+	var o options
+	flag.Uint64Var(&o.from, "from", 1, "first `seed`")
+	flag.Uint64Var(&o.seeds, "seeds", 2000, "number of seeds")
+	flag.DurationVar(&o.budget, "for", 0, "run from a random seed for this long")
+	flag.IntVar(&o.procs, "procs", runtime.GOMAXPROCS(0), "seeds at a time")
+	flag.IntVar(&o.failures, "failures", 1, "stop after so many seeds have failed")
+	flag.BoolVar(&o.trace, "trace", false, "tell each run step by step")
+	seed := flag.Uint64("seed", 0, "run only this seed")
+	file := flag.String("script", "", "run only the script in this `file`")
+	flag.Parse()
+	debug.SetGCPercent(1600) // the heap is tiny
+	runtime.GOMAXPROCS(o.procs)
+	if *seed != 0 {
+		o.from, o.seeds = *seed, 1
+	} else if o.budget > 0 {
+		o.from, o.seeds = 1+rand.Uint64N(1<<40), 1<<40
+	}
+	var err error
+	switch {
+	case flag.NArg() > 0 || o.procs < 1:
+		err = errors.New("no arguments, only flags, and -procs from 1; see -help")
+	case *file != "":
+		err = o.runFile(*file)
+	default:
+		err = o.runSeeds()
+	}
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "pipes:", err)
+		os.Exit(1)
+	}
+}
+
+func (o options) runFile(name string) error {
+	text, err := os.ReadFile(name)
+	if err != nil {
+		return fmt.Errorf("read the script: %w", err)
+	}
+	var trace io.Writer
+	if o.trace {
+		trace = os.Stdout
+	}
+	if f := parse(string(text)).run(trace); f != nil {
+		return errors.New(f.String())
+	}
+	return nil
+}
+
+func (o options) runSeeds() error {
+	var taken, failed atomic.Uint64
+	var all sync.WaitGroup
+	began := time.Now()
+	for range o.procs {
+		all.Go(func() {
+			for int(failed.Load()) < o.failures && (o.budget == 0 || time.Since(began) < o.budget) {
+				if n := taken.Add(1); n > o.seeds {
+					return
+				} else if !o.runSeed(o.from + n - 1) {
+					failed.Add(1)
+				}
+			}
+		})
+	}
+	all.Wait()
+	ran := min(taken.Load(), o.seeds)
+	if failed.Load() > 0 {
+		return fmt.Errorf("%d of %d seeds failed", failed.Load(), ran)
+	}
+	fmt.Printf("pipes: seeds %d to %d passed in %.0f s\n", o.from, o.from+ran-1, time.Since(began).Seconds())
+	return nil
+}
+
+func (o options) runSeed(seed uint64) (passed bool) {
+	var out strings.Builder
+	s, layout := generate(seed)
+	f := s.run(nil)
+	if f != nil {
+		s, f = s.shrink(f)
+		fmt.Fprintf(&out, "FAILED seed %d (%s) after %.1f s: %s\n%sreplay: go run ./test/sim/pipes -seed %[1]d -trace\n", seed, layout, f.after.Seconds(), f, s)
+	}
+	if o.trace {
+		s.run(&out)
+	}
+	fmt.Print(out.String())
+	return f == nil
+}

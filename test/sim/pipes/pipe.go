@@ -1,0 +1,190 @@
+package main
+
+import (
+	"context"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/replication"
+	"github.com/tarbitrator/tarbitrator/vnode"
+)
+
+// pipe runs its streams as node/pipes does, an act at a time.
+type pipe struct {
+	mnode.Pipe
+	source, sink *cluster
+	link         link
+	senders      map[*group]*sender
+}
+
+type sender struct {
+	*replication.Sender
+	act     replication.Act // under way
+	entries int             // that a batch has at most
+}
+
+func (p *pipe) String() string { return p.Name }
+
+func (c *cluster) pipeTo(sink *cluster) *pipe {
+	for _, p := range c.pipes {
+		if p.sink == sink {
+			return p
+		}
+	}
+	return nil
+}
+
+func (c *cluster) addPipe(sink *cluster) {
+	c.tell()
+	p := &pipe{source: c, sink: sink, senders: map[*group]*sender{}}
+	p.Pipe, p.link.p = mnode.Pipe{Name: c.name + ">" + sink.name, Number: c.w.number(), All: true}, p
+	c.pipes, c.joined, sink.joined = append(c.pipes, p), true, true
+}
+
+func (c *cluster) removePipe(p *pipe) {
+	c.tell() // every vgroup hears of a pipe, and of its end: see the limits in docs/pipes.md
+	c.pipes = slices.DeleteFunc(c.pipes, func(o *pipe) bool { return o == p })
+	c.w.model.part(c)
+}
+
+func (c *cluster) tell() {
+	for _, g := range c.groups {
+		g.tell()
+	}
+}
+
+// waits reports whether the first pipe, or the end of the last, waits for a definition.
+func (c *cluster) waits() bool {
+	return len(c.mnode.queue) > 0 && c.View().Piped(database) != (len(c.pipes) > 0)
+}
+
+// tell tells a vgroup which pipes there are, unless it knows.
+func (g *group) tell() {
+	if g.c.waits() {
+		return
+	}
+	var numbers []uint64
+	for _, p := range g.c.pipes {
+		numbers = append(numbers, p.Number)
+	}
+	on, holders := g.master.Piped()
+	if on != (len(numbers) > 0) || slices.ContainsFunc(holders, func(n uint64) bool { return !slices.Contains(numbers, n) }) {
+		check(g.master.SetPipes(ctx, numbers))
+	}
+}
+
+func (p *pipe) newSender(g *group) *sender {
+	c, s := p.source, &sender{}
+	s.Sender = replication.NewSender(replication.Config{
+		Hello: replication.Hello{
+			Pipe: p.Name, Cluster: c.id, Database: database, Stream: vnode.StreamID{Source: c.origin, Group: g.id, Pipe: p.Number},
+		},
+		Pipe: p.Pipe, Vnode: g.master.Vnode, Sink: &p.link, Pace: unpaced, Now: c.Now, Parallel: 1, Log: quiet,
+		Committed: func(_ context.Context, after id.Index, _ int) ([]consensus.Entry, error) {
+			if after < g.compacted && s.act == replication.Ship && g.master.Held(p.Number).Pipe != 0 {
+				c.w.failf("P6", "%s needs the log of %s after %d, and has let it go up to %d", p, g, after, g.compacted)
+			}
+			if after < max(g.compacted, g.cut) {
+				return nil, vnode.ErrGap
+			}
+			defer c.w.interrupt()
+			return g.log[after:min(g.last(), after+id.Index(s.entries))], nil
+		},
+		Done: func(t replication.Task) {
+			if t.Act == replication.Ship && t.Sent != t.Stored+t.TooOld+t.Dropped {
+				c.w.failf("P9", "%s has not counted all rows: %+v", p, t.Counts)
+			}
+		},
+	})
+	return s
+}
+
+func (p *pipe) ship() {
+	for _, g := range p.source.groups {
+		p.run(g, 12, 99)
+	}
+}
+
+// run has one stream do so many acts, or fewer if it has to wait after the first.
+func (p *pipe) run(g *group, acts, entries int) {
+	if g.proposing || g.c.waits() {
+		return
+	}
+	if g.tell(); p.Stopped {
+		return
+	}
+	if p.senders[g] == nil {
+		p.senders[g] = p.newSender(g)
+	}
+	w, s := g.c.w, p.senders[g]
+	for i := 0; i < acts && s.act == replication.Wait; i++ {
+		e := s.Next(w.now)
+		if e.Act == replication.Wait && !e.ForLog && i == 0 {
+			w.now = e.Until
+			e = s.Next(w.now)
+		}
+		if e.Act == replication.Wait {
+			return
+		}
+		if w.trace != nil && e.Act != replication.Greet && e.Act != replication.Note && e.Act != replication.Confirm {
+			w.tracef("  %s>%s %s after %d (%s)", g, p.sink, e.Act, s.Status().Current, s.Status().Repair.Why)
+		}
+		s.act, s.entries = e.Act, entries
+		s.Do(ctx, e)
+		s.act = replication.Wait
+	}
+}
+
+// link is the network under a pipe, and its replication.Sink. The receiver encodes every request and
+// answer on its way to a vgroup.
+type link struct {
+	p       *pipe
+	lose    string // "request" or "answer"
+	loseIn  int
+	sent    []replication.Request
+	shipped int64 // rows from the log that the sink has stored
+}
+
+var errLost = &replication.Failure{Cause: replication.Silent, Text: "lost"}
+
+func (l *link) Greet(ctx context.Context, h replication.Hello) (replication.Welcome, error) {
+	defer l.p.sink.w.interrupt()
+	return replication.Receiver{Host: l.p.sink}.Greet(ctx, h)
+}
+
+func (l *link) Deliver(_ context.Context, r replication.Request) (vnode.Delivered, error) {
+	l.p.sink.w.interrupt()
+	lost := ""
+	if l.sent, l.loseIn = append(l.sent, r), l.loseIn-1; l.loseIn == -1 {
+		lost = l.lose
+	}
+	if lost == "request" {
+		return vnode.Delivered{}, errLost
+	}
+	done, err := l.arrive(r)
+	if lost == "answer" {
+		return vnode.Delivered{}, errLost
+	}
+	return done, err
+}
+
+func (l *link) late(n int) {
+	if n < len(l.sent) {
+		_, _ = l.arrive(l.sent[len(l.sent)-1-n]) // nobody waits for the answer
+	}
+}
+
+func (l *link) arrive(r replication.Request) (vnode.Delivered, error) {
+	w := l.p.sink.w
+	defer w.catch()
+	done, err := replication.Receiver{Host: l.p.sink}.Deliver(ctx, r)
+	if len(r.Parcel) > 0 || err != nil {
+		w.tracef("    %s/%d: %+v, differ %v, error %v", l.p.sink, r.Group, done.Tally, done.Differ, err)
+	}
+	if err == nil {
+		w.model.delivered(l.p, r, done)
+	}
+	return done, err
+}

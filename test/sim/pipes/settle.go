@@ -1,0 +1,126 @@
+package main
+
+import (
+	"math/rand/v2"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/replication"
+	"github.com/tarbitrator/tarbitrator/vnode"
+)
+
+// settle ends all faults, lets the streams come to rest, and checks the clusters.
+func (w *world) settle() {
+	w.amid = nil
+	for _, c := range w.clusters {
+		c.mnode.finish()
+		c.tell()
+	}
+	for _, p := range w.pipes() {
+		p.Stopped, p.link.lose = false, ""
+	}
+	w.rest()
+	if w.model.disturbed && len(w.clusters) > 2 { // a third cluster is relied on for an hour
+		for range 2 {
+			w.now += 35 * time.Minute
+			w.rest()
+		}
+	}
+	w.check()
+}
+
+const (
+	// round is long enough for every stream to greet its sink and to move its hold.
+	round = 11 * time.Second
+	// mostRounds is several times what any run has needed.
+	mostRounds = 150
+)
+
+// rest runs all streams until each says that it is in sync, and no log grows. It is their operator, too.
+func (w *world) rest() {
+	for n := 0; !w.failed(); n++ {
+		w.now += round
+		before := w.entries()
+		for _, p := range w.pipes() {
+			p.ship()
+		}
+		for _, p := range w.pipes() {
+			w.model.checkEcho(p)
+		}
+		p, status := w.laggard()
+		switch {
+		case p == nil && w.entries() == before:
+			return
+		case n == mostRounds:
+			w.failf("rest", "the logs do not come to rest; %v says %+v", p, status)
+		case status.Failure.Cause == replication.Ahead:
+			w.now += 5 * time.Minute
+		case status.Failure.Table != "" && n%3 == 2:
+			p.followAdvice(status.Failure, n+len(p.sink.groups))
+		}
+	}
+}
+
+func (w *world) entries() (sum int) {
+	for _, c := range w.clusters {
+		for _, g := range c.groups {
+			sum += len(g.log)
+		}
+	}
+	return sum
+}
+
+// laggard is a stream that is not in sync, if there is any: one that fails if possible.
+func (w *world) laggard() (found *pipe, status replication.Status) {
+	for _, p := range w.pipes() {
+		for _, g := range p.source.groups {
+			s := p.senders[g].Status()
+			if s.Failure.Table != "" || s.Failure.Cause == replication.Ahead {
+				return p, s
+			}
+			if !s.Joined || s.Current < s.Latest || s.Repair.Pass > 0 || s.Failure.Cause != "" {
+				found, status = p, s
+			}
+		}
+	}
+	return found, status
+}
+
+var twoTypes = regexp.MustCompile(`(\w+) has two types; RENAME`)
+
+// followAdvice does what the text of a conflict says, on one side or the other.
+func (p *pipe) followAdvice(f replication.Failure, turn int) {
+	w, side, other := p.sink.w, p.source, p.sink
+	if rand.NewPCG(uint64(turn), 0).Uint64()%2 == 0 {
+		side, other = other, side
+	}
+	w.tracef("the operator of %s reads: %s", side, f.Text)
+	own, theirs, fresh := side.schema(f.Table), other.schema(f.Table), strconv.FormatUint(w.number(), 10)
+	switch field := twoTypes.FindStringSubmatch(f.Text); {
+	case own == nil || theirs == nil:
+	case field != nil:
+		side.alter(f.Table, sql.AlterRename, field[1], field[1]+fresh)
+	case strings.Contains(f.Text, "RENAME COLUMN on one side"):
+		side.alter(f.Table, sql.AlterRename, own.Time.Name, theirs.Time.Name)
+	case strings.Contains(f.Text, "ADD a column or tag"):
+		side.alter(f.Table, sql.AlterAdd, "a"+fresh, "")
+		side.alter(f.Table, sql.AlterAdd, "x"+fresh, "")
+	case strings.Contains(f.Text, "DROP it on its side"):
+		side.drop(f.Table, true)
+	}
+}
+
+// schema is that of the table or super table of a name, or nil.
+func (c *cluster) schema(name string) *vnode.Schema {
+	v := c.groupOf(name).master
+	if s := v.Stable(name); s != nil {
+		return s.Schema()
+	}
+	if t := v.Table(name); t != nil {
+		return t.Schema()
+	}
+	return nil
+}

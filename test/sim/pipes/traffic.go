@@ -1,0 +1,53 @@
+package main
+
+import (
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/replication"
+	"github.com/tarbitrator/tarbitrator/vnode"
+)
+
+// The checks of every delivery that has had effect.
+
+// delivery names one.
+type delivery struct {
+	stream vnode.StreamID
+	group  id.Group
+	count  uint64
+}
+
+// offer is rows that have come into a log, other than by shipping.
+type offer struct {
+	at, from *cluster // from: by a repair
+	rows     int64
+}
+
+func (m *model) offer(at, from *cluster, rows int64) {
+	if rows > 0 {
+		m.offers = append(m.offers, offer{at, from, rows})
+	}
+}
+
+func (m *model) delivered(p *pipe, r replication.Request, done vnode.Delivered) {
+	w, d := p.sink.w, delivery{r.Stream, r.Group, r.Count}
+	if m.deliveries[d] {
+		w.failf("P3", "two deliveries of %s have had effect at count %d", p, r.Count)
+	}
+	if m.deliveries[d] = true; r.Cut != 0 {
+		m.offer(p.sink, p.source, done.Stored)
+	} else {
+		p.link.shipped += done.Stored
+	}
+}
+
+// checkEcho: among three clusters a row has one way through a pipe at most, and none to where it has been.
+func (m *model) checkEcho(p *pipe) {
+	var news int64
+	for _, o := range m.offers {
+		if o.at != p.sink && o.from != p.sink {
+			news += o.rows
+		}
+	}
+	if p.link.shipped > news && !m.disturbed {
+		p.sink.w.failf("P5", "%s has shipped %d rows, and only %d were new to %s", p, p.link.shipped, news, p.sink)
+	}
+}

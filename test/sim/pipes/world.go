@@ -1,0 +1,125 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"runtime/debug"
+	"sync/atomic"
+	"time"
+)
+
+// epoch is when every run begins.
+var epoch = time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
+
+var (
+	ctx   = context.Background() // nothing here waits for real time
+	quiet = slog.New(slog.DiscardHandler)
+)
+
+// world is one run. Vnodes and senders have goroutines, but whoever calls one waits for it: one thing
+// happens at a time.
+type world struct {
+	dir      string
+	now      time.Duration // since the epoch
+	clusters []*cluster
+	model    model
+	serial   uint64 // the last number that was given to anything
+
+	amid   step // see interrupt
+	amidIn int
+
+	trace   io.Writer // nil: none
+	failure atomic.Pointer[failure]
+}
+
+// failure is a rule that was broken.
+type failure struct {
+	rule, text string
+	after      time.Duration
+}
+
+func (f *failure) String() string { return f.rule + ": " + f.text }
+
+func newWorld(trace io.Writer) *world {
+	dir, err := os.MkdirTemp("/dev/shm", "simpipes-")
+	if err != nil {
+		dir = must(os.MkdirTemp("", "simpipes-"))
+	}
+	return &world{dir: dir, trace: trace, serial: 1, model: model{deliveries: map[delivery]bool{}}}
+}
+
+func (w *world) close() {
+	for _, c := range w.clusters {
+		c.closeGroups()
+	}
+	check(os.RemoveAll(w.dir))
+}
+
+func (w *world) number() uint64 {
+	w.serial++
+	return w.serial
+}
+
+func (w *world) cluster(name string) *cluster {
+	for _, c := range w.clusters {
+		if c.name == name {
+			return c
+		}
+	}
+	return nil
+}
+
+func (w *world) pipes() (all []*pipe) {
+	for _, c := range w.clusters {
+		all = append(all, c.pipes...)
+	}
+	return all
+}
+
+// interrupt is called wherever something can come between two halves of an act or of an insert. The
+// step behind "amid N" lets N such places pass, and is taken at the next.
+func (w *world) interrupt() {
+	if s := w.amid; s != nil {
+		if w.amidIn--; w.amidIn < 0 {
+			w.amid = nil
+			w.do(s)
+		}
+	}
+}
+
+func (w *world) tracef(format string, args ...any) {
+	if w.trace != nil {
+		fmt.Fprintf(w.trace, "%9.3f %s\n", w.now.Seconds(), fmt.Sprintf(format, args...))
+	}
+}
+
+func (w *world) failf(rule, format string, args ...any) {
+	if !w.failed() {
+		w.failure.Store(&failure{rule, fmt.Sprintf(format, args...), w.now})
+	}
+}
+
+func (w *world) failed() bool { return w.failure.Load() != nil }
+
+// catch, deferred, makes a failure of a panic.
+func (w *world) catch() {
+	if p := recover(); p != nil {
+		w.failf("panic", "%v", p)
+		w.tracef("%s", debug.Stack())
+	}
+}
+
+// check is for errors that nothing in a run may cause.
+func check(err error) {
+	if err != nil {
+		panic(err)
+	}
+}
+
+func must[T any](result T, err error) T {
+	check(err)
+	return result
+}
