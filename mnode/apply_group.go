@@ -121,7 +121,7 @@ func (c AlterReplica) apply(v *View, _ time.Time) Result {
 	return Result{}
 }
 
-func (c DropDatabase) apply(v *View, _ time.Time) Result {
+func (c DropDatabase) apply(v *View, now time.Time) Result {
 	i := slices.IndexFunc(v.Databases, func(d Database) bool { return d.Name == c.Name })
 	if i < 0 {
 		return refuse(CodeNoDatabase, "Database not exist: %s", c.Name)
@@ -134,7 +134,7 @@ func (c DropDatabase) apply(v *View, _ time.Time) Result {
 	}
 	v.Databases = slices.Delete(v.Databases, i, i+1)
 	v.nameDropped(c.Name, true)
-	v.forgetGrants(func(g Grant) bool { return g.Database == c.Name })
+	v.forgetGrants(now, func(g Grant) bool { return g.Database == c.Name })
 	v.Definitions = slices.DeleteFunc(v.Definitions, func(d Definition) bool { return d.Database == c.Name })
 	return Result{}
 }

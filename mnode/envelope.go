@@ -84,6 +84,7 @@ const (
 	kindSkipEntries      kind = 75 // level.Piped
 	kindSetReplicate     kind = 76 // level.Piped
 	kindLearnSink        kind = 77 // level.Piped
+	kindAdoptUser        kind = 78 // level.Piped
 	kindAlterRetention   kind = 85 // level.Piped
 )
 
@@ -143,6 +144,7 @@ var kinds = map[kind]func() Command{
 	kindSkipEntries:      func() Command { return new(SkipEntries) },
 	kindSetReplicate:     func() Command { return new(SetReplicate) },
 	kindLearnSink:        func() Command { return new(LearnSink) },
+	kindAdoptUser:        func() Command { return new(AdoptUser) },
 }
 
 const (

@@ -62,6 +62,7 @@ var since = map[kind]level.Level{
 	kindSkipEntries:    level.Piped,
 	kindSetReplicate:   level.Piped,
 	kindLearnSink:      level.Piped,
+	kindAdoptUser:      level.Piped,
 	kindAlterRetention: level.Piped,
 }
 

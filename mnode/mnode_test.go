@@ -33,7 +33,7 @@ var (
 func everyCommand() []Command {
 	o := DefaultOptions()
 	o.Replica, o.Others = 2, []Option{{Name: "comp", Value: "2"}}
-	return []Command{
+	return append([]Command{
 		BootstrapCluster{Cluster: 7, Name: "plant", Secret: peer.Secret{1, 2}, EndPoint: "a:6030", UUID: uuidA, Arbitrator: "w:6042", Witness: uuidW, RootHash: testHash},
 		CreateDnode{EndPoint: "b:6030"},
 		AdmitDnode{EndPoint: "b:6030", UUID: uuidB, Vouched: true},
@@ -89,7 +89,7 @@ func everyCommand() []Command {
 		UndrainMachine{Dnode: 2},
 		SplitDatabase{Name: "back", Vgroups: 2, Hosts: [][]id.Host{{1}, {1}}},
 		StepSplit{Name: "back", Round: 3, To: Shipping, Why: "too long"},
-	}
+	}, pipeCommands()...)
 }
 
 func TestEveryKindIsTestedAndRoundTrips(t *testing.T) {

@@ -18,6 +18,7 @@ type Report struct {
 	Dnode     id.Host
 	UUID      id.UUID
 	EndPoint  string
+	URL       string `json:",omitempty"` // where it serves clients
 	Boot      uint64 // counts the starts of this host
 	Version   string
 	Level     level.Level `json:",omitzero"` // what its program can read

@@ -104,7 +104,7 @@ func (v *View) grants() int {
 
 // apply takes a privilege away from everything in the scope. It refuses where the
 // account would keep it through a wider grant: what REVOKE has answered is so.
-func (c RevokeRights) apply(v *View, _ time.Time) Result {
+func (c RevokeRights) apply(v *View, now time.Time) Result {
 	u := v.user(c.User)
 	switch {
 	case u == nil:
@@ -121,6 +121,10 @@ func (c RevokeRights) apply(v *View, _ time.Time) Result {
 	}
 	for i := range u.Grants {
 		if g := &u.Grants[i]; g.within(from) {
+			lost := *g
+			if lost.Read, lost.Write = g.Read && c.Read, g.Write && c.Write; lost.Read || lost.Write {
+				v.withdraw(*u, lost, now)
+			}
 			g.Read, g.Write = g.Read && !c.Read, g.Write && !c.Write
 		}
 	}
@@ -130,15 +134,20 @@ func (c RevokeRights) apply(v *View, _ time.Time) Result {
 
 // apply forgets the grants on tables that have been dropped, and on those that
 // were made of them.
-func (c ForgetTables) apply(v *View, _ time.Time) Result {
-	v.forgetGrants(func(g Grant) bool {
+func (c ForgetTables) apply(v *View, now time.Time) Result {
+	v.forgetGrants(now, func(g Grant) bool {
 		return g.Database == c.Database && g.Table != "" && (slices.Contains(c.Tables, g.Table) || slices.Contains(c.Tables, g.Of))
 	})
 	return Result{}
 }
 
-func (v *View) forgetGrants(gone func(Grant) bool) {
-	for i := range v.Users {
+func (v *View) forgetGrants(now time.Time, gone func(Grant) bool) {
+	for i, u := range v.Users {
+		for _, g := range u.Grants {
+			if gone(g) {
+				v.withdraw(u, g, now)
+			}
+		}
 		v.Users[i].Grants = slices.DeleteFunc(v.Users[i].Grants, gone)
 	}
 }

@@ -50,8 +50,12 @@ func (v *View) check() error {
 		!rising(v.Users, func(a, b User) int { return cmp.Compare(a.Name, b.Name) }) ||
 		!rising(v.Databases, func(a, b Database) int { return cmp.Compare(a.Name, b.Name) }) ||
 		!rising(v.Groups, func(a, b Group) int { return cmp.Compare(a.ID, b.ID) }) ||
+		!rising(v.Pipes, func(a, b Pipe) int { return cmp.Compare(a.Name, b.Name) }) ||
 		!rising(v.Definitions, func(a, b Definition) int { return cmp.Compare(a.Number, b.Number) }) {
 		return errors.New("not in order")
+	}
+	if slices.ContainsFunc(v.Pipes, func(p Pipe) bool { return len(p.Sink.URLs) == 0 }) {
+		return errors.New("a pipe has no sink")
 	}
 	for _, u := range v.Users {
 		if !rising(u.Grants, compareGrants) {

@@ -60,7 +60,7 @@ func (c AlterUser) apply(v *View, _ time.Time) Result {
 	return Result{}
 }
 
-func (c DropUser) apply(v *View, _ time.Time) Result {
+func (c DropUser) apply(v *View, now time.Time) Result {
 	i := slices.IndexFunc(v.Users, func(u User) bool { return u.Name == c.Name })
 	switch {
 	case i < 0:
@@ -68,6 +68,7 @@ func (c DropUser) apply(v *View, _ time.Time) Result {
 	case v.Users[i].Super:
 		return refuse(CodeInvalidUser, "Invalid user: %s can't be dropped", c.Name)
 	}
+	v.withdraw(v.Users[i], Grant{}, now)
 	v.Users = slices.Delete(v.Users, i, i+1)
 	return Result{}
 }

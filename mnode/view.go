@@ -48,7 +48,8 @@ type View struct {
 	Pipes []Pipe `json:",omitempty" level:"7"` // by Name
 	Skips []Skip `json:",omitempty" level:"7"` // oldest first
 	// DroppedNames are those of the databases that were dropped last: no pipe creates them again.
-	DroppedNames []string `json:",omitempty" level:"7"`
+	DroppedNames []string     `json:",omitempty" level:"7"`
+	Withdrawals  []Withdrawal `json:",omitempty" level:"7"` // oldest first
 }
 
 // Cluster is what its hosts have in common.
@@ -227,7 +228,7 @@ func (v *View) clone() *View {
 	c.Databases = slices.Clone(v.Databases)
 	c.Groups = slices.Clone(v.Groups)
 	c.Trash = slices.Clone(v.Trash)
-	c.Pipes, c.Skips = slices.Clone(v.Pipes), slices.Clone(v.Skips)
+	c.Pipes, c.Skips, c.Withdrawals = slices.Clone(v.Pipes), slices.Clone(v.Skips), slices.Clone(v.Withdrawals)
 	c.Recent = slices.Clone(v.Recent)
 	for i := range c.Users {
 		c.Users[i].Grants = slices.Clone(c.Users[i].Grants)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
@@ -28,6 +29,15 @@ func (n *Node) servePipes(auth *api.Authenticator) {
 	pipe.Serve(n.server, auth, n.engine, h, n.log)
 }
 
+// url is where the pipes of other clusters find this host.
+func (n *Node) url() string {
+	at := net.JoinHostPort(n.config.FQDN, fmt.Sprint(n.config.HTTPPort))
+	if n.certificates != nil {
+		return "https://" + at
+	}
+	return "http://" + at
+}
+
 // pipeHost is a host as both ends of a pipe want it.
 type pipeHost struct {
 	cluster
@@ -49,3 +59,10 @@ func (h pipeHost) Committed(ctx context.Context, g id.Group, after id.Index, byt
 }
 
 func (h pipeHost) Runway(*vnode.Vnode, uint64) pipes.Runway { return pipes.Runway{} }
+
+func (h pipeHost) Greeted(hello replication.Hello) { h.node.streams.Greeted(hello) }
+
+func (h pipeHost) LeadsMetadata() bool {
+	s, _ := h.node.groups.Status(id.Mnode)
+	return s.Role == consensus.RoleMaster
+}

@@ -31,6 +31,8 @@ type Hello struct {
 	Stream   vnode.StreamID // without its Sink
 	Database string
 	Options  mnode.Options // a database that is missing gets these
+	// To is the only cluster that is to answer, at an address that the pipe was not given; zero: any.
+	To id.Cluster `json:",omitzero"`
 }
 
 // Welcome is what a sink has of a stream.
@@ -43,6 +45,8 @@ type Welcome struct {
 	Oldest   int64           // the smallest timestamp that all of them keep
 	Lost     hlc.Stamp       `json:",omitzero"` // see vnode.Sink
 	Clock    time.Time
+	// Hosts is the URL of each of its dnodes; empty: not known now.
+	Hosts map[id.Host]string `json:",omitempty"`
 }
 
 // Request is a delivery with its address.

@@ -177,7 +177,10 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Name:   "CREATE PIPE",
 	Syntax: "CREATE PIPE [IF NOT EXISTS] pipe [WITH SOURCE ('key'='value', ...)]\n  WITH SINK ('key'='value', ...)",
 	Text: "Ships databases to another cluster, the sink: what they hold, and all that follows. A pipe back makes the two active-active; no row goes in a circle. " +
-		"It starts at once and does not wait for the sink: SHOW PIPES says how it does. At most 16 pipes leave a cluster.",
+		"It starts at once and does not wait for the sink: SHOW PIPES says how it does. At most 16 pipes leave a cluster. " +
+		"One host of the sink is enough, unless a proxy stands before it: the pipe learns of the others. " +
+		"With source.users, which takes a super user there, the sink gets the users and grants that it lacks and has not taken away itself; " +
+		"type ALTER USER, REVOKE and DROP USER on both sides.",
 	Table:    pipeKeyTable,
 	Examples: []string{"CREATE PIPE ab WITH SINK ('sink.node-urls'='b1.example.com:6041')"},
 }, {

@@ -77,7 +77,10 @@ func (p *parser) unexpected() {
 	if p.tok.kind == end || rest == ";" && p.last == 0 {
 		rest = ""
 	}
-	if i := strings.IndexAny(rest, `'"`); i >= 0 && (p.secret || strings.Contains(fold(rest), keyPassword)) {
+	if i := strings.IndexAny(p.src, `('"`); i >= 0 && rest != "" && HasSinkPassword(p.src) {
+		rest = p.src[min(p.tok.pos, i):i] + "..." // with a quote astray, it may be anywhere behind
+	}
+	if i := strings.IndexAny(rest, `'"`); p.secret && i >= 0 {
 		rest = rest[:i] + "..."
 	}
 	p.fail(syntaxError(rest))

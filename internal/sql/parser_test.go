@@ -68,6 +68,10 @@ func comparable(s Statement) Statement {
 		s.Password = ""
 	case *AlterUser:
 		s.Password = ""
+	case *CreatePipe:
+		s.Sink.Password = ""
+	case *AlterPipe:
+		s.Sink.Password = ""
 	case *Insert:
 		return &Insert{p: parser{lexer: lexer{src: s.p.src}}}
 	}
@@ -256,6 +260,8 @@ func FuzzParse(f *testing.F) {
 		"SELECT DISTINCT a, count(*) c, - -5, 1.5e3 FROM t WHERE NOT a = 1 AND b NOT IN (1, 'x') OR c IS NOT NULL LIMIT 3, 4",
 		"SELECT _wstart, avg(v) FROM (SELECT * FROM d.t) x PARTITION BY tbname INTERVAL(0.5s, 1a) SLIDING(1s) FILL(VALUE, 0) ORDER BY 1 DESC NULLS LAST SLIMIT 1",
 		"SHOW `D`.TABLES LIKE 'a\\_%'", "INSERT INTO t VALUES (1,2)", "SELECT CAST(a AS VARCHAR(3)), 18446744073709551615, 0x7F, 0b1 /* c */ -- d",
+		"CREATE PIPE p WITH SOURCE ('source.databases'='a,`B`', 'source.users'='1') WITH SINK ('sink.node-urls'='b,https://[::1]:7', 'sink.password'='x')",
+		"ALTER PIPE p MODIFY SINK ('sink.ip'='b', 'sink.port'='7')", "STOP PIPE p DATABASE a", "SKIP PIPE p TASK '2-9'", "SHOW REPLICATION METRICS LAST 1.5m",
 		"ALTER DATABASE d WAL_RETENTION_PERIOD -1", "SHOW CREATE TABLE d.t", "desc t", "SELECT now, today() + 1w",
 	} {
 		f.Add(s)

@@ -39,6 +39,9 @@ type PipeSink struct {
 	CA             *string
 }
 
+// HasSinkPassword reports whether a text, which need not be a statement, may hold the password of a sink.
+func HasSinkPassword(text string) bool { return strings.Contains(fold(text), keyPassword) }
+
 // pipeKeys reads ('key'='value', ...).
 func (p *parser) pipeKeys(known ...string) map[string]string {
 	want := func(is bool) {
@@ -53,7 +56,7 @@ func (p *parser) pipeKeys(known ...string) map[string]string {
 		key := fold(p.stringLit())
 		want(p.acceptSymbol("=") && p.tok.kind == text)
 		if _, twice := given[key]; twice || !slices.Contains(known, key) {
-			p.fail(errorf(CodeInvalid, "Invalid parameters: key '%s': want '%s', each once at most", clip(key), strings.Join(known, "', '")))
+			p.fail(errorf(CodeInvalid, "Invalid parameters: key '%s': want '%s', each once at most", clip(address(key)), strings.Join(known, "', '")))
 		}
 		given[key] = p.stringLit()
 	}

@@ -64,14 +64,10 @@ func (s sight) assess(interval time.Duration) (there bool, why mnode.Unready) {
 	return there, mnode.Unready{Reason: "status msg timeout"}
 }
 
-// known gathers the reports of all hosts: this one's own as of now, the others'
-// from the master's memory, which is this host's or was passed on.
-func (h *Host) known(now time.Time, v *mnode.View) map[id.Host]known {
+// reported is the last reports from the master's memory, which is this host's or was passed on.
+func (h *Host) reported(now time.Time) map[id.Host]known {
 	out := map[id.Host]known{}
-	self := h.Dnode()
-	var own mnode.Unready // what the master has against this host
 	if t := h.told.Load(); t != nil {
-		own = t.answer.Unready
 		for _, x := range t.answer.Others {
 			out[x.Report.Dnode] = known{report: x.Report, has: true, why: x.Unready, seen: now.Sub(t.at) + x.Ago}
 		}
@@ -82,6 +78,16 @@ func (h *Host) known(now time.Time, v *mnode.View) map[id.Host]known {
 				out[n] = known{report: x.Report, has: true, why: x.Unready, seen: now.Sub(x.At)}
 			}
 		}
+	}
+	return out
+}
+
+// known gathers the reports of all hosts, this one's own as of now.
+func (h *Host) known(now time.Time, v *mnode.View) map[id.Host]known {
+	out, self := h.reported(now), h.Dnode()
+	var own mnode.Unready // what the master has against this host
+	if t := h.told.Load(); t != nil {
+		own = t.answer.Unready
 	}
 	remarks, _ := h.remarks()
 	links, noMaster := h.linked(), h.noMaster(now)

@@ -27,6 +27,7 @@ type Config struct {
 	DataDir     string        // holds the record, mnode/ and vnode/
 	EnrolKey    peer.Secret   // proved to an arbitrator that does not know the cluster, and by it; zero: none
 	EndPoint    string        // own, as others dial it: fqdn:serverPort
+	URL         string        // own, as clients dial it: http://fqdn:httpPort
 	FirstEP     string        // who is asked first; equal to EndPoint on the first host
 	SecondEP    string        // who is asked next, empty for none
 	Arbitrator  string        // end point, empty for none

@@ -1,6 +1,10 @@
 package host
 
-import "github.com/tarbitrator/tarbitrator/internal/id"
+import (
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+)
 
 // Others is the other data hosts that this one is connected with.
 func (h *Host) Others() (list []id.UUID) {
@@ -11,4 +15,15 @@ func (h *Host) Others() (list []id.UUID) {
 		}
 	}
 	return list
+}
+
+// URLs is where each data host serves clients; empty for one that has not been heard of.
+func (h *Host) URLs() map[id.Host]string {
+	urls := map[id.Host]string{}
+	reports := h.reported(time.Now())
+	for _, d := range h.View().Live() {
+		urls[d.ID] = reports[d.ID].report.URL
+	}
+	urls[h.Dnode()] = h.cfg.URL
+	return urls
 }

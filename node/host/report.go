@@ -143,7 +143,7 @@ func (h *Host) Report() mnode.Report {
 		Dnode: self.Dnode, UUID: self.UUID, EndPoint: h.cfg.EndPoint, Boot: h.record.Lineage().Boot,
 		Version: h.cfg.Version, Level: level.Newest, Cores: h.cfg.Cores, Settings: h.cfg.Settings, Secret: self.Number,
 		History: h.View().News(self.Dnode, h.groups.History()), Done: id.Index(h.done.Load()), Seen: h.View().Index, Clock: time.Now(),
-		Balance: h.cfg.Balance.On,
+		Balance: h.cfg.Balance.On, URL: h.cfg.URL,
 	}
 	if h.cfg.Disk != nil {
 		disk := h.cfg.Disk()

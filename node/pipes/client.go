@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -14,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/replication"
 	"github.com/tarbitrator/tarbitrator/vnode"
@@ -23,6 +23,7 @@ import (
 const (
 	PathGreet   = "/pipe/v1/greet"
 	PathDeliver = "/pipe/v1/deliver"
+	PathUsers   = "/pipe/v1/users"
 )
 
 const (
@@ -41,8 +42,11 @@ const (
 type Client struct {
 	sink mnode.PipeSink
 	http *http.Client
+	// known and welcomed read and keep what was learned of the sink. By default nothing is.
+	known    func() mnode.KnownSink
+	welcomed func(context.Context, replication.Welcome)
 
-	turn     atomic.Uint32 // counts the changes of host
+	current  atomic.Pointer[string] // the host whose turn it is
 	overruns atomic.Int64
 	overran  atomic.Pointer[time.Time] // when the last one began
 }
@@ -54,13 +58,16 @@ func NewClient(sink mnode.PipeSink) *Client {
 		trust.RootCAs = x509.NewCertPool()
 		trust.RootCAs.AppendCertsFromPEM([]byte(sink.CA))
 	}
-	return &Client{sink: sink, http: &http.Client{
+	c := &Client{sink: sink, http: &http.Client{
 		Transport: &http.Transport{
 			DialContext: (&net.Dialer{Timeout: callTime}).DialContext, TLSClientConfig: trust, TLSHandshakeTimeout: 2 * callTime,
 			MaxIdleConnsPerHost: 8, IdleConnTimeout: time.Minute, DisableCompression: true,
 		},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}}
+	c.known, c.welcomed = func() mnode.KnownSink { return mnode.KnownSink{} }, func(context.Context, replication.Welcome) {}
+	c.current.Store(&sink.URLs[0])
+	return c
 }
 
 // Close closes the connections.
@@ -68,11 +75,14 @@ func (c *Client) Close() { c.http.CloseIdleConnections() }
 
 // Greet implements replication.Sink.
 func (c *Client) Greet(ctx context.Context, h replication.Hello) (replication.Welcome, error) {
-	body, err := json.Marshal(h)
-	if err != nil {
-		return replication.Welcome{}, fmt.Errorf("greet: %w", err)
+	w, err := callAny[replication.Welcome](ctx, c, PathGreet, func(to id.Cluster) any {
+		h.To = to
+		return h
+	})
+	if err == nil {
+		c.welcomed(ctx, w)
 	}
-	return call[replication.Welcome](ctx, c, PathGreet, body, 2*callTime)
+	return w, err
 }
 
 // Deliver implements replication.Sink.
@@ -82,7 +92,7 @@ func (c *Client) Deliver(ctx context.Context, r replication.Request) (vnode.Deli
 		return vnode.Delivered{}, fmt.Errorf("deliver: %w", err)
 	}
 	began, overruns := time.Now(), c.overruns.Load()
-	done, err := call[vnode.Delivered](ctx, c, PathDeliver, body, callTime*time.Duration(1+overruns))
+	done, err := call[vnode.Delivered](ctx, c, c.host(), PathDeliver, body, callTime*time.Duration(1+overruns))
 	if time.Since(began) >= callTime && err != nil {
 		c.overruns.Store(min(overruns+1, mostOverruns))
 		c.overran.Store(&began)
@@ -93,9 +103,7 @@ func (c *Client) Deliver(ctx context.Context, r replication.Request) (vnode.Deli
 }
 
 // call fails with a *replication.Failure.
-func call[T any](ctx context.Context, c *Client, path string, body []byte, patience time.Duration) (result T, _ error) {
-	turn := c.turn.Load()
-	host := c.sink.URLs[turn%uint32(len(c.sink.URLs))]
+func call[T any](ctx context.Context, c *Client, host, path string, body []byte, patience time.Duration) (result T, _ error) {
 	answer, err := c.post(ctx, host+path, body, patience)
 	if err != nil {
 		err = &replication.Failure{Cause: replication.Silent, Text: fmt.Sprintf("no answer from %s: %v", host, err)}
@@ -103,7 +111,7 @@ func call[T any](ctx context.Context, c *Client, path string, body []byte, patie
 		result, err = replication.DecodeAnswer[T](answer)
 	}
 	if err != nil && replication.FailureOf(err).Cause != replication.Undescribed {
-		c.turn.CompareAndSwap(turn, turn+1)
+		c.passOver(host)
 	}
 	return result, err
 }

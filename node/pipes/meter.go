@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// Windows up to fineFor are exact to the second, longer ones to the minute. That is 2,040 buckets at most.
+	// Windows up to fineFor are exact to the second, longer ones to the minute. That is some 2,000 buckets.
 	fineFor = 10 * time.Minute
 	// keptTasks is how many batches of a pipe are listed.
 	keptTasks = 100

@@ -30,6 +30,8 @@ type Host interface {
 	replication.Host
 	// Refresh is the metadata as of now.
 	Refresh(ctx context.Context) (*mnode.View, error)
+	Exec(ctx context.Context, c mnode.Command) error
+	LeadsMetadata() bool
 	// Committed and Pace are those of replication.Config.
 	Committed(ctx context.Context, g id.Group, after id.Index, bytes int) ([]consensus.Entry, error)
 	Pace(ctx context.Context, bytes int) error
@@ -53,9 +55,10 @@ type Streams struct {
 	log      *slog.Logger
 	began    time.Time
 
-	senders sync.Map // duty to *replication.Sender, of those that run
-	outlook atomic.Pointer[Outlook]
-	mu      struct {
+	senders  sync.Map // duty to *replication.Sender, of those that run
+	learning sync.Map // the pipes of which one stream is noting what it has learned
+	outlook  atomic.Pointer[Outlook]
+	mu       struct {
 		sync.Mutex
 		ledgers   map[uint64]*ledger // by pipe, until it is dropped
 		greetings map[vnode.StreamID]greeting
@@ -69,7 +72,7 @@ type ledger struct {
 }
 
 // duty is a stream as the View wants it; without a pipe it is to tell the vgroup which there are.
-// The zero duty is to watch.
+// Without a vgroup it is to offer the users. The zero duty is to watch.
 type duty struct {
 	Key
 	v      *vnode.Vnode
@@ -94,6 +97,11 @@ func (s *Streams) Run(ctx context.Context) error {
 		view, duties := s.host.View(), map[duty]func(context.Context){{}: s.watch}
 		for db, v := range s.led(view) {
 			s.look(view, db, v, duties)
+		}
+		for _, p := range view.Pipes {
+			if p.Users && (!p.Stopped || len(p.Except) > 0) && s.host.LeadsMetadata() {
+				duties[duty{Key: Key{Pipe: p.Number}, wanted: fmt.Sprint(p.Sink, p.Starts)}] = func(ctx context.Context) { s.offerUsers(ctx, p) }
+			}
 		}
 		running.Follow(ctx, duties)
 	}
@@ -167,7 +175,7 @@ func (s *Streams) tell(ctx context.Context, v *vnode.Vnode, database string) {
 }
 
 func (s *Streams) ship(ctx context.Context, d duty, view *mnode.View, db mnode.Database, p mnode.Pipe) {
-	sink := NewClient(p.Sink)
+	sink := s.clientOf(p)
 	defer sink.Close()
 	sender := replication.NewSender(replication.Config{
 		Hello: replication.Hello{

@@ -25,6 +25,7 @@ var ErrInterrupted = errors.New("interrupted")
 type Editor struct {
 	Complete func(text string) bool   // at Enter: the text is whole; else it goes on in another line
 	Hint     func(text string) string // stands below the text; empty: nothing does
+	Secret   func(text string) bool   // it is kept out of the history; nil: none is
 
 	in      *os.File
 	out     io.Writer
@@ -105,7 +106,7 @@ func (e *Editor) more(ctx context.Context) ([]byte, error) {
 const maxHistory = 1000
 
 func (e *Editor) remember(text string) {
-	if strings.TrimSpace(text) == "" || len(e.history) > 0 && e.history[len(e.history)-1] == text {
+	if strings.TrimSpace(text) == "" || e.Secret != nil && e.Secret(text) || len(e.history) > 0 && e.history[len(e.history)-1] == text {
 		return
 	}
 	if len(e.history) == maxHistory {

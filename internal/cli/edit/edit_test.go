@@ -72,6 +72,15 @@ func TestKeys(t *testing.T) {
 	}
 }
 
+func TestSecretIsNotRemembered(t *testing.T) {
+	e := New(nil, io.Discard)
+	e.Secret = func(text string) bool { return text == "secret" }
+	e.remember("plain")
+	if e.remember("secret"); len(e.history) != 1 || e.history[0] != "plain" {
+		t.Errorf("got %q, want only the plain one", e.history)
+	}
+}
+
 // screen is a terminal that never scrolls.
 type screen struct {
 	cells [][]string

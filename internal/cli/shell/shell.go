@@ -64,7 +64,7 @@ func (s *Shell) Interact(ctx context.Context) error {
 	}
 	fmt.Fprintf(s.out, "Connected to %s, version %s.\nStatements end with a semicolon; help helps, exit leaves.\n", strings.Join(s.config.EndPoints, ", "), rows.Text(0, 0))
 	prompt := edit.New(s.in, s.out)
-	prompt.Complete, prompt.Hint = complete, hint
+	prompt.Complete, prompt.Hint, prompt.Secret = complete, hint, sql.HasSinkPassword
 	for {
 		text, err := prompt.Read(ctx, s.config.Database+"> ", "   -> ")
 		switch {

@@ -1,5 +1,5 @@
 // Package pipe is the paths by which other clusters ship to this one. It lets them in, bounds what they
-// take, and creates a database that is missing. The rest is replication.Receiver's.
+// take, and creates databases and users that are missing. The rest is replication.Receiver's.
 package pipe
 
 import (
@@ -12,6 +12,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
@@ -31,6 +32,10 @@ type Host interface {
 	replication.Host
 	Refresh(ctx context.Context) (*mnode.View, error)
 	CreateDatabase(ctx context.Context, name string, o mnode.Options, owner string) error
+	Exec(ctx context.Context, c mnode.Command) error
+	// URLs is the Hosts of a Welcome. Greeted is told of each stream that gets one.
+	URLs() map[id.Host]string
+	Greeted(replication.Hello)
 }
 
 // Rights says who may do what. *query.Engine does.
@@ -52,6 +57,7 @@ func Serve(server *api.Server, auth *api.Authenticator, rights Rights, host Host
 	h := &handler{server, auth, rights, host, log, make(chan struct{}, maxAtOnce)}
 	server.Handle(pipes.PathGreet, h.answering(h.greet))
 	server.Handle(pipes.PathDeliver, h.answering(h.deliver))
+	server.Handle(pipes.PathUsers, h.answering(h.users))
 }
 
 type method func(ctx context.Context, s query.Session, body []byte) (any, error)
@@ -117,6 +123,9 @@ func (h *handler) greet(ctx context.Context, s query.Session, body []byte) (any,
 	if err := json.Unmarshal(body, &hello); err != nil {
 		return nil, fmt.Errorf("read a greeting: %w", err)
 	}
+	if err := h.isMeant(hello.To); err != nil {
+		return nil, err
+	}
 	if hello.Stream.Source == h.host.Origin() {
 		return nil, errors.New("the sink is the source itself, or was cloned from its disks: name the hosts of another cluster")
 	}
@@ -130,7 +139,21 @@ func (h *handler) greet(ctx context.Context, s query.Session, body []byte) (any,
 	if err := h.mayWrite(ctx, s, hello.Database); err != nil {
 		return nil, err
 	}
-	return replication.Receiver{Host: h.host}.Greet(ctx, hello)
+	w, err := replication.Receiver{Host: h.host}.Greet(ctx, hello)
+	if err != nil {
+		return nil, err
+	}
+	h.host.Greeted(hello)
+	w.Hosts = h.host.URLs()
+	return w, nil
+}
+
+// isMeant refuses a request for the cluster that had this address before. To its sender that host is silent.
+func (h *handler) isMeant(to id.Cluster) error {
+	if to != 0 && to != h.host.View().Cluster.ID {
+		return &replication.Failure{Cause: replication.Silent, Text: "another cluster answers where a host of the sink was"}
+	}
+	return nil
 }
 
 // create creates the database of a source, with as many replicas as make sense here.

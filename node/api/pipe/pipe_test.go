@@ -24,7 +24,7 @@ import (
 // sink is a pair with the database d, whose vgroups have no master. Each user's password is "right",
 // and only root has rights.
 type sink struct {
-	replication.Host
+	Host
 	view    mnode.View
 	created []mnode.Options
 }
@@ -100,15 +100,27 @@ func TestWhoIsLetIn(t *testing.T) {
 	}
 }
 
+func TestRequestForAnotherClusterChangesNothing(t *testing.T) {
+	s := newSink()
+	h := &handler{rights: s, host: s, log: quiet}
+	for _, run := range []method{h.greet, h.users} {
+		_, err := run(t.Context(), query.Session{User: "root"}, []byte(`{"To":9,"Database":"new","Users":[{"Name":"u"}]}`))
+		if err == nil || replication.FailureOf(err).Cause != replication.Silent || s.created != nil {
+			t.Errorf("got %v and databases %v, want silence and none", err, s.created)
+		}
+	}
+}
+
 // Whatever somebody without rights sends is refused.
 func FuzzBodies(f *testing.F) {
 	f.Add([]byte(`{"Database":"new"}`))
+	f.Add([]byte(`{"To":9,"Users":[{"Name":"u"}]}`))
 	f.Add([]byte(`{"Database":"d","Group":2,"Stream":{"Sink":2}}`))
 	f.Fuzz(func(t *testing.T, body []byte) {
 		s := newSink()
 		h := &handler{rights: s, host: s, log: quiet}
-		for _, run := range []method{h.greet, h.deliver} {
-			if _, err := run(t.Context(), query.Session{User: "guest"}, body); err == nil || replication.FailureOf(err).Cause != replication.Refused || s.created != nil {
+		for _, run := range []method{h.greet, h.deliver, h.users} {
+			if _, err := run(t.Context(), query.Session{User: "guest"}, body); err == nil || replication.FailureOf(err).Cause != replication.Refused && err.Error() != h.isMeant(9).Error() || s.created != nil {
 				t.Errorf("got %v", err)
 			}
 		}

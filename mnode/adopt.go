@@ -1,0 +1,121 @@
+package mnode
+
+import (
+	"slices"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/level"
+)
+
+// A pipe offers its sink all users and grants again and again, and the sink adopts what it lacks. Nothing
+// is changed or taken away by that.
+//
+// Invariant: no pipe gives an account back what this cluster has taken from it.
+
+const (
+	maxWithdrawals = 4096
+	// grantsAtOnce keeps a command within MaxCommand. The next offer brings more.
+	grantsAtOnce = 256
+)
+
+// Withdrawal is the tombstone of a user or of one grant. It is about accounts of that name that were
+// created until At: a later one is somebody else.
+type Withdrawal struct {
+	User  string // empty: all; it stands for the oldest ones, for which there was no room
+	Grant Grant  `json:",omitzero"` // zero: the user
+	At    time.Time
+}
+
+func (v *View) withdraw(u User, g Grant, now time.Time) {
+	if !v.Level.Has(level.Piped) {
+		return
+	}
+	list := slices.DeleteFunc(v.Withdrawals, func(w Withdrawal) bool { return w.User == u.Name && (w.Grant == g || g == Grant{}) })
+	if len(list) >= maxWithdrawals {
+		list = slices.Replace(list, 0, 2, Withdrawal{At: later(list[0].At, list[1].At)})
+	}
+	list = append(list, Withdrawal{u.Name, g, later(now, u.Created)}) // another cluster's clock may have dated it
+	v.Withdrawals = list
+}
+
+func later(a, b time.Time) time.Time {
+	if a.After(b) {
+		return a
+	}
+	return b
+}
+
+// Offered is the users for the sink of a pipe, with their grants on all databases and on those that it takes.
+func (v *View) Offered(pipe string) (users []User) {
+	foreign := func(g Grant) bool {
+		return g.Database != "" && !slices.ContainsFunc(v.PipesOf(g.Database), func(p Pipe) bool { return p.Name == pipe })
+	}
+	for _, u := range v.Users {
+		if u.Grants = slices.DeleteFunc(slices.Clone(u.Grants), foreign); !u.Super {
+			users = append(users, u)
+		}
+	}
+	return users
+}
+
+// Lacks is a user of another cluster with those grants that this one is to adopt. False: there is nothing to do.
+func (v *View) Lacks(offered User) (User, bool) {
+	var withdrawn []Grant
+	for _, w := range v.Withdrawals {
+		if (w.User == "" || w.User == offered.Name) && !offered.Created.After(w.At) {
+			withdrawn = append(withdrawn, w.Grant)
+		}
+	}
+	if offered.Super || slices.Contains(withdrawn, Grant{}) {
+		return User{}, false
+	}
+	here, exists := v.User(offered.Name)
+	var grants []Grant
+	for _, g := range offered.Grants {
+		g = here.lacking(g)
+		for _, w := range withdrawn {
+			if w.within(g) || g.within(w) {
+				w = here.lacking(w) // it may have been granted again
+				g.Read, g.Write = g.Read && !w.Read, g.Write && !w.Write
+			}
+		}
+		if _, known := v.Database(g.Database); (g.Read || g.Write) && (known || g.Database == "") && len(grants) < grantsAtOnce {
+			grants = append(grants, g)
+		}
+	}
+	offered.Grants = grants
+	return offered, !exists || len(grants) > 0
+}
+
+// lacking is the part of a grant that would be new to an account.
+func (u User) lacking(g Grant) Grant {
+	g.Read, g.Write = g.Read && !u.MayRead(g.Database, g.Table, g.Of), g.Write && !u.MayWrite(g.Database, g.Table, g.Of)
+	return g
+}
+
+// AdoptUser takes what this cluster Lacks of a user. A new one keeps the time of its creation.
+type AdoptUser struct{ User User }
+
+func (AdoptUser) kind() kind { return kindAdoptUser }
+
+func (c AdoptUser) apply(v *View, _ time.Time) Result {
+	u, lacks := v.Lacks(c.User)
+	if !lacks {
+		return Result{}
+	}
+	var steps []Command
+	if v.user(u.Name) == nil {
+		steps = append(steps, CreateUser{Name: u.Name, Hash: u.Hash, Default: u.Default, Account: Account{&u.Enabled, &u.Sysinfo, &u.CreateDB}})
+	}
+	for _, g := range u.Grants {
+		steps = append(steps, GrantRights{u.Name, g})
+	}
+	next := v.clone()
+	for _, step := range steps {
+		if r := step.apply(next, u.Created.UTC()); r.Err != nil {
+			return r
+		}
+	}
+	v.Users = next.Users
+	return Result{}
+}

@@ -1,0 +1,202 @@
+package mnode
+
+import (
+	"fmt"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
+)
+
+// pipeCommands is one of each kind, for everyCommand.
+func pipeCommands() []Command {
+	return []Command{
+		CreatePipe{Name: "ab", Lenient: true, Change: PipeChange{All: true, Hosts: []string{"b1:6041"}, User: "u", Password: "p", CA: new("")}},
+		AlterPipe{Name: "ab", Change: PipeChange{Databases: []string{"log"}, Forwarding: new(false), Users: new(true)}},
+		SwitchPipe{Name: "ab", Stop: true, Databases: []string{"log"}},
+		RepairPipe{Name: "ab"},
+		LearnSink{Name: "ab", Given: []string{"http://b1:6041"}, Known: KnownSink{8, map[id.Host]string{2: "http://b2:6041"}}},
+		SkipEntries{Skip{Pipe: "ab", Number: 5, Database: "demo", Group: 2, Table: "t", First: 7, Last: 9, Reason: "two types", User: "root"}},
+		SetReplicate{Database: "demo", On: true},
+		AdoptUser{User{Name: "far", Hash: testHash, Enabled: true, Created: t0, Grants: []Grant{{Read: true}}}},
+		DropPipe{Name: "ab", Lenient: true},
+		Define{Database: "demo", Table: "st", Unite: []byte{1}},
+	}
+}
+
+// piped is a cluster with the databases a, b and log, and the pipe ab for all.
+type piped struct {
+	*View
+	t   *testing.T
+	now time.Time
+}
+
+var toB = PipeChange{All: true, Hosts: []string{"b1:6041"}}
+
+func newPiped(t *testing.T, now time.Time) *piped {
+	c := &piped{&View{}, t, now}
+	c.do(BootstrapCluster{Cluster: 7, EndPoint: "a:6030", UUID: uuidA, RootHash: testHash, Level: level.Piped}, CreatePipe{Name: "ab", Change: toB})
+	c.do(plainDatabase("a"), plainDatabase("b"), plainDatabase("log"))
+	return c
+}
+
+func plainDatabase(name string) Command {
+	return CreateDatabase{Name: name, Options: DefaultOptions(), Candidates: []id.Host{1}}
+}
+
+// try also checks that the View before stays as it was, and that a refusal changes nothing.
+func (c *piped) try(command Command) error {
+	c.t.Helper()
+	was, text := c.View, fmt.Sprint(c.View)
+	c.View, c.now = was.clone(), c.now.Add(time.Second)
+	err := Envelope{At: c.now, Command: command}.apply(c.View, 1, 1).Error()
+	if fmt.Sprint(was) != text || err != nil && !reflect.DeepEqual(c.View, was) {
+		c.t.Fatalf("%+v has changed what it must not: %v", command, err)
+	}
+	return err
+}
+
+func (c *piped) do(commands ...Command) {
+	c.t.Helper()
+	for _, command := range commands {
+		if err := c.try(command); err != nil {
+			c.t.Fatalf("%+v: %v", command, err)
+		}
+	}
+}
+
+func (c *piped) refuses(command Command, words string) {
+	c.t.Helper()
+	if err := c.try(command); err == nil || !strings.Contains(err.Error(), words) {
+		c.t.Errorf("%T: got %v, want %q", command, err, words)
+	}
+}
+
+func TestWhichDatabasesAPipeShips(t *testing.T) {
+	c := newPiped(t, t0)
+	for _, step := range []struct {
+		command Command
+		want    string
+	}{
+		{CreatePipe{Name: "ab", Lenient: true}, "[a b]"},
+		{SwitchPipe{"ab", true, []string{"a"}}, "[b]"},
+		{AlterPipe{"ab", PipeChange{Databases: []string{"log"}}}, "[b log]"},
+		{SwitchPipe{"ab", true, nil}, "[]"},
+		{SwitchPipe{"ab", false, []string{"b", "a"}}, "[a b]"},
+		{SwitchPipe{"ab", true, []string{"a"}}, "[b]"},
+		{plainDatabase("c"), "[b]"},
+		{SwitchPipe{"ab", false, nil}, "[a b c log]"},
+		{SetReplicate{"b", false}, "[a c log]"},
+		{DropPipe{Name: "ab"}, "[]"},
+	} {
+		c.do(step.command)
+		var shipped []string
+		for _, db := range c.Databases {
+			if pipes := c.PipesOf(db.Name); pipes != nil && pipes[0].Runs(db.Name) {
+				shipped = append(shipped, db.Name)
+			}
+		}
+		if got := fmt.Sprint(shipped); got != step.want {
+			t.Errorf("after %+v: got %s, want %s", step.command, got, step.want)
+		}
+	}
+	c.refuses(SwitchPipe{Name: "ab"}, "Replication is not enabled")
+}
+
+func TestPipesAreBounded(t *testing.T) {
+	c := newPiped(t, t0)
+	c.refuses(CreatePipe{Name: "ab", Change: toB}, "already exists")
+	c.refuses(CreatePipe{Name: "ac"}, "0 hosts")
+	c.refuses(AlterPipe{"ab", PipeChange{Password: strings.Repeat("x", maxSinkBytes)}}, "bytes at most")
+	c.refuses(SwitchPipe{"ab", true, []string{"a", "typo"}}, "no database typo")
+	numbers := map[uint64]bool{}
+	for i := 1; i < maxPipes; i++ { // all at one index, as after tnode recover
+		c.do(CreatePipe{Name: fmt.Sprint("p", i), Change: toB})
+	}
+	for _, p := range c.Pipes {
+		numbers[p.Number] = true
+	}
+	if len(numbers) != maxPipes {
+		t.Errorf("got %d numbers for %d pipes", len(numbers), maxPipes)
+	}
+	c.refuses(CreatePipe{Name: "more", Change: toB}, "too many pipes")
+}
+
+func TestSkipsOutliveTheirPipe(t *testing.T) {
+	c := newPiped(t, t0)
+	skip := SkipEntries{Skip{Pipe: "ab", Number: c.Pipes[0].Number, Group: 2, First: 7, Last: 9, Reason: strings.Repeat("東", maxSkipReason)}}
+	c.do(skip, skip, DropPipe{Name: "ab"}, CreatePipe{Name: "ab", Change: toB})
+	c.refuses(skip, "no such task")
+	if len(c.Skips) != 1 || c.Skips[0].At.IsZero() || c.Skips[0].Reason != strings.Repeat("東", maxSkipReason/3) {
+		t.Errorf("got %+v, want one with its time and the beginning of its reason", c.Skips)
+	}
+}
+
+func TestPipeWithOtherHostsKeepsHTTPSAndForgetsItsSink(t *testing.T) {
+	c := newPiped(t, t0)
+	learn := LearnSink{"ab", []string{"https://b1:6041"}, KnownSink{Cluster: 8}}
+	c.do(AlterPipe{"ab", PipeChange{Hosts: learn.Given}}, learn, AlterPipe{"ab", toB})
+	if got := c.Pipes[0].Known; !got.Equal(learn.Known) {
+		t.Errorf("with the same host: got %v, want %v", got, learn.Known)
+	}
+	c.do(AlterPipe{"ab", PipeChange{Hosts: []string{"c1:6041"}}}, learn)
+	if p := c.Pipes[0]; p.Sink.URLs[0] != "https://c1:6041" || p.Known.Cluster != 0 {
+		t.Errorf("with another: got %v and %v", p.Sink.URLs, p.Known)
+	}
+}
+
+// rights is what the user u may do.
+func (c *piped) rights() string {
+	u, exists := c.User("u")
+	if !exists {
+		return "no user"
+	}
+	var words []string
+	for _, g := range u.Grants {
+		words = append(words, g.String()+":"+map[bool]string{true: "r"}[g.Read]+map[bool]string{true: "w"}[g.Write])
+	}
+	return strings.Join(words, " ")
+}
+
+func TestPipesBringNoUserOrGrantBack(t *testing.T) {
+	a, b := newPiped(t, t0.Add(time.Hour)), newPiped(t, t0)
+	user, read := CreateUser{Name: "u", Hash: testHash}, Grant{Database: "a", Read: true}
+	for _, step := range []struct {
+		at       *piped
+		command  Command
+		atA, atB string
+	}{
+		{a, user, "", ""},
+		{a, GrantRights{"u", Grant{Database: "a", Read: true, Write: true}}, "a.*:rw", "a.*:rw"},
+		{b, RevokeRights{"u", read}, "a.*:rw", "a.*:w"},
+		{a, GrantRights{"u", Grant{Read: true}}, "*.*:r a.*:rw", "a.*:w"},
+		{b, GrantRights{"u", read}, "*.*:r a.*:rw", "*.*:r a.*:rw"},
+		{a, DropDatabase{Name: "a"}, "*.*:r", "*.*:r a.*:rw"},
+		{a, plainDatabase("a"), "*.*:r", "*.*:r a.*:rw"},
+		{a, DropUser{"u"}, "no user", "*.*:r a.*:rw"},
+		{a, user, "", "*.*:r a.*:rw"}, // somebody else
+		{b, DropUser{"u"}, "", ""},
+		{b, GrantRights{"u", Grant{Database: "log", Read: true}}, "", "log.*:r"}, // no pipe takes it
+		{b, DropUser{"u"}, "", "no user"},
+	} {
+		step.at.do(step.command)
+		for _, way := range [][2]*piped{{a, b}, {b, a}} {
+			for _, u := range way[0].Offered("ab") {
+				way[1].do(AdoptUser{u})
+			}
+		}
+		if a.rights() != step.atA || b.rights() != step.atB {
+			t.Fatalf("after %#v: got %q and %q, want %q and %q", step.command, a.rights(), b.rights(), step.atA, step.atB)
+		}
+	}
+	b.refuses(AdoptUser{User{Name: "v", Hash: testHash, Grants: []Grant{{Table: "t", Read: true}}}}, "a grant of nothing")
+	for i := range maxWithdrawals + 1 {
+		b.withdraw(User{Name: fmt.Sprint(i)}, Grant{}, b.now)
+	}
+	if _, lacks := b.Lacks(a.Offered("ab")[0]); lacks || len(b.Withdrawals) != maxWithdrawals {
+		t.Errorf("with %d withdrawals the user comes back: %t", len(b.Withdrawals), lacks)
+	}
+}

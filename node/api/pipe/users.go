@@ -1,0 +1,39 @@
+package pipe
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/pipes"
+	"github.com/tarbitrator/tarbitrator/node/query"
+)
+
+// users creates those users and grants of a source that this cluster lacks.
+func (h *handler) users(ctx context.Context, s query.Session, body []byte) (any, error) {
+	if err := h.rights.Allow(ctx, s, into("the list of users"), sql.Need{Right: sql.RightSuper}); err != nil {
+		return nil, err
+	}
+	var offer pipes.Offer
+	if err := json.Unmarshal(body, &offer); err != nil {
+		return nil, fmt.Errorf("read users: %w", err)
+	}
+	if err := h.isMeant(offer.To); err != nil {
+		return nil, err
+	}
+	taken := 0
+	for _, offered := range offer.Users {
+		u, lacks := h.host.View().Lacks(offered)
+		if !lacks {
+			continue
+		}
+		if err := h.host.Exec(ctx, mnode.AdoptUser{User: u}); err != nil {
+			return nil, fmt.Errorf("take user %s: %w", u.Name, err)
+		}
+		taken++
+		h.log.Info("a pipe has brought a user or its grants", "name", u.Name, "grants", u.Grants, "user", s.User, "peer", s.Address)
+	}
+	return taken, nil
+}

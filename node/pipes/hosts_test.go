@@ -1,0 +1,75 @@
+package pipes
+
+import (
+	"io"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/replication"
+)
+
+type urls = map[id.Host]string
+
+func given(url string) mnode.Pipe { return mnode.Pipe{Sink: mnode.PipeSink{URLs: []string{url}}} }
+
+func TestWhichHostsAreLearned(t *testing.T) {
+	const b1, b2 = "http://b1:6041", "http://b2:7041"
+	both := urls{1: b1, 2: b2}
+	for _, c := range []struct {
+		name, given string
+		known       mnode.KnownSink
+		named, want urls
+	}{
+		{name: "a pair", given: "http://10.0.0.1:6041", named: both, want: both},
+		{name: "a single host", given: "http://10.0.0.1:6041", named: urls{1: b1}},
+		{name: "a proxy", given: "http://proxy:8080", named: both},
+		{name: "its loopback", given: b1, named: urls{1: "http://localhost:6041", 2: "http://127.0.0.1:7041"}},
+		{name: "no https", given: "https://b1:6041", named: urls{1: "https://b1:6041", 2: b2}, want: urls{1: "https://b1:6041"}},
+		{"one is not heard of", b1, mnode.KnownSink{Cluster: 8, URLs: both}, urls{1: b1, 2: ""}, both},
+		{"the given one was dropped", b1, mnode.KnownSink{Cluster: 8, URLs: both}, urls{2: b2}, urls{2: b2}},
+		{"another cluster", b1, mnode.KnownSink{Cluster: 9, URLs: both}, urls{1: b1, 2: ""}, urls{1: b1}},
+	} {
+		p := given(c.given)
+		p.Known = c.known
+		if got := learned(p, replication.Welcome{Cluster: 8, Hosts: c.named}); !maps.Equal(got.URLs, c.want) {
+			t.Errorf("%s: got %v, want %v", c.name, got.URLs, c.want)
+		}
+	}
+}
+
+// Whatever a sink names, a pipe with https keeps to that, and learns nothing from hearing it again.
+func FuzzLearned(f *testing.F) {
+	f.Add("http://b2:6041")
+	f.Add("HTTPS://u:p@b2:6041/x")
+	f.Fuzz(func(t *testing.T, named string) {
+		p, w := given("https://b1:6041"), replication.Welcome{Cluster: 8, Hosts: urls{1: "https://b1:6041", 2: named}}
+		p.Known = learned(p, w)
+		if url, ok := p.Known.URLs[2]; ok && !strings.HasPrefix(url, "https://") || !learned(p, w).Equal(p.Known) {
+			t.Errorf("got %v, then %v", p.Known, learned(p, w))
+		}
+	})
+}
+
+// A dead host hides no refusal of a living one, which is told whom it is taken for.
+func TestGreetingTriesEveryHost(t *testing.T) {
+	echo := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body)
+		body, _ = replication.Decompress(body)
+		body, _ = replication.EncodeAnswer(0, &replication.Failure{Cause: replication.Refused, Text: string(body)})
+		_, _ = w.Write(body)
+	}))
+	defer echo.Close()
+	c := NewClient(given("http://127.0.0.1:1").Sink)
+	defer c.Close()
+	c.known = func() mnode.KnownSink { return mnode.KnownSink{Cluster: 8, URLs: urls{2: echo.URL}} }
+	for range 3 {
+		if _, err := c.Greet(t.Context(), replication.Hello{}); err == nil || !strings.Contains(err.Error(), `"To":8`) {
+			t.Errorf("got %v, want the refusal of the learned host", err)
+		}
+	}
+}

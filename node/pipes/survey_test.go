@@ -1,0 +1,140 @@
+package pipes
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/golden"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/replication"
+	"github.com/tarbitrator/tarbitrator/vnode"
+)
+
+var noon = time.Date(2026, 12, 25, 12, 0, 0, 0, time.UTC)
+
+func twoDatabases() *mnode.View {
+	return &mnode.View{
+		Pipes:     []mnode.Pipe{{Name: "ab", Number: 1, All: true, Sink: mnode.PipeSink{URLs: []string{"http://b1:6041"}}}},
+		Databases: []mnode.Database{{Name: "d", Groups: []id.Group{2}}, {Name: "e", Groups: []id.Group{3}}},
+	}
+}
+
+func inSync(g id.Group) stream {
+	return stream{Key: Key{1, g}, Term: 2, From: "a1:6030", Status: replication.Status{Current: 937, Latest: 937, Joined: true, Sink: 8}}
+}
+
+func (x *stream) fails(cause replication.Cause, text string, refusals int) {
+	x.Latest, x.Failure, x.Refusals = 950, replication.Failure{Cause: cause, Text: text}, refusals
+}
+
+// Database d is in sync. Each case is something that happens to e.
+func TestWhatOperatorsAreTold(t *testing.T) {
+	var b strings.Builder
+	for _, c := range []struct {
+		name   string
+		change func(*mnode.Pipe, *stream)
+	}{
+		{"in sync", func(_ *mnode.Pipe, x *stream) { x.Runway, x.Skew = Runway{26, 100, time.Hour}, clocksApart }},
+		{"no master", func(_ *mnode.Pipe, x *stream) { x.Term = 0 }},
+		{"new", func(_ *mnode.Pipe, x *stream) { x.Status = replication.Status{} }},
+		{"new master", func(_ *mnode.Pipe, x *stream) { x.Sink = 0 }},
+		{"repair", func(_ *mnode.Pipe, x *stream) {
+			x.Repair, x.Percent = replication.Repair{Pass: 1, Why: "first copy"}, 12
+		}},
+		{"sink away", func(_ *mnode.Pipe, x *stream) {
+			x.fails(replication.Silent, "no answer", 0)
+			x.Runway = Runway{25, 100, time.Minute}
+		}},
+		{"wrong account", func(_ *mnode.Pipe, x *stream) {
+			x.fails(replication.Refused, "not let in", 29)
+			x.Sink = 0
+		}},
+		{"conflict", func(_ *mnode.Pipe, x *stream) {
+			x.fails(replication.Refused, "two types", 30)
+			x.Skip.First = 938
+		}},
+		{"clocks", func(_ *mnode.Pipe, x *stream) { x.Skew = -time.Minute }},
+		{"stamps ahead", func(_ *mnode.Pipe, x *stream) { x.fails(replication.Ahead, "14:00 there, 12:00 here", 0) }},
+		{"stopped", func(p *mnode.Pipe, _ *stream) { p.Stopped = true }},
+		{"stopped in part, for too long", func(p *mnode.Pipe, x *stream) { p.Except, x.Runway, x.Latest = []string{"e"}, Runway{0, 100, 0}, 950 }},
+		{"mistyped", func(p *mnode.Pipe, _ *stream) { p.All, p.Databases = false, []string{"f"} }},
+	} {
+		view, x := twoDatabases(), inSync(3)
+		c.change(&view.Pipes[0], &x)
+		s := surveyOf(view, []report{{Streams: []stream{inSync(2), x}}})
+		p := s.replication(noon).Pipes[0]
+		fmt.Fprintln(&b, strings.TrimSpace(fmt.Sprintf("%s: %s %s %s, diff %d\n  %s", c.name, p.State, p.Status, p.Refused(), p.Diff, p.Note)))
+		if p.RunwaySeconds != nil {
+			fmt.Fprintln(&b, "  runway", *p.RunwaySeconds)
+		}
+		for _, task := range p.Tasks {
+			fmt.Fprintln(&b, "  task", task.Task, task.Kind, task.State)
+		}
+		for _, f := range s.findings(noon.Add(time.Hour), s.findings(noon, nil)) {
+			fmt.Fprintf(&b, "  %s %s: %s\n    next: %s\n", f.Code, f.Object, f.What, f.Next)
+		}
+	}
+	golden.Check(t, "told.golden", []byte(b.String()))
+}
+
+func twoReports() []report {
+	deposed, master, from := inSync(2), inSync(2), vnode.StreamID{Source: 8, Group: 5}
+	master.Term, master.Latest = 3, 940
+	return []report{{
+		Streams: []stream{master}, Pipes: map[uint64]progress{1: {Totals: Totals{Tasks: 1, Seconds: 1}}},
+		Arrivals: []arrival{{from, "d", 9, noon}}, Greetings: []greeting{{from, "ba", "b2:6030", 8, noon}},
+	}, {
+		Streams: []stream{deposed}, Pipes: map[uint64]progress{1: {Totals: Totals{Tasks: 3, Seconds: 1}}},
+		Arrivals: []arrival{{from, "d", 7, noon}}, Greetings: []greeting{{from, "ba", "b1:6030", 8, noon.Add(-time.Hour)}},
+	}}
+}
+
+func TestReportsAreUnited(t *testing.T) {
+	s := surveyOf(twoDatabases(), twoReports())
+	all := s.replication(noon)
+	if p := all.Pipes[0]; p.Diff != 3 || p.Metrics.Tasks != 4 || p.Metrics.MeanMs != 500 {
+		t.Errorf("got %+v, want the diff of the later master and the tasks of both", p)
+	}
+	if x := all.Sources; len(x) != 1 || x[0].Current != 9 || x[0].From != "b2:6030" || !x[0].Connected || s.sources(noon.Add(time.Minute))[0].Connected {
+		t.Errorf("got %+v, want the newest of both, connected for less than a minute", x)
+	}
+}
+
+// Whatever a host reports, each stream of the View has one row.
+func FuzzReport(f *testing.F) {
+	for _, r := range twoReports() {
+		b, _ := json.Marshal(r)
+		f.Add(b)
+	}
+	f.Fuzz(func(t *testing.T, b []byte) {
+		r, _ := decode[report](b)
+		s := surveyOf(twoDatabases(), []report{r})
+		if rows := s.replication(noon).Pipes[0].Streams; len(rows) != 2 {
+			t.Errorf("got %v and %v", rows, s.findings(noon, nil))
+		}
+	})
+}
+
+func TestMeterHasWindowsAndBounds(t *testing.T) {
+	var m meter
+	const end = 25 * time.Hour
+	for now := time.Duration(0); now < end; now += time.Second {
+		m.count(now, "d", 2, replication.Task{Act: replication.Ship, Lag: time.Second, Counts: replication.Counts{Sent: 2}})
+	}
+	for window, want := range map[time.Duration]int64{0: 90_000, 30 * time.Second: 30, fineFor: 600, time.Hour: 3600, 24 * time.Hour: 86_400} {
+		sum := m.last(end, window)
+		if got := sum.metrics(); got.Tasks != want || got.Sent != 2*want || got.LagMs != 1000 {
+			t.Errorf("last %v: got %+v, want %d tasks", window, got, want)
+		}
+	}
+	if got := m.last(end+time.Minute, time.Minute); got != (Totals{}) {
+		t.Errorf("an idle minute: got %+v", got)
+	}
+	if n := len(m.seconds) + len(m.minutes); n > 2042 || len(m.tasks) != keptTasks {
+		t.Errorf("it keeps %d buckets and %d tasks", n, len(m.tasks))
+	}
+}

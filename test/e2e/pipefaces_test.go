@@ -1,0 +1,76 @@
+package e2e
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/test/programs"
+)
+
+// TestFacesOfPipes joins a single host and a pair. Of the pair it asks the host that leads nothing.
+func TestFacesOfPipes(t *testing.T) {
+	t.Parallel()
+	const secret = "known to the pipe alone"
+	one, atOne := single(t)
+	_, a, b, _ := pairWithTable(t)
+	atPair := dial(t, b)
+	var shown strings.Builder
+	shows := func(c *client.Client, statement, words string) {
+		t.Helper()
+		programs.AwaitSeen(t, statement+" has "+words, func() (bool, string) {
+			seen := fmt.Sprintln(c.Query(t.Context(), statement))
+			shown.WriteString(seen)
+			return strings.Contains(seen, words), seen
+		})
+	}
+
+	query(t, atPair, "CREATE USER piper PASS '"+secret+"'")
+	query(t, atPair, "GRANT WRITE ON *.* TO piper")
+	query(t, atPair, "CREATE PIPE ba WITH SOURCE ('source.users'='true') WITH SINK ('sink.node-urls'='"+one.HTTP+"')")
+	query(t, atOne, "CREATE PIPE ab WITH SOURCE ('source.users'='true') WITH SINK ('sink.node-urls'='"+a.HTTP+"', 'sink.user'='piper', 'sink.password'='"+secret+"')")
+	shows(atPair, "SHOW REPLICATION STREAMS", "RUNNING")
+	shows(atPair, "SHOW REPLICATION SOURCES", one.Peer)
+	shows(atOne, "SHOW PIPES", "users are not copied")
+	shows(atOne, "SHOW GRANTS", "piper")
+	shows(atOne, "DESCRIBE d.t", "BIGINT")
+	piper := client.DefaultConfig()
+	piper.User, piper.Password = "piper", secret
+	query(t, programs.DialWith(t, piper, one), "INSERT INTO d.t VALUES (NOW, 4711)")
+	shows(atPair, "SELECT n FROM d.t", "4711")
+
+	query(t, atPair, "INSERT INTO d.t VALUES (NOW + 1m, 1)")
+	await(t, "the row is counted", func() bool { return only(t, atPair, "SHOW REPLICATION METRICS LAST 1h", "stored_rows", "1") })
+	programs.AwaitSeen(t, "status and metrics have it", func() (bool, string) {
+		seen := pipeFaces(t, one)
+		shown.WriteString(seen)
+		return strings.Contains(seen, `tnode_pipe_rows_total{pipe="ab",outcome="stored"} 1`) && strings.Contains(seen, `"RUNNING"`), seen
+	})
+
+	await(t, "the pipe knows the other host", func() bool { return one.Says("http://"+b.HTTP) > 0 })
+	one.End(syscall.SIGKILL)
+	a.End(syscall.SIGKILL)
+	serving(t, one.Start())
+	query(t, atOne, "INSERT INTO d.t VALUES (NOW + 2m, 4712)")
+	shows(atPair, "SELECT n FROM d.t", "4712")
+	if one.Says(secret)+a.Says(secret)+b.Says(secret) > 0 || strings.Contains(shown.String(), secret) {
+		t.Error("a log or an answer has the password")
+	}
+}
+
+// pipeFaces is what tnode status --json and /metrics of a host say.
+func pipeFaces(t *testing.T, p *process) string {
+	t.Helper()
+	response, err := http.Get("http://" + p.HTTP + "/metrics")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer response.Body.Close()
+	metrics, _ := io.ReadAll(response.Body)
+	_, status := tool(t, "status", "--json", "-h", p.HTTP)
+	return status + string(metrics)
+}
