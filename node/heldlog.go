@@ -2,10 +2,14 @@ package node
 
 import (
 	"context"
+	"errors"
+	"math"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/internal/wal"
+	"github.com/tarbitrator/tarbitrator/node/pipes"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -14,6 +18,8 @@ const (
 	heldEvery = time.Second
 	// growthLooks is over how many looks the growth of a held log is averaged.
 	growthLooks = 60
+	// longestRunway stands for all longer ones.
+	longestRunway = 365 * 24 * time.Hour
 )
 
 // heldLog is what a replica's log takes for pipes, as of one look.
@@ -67,13 +73,15 @@ func (n *Node) logBudget(g id.Group) (bytes uint64, known bool) {
 	return db.Options.RetentionBytes(n.space.disk().DiskBytes), known
 }
 
-// runway is how much log this host holds for the pipes of a group, how much it may (math.MaxInt64: there is
-// no bound), and how fast that grows while nothing is shipped. It never waits.
-func (n *Node) runway(g id.Group) (heldBytes, budgetBytes, bytesPerSecond uint64) {
-	var h heldLog
-	if logs := n.heldLogs.Load(); logs != nil {
-		h = (*logs)[g]
+// runway is how much more log this host may hold for a stream that needs what follows an entry. It never waits.
+func (n *Node) runway(g id.Group, after id.Index) (r pipes.Runway) {
+	r.BudgetBytes, _ = n.logBudget(g)
+	if _, err := n.wal.Term(g, after); errors.Is(err, wal.ErrCompacted) {
+		return r
 	}
-	budgetBytes, _ = n.logBudget(g)
-	return h.bytes, budgetBytes, uint64(h.bytesPerSecond)
+	r.LeftBytes = r.BudgetBytes - min(r.BudgetBytes, n.wal.Pinned(g, after))
+	if logs := n.heldLogs.Load(); logs != nil && (*logs)[g].bytesPerSecond > 0 && r.BudgetBytes != math.MaxInt64 {
+		r.Time = time.Duration(min(float64(r.LeftBytes)/(*logs)[g].bytesPerSecond, longestRunway.Seconds()) * float64(time.Second))
+	}
+	return r
 }

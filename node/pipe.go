@@ -58,7 +58,7 @@ func (h pipeHost) Committed(ctx context.Context, g id.Group, after id.Index, byt
 	return entries, err
 }
 
-func (h pipeHost) Runway(*vnode.Vnode, uint64) pipes.Runway { return pipes.Runway{} }
+func (h pipeHost) Runway(g id.Group, after id.Index) pipes.Runway { return h.node.runway(g, after) }
 
 func (h pipeHost) Greeted(hello replication.Hello) { h.node.streams.Greeted(hello) }
 

@@ -35,8 +35,8 @@ type Host interface {
 	// Committed and Pace are those of replication.Config.
 	Committed(ctx context.Context, g id.Group, after id.Index, bytes int) ([]consensus.Entry, error)
 	Pace(ctx context.Context, bytes int) error
-	// Runway is that of a pipe at a replica of this host.
-	Runway(v *vnode.Vnode, pipe uint64) Runway
+	// Runway is that of a stream that needs the log of a group behind an entry.
+	Runway(g id.Group, after id.Index) Runway
 	// Others is the other hosts of the cluster that are not known to be away. Ask runs a method on one.
 	Others() []id.UUID
 	Ask(ctx context.Context, host id.UUID, g id.Group, method string, body []byte) ([]byte, error)

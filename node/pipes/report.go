@@ -128,12 +128,15 @@ func (s *Streams) remembered(q question) report {
 func (s *Streams) streamsAt(view *mnode.View, database string, v *vnode.Vnode) (list []stream) {
 	for _, p := range view.PipesOf(database) {
 		d := s.dutyOf(view, database, v, p)
-		x := stream{Key: d.Key, Term: d.term, From: s.endPoint, Runway: s.host.Runway(v, p.Number)}
+		x := stream{Key: d.Key, Term: d.term, From: s.endPoint}
 		// A sender from before the last change of its pipe does not speak for it.
 		if sender, runs := s.senders.Load(d); runs && p.Runs(database) {
 			x.Status = sender.(*replication.Sender).Status()
 		} else {
 			x.Status = replication.StatusOf(v, p.Number)
+		}
+		if x.Joined {
+			x.Runway = s.host.Runway(d.Group, max(x.Current, v.Held(p.Number).After))
 		}
 		x.Failure.Text, x.Skip.Reason = brief(x.Failure.Text, maxReason), brief(x.Skip.Reason, maxReason)
 		list = append(list, x)

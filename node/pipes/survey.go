@@ -191,7 +191,7 @@ func (x *stream) judge(p mnode.Pipe, database string) (state, status, note strin
 // holding says what waits for a stream that stands still.
 func (x *stream) holding() string {
 	if x.Runway.over() || x.Term != 0 && !x.Joined {
-		return "It has no runway, so it will compare all rows"
+		return "It has no runway, so it may have to compare all rows"
 	}
 	return "The log is held until its runway ends, then it has to compare all rows"
 }

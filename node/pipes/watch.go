@@ -92,7 +92,7 @@ func (x *stream) find(now time.Time, p mnode.Pipe, database string, add func(cod
 	}
 	switch {
 	case x.Runway.over():
-		add(alarm.RunwayLow, "the log of database "+database+" is past its budget (WAL_RETENTION_SIZE): no row is lost, but all have to be compared", x.advice(p, database))
+		add(alarm.RunwayLow, "the log of database "+database+" is past its budget (WAL_RETENTION_SIZE), or cut: no row is lost, but all may have to be compared", x.advice(p, database))
 	case x.Runway.low():
 		add(alarm.RunwayLow, "at most 25 % of the budget for the log of database "+database+" is left (WAL_RETENTION_SIZE): beyond it all rows have to be compared",
 			x.advice(p, database))
