@@ -24,6 +24,7 @@ func pipeCommands() []Command {
 		AdoptUser{User{Name: "far", Hash: testHash, Enabled: true, Created: t0, Grants: []Grant{{Read: true}}}},
 		DropPipe{Name: "ab", Lenient: true},
 		Define{Database: "demo", Table: "st", Unite: []byte{1}},
+		AlterRetention{Name: "demo", KiB: 1024},
 	}
 }
 
