@@ -47,7 +47,11 @@ func replicaCommand() *cli.Command {
 			replicaVerb(checkReplica, &cli.Command{
 				Name: "check", Usage: "compare two clusters: settings, users, databases, tables and rows", ArgsUsage: someOrAll,
 				Description: "Exit code: 0 equal, 1 they differ or a side refuses, 3 a side does not answer, 4 undecided while rows change.",
-				Flags:       append([]cli.Flag{toFlag(), &cli.BoolFlag{Name: "fix", Usage: "create missing databases and have missing rows sent; the rest is printed as statements"}}, sinkFlags()...),
+				Flags: append([]cli.Flag{
+					toFlag(),
+					&cli.BoolFlag{Name: "fix", Usage: "create missing databases and have missing rows sent; the rest is printed as statements"},
+					&cli.BoolFlag{Name: "any-order", Usage: "clients name their columns: another order of them is only noted"},
+				}, sinkFlags()...),
 			}),
 			replicaVerb(skipTask, &cli.Command{Name: "skip", Usage: "pass over a task that the sink refuses", ArgsUsage: "ID TASK"}),
 			replicaVerb(removeReplica, &cli.Command{
@@ -77,7 +81,7 @@ func replicaVerb(act replicaAction, command *cli.Command) *cli.Command {
 		if c.Bool("help") {
 			return cli.ShowSubcommandHelp(c)
 		}
-		t := &replica.Tool{Both: c.Bool("both"), JSON: c.Bool("json"), Out: os.Stdout, Log: os.Stderr}
+		t := &replica.Tool{Both: c.Bool("both"), AnyOrder: c.Bool("any-order"), JSON: c.Bool("json"), Out: os.Stdout, Log: os.Stderr}
 		defer t.Close()
 		if t.Source, err = sourceAccess(c); err != nil {
 			return err

@@ -129,8 +129,8 @@ func askHTTPPort(ctx context.Context, a address) string {
 	return fmt.Sprint(answer.HTTPPort)
 }
 
-// explore finds the hosts that were not named, so that a pipe outlives those that were. URLs are taken as
-// they are: they may lead through a proxy on purpose. An account without SYSINFO finds nothing.
+// explore finds the hosts that were not named. Streams learn them by themselves, but this tool has only those
+// of SHOW PIPES to reach a sink by. URLs are taken as they are. An account without SYSINFO finds nothing.
 func (c *cluster) explore(ctx context.Context) {
 	if c.explored {
 		return

@@ -17,6 +17,7 @@ type pair struct {
 	sides     [2]*cluster
 	pipes     []pipe   // between them, in both directions
 	databases []string // none: all, and users and settings
+	anyOrder  bool
 }
 
 // Check compares the source with the sinks of some pipes, or with the sink that was named: they need not
@@ -91,7 +92,7 @@ func (t *Tool) pairs(ctx context.Context, ids, databases []string) (pairs []pair
 		if err = cmp.Or(failed, err, Wish{Databases: databases}.findDatabases(ctx, source, sink)); err != nil {
 			return nil, err
 		}
-		pairs = append(pairs, pair{[2]*cluster{source, sink}, slices.Concat(forth, back), databases})
+		pairs = append(pairs, pair{[2]*cluster{source, sink}, slices.Concat(forth, back), databases, t.AnyOrder})
 	}
 	return pairs, nil
 }
@@ -112,7 +113,7 @@ func (p pair) compare(ctx context.Context) ([]finding, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &comparison{sides: sides, mirror: len(p.pipes) == 0 || p.pipes[0].at != p.pipes[len(p.pipes)-1].at}
+	c := &comparison{sides: sides, anyOrder: p.anyOrder, mirror: len(p.pipes) == 0 || p.pipes[0].at != p.pipes[len(p.pipes)-1].at}
 	names := p.databases
 	if len(names) == 0 {
 		names = keysOf(sides[0].databases, sides[1].databases)

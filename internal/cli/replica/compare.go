@@ -40,6 +40,7 @@ type comparison struct {
 	sides [2]inventory // source and sink
 	// mirror says that they are to stand in for each other. A one-way sink may well have its own users and KEEP.
 	mirror   bool
+	anyOrder bool
 	conflict bool // a repair would stop at some table
 	findings []finding
 }
@@ -175,7 +176,11 @@ func (c *comparison) tables(db string, sides [2]definitions, pending Verdict) {
 			c.conflict = true
 			c.add(Differs, subject, remedy{side: 1, statement: renaming(db, name, b[clash])}, "%s: %s has two types", texts, b[clash].name)
 		case len(a) == len(b) && !slices.ContainsFunc(a, func(f field) bool { return !slices.Contains(b, f) }):
-			c.add(c.felt(), subject, remedy{}, "%s: the order differs, so writers and readers have to name their columns", texts)
+			verdict := c.felt()
+			if c.anyOrder {
+				verdict = Note
+			}
+			c.add(verdict, subject, remedy{}, "%s: the order differs, so clients have to name their columns; --any-order says that they do", texts)
 		case named < mostTables:
 			named++
 			c.add(pending, subject, remedy{}, "%s", texts)

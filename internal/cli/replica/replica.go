@@ -20,9 +20,11 @@ type Tool struct {
 	Source Access
 	Sink   Access // without hosts: those that a pipe has
 	Both   bool   // also the pipes that lead back from the sinks
-	JSON   bool
-	Out    io.Writer // results
-	Log    io.Writer // progress and remarks
+	// AnyOrder says that clients name their columns, so that Check only notes another order. No statement mends that.
+	AnyOrder bool
+	JSON     bool
+	Out      io.Writer // results
+	Log      io.Writer // progress and remarks
 
 	opened []*cluster
 }
