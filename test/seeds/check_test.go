@@ -1,0 +1,59 @@
+package seeds
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/test/programs"
+)
+
+func TestCheck(t *testing.T) {
+	t.Parallel()
+	b := siteOf(t, programs.NewHost(t, "", "", "timezone Asia/Tokyo").Start())
+	a := siteOf(t, programs.NewHost(t, "", "").Start()).ready(t)
+	a.create(t, "plant", "VGROUPS 1 KEEP 100d")
+	a.run(t, `CREATE DATABASE ship VGROUPS 1 COMMENT 'it\'s afloat'`, "CREATE DATABASE fine VGROUPS 1 PRECISION 'ns'",
+		"CREATE USER ann PASS 'a long one'", "GRANT READ ON plant.* TO ann", "CREATE TABLE plant.notes (ts TIMESTAMP, x INT, y NCHAR(8))")
+	b.ready(t).create(t, "plant", "VGROUPS 2 KEEP 10d")
+	b.run(t, "CREATE DATABASE fine VGROUPS 1", "CREATE TABLE plant.notes (ts TIMESTAMP, y NCHAR(8), x INT)")
+	a.write(t, "plant", 0, 100)
+	a.run(t, "INSERT INTO plant.m0 VALUES (NOW - 50d, 1)")
+
+	var found listing
+	step(t, "C10 D11 configuration", func(t *testing.T) {
+		found = a.replica(t, 1, "check -t "+b.Peer)
+		found.want(t, 1, "subject=setting.*").want(t, 1, "verdict=differs", "what=.*Asia/Tokyo at "+b.Peer)
+	})
+	step(t, "B19 databases, options, tables, users and rights", func(t *testing.T) {
+		found.want(t, 1, "subject=database ship", "verdict=differs", "what=missing at "+b.Peer)
+		found.want(t, 1, "subject=database plant", "verdict=note", "what=VGROUPS 1.*VGROUPS 2.*")
+		found.want(t, 1, "subject=database plant", "verdict=differs", "statement=.* KEEP 100d", "at="+b.Peer)
+		found.want(t, 1, "subject=table plant.notes", `what=.*y NCHAR\(8\).*the order differs.*`)
+		found.want(t, 2, "subject=user ann")
+	})
+	step(t, "fix creates, and prints the rest", func(t *testing.T) {
+		left := a.replica(t, 1, "check --fix -t "+b.Peer)
+		left.want(t, 0, "subject=database ship")
+		for _, f := range left.want(t, 2, "subject=user ann") {
+			b.run(t, strings.Replace(client.Text(f["statement"]), "<password>", "'another one'", 1))
+		}
+		tnode(t, 1, "replica check -c "+a.Conf+" -t "+b.Peer, "the same accounts and rights", "by hand at "+b.Peer+": ALTER DATABASE plant KEEP 100d;")
+	})
+	step(t, "C8 what can't be changed is refused in words", func(t *testing.T) {
+		found.want(t, 1, "subject=database fine", "verdict=differs", "what=PRECISION.*")
+		a.replica(t, 1, "start -i p -t "+b.Peer, "PRECISION 'ns' at the source and 'ms' at the sink", "ALTER DATABASE fine REPLICATE 0")
+		finish(t, command(t, programs.Path("tnode"), "sql", "-h", b.HTTP, "-s", "ALTER DATABASE fine PRECISION 'ns'"), 1, "precision is fixed")
+		a.run(t, "ALTER DATABASE fine REPLICATE 0")
+		settle(t, a)
+	})
+	step(t, "rows count within the shorter KEEP", func(t *testing.T) {
+		a.replica(t, 0, "check").want(t, 1, "subject=rows of plant", "verdict=equal", "what=100 rows in 10 tables")
+	})
+	step(t, "one value of the sink's own is found, and fix leaves it", func(t *testing.T) {
+		b.run(t, fmt.Sprintf("INSERT INTO plant.m0 VALUES (%d, 7)", yesterday))
+		a.replica(t, 1, "check p plant --fix").want(t, 1, "verdict=differs", "what=100 rows.*nothing leads back.*")
+		b.show(t, "SELECT v FROM plant.m0").want(t, 1, "v=7")
+	})
+}

@@ -1,0 +1,161 @@
+package seeds
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/test/programs"
+)
+
+// guide types the commands of pages of docs/operate, a block at a time. The first line of a block says on which host.
+type guide struct {
+	a, b   *site
+	dir    string
+	blocks map[string][]string // that are left, by the heading above them
+}
+
+func newGuide(t *testing.T, pages ...string) *guide {
+	g := &guide{dir: t.TempDir(), blocks: map[string][]string{}}
+	g.a, g.b = twoSites(t)
+	for _, page := range pages {
+		for section := range strings.SplitSeq(textOf(t, "../../docs/operate/"+page), "\n## ") {
+			heading, _, _ := strings.Cut(section, "\n")
+			for _, m := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(section, -1) {
+				g.blocks[heading] = append(g.blocks[heading], m[1])
+			}
+		}
+	}
+	config := client.DefaultConfig()
+	config.Password = "something better"
+	for _, s := range []*site{g.a, g.b} {
+		s.run(t, "ALTER USER root PASS 'something better'")
+		s.client = programs.DialWith(t, config, s.Process)
+	}
+	fileWith(t, g.dir, "root.txt", config.Password)
+	fileWith(t, g.dir, "mirror.txt", "a long one")
+	return g
+}
+
+// follow types the next block under a heading, and returns it.
+func (g *guide) follow(t *testing.T, heading string, words ...string) string {
+	t.Helper()
+	if len(g.blocks[heading]) == 0 {
+		t.Fatalf("no commands are left under %q", heading)
+	}
+	block, on := g.blocks[heading][0], g.a
+	if g.blocks[heading] = g.blocks[heading][1:]; strings.HasPrefix(block, "# on b") {
+		on = g.b
+	}
+	there := `tnode() { case "$*" in *" -f "*) command tnode "$@";; *) command tnode "$@" -c ` + on.Conf + ";; esac; }\n"
+	cmd := command(t, "sh", "-ec", there+strings.NewReplacer("a.example.com:6030", g.a.Peer, "b.example.com:6030", g.b.Peer).Replace(block))
+	cmd.Dir = g.dir
+	finish(t, cmd, 0, words...)
+	return block
+}
+
+func TestGuides(t *testing.T) {
+	t.Parallel()
+	g := newGuide(t, "two-clusters.md", "pipes-status.md", "pipes-outage.md", "pipes-schema.md")
+	a, b := g.a, g.b
+	a.create(t, "plant", "VGROUPS 1")
+	a.write(t, "plant", 0, 100)
+	a.run(t, "CREATE USER ann PASS 'a long one'", "GRANT READ ON plant.* TO ann")
+	var join string
+	step(t, "B1 B33 join", func(t *testing.T) {
+		join = g.follow(t, "Join", "replica twin", "copied 100 rows")
+		b.awaitRows(t, "SHOW GRANTS", "user_name=ann")
+		g.follow(t, "Join", "running", "100 rows")
+		g.follow(t, "Does it ship?", a.Peer, b.Peer)
+		g.follow(t, "How far behind is it?", "lag_ms")
+		g.follow(t, "Do both hold the same?", "100 rows")
+	})
+	step(t, "one side down", func(t *testing.T) {
+		g.follow(t, "Take one side down")
+		g.follow(t, "Take one side down", "stopped")
+		b.Stop()
+		a.write(t, "plant", 100, 200)
+		g.follow(t, "Change the schema")
+		g.follow(t, "How long may it stay away?", "runway_seconds")
+		b.boot(t)
+		g.follow(t, "Take one side down", "started")
+		g.follow(t, "Come back after too long", "Running")
+		converge(t, a, b, "plant", 200)
+	})
+	step(t, "one side is installed anew", func(t *testing.T) {
+		b.kill()
+		if err := errors.Join(os.RemoveAll(filepath.Join(b.Dir, "data")), os.RemoveAll(filepath.Join(b.Dir, "log"))); err != nil {
+			t.Fatal(err)
+		}
+		siteOf(t, b.Start()).ready(t).run(t, "ALTER USER root PASS 'something better'")
+		g.blocks["Join"] = append(g.blocks["Join"], join)
+		g.follow(t, "Join", "started", "created")
+		converge(t, a, b, "plant", 200)
+	})
+	step(t, "a conflict", g.conflict)
+	step(t, "an account, and parting", func(t *testing.T) {
+		g.follow(t, "An account of its own")
+		a.awaitRows(t, "SHOW GRANTS", "user_name=mirror") // else check would find them different
+		b.awaitRows(t, "SHOW GRANTS", "user_name=ann")
+		g.follow(t, "An account of its own", "Running")
+		g.follow(t, "Part them again", "removed")
+		a.show(t, "SHOW PIPES").want(t, 0)
+		b.show(t, "SHOW PIPES").want(t, 0)
+		converge(t, a, b, "plant", 202)
+	})
+	for heading, left := range g.blocks {
+		if len(left) > 0 {
+			t.Errorf("not tried, under %q: %q", heading, left)
+		}
+	}
+}
+
+func (g *guide) conflict(t *testing.T) {
+	a, b := g.a, g.b
+	settle(t, a, b)
+	b.Stop()
+	a.run(t, "ALTER STABLE plant.meters ADD COLUMN level INT", "INSERT INTO plant.m0 (ts, level) VALUES (NOW, 1)")
+	a.Stop()
+	b.boot(t)
+	b.run(t, "ALTER STABLE plant.meters ADD COLUMN level DOUBLE", "INSERT INTO plant.m1 (ts, level) VALUES (NOW, 2.5)")
+	a.boot(t)
+	task := a.awaitRows(t, showStreams, "note=.*level INT.*level DOUBLE.*RENAME it on one side.*SKIP PIPE.*").cell("task")
+	skip := g.blocks["Skip an entry"]
+	skip[0] = strings.Replace(skip[0], "2-938", task, 1)
+	g.follow(t, "Skip an entry", "SKIPPED")
+	settle(t, a)
+	g.follow(t, "A conflict")
+	settle(t, b, a)
+	a.replica(t, 1, "check --fix twin plant --password-file "+filepath.Join(g.dir, "root.txt")).want(t, 1, "verdict=differs").want(t, 1, "what=.*--any-order.*")
+	converge(t, a, b, "plant", 202)
+	for _, s := range []*site{a, b} {
+		s.show(t, "SELECT SUM(level) AS x, SUM(level_2) AS y FROM plant.meters").want(t, 1, "x=1", "y=2.5")
+	}
+}
+
+func TestExamples(t *testing.T) {
+	t.Parallel()
+	a, b := twoSites(t)
+	step(t, "D17 D18 D29 the scripts ship 1,210,000 rows", func(t *testing.T) {
+		const examples = "../../docs/operate/examples/"
+		finish(t, command(t, examples+"source.sh", b.HTTP, fileWith(t, a.Dir, "password", "taosdata"), "-h", a.HTTP), 0, "1210000")
+		settle(t, a)
+		finish(t, command(t, examples+"sink.sh", "-h", b.HTTP), 0, "price", "1210000")
+		a.replica(t, 0, "check").want(t, 1, "verdict=equal", "what=1210000 rows in 5001 tables")
+	})
+	step(t, "B23 over https", func(t *testing.T) {
+		cert, key := filepath.Join(b.Dir, "crt"), filepath.Join(b.Dir, "key")
+		const selfSigned = "req -x509 -newkey ed25519 -nodes -subj /CN=b -addext subjectAltName=IP:127.0.0.1"
+		finish(t, command(t, "openssl", append(strings.Fields(selfSigned), "-out", cert, "-keyout", key)...), 0)
+		b.Stop()
+		b.Configure("tlsCert "+cert, "tlsKey "+key)
+		b.Start()
+		programs.Await(t, "the sink serves", func() bool { return b.Says("msg=serving") == 2 })
+		a.replica(t, 3, "start -t https://"+b.HTTP, "unknown authority", "--sink-ca")
+		a.replica(t, 0, "start -t https://"+b.HTTP+" --sink-ca "+cert, "Running").want(t, 1, "replica=example", "sink=https://"+b.HTTP)
+	})
+}

@@ -1,0 +1,61 @@
+package seeds
+
+import (
+	"testing"
+)
+
+// TestRefusals has one database refused for a right and one for a conflict, at the same time: 30 refusals take 15 s.
+func TestRefusals(t *testing.T) {
+	t.Parallel()
+	a, b := twoSites(t)
+	for _, db := range []string{"plant", "ship"} {
+		a.create(t, db, "VGROUPS 1")
+		b.create(t, db, "VGROUPS 1")
+	}
+	b.run(t, `CREATE USER mirror PASS 'it\'s a long one' SYSINFO 0`, "GRANT WRITE ON plant.* TO mirror", "GRANT WRITE ON ship.* TO mirror")
+	a.replica(t, 0, "start -i p -t "+b.Peer+" --sink-user mirror --sink-password-file "+fileWith(t, a.Dir, "password", "it's a long one"))
+	a.replica(t, 0, "start -t "+b.Peer) // as root, which must not become the pipe's account
+	b.run(t, "REVOKE WRITE ON ship.* FROM mirror", "ALTER STABLE plant.meters ADD COLUMN level DOUBLE")
+	a.run(t, "ALTER STABLE plant.meters ADD COLUMN level INT")
+	a.write(t, "ship", 0, 100)
+	a.write(t, "plant", 0, 100)
+	a.run(t, "CREATE TABLE plant.notes (ts TIMESTAMP, v INT)", "INSERT INTO plant.notes VALUES (NOW, 1)")
+
+	step(t, "D10 the account needs the right", func(t *testing.T) {
+		a.awaitRows(t, "SHOW REPLICATION TASKS", "db_name=ship", "state=FAILED", "details=.*GRANT WRITE ON ship.*")
+	})
+	step(t, "D12 stopped after 30 refusals", func(t *testing.T) {
+		a.awaitRows(t, showStreams, "db_name=ship", "state=ENABLED", "refusals=(1|2)?[1-9]/30")
+		for _, db := range []string{"plant", "ship"} {
+			a.awaitRows(t, showStreams, "db_name="+db, "state=STOPPED", "refusals=30/30")
+		}
+		a.awaitRows(t, "SHOW ALARMS", "code=STREAM_STOPPED")
+		a.replica(t, 0, "status").want(t, 2, "status=stopped", "note=refused 30/30.*START PIPE p.*")
+	})
+	step(t, "D27 mended and started, the failed task runs again", func(t *testing.T) {
+		b.run(t, "GRANT WRITE ON ship.* TO mirror")
+		a.replica(t, 0, "restart p ship")
+		converge(t, a, b, "ship", 100)
+	})
+	step(t, "D28 a skipped task is listed, and the rest flows", func(t *testing.T) {
+		a.replica(t, 1, "start -i p plant", "level INT", "level DOUBLE", "Replica p stays")
+		task := a.replica(t, 0, "status").want(t, 1, "note=.*level INT.* at the source and .*level DOUBLE.* at the sink.*").cell("task")
+		a.replica(t, 1, "skip p 99-1")
+		a.replica(t, 0, "skip p "+task)
+		b.awaitRows(t, "SELECT v FROM plant.notes", "v=1")
+		settle(t, a)
+		b.show(t, "SELECT v FROM plant.meters").want(t, 0)
+		skip := a.show(t, "SHOW REPLICATION SKIPS").want(t, 1, "task="+task, "state=SKIPPED", "user=root")
+		a.show(t, skip.cell("export")).want(t, 100)
+	})
+	step(t, "the advice of check brings the skipped rows", func(t *testing.T) {
+		advice := a.replica(t, 1, "check --fix", "SKIPPED").want(t, 1, "subject=table plant.meters", "at=.*"+b.HTTP)
+		a.show(t, showStreams).want(t, 2, "status=RUNNING") // a repair would have run into the conflict
+		b.run(t, advice.cell("statement"))
+		a.run(t, "ALTER STABLE plant.meters ADD COLUMN level_2 DOUBLE") // no pipe leads back
+		settle(t, a)
+		a.replica(t, 0, "check --fix", "REPAIR PIPE p", "SKIPPED").want(t, 1, "subject=rows of plant", "verdict=equal", "what=101 rows.*")
+		a.replica(t, 0, "remove p --force")
+		a.show(t, "SHOW REPLICATION SKIPS").want(t, 1)
+	})
+}
