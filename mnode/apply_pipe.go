@@ -81,9 +81,9 @@ func (DropPipe) kind() kind     { return kindDropPipe }
 func (SkipEntries) kind() kind  { return kindSkipEntries }
 func (SetReplicate) kind() kind { return kindSetReplicate }
 
-// ErrNoPipes is the answer to a question about pipes where there are none.
-var ErrNoPipes error = fail(CodeParameter, "Replication is not enabled: no pipe leaves this cluster. "+
-	"Make one with tnode replica start, or CREATE PIPE name WITH SINK ('sink.node-urls'='host:6041')")
+// NoPipes is the answer to a question about pipes where there are none.
+const NoPipes = "Replication is not enabled: no pipe leaves this cluster. " +
+	"Make one with tnode replica start, or CREATE PIPE name WITH SINK ('sink.node-urls'='host:6041')"
 
 // Pipe returns the pipe of this name, or what to tell whoever has asked for it.
 func (v *View) Pipe(name string) (Pipe, error) {
@@ -91,7 +91,7 @@ func (v *View) Pipe(name string) (Pipe, error) {
 	case found:
 		return v.Pipes[i], nil
 	case len(v.Pipes) == 0:
-		return Pipe{}, fail(CodeParameter, "Pipe does not exist: %s. %v", name, ErrNoPipes)
+		return Pipe{}, fail(CodeParameter, "Pipe does not exist: %s. %s", name, NoPipes)
 	}
 	return Pipe{}, fail(CodeParameter, "Pipe does not exist: %s. SHOW PIPES lists those that leave this cluster", name)
 }

@@ -69,6 +69,9 @@ func (s survey) pipe(p mnode.Pipe) client.Pipe {
 	refused := 0
 	for database, x := range s.streamsOf(p) {
 		line := x.row(p, database)
+		if p.Runs(database) && waits(s.view, database) {
+			line.Note = "it begins once a statement about a super table has ended: see SHOW TRANSACTIONS"
+		}
 		row.Streams, row.Tasks, refused = append(row.Streams, line), append(row.Tasks, x.unfinished(line)...), max(refused, x.Refusals)
 		row.SinkCluster = cmp.Or(row.SinkCluster, clusterName(x.Sink))
 	}
@@ -142,7 +145,7 @@ func (s survey) note(p mnode.Pipe, row *client.Pipe, users string) string {
 	add(row.Note != "", row.Note)
 	add(paused != nil, "stopped in part: type "+start(p, slices.Compact(paused)...))
 	add(missing != nil, "not in this cluster, or with REPLICATE 0: "+strings.Join(missing, ", "))
-	add(users != "", "users are not copied: "+users)
+	add(users != "" && row.Status != client.PipeInterrupted, "users are not copied: "+users)
 	add(row.Skips > 0, fmt.Sprintf("tasks SKIPPED: %d, see SHOW REPLICATION SKIPS", row.Skips))
 	return strings.Join(notes, "; ")
 }

@@ -47,7 +47,7 @@ func integerOrNull(n *int64) sql.Value {
 func (e *Engine) showReplication(ctx context.Context, s Session, q *sql.Show) (*Result, error) {
 	view, u := e.cluster.View(), e.userOf(s)
 	if len(view.Pipes) == 0 && (q.Kind == sql.ShowReplicationTasks || q.Kind == sql.ShowReplicationMetrics) {
-		return nil, mnode.ErrNoPipes
+		return nil, &mnode.Error{Code: mnode.CodeParameter, Text: mnode.NoPipes}
 	}
 	sees := func(database string) bool { return u.MaySee(database, "", "") }
 	survey := func() client.Replication {
