@@ -15,6 +15,7 @@ import (
 type Recover struct {
 	Survivor id.Host
 	Replicas []Renumbered // those of the survivor, by group
+	History  History      `json:",omitzero" level:"7"` // the one that begins
 }
 
 // Renumbered is a replica that goes on under another id: under the old one
@@ -59,6 +60,7 @@ func (c Recover) apply(v *View, _ time.Time) Result {
 	}
 	v.dnode(c.Survivor).Dropping = false
 	v.Drain = Drain{}
+	v.History = v.History.Later(c.History)
 	v.LastDefinition += beyond // vgroups may know numbers that this metadata has lost
 	return Result{}
 }

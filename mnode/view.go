@@ -45,6 +45,8 @@ type View struct {
 	Drain   Drain   `json:",omitzero" level:"5"`
 	Balance Balance `json:",omitzero" level:"5"`
 
+	History History `json:",omitzero" level:"7"`
+
 	Pipes []Pipe `json:",omitempty" level:"7"` // by Name
 	Skips []Skip `json:",omitempty" level:"7"` // oldest first
 	// DroppedNames are those of the databases that were dropped last: no pipe creates them again.

@@ -44,7 +44,6 @@ type pipeHost struct {
 	node *Node
 }
 
-func (h pipeHost) Origin() id.Cluster { return h.View().Cluster.ID }
 func (h pipeHost) Now() time.Time     { return time.Now() }
 func (h pipeHost) Grace() mnode.Grace { return h.node.engine.Grace(time.Now()) }
 

@@ -13,7 +13,7 @@ import (
 // openShard opens a replica for node/host.
 func (n *Node) openShard(s host.Spec) (host.Shard, error) {
 	v, err := vnode.Open(vnode.Config{
-		Dir: s.Dir, Group: s.Group, Cluster: s.Cluster, Precision: precision(s.Options), Keep: s.Options.FirstKeep(),
+		Dir: s.Dir, Group: s.Group, Cluster: s.Cluster, Origin: n.host.Origin, Precision: precision(s.Options), Keep: s.Options.FirstKeep(),
 		Disk: n.space.stores, Room: n.space.roomForCopy, Level: s.Level, WayBack: n.host.WayBack(),
 		Peers:       func() []vnode.Peer { return n.peersOf(s.Group) },
 		RoomForRows: func() error { return n.roomForRows(s.Group) },

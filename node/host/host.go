@@ -300,7 +300,7 @@ func (h *Host) View() *mnode.View { return h.view.Load() }
 // adopt takes a View if it is newer than the one at hand.
 func (h *Host) adopt(v *mnode.View) {
 	h.mu.Lock()
-	newer := v != nil && v.Index > h.view.Load().Index
+	newer := v != nil && v.After(h.view.Load())
 	if newer {
 		h.view.Store(v)
 		close(h.mu.changed)

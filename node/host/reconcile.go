@@ -97,7 +97,7 @@ func (h *Host) fail(ctx context.Context, r replica, reason string) {
 // reconcileLoop makes this host equal to each newer View, and tries again what
 // failed.
 func (h *Host) reconcileLoop(ctx context.Context) error {
-	saved, inForce := h.View().Index, h.cfg.Arbitrator
+	saved, inForce := h.View(), h.cfg.Arbitrator
 	retry := time.NewTimer(0)
 	defer retry.Stop()
 	for {
@@ -108,19 +108,19 @@ func (h *Host) reconcileLoop(ctx context.Context) error {
 		case <-retry.C:
 		}
 		v := h.View()
-		if v.Index > saved {
+		if v.After(saved) {
 			// Not needed for safety, so a disk that refuses it stops nothing.
 			if err := saveView(h.cfg.DataDir, v); err != nil {
 				h.log.Warn("view can't be cached", "err", err)
 			} else {
-				saved = v.Index
+				saved = v
 			}
 		}
 		h.groups.DataHosts(v.DataHosts())
 		h.applyPeers(v) // the hints may be all that has changed
 		whole := h.followSecret(v) && h.followLevel(v)
 		inForce = h.sayOverruled(v, inForce)
-		if h.reconcile(ctx, v) {
+		if h.followHistory(v) && h.reconcile(ctx, v) {
 			h.done.Store(uint64(v.Index))
 		} else {
 			whole = false

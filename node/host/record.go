@@ -89,7 +89,8 @@ type contents struct {
 	Finder   id.UUID         `json:",omitzero"`  // the arbitrator that has; zero: a data host
 	Unheeded id.UUID         `json:",omitzero"`  // an arbitrator whose word about this directory does not count
 	Replicas []replicaRecord // by Group
-	Recovery *Recovery       `json:",omitempty"` // the last one (R35)
+	Recovery *Recovery       `json:",omitempty"`          // the last one (R35)
+	History  mnode.History   `json:",omitzero" level:"7"` // see Host.Origin
 }
 
 // Record is the file that a host must not lose: who it is and what it holds.

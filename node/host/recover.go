@@ -19,6 +19,7 @@ type Recovery struct {
 	Survivor id.Host
 	Replicas []mnode.Renumbered
 	GivenUp  []id.UUID
+	History  mnode.History `json:",omitzero" level:"7"` // the one that begins
 	// Over: another host had gone on alone before, and an operator called it lost.
 	// It has given this one up, too; if it comes back, its word does not count.
 	Over bool `json:",omitempty"`
@@ -58,7 +59,7 @@ func (r *Record) EndRecovery(over bool) error {
 	return r.change(func(c *contents) {
 		done := *c.Recovery
 		done.Done, done.Over = true, over
-		c.Recovery = &done
+		c.Recovery, c.History = &done, c.History.Later(done.History)
 		c.OldCopy = "" // it was given up, or the recovery had not begun
 		for i, x := range c.Replicas {
 			at := slices.IndexFunc(done.Replicas, func(n mnode.Renumbered) bool { return n.Group == x.Group && n.From == x.Replica })

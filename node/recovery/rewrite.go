@@ -19,7 +19,7 @@ func (r *StoppedHost) Rewrite(now time.Time) error {
 		if err != nil {
 			return err
 		}
-		plan = host.Recovery{At: now.UTC(), On: r.config.EndPoint(), Survivor: command.Survivor, Replicas: command.Replicas}
+		plan = host.Recovery{At: now.UTC(), On: r.config.EndPoint(), Survivor: command.Survivor, Replicas: command.Replicas, History: r.view.NextHistory()}
 		for _, d := range r.Lost() {
 			if !d.UUID.IsZero() {
 				plan.GivenUp = append(plan.GivenUp, d.UUID)
@@ -39,7 +39,7 @@ func (r *StoppedHost) Rewrite(now time.Time) error {
 // done.
 func (r *StoppedHost) rewriteLog(plan host.Recovery) error {
 	last, err := mnode.Envelope{
-		At: plan.At, Command: mnode.Recover{Survivor: plan.Survivor, Replicas: plan.Replicas},
+		At: plan.At, Command: mnode.Recover{Survivor: plan.Survivor, Replicas: plan.Replicas, History: plan.History},
 	}.Encode()
 	if err != nil {
 		return err

@@ -1,0 +1,42 @@
+package host
+
+import (
+	"errors"
+	"log/slog"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/mnode"
+)
+
+func TestOriginIsKnownBeforeTheViewHasIt(t *testing.T) {
+	lost := &mnode.View{Index: 90, Level: level.Piped} // as the lost master has pushed it
+	recovered := &mnode.View{Index: 80, Level: level.Piped, History: lost.NextHistory()}
+	for name, learn := range map[string]func(*Host) bool{
+		"the survivor": func(h *Host) bool {
+			return errors.Join(h.record.BeginRecovery(Recovery{History: recovered.History}), h.record.EndRecovery(false)) == nil
+		},
+		"a host that joins": func(h *Host) bool { return h.followHistory(recovered) },
+	} {
+		dir := t.TempDir()
+		start := func() *Host {
+			r, err := OpenRecord(dir)
+			if err != nil {
+				t.Fatal(err)
+			}
+			h := &Host{record: r, log: slog.New(slog.DiscardHandler)}
+			h.view.Store(lost)
+			return h
+		}
+		if h := start(); !learn(h) || h.record.Close() != nil {
+			t.Fatalf("%s can't write its record", name)
+		}
+		h := start()
+		if got, want := h.Origin(), recovered.History.Origin; got != want || got == 0 || h.record.Close() != nil {
+			t.Errorf("%s starts with origin %d, want %d", name, got, want)
+		}
+	}
+	if !recovered.After(lost) || lost.After(recovered) {
+		t.Error("the View of the lost history counts as newer")
+	}
+}
