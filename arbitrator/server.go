@@ -117,6 +117,7 @@ func (s *Server) Run(ctx context.Context, l net.Listener) error {
 		},
 	}, peer.Identity{}, s.log)
 	s.net.HandleAll("cluster.lookup", s.lookup)
+	s.net.HandleAll(peer.CallClock, peer.AnswerClock)
 
 	var wg sync.WaitGroup
 	writing, stopWriting := context.WithCancel(context.WithoutCancel(ctx)) // it outlives the loop, to sync the last batch

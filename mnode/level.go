@@ -82,7 +82,16 @@ func (s *Master) propose(ctx context.Context, request Request, c Command) (Resul
 	if now, need := s.mnode.View().Level, needs(c); !now.Has(need) {
 		return refuse(CodeConflict, "not before all hosts run the new version: this needs level %d, and the cluster has %d; SHOW TRANSACTIONS says whom that waits for", need, now), nil
 	}
-	return propose(ctx, s.executor, Envelope{Request: request, At: time.Now().UTC(), Command: c})
+	return propose(ctx, s.executor, Envelope{Request: request, At: s.timeOf(c).UTC(), Command: c})
+}
+
+// timeOf dates a command. That of a Define becomes a stamp, which other clusters see. The plan measures
+// the others against this host's own clock.
+func (s *Master) timeOf(c Command) time.Time {
+	if _, stamps := c.(Define); stamps && s.cfg.Now != nil {
+		return s.cfg.Now()
+	}
+	return time.Now()
 }
 
 // level raises the cluster's level to what every member has. A dnode whose directory has

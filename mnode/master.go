@@ -50,6 +50,8 @@ type MasterConfig struct {
 	// one that was emptied and that no group needs (R35).
 	Survivor        bool
 	BalanceInterval time.Duration // BalanceConfig.Interval
+	// Now is the time of stamps; nil: this host's wall clock.
+	Now func() time.Time
 }
 
 const (

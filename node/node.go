@@ -59,6 +59,7 @@ type Node struct {
 	wal      *wal.Log
 	writer   *wal.Writer
 	space    *space
+	clock    *clock
 	last     *lastHolder
 	scrubber *scrubber
 	alarms   *alarms
@@ -193,6 +194,8 @@ func (n *Node) build() {
 		Lineage: n.record.Lineage(), Verify: n.verify, OnRefusedAsCopy: n.noteRefusal, OnSequence: n.lineages.Heard,
 		OnFrame: n.receive, OnLink: n.linked,
 	}, who.Peer(), log)
+	n.clock = newClock(time.Now, n.hostClocks, n.arbitratorClock, log)
+	n.net.HandleAll(peer.CallClock, peer.AnswerClock)
 	n.alarms = &alarms{look: n.findings, election: 2*c.ElectionTimeout + lookEvery, log: log}
 	n.teller = &teller{command: alertCommand(c.AlertCommand), log: log, alarms: n.alarms.Alarms, duty: n.duty}
 	n.teller.ledger.Election, n.teller.alone.Election = n.alarms.election, n.alarms.election
@@ -236,6 +239,7 @@ func (n *Node) start() {
 	n.parts.start("log", n.writer.Run)
 	n.parts.start("network", n.runNet)
 	n.parts.start("lineages", func(ctx context.Context) error { return n.lineages.Run(ctx, n.wal.Changed, n.net.TellSequence) })
+	n.parts.start("clock", n.clock.run)
 	n.parts.start("groups", n.groups.Run)
 	n.parts.start("disk space", n.space.run)
 	n.parts.start("host", n.host.Run)
@@ -274,7 +278,7 @@ func (n *Node) newHost() (err error) {
 		DataDir: c.DataDir, EndPoint: c.EndPoint(), URL: n.url(), FirstEP: c.FirstEp, SecondEP: c.SecondEp, Arbitrator: c.Arbitrator,
 		NumOfMnodes: c.NumOfMnodes, Interval: c.StatusInterval, OfflineThreshold: c.OfflineThreshold, NewCluster: c.NewCluster,
 		JoinKey: n.config.Secrets.Join, EnrolKey: n.config.Secrets.Enrol, Version: version.Build(),
-		Cores: runtime.NumCPU(), Settings: shared, Copy: n.lineages.Copy, Hints: n.gossip,
+		Cores: runtime.NumCPU(), Settings: shared, Copy: n.lineages.Copy, Hints: n.gossip, Now: n.clock.Now,
 		Findings: n.ownFindings, Disk: n.space.disk, Room: n.space.report, Scrub: n.scrubbed, Told: n.teller.Told,
 		Balance: mnode.BalanceConfig{On: c.Balance, Interval: c.BalanceInterval},
 	}, n.record, n.net, n.groups, n.openShard, n.log)

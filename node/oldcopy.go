@@ -119,6 +119,7 @@ func (n *Node) startMarked(r refusal) {
 	n.net.MarkOldCopy()
 	n.log.Error("this host does not start: its data directory is an old copy", "text", n.host.Readiness().Err().Error())
 	n.parts.start("network", n.runNet)
+	n.parts.start("clock", n.clock.run)
 	n.parts.start("alarms", n.alarms.run)
 	n.parts.start("teller", n.teller.run)
 	n.parts.start("http", n.runHTTP)

@@ -44,7 +44,7 @@ type pipeHost struct {
 	node *Node
 }
 
-func (h pipeHost) Now() time.Time     { return time.Now() }
+func (h pipeHost) Now() time.Time     { return h.node.clock.Now() }
 func (h pipeHost) Grace() mnode.Grace { return h.node.engine.Grace(time.Now()) }
 
 func (h pipeHost) Pace(ctx context.Context, bytes int) error { return h.node.groups.Pace(ctx, bytes) }

@@ -1,8 +1,6 @@
 package node
 
 import (
-	"time"
-
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
@@ -17,7 +15,7 @@ func (n *Node) openShard(s host.Spec) (host.Shard, error) {
 		Disk: n.space.stores, Room: n.space.roomForCopy, Level: s.Level, WayBack: n.host.WayBack(),
 		Peers:       func() []vnode.Peer { return n.peersOf(s.Group) },
 		RoomForRows: func() error { return n.roomForRows(s.Group) },
-	}, s.Checkpoint, n.groups, time.Now, n.log)
+	}, s.Checkpoint, n.groups, n.clock.Now, n.log)
 	if err != nil {
 		return nil, err // not a nil *Vnode in an interface
 	}

@@ -59,6 +59,8 @@ type Config struct {
 	// is ever told.
 	Told  func() []alarm.Told
 	Hints Hints // nil: there are none
+	// Now is the time of stamps; nil: this host's wall clock.
+	Now func() time.Time
 	// Settings are the configuration keys that must be equal on all hosts.
 	Settings map[string]string
 }

@@ -1,0 +1,44 @@
+package hlc
+
+import (
+	"testing"
+	"time"
+)
+
+// The right setting is zero. Looks are 30 s apart, and name the own clock first.
+func TestMedian(t *testing.T) {
+	const year, ms = 365 * 24 * time.Hour, time.Millisecond
+	for name, c := range map[string]struct {
+		looks     [][]Setting
+		own, want Setting
+	}{
+		"a clock that agrees is left alone":   {[][]Setting{{300 * ms, 0, 0}}, 300 * ms, 300 * ms},
+		"a leap between two looks":            {[][]Setting{{0, 0}}, year, 0},
+		"ahead at start":                      {[][]Setting{{year, 0, 0}}, year, 0},
+		"behind at start":                     {[][]Setting{{-year, 0, 0}}, -year, 0},
+		"the other host is wrong":             {[][]Setting{{0, -year, 0}}, 0, 0},
+		"of two at start the earlier":         {[][]Setting{{year, 0}}, year, 0},
+		"of two the one that has not leapt":   {[][]Setting{{0, 0}, {0, -year}}, 0, 0},
+		"insisting does not outvote another":  {[][]Setting{{0, 0}, {year, 0}, {year, 0}, {year, 0}, {year, 0}}, year, 0},
+		"all are set right":                   {[][]Setting{{-year, -year}, {0, 0}}, 0, 0},
+		"alone, a leap is doubted":            {[][]Setting{{0}, {year}, {year}}, year, 0},
+		"alone, short leaps do not add up":    {[][]Setting{{0}, {year}, {year}, {0}, {year}}, year, 0},
+		"alone, believed after a minute":      {[][]Setting{{-year}, {0}, {0}, {0}}, 0, 0},
+		"alone, set back is believed at once": {[][]Setting{{year}, {0}}, 0, 0},
+	} {
+		var m Median
+		for _, look := range c.looks {
+			var others []Reading
+			for _, s := range look[1:] {
+				others = append(others, Reading{s, s})
+			}
+			m = m.Step(look[0], others, 30*time.Second)
+		}
+		if got := c.own + m.Correction(c.own); got != c.want {
+			t.Errorf("%s: got %v, want %v", name, got, c.want)
+		}
+	}
+	if slow := []Reading{{-time.Minute, ms}, {-time.Minute, ms}}; (Median{}).Step(0, slow, 0).Correction(0) != 0 || !Confirmed(0, slow) {
+		t.Error("slow answers are taken for wrong clocks")
+	}
+}

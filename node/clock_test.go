@@ -1,0 +1,55 @@
+package node
+
+import (
+	"context"
+	"log/slog"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/consensus/peer"
+)
+
+func TestStampsIgnoreAWrongClock(t *testing.T) {
+	const year = 365 * 24 * time.Hour
+	right := func(ctx context.Context) ([]byte, error) { return peer.AnswerClock(ctx, peer.Remote{}, nil) }
+	older := func(context.Context) ([]byte, error) { return nil, peer.ErrNoMethod }
+	silent := func(ctx context.Context) ([]byte, error) { <-ctx.Done(); return nil, ctx.Err() }
+	for name, c := range map[string]struct {
+		host, arbitrator otherClock
+		atStart, waits   time.Duration
+		inPeace          bool
+	}{
+		"all answer":               {right, right, year, 0, true},
+		"behind at start":          {right, right, -year, 0, true},
+		"the other host is silent": {silent, right, year, firstClocksWithin, false},
+		"the arbitrator is silent": {right, silent, 0, 0, true},
+		"older programs":           {older, older, 0, firstClocksWithin, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var ahead, asked atomic.Int64
+			ahead.Store(int64(c.atStart))
+			clock := newClock(func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) },
+				func() []otherClock { return []otherClock{c.host} },
+				func() []otherClock { asked.Add(1); return []otherClock{c.arbitrator} }, slog.New(slog.DiscardHandler))
+			go func() { _ = clock.run(t.Context()) }()
+			if got := clock.Now().Sub(clock.began); got != c.waits {
+				t.Errorf("%s: the first stamp is %v after the start, want %v", name, got, c.waits)
+			}
+			for _, leap := range []time.Duration{0, year, 0, 0} {
+				ahead.Store(int64(leap))
+				asked.Store(0)
+				for range 30 {
+					if off := time.Until(clock.Now()); off != 0 {
+						t.Fatalf("%s: with a clock %v ahead stamps are %v ahead", name, leap, off)
+					}
+					time.Sleep(time.Second)
+				}
+			}
+			if n := asked.Load(); (n == 0) != c.inPeace {
+				t.Errorf("%s: the arbitrator was asked %d times in the end", name, n)
+			}
+		})
+	}
+}
