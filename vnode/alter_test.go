@@ -6,8 +6,10 @@ import (
 	"reflect"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/golden"
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -58,7 +60,6 @@ func TestNumberedChangesRunOnce(t *testing.T) {
 var everyChange = []Op{
 	Alter{"st", true, sql.Alteration{Action: sql.AlterRename, Tag: true, Column: sql.Column{Name: "x"}, NewName: "z"}, Numbered{3, 2}},
 	Delete{Table: "st", Stable: true, Range: Range{-5, 9}, Rows: 7, Numbered: Numbered{4, 2}, some: true, picked: []objectID{3, 1 << 30}},
-	Foreign{1 << 60, 9, SetTags{"p", []string{"x"}, ints(1)}},
 }
 
 func TestChangesGolden(t *testing.T) {
@@ -71,11 +72,44 @@ func TestChangesGolden(t *testing.T) {
 		}
 	}
 	v, _ := leader(t, testConfig(t.TempDir()))
-	writeEach(t, v, abroad(1, createPumps), abroad(2, pump()), abroad(3, alterPumps(sql.AlterDrop, true, "x")), abroad(4, SetTags{"p", []string{"y"}, ints(7)}))
-	drop, _ := v.prepare(DropTable{Name: "p"})
-	shipment := erasuresShipment{ticket{1, 2, 3}, []dropMark{{"p", version{4, 5}}}, []shippedErasure{{6, Range{-7, 8}, version{9, 10}}}}
-	golden.Promise(t, "changes.golden", fmt.Appendf(list, "drop: %x\nsuper table: %x\nchild: %x\nshipment: %x\n",
-		drop, appendStable(nil, v.Stable("st")), appendTable(nil, v.Table("p")), shipment.append(nil)))
+	for i, op := range []Op{createPumps, pump(), alterPumps(sql.AlterDrop, true, "x"), SetTags{"p", []string{"y"}, ints(7)}} {
+		body, err := v.prepare(op)
+		head := appendEntryHead(nil, entryHead{first: hlc.At(testNow.Add(time.Duration(i+1) * time.Second)), origin: 9, count: 1})
+		if _, failed := v.rep.Propose(t.Context(), testGroup, appendStatement(head, op.kind(), StatementID{}, body)); err != nil || failed != nil {
+			t.Fatal(err, failed)
+		}
+	}
+	golden.Promise(t, "changes.golden", fmt.Appendf(list, "drop: %x\nsuper table: %x\nchild: %x\nshipment: %x\nwithout marks: %x\n",
+		markedDrop, appendStable(nil, v.Stable("st")), appendTable(nil, v.Table("p")), markedShipment, someErasures.append(nil)))
+}
+
+// As programs of level 6 wrote them.
+const (
+	markedDrop     = "\x01p\x00\x01"
+	recordOfMark   = "\x01\x04\x05\x01p"
+	markedShipment = "\x01\x02\x03\x01" + recordOfMark + "\x06\x0d\x10\x09\x0a"
+)
+
+var someErasures = erasuresShipment{ticket{1, 2, 3}, []shippedErasure{{6, Range{-7, 8}, version{9, 10}}}}
+
+func TestDropMarksAreStillRead(t *testing.T) {
+	d := decoder{src: []byte(markedShipment)}
+	if got := d.erasuresShipment(); d.end() != nil || !reflect.DeepEqual(got, someErasures) {
+		t.Errorf("got %+v, %v, want %+v", got, d.err, someErasures)
+	}
+	a, _ := newSites(t)
+	s, key := a.current.Load().store, objectKey(keyDropMark, 4)
+	s.Lock()
+	s.Set(key, []byte(recordOfMark))
+	s.Unlock()
+	a.run(createPumps, pump(1, 1, 1))
+	if a.restart(); a.current.Load().records().Get(key) == nil {
+		t.Fatal("the start has met no mark")
+	}
+	_, err := a.propose(t.Context(), opDropTable, []byte(markedDrop))
+	if mark := a.current.Load().records().Get(key); err != nil || a.Table("p") != nil || mark != nil {
+		t.Errorf("after a drop: %v, table %v, mark %x", err, a.Table("p"), mark)
+	}
 }
 
 // BenchmarkManyChildren is how long a statement about 100,000 children holds up their vgroup.

@@ -26,7 +26,6 @@ type applier struct {
 	head      entryHead
 	pos       objectID // of the statement at hand
 	me        version  // its stamp and origin
-	marks     bool     // it is a drop that leaves a mark
 	date      Date     // of a Dated one
 	ids       []byte   // record of the ids of the entry at hand
 	last      StatementID
@@ -112,7 +111,7 @@ func (a *applier) entry(e consensus.Entry) ([]outcome, error) {
 		}
 		place := next
 		next += places(kind, body)
-		a.pos, a.date, a.marks = place, Date{}, false
+		a.pos, a.date = place, Date{}
 		concerned = concerned || a.state.piping.on && concernsPipes(kind, body)
 		a.me = version{stamp: a.head.first + hlc.Stamp(i), origin: a.head.origin}
 		if !who.IsZero() {
@@ -206,7 +205,7 @@ func (a *applier) statement(kind opKind, body []byte) (outcome, error) {
 		return a.deliver(&d)
 	}
 	op := d.op(kind)
-	a.marks = kind.drops() && len(d.src) > 0 && d.byte() == leavesMark
+	a.discardMarks(kind, &d)
 	if err := d.end(); err != nil {
 		return outcome{}, err
 	}
@@ -250,8 +249,6 @@ func (a *applier) op(op Op) outcome {
 		return a.once(op.Numbered, func() outcome { return a.alter(op) })
 	case Delete:
 		return a.once(op.Numbered, func() outcome { return a.delete(op) })
-	case Foreign:
-		return a.foreign(op)
 	case Dated:
 		a.date = op.Date
 		return a.op(op.Op)

@@ -24,7 +24,7 @@ func (a *applier) insert(d *decoder) (outcome, error) {
 			break
 		}
 		a.pos++
-		t := a.heededTarget(&in)
+		t := a.target(&in)
 		for ; in.blocks > 0 && d.err == nil; in.blocks-- {
 			block := d.bytes()
 			if d.err != nil || t == nil {
@@ -65,9 +65,6 @@ func (a *applier) refused(d decoder, n int) fault {
 // refusal is why a table can't take the rows of an insert. A replay that is about
 // rows that were dropped since refuses nothing.
 func (a *applier) refusal(in *insertTable) fault {
-	if dropped, fault := a.rowsDroppedSince(in); dropped || fault != faultNone {
-		return fault
-	}
 	if in.id != 0 {
 		if a.state.catalog.tableOf(in.id) == nil && !a.state.catalog.droppedAfter(in.id, a.pos) {
 			return faultNoTable

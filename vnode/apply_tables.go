@@ -143,7 +143,6 @@ func (a *applier) dropTable(op DropTable) outcome {
 	case t == nil:
 		return outcome{fault: faultNoTable}
 	}
-	a.noteDrop(t.Name)
 	a.tableDropped(t)
 	stone := &tombstone{id: t.id, name: t.Name, under: t.under(), dropped: a.pos}
 	a.state.catalog.dropTable(t, stone)
@@ -162,7 +161,6 @@ func (a *applier) dropStable(op DropStable) outcome {
 	case s == nil:
 		return outcome{fault: faultNoStable}
 	}
-	a.noteDrop(s.Name)
 	a.stableDropped(s)
 	stone := &tombstone{id: s.id, name: s.Name, stable: true, dropped: a.pos}
 	for _, child := range a.state.catalog.dropStable(s, stone) {

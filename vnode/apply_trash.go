@@ -12,7 +12,7 @@ func (a *applier) trash(op Trash) outcome {
 	}
 	switch {
 	case t.Stable != nil, t.Table != nil:
-		if a.noteDrop(t.Name); op.Stable {
+		if op.Stable {
 			a.stableDropped(t.Stable)
 		} else {
 			a.tableDropped(t.Table)

@@ -84,23 +84,21 @@ func appendStatement(dst []byte, kind opKind, who StatementID, body []byte) []by
 // The two ways in which an insert names a table, and whether its rows carry a
 // stamp of their own.
 const (
-	refID         = 0x00
-	refUsing      = 0x01
-	refForeign    = 0x10
-	refHeedsDrops = 0x20 // level.Files
+	refID      = 0x00
+	refUsing   = 0x01
+	refForeign = 0x10
 )
 
 // insertTable is the part of an insert that is about one table.
 type insertTable struct {
-	id         objectID // zero: by name, to be created if it does not exist
-	name       string
-	stable     string
-	under      objectID // the id of stable, whose columns the blocks have
-	tags       []sql.Value
-	own        version // zero: that of the statement
-	foreign    bool
-	heedsDrops bool // foreign rows that a later drop stops: see dropMark
-	blocks     int  // how many follow
+	id      objectID // zero: by name, to be created if it does not exist
+	name    string
+	stable  string
+	under   objectID // the id of stable, whose columns the blocks have
+	tags    []sql.Value
+	own     version // zero: that of the statement
+	foreign bool
+	blocks  int // how many follow
 }
 
 func appendInsertTable(dst []byte, t *insertTable) []byte {
@@ -110,9 +108,6 @@ func appendInsertTable(dst []byte, t *insertTable) []byte {
 	}
 	if t.foreign {
 		ref |= refForeign
-	}
-	if t.heedsDrops {
-		ref |= refHeedsDrops
 	}
 	dst = append(dst, ref)
 	if t.id != 0 {
@@ -133,7 +128,7 @@ func appendInsertTable(dst []byte, t *insertTable) []byte {
 func (d *decoder) insertTable() insertTable {
 	var t insertTable
 	ref := d.byte()
-	switch ref &^ (refForeign | refHeedsDrops) {
+	switch ref &^ refForeign {
 	case refID:
 		if t.id = objectID(d.uvarint()); t.id == 0 {
 			d.fail("table 0")
@@ -144,7 +139,7 @@ func (d *decoder) insertTable() insertTable {
 		d.fail("bad reference to a table")
 	}
 	if ref&refForeign != 0 {
-		t.foreign, t.heedsDrops = true, ref&refHeedsDrops != 0
+		t.foreign = true
 		t.own = version{stamp: hlc.Stamp(d.uint64()), origin: id.Cluster(d.uint64())}
 	}
 	t.blocks = d.count(2)
@@ -208,8 +203,6 @@ func appendOp(dst []byte, op Op) []byte {
 		return op.append(dst)
 	case UniteStable:
 		return op.append(dst)
-	case Foreign:
-		return appendOp(op.head(dst), op.Op)
 	case SetTags:
 		dst = binary.AppendUvarint(appendBytes(dst, op.Table), uint64(len(op.Names)))
 		for _, name := range op.Names {
@@ -259,8 +252,6 @@ func (d *decoder) op(kind opKind) Op {
 		return d.dated()
 	case opUniteStable:
 		return d.uniteStable()
-	case opForeign:
-		return d.foreign()
 	case opSetTags:
 		op := SetTags{Table: d.name()}
 		for n := d.count(2); n > 0 && d.err == nil; n-- {

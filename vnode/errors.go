@@ -22,7 +22,6 @@ var (
 	ErrNotWider   = errors.New("MODIFY only makes a text longer: for another type or a shorter text, ADD a new column or tag")
 	ErrTableLimit = errors.New("a table has at most 4096 columns, dropped ones included, of 64 KiB together, " +
 		"and 128 tags (1024 with dropped ones) of 16 KiB; JSON is for a single tag only")
-	errTooOld = fmt.Errorf("%w: the write is older than the drops that are remembered, and its table may be one of them", ErrOutOfRange)
 	// The refusals of Undrop and Purge.
 	ErrNotInTrash    = errors.New("no such dropped table is kept: see SHOW DROPPED TABLES")
 	ErrStableInTrash = errors.New("its super table is dropped, too: UNDROP that first")
@@ -96,7 +95,7 @@ const (
 	faultMustStay
 	faultNotWider
 	faultTableLimit
-	faultTooOld
+	_ // never given
 	faultStaleDelivery
 )
 
@@ -119,7 +118,6 @@ var faultErrors = [...]error{
 	faultMustStay:      ErrMustStay,
 	faultNotWider:      ErrNotWider,
 	faultTableLimit:    ErrTableLimit,
-	faultTooOld:        errTooOld,
 	faultStaleDelivery: ErrStaleDelivery,
 }
 

@@ -91,7 +91,6 @@ func TestDigestsOfDays(t *testing.T) {
 	}
 	restored := insert("b", dayMillis+5)
 	restored.Tables[0].Stamp, restored.Tables[0].Origin = hlc.At(testNow.Add(-time.Hour)), testCluster
-	restored.Tables[0].restored = true
 	var before []Day
 	for _, step := range []struct {
 		name    string

@@ -1,13 +1,11 @@
 package vnode
 
 import (
-	"errors"
 	"fmt"
 	"testing"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -29,14 +27,10 @@ func pump(triples ...float64) Insert {
 	return in
 }
 
-// abroad is a statement that another cluster has run so many seconds from now.
-func abroad(seconds time.Duration, op Op) Op {
-	stamp := hlc.At(testNow.Add(seconds * time.Second))
-	if in, ok := op.(Insert); ok {
-		in.Tables[0].Stamp, in.Tables[0].Origin = stamp, 9
-		return in
-	}
-	return Foreign{stamp, 9, op}
+// abroad is rows of a backup that another cluster has taken so many seconds from now.
+func abroad(seconds time.Duration, in Insert) Insert {
+	in.Tables[0].Stamp, in.Tables[0].Origin = hlc.At(testNow.Add(seconds*time.Second)), 9
+	return in
 }
 
 func writeEach(t testing.TB, v *Vnode, ops ...Op) {
@@ -53,7 +47,7 @@ func restore(t testing.TB, v *Vnode, in Op) {
 	}
 }
 
-// Each case ends with an older foreign row, at a replica that was started again and at a successor.
+// Each case ends with an older row and tag by a pipe, at a replica that was started again and at a successor.
 func TestOlderWriteBringsNothingBack(t *testing.T) {
 	trash, trashAll := Trash{Name: "p", Grace: Grace{1, 2}}, Trash{Name: "st", Stable: true, Grace: Grace{1, 2}}
 	for _, c := range []struct {
@@ -64,9 +58,7 @@ func TestOlderWriteBringsNothingBack(t *testing.T) {
 		{"dropped", []Op{DropTable{Name: "p"}}, "0 []"},
 		{"in the trash", []Op{trash}, "0 []"},
 		{"purged", []Op{trash, Purge{Name: "p", Dropped: 1}}, "0 []"},
-		{"an older CREATE", []Op{trash, abroad(-2, CreateChild{Name: "p", Using: *pump().Tables[0].Using})}, "0 []"},
 		{"made anew", []Op{trash, pump(2, 2, 2)}, "1 [p 2 2 2]"},
-		{"made anew by a newer write", []Op{trash, abroad(1, pump(2, 2, 2))}, "1 [p 2 2 2]"},
 		{"with its super table", []Op{DropStable{Name: "st"}, createPumps}, "0 []"},
 		{"both made anew", []Op{trashAll, createPumps, pump(2, 2, 2)}, "1 [p 2 2 2]"},
 		{"deleted", []Op{Delete{Table: "st", Stable: true, Range: Range{}.whole()}}, "1 []"},
@@ -75,70 +67,23 @@ func TestOlderWriteBringsNothingBack(t *testing.T) {
 		{"its namesake undropped", []Op{DropTable{Name: "p"}, pump(2, 2, 2), trash, Undrop{Name: "p", Dropped: 1}}, "1 [p 2 2 2]"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			s := newSplitting(t, 1)
-			writeEach(t, s.old, append([]Op{createPumps, pump(1, 1, 1)}, c.ops...)...)
-			_, err := s.shipper().Pass(t.Context(), 1)
-			if err := errors.Join(err, s.old.Close()); err != nil {
-				t.Fatal(err)
-			}
-			s.log.v = openTest(t, s.old.cfg, s.log)
-			lead(t, s.log.v)
-			for _, v := range []*Vnode{s.log.v, s.next[0]} {
-				write(t, v, abroad(-1, pump(9, 9, 9)))
-				if got := fmt.Sprint(len(v.Tables()), scanText(t, v, ScanRequest{Table: "st"})); got != c.want {
-					t.Errorf("tables and rows: got %s, want %s", got, c.want)
+			a, b := newSites(t)
+			a.run(createPumps, pump(1, 1, 1))
+			a.must(exchange(a, b))
+			b.run(pump(9, 9, 9), SetTags{"p", []string{"x"}, ints(9)})
+			a.run(c.ops...)
+			successor, _ := newSites(t)
+			split := splitting{old: a.Vnode, next: []*Vnode{successor.Vnode}, requests: make([][][]byte, 1)}
+			_, err := split.shipper().Pass(t.Context(), 1)
+			a.must(err)
+			a.restart()
+			for i, s := range []*site{a, successor} { // from the log, then by a comparison
+				b.must(b.ship(s))
+				if got := fmt.Sprint(len(s.Tables()), scanText(t, s.Vnode, ScanRequest{Table: "st"})); got != c.want {
+					t.Errorf("tables and rows of replica %d: got %s, want %s", i, got, c.want)
 				}
 			}
 		})
-	}
-}
-
-func TestForgottenDropRefuses(t *testing.T) {
-	v, _ := leader(t, testConfig(t.TempDir()))
-	writeEach(t, v, createPumps, pump(1, 1, 1), DropTable{Name: "p"})
-	a := applier{state: v.current.Load()}
-	a.state.store.Lock()
-	for i := range hlc.Stamp(maxDropMarks) {
-		a.putDropMark(dropMark{"other", version{v.Newest() + 1 + i, testCluster}})
-	}
-	kept := len(a.state.drops.byName)
-	err := a.state.drops.load(a.state.store.Records())
-	a.state.store.Unlock()
-	if n := len(a.state.drops.list); kept != 1 || n != maxDropMarks || err != nil {
-		t.Errorf("%d marks of %d names are kept: %v", n, kept, err)
-	}
-	if _, err := v.Write(t.Context(), Statement{Op: abroad(-1, pump(9, 9, 9))}); !errors.Is(err, errTooOld) {
-		t.Errorf("got %v, want %v", err, errTooOld)
-	}
-	write(t, v, abroad(1, pump(2, 2, 2)))
-	wantLines(t, scanText(t, v, ScanRequest{Table: "st"}), "p 2 2 2")
-}
-
-func TestNoMarkBelowTheLevel(t *testing.T) {
-	cfg := testConfig(t.TempDir())
-	cfg.Level = func() level.Level { return level.Files - 1 }
-	v, _ := leader(t, cfg)
-	drop := DropTable{Name: "p"}
-	if body, _ := v.prepare(drop); len(body) != len(appendOp(nil, drop)) {
-		t.Errorf("older programs can't read %x", body)
-	}
-}
-
-func TestNewerTagWins(t *testing.T) {
-	v, _ := leader(t, testConfig(t.TempDir()))
-	set := func(values ...int64) Op { return SetTags{"p", []string{"x", "y"}[:len(values)], ints(values...)} }
-	writeEach(t, v, createPumps, abroad(-5, pump(1, 1, 1)))
-	for i, step := range []struct {
-		op   Op
-		x, y int64
-	}{
-		{abroad(-6, set(3, 3)), 1, 2}, {set(4), 4, 2}, {abroad(-3, set(5, 5)), 4, 5},
-		{abroad(-4, set(6, 6)), 4, 5}, {abroad(9, set(7, 7)), 7, 7}, {set(8), 8, 7},
-	} {
-		write(t, v, step.op)
-		if got := v.Table("p").Tags(); got[0].Int != step.x || got[1].Int != step.y {
-			t.Errorf("step %d: got %v, want %d and %d", i, got, step.x, step.y)
-		}
 	}
 }
 

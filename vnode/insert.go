@@ -202,7 +202,6 @@ const maxAhead = time.Hour
 // findTarget finds the table that rows are for.
 func (v *Vnode) findTarget(p *target, in *TableRows) error {
 	p.name, p.own, p.foreign = in.Table, version{in.Stamp, in.Origin}, in.Origin != 0
-	p.heedsDrops = p.foreign && !in.restored && v.cfg.Level().Has(level.Files)
 	if p.foreign && in.Stamp > v.position().stamp && in.Stamp.Ahead(v.now().UnixNano()) > maxAhead {
 		return fmt.Errorf("rows stamped %s by cluster %d: more than %s ahead: %w", in.Stamp, in.Origin, maxAhead, ErrOutOfRange)
 	}

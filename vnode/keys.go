@@ -12,7 +12,7 @@ const (
 	keyApplied  = 'a' // how far the log is applied
 	keyObject   = 'c' // id: a table or super table
 	keyExecuted = 'e' // number: a numbered statement that was carried out
-	keyDropMark = 'g' // stamp: the mark of a drop
+	keyDropMark = 'g' // stamp: see discardMarks
 	keyJoined   = 'j' // id, id: the first table has the rows of the second, too
 	keyNote     = 'n' // key: a note
 	// 'o' is legacy.KeyOrigin, and 'b', 'd', 'm', 'w' are taken by that package.

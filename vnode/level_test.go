@@ -13,7 +13,7 @@ func TestWhatLevelZeroReads(t *testing.T) {
 		if kind == opTrash || kind == opUndrop || kind == opPurge {
 			continue // level.Trash
 		}
-		if kind == opAlter || kind == opDelete || kind == opForeign || kind == opSetKeep {
+		if kind == opAlter || kind == opDelete || kind == opSetKeep {
 			continue // level.Files
 		}
 		if kind == opDated || kind == opUniteStable {

@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -99,7 +101,7 @@ func (g *generator) delete() {
 	if g.rng.IntN(3) > 0 || e.upTo.origin >= restoredOrigin {
 		write(g.t, g.v, op)
 		e.upTo = version{g.v.position().stamp, testCluster}
-	} else if write(g.t, g.v, Foreign{e.upTo.stamp, e.upTo.origin, op}).Existed {
+	} else if !g.deliverErasure(tables, e) {
 		return
 	}
 	for _, t := range tables {
@@ -108,6 +110,25 @@ func (g *generator) delete() {
 	if counted != 0 || err != nil {
 		g.t.Fatalf("%+v: the count is off by %d: %v", op, counted, err)
 	}
+}
+
+// deliverErasure has a pipe bring an older DELETE of some tables, unless an UNDROP has ended that for one.
+func (g *generator) deliverErasure(tables []string, e erasure) bool {
+	x := g.v.current.Load().newDispatch(Sink{Has: []id.Index{0}})
+	for _, name := range tables {
+		x.describe(0, asItIs(g.v.Table(name)), math.MaxUint64)
+	}
+	p := x.room(0)
+	for i := range p.tables {
+		t := &p.tables[i]
+		if t.erased, t.active = (erasures{e}), t.active.max(e.upTo); !e.upTo.above(t.at) {
+			return false
+		}
+	}
+	if _, err := g.v.propose(g.t.Context(), opUniteTables, p.append(appendGrace(nil, Grace{}))); err != nil {
+		g.t.Fatal(err)
+	}
+	return true
 }
 
 // erase returns how many rows the range had.

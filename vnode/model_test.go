@@ -194,7 +194,6 @@ func (g *generator) insert() {
 	details := g.details[in.Table]
 	if g.rng.IntN(5) == 0 && !details.joined {
 		in.Stamp, in.Origin = hlc.At(testNow)+hlc.Stamp(g.rng.Int64N(1<<32))-1<<31, testCluster+id.Cluster(g.rng.IntN(3))
-		in.restored = true // drop marks have tests of their own
 	}
 	var op Insert
 	for range 1 + g.rng.IntN(4)/3 { // now and then twice, with other columns

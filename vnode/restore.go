@@ -30,7 +30,6 @@ func (v *Vnode) Restore(ctx context.Context, tables []TableRows) (rows int64, er
 	var inserts []Insert // each has a table once: its rows have one version there
 	next := map[string]int{}
 	for i, t := range tables {
-		t.restored = true
 		for _, part := range aboveErasures(t, erased[i]) {
 			n := next[t.Table]
 			if next[t.Table]++; n == len(inserts) {

@@ -4,18 +4,16 @@ import (
 	"context"
 	"encoding/binary"
 	"slices"
-	"sort"
 
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// Erasures and drop marks only accumulate, and to apply one twice changes nothing. So the first
+// Erasures only accumulate, and to apply one twice changes nothing. So the first
 // pass of a Shipper sends them all, and later ones those of tables that have changed.
 
 // erasuresShipment is the body of opAdoptErasures: docs/format/split.md.
 type erasuresShipment struct {
 	ticket
-	marks  []dropMark
 	erased []shippedErasure
 }
 
@@ -26,10 +24,7 @@ type shippedErasure struct {
 }
 
 func (s *erasuresShipment) append(dst []byte) []byte {
-	dst = binary.AppendUvarint(s.ticket.append(dst), uint64(len(s.marks)))
-	for _, m := range s.marks {
-		dst = m.append(dst)
-	}
+	dst = append(s.ticket.append(dst), 0) // no drop marks
 	for _, e := range s.erased {
 		dst = binary.AppendVarint(binary.AppendVarint(binary.AppendUvarint(dst, uint64(e.table)), e.From), e.To)
 		dst = appendVersion(dst, e.upTo)
@@ -39,9 +34,7 @@ func (s *erasuresShipment) append(dst []byte) []byte {
 
 func (d *decoder) erasuresShipment() erasuresShipment {
 	s := erasuresShipment{ticket: d.ticket()}
-	for range d.count(5) {
-		s.marks = append(s.marks, d.dropMark())
-	}
+	d.skipDropMarks()
 	for len(d.src) > 0 {
 		s.erased = append(s.erased, shippedErasure{objectID(d.uvarint()), Range{d.varint(), d.varint()}, d.version()})
 	}
@@ -98,18 +91,6 @@ func (s *successor) erase(ctx context.Context, m *moment, tables []item) error {
 	return s.sendErasures(ctx, m, erasuresShipment{erased: out})
 }
 
-// mark ships the drop marks that are new. Every successor gets all: so it knows if any are forgotten.
-func (s *successor) mark(ctx context.Context, m *moment) error {
-	first := sort.Search(len(m.drops), func(i int) bool { return m.drops[i].at.stamp > s.marked })
-	for some := range slices.Chunk(m.drops[first:], shipmentItems) {
-		if err := s.sendErasures(ctx, m, erasuresShipment{marks: some}); err != nil {
-			return err
-		}
-		s.marked = some[len(some)-1].at.stamp
-	}
-	return nil
-}
-
 func (s *successor) sendErasures(ctx context.Context, m *moment, out erasuresShipment) error {
 	out.ticket = s.ticket(m)
 	_, err := s.route.Send(ctx, s.number, out.append([]byte{byte(opAdoptErasures)}))
@@ -123,9 +104,6 @@ func (a *applier) adoptErasures(d *decoder) (outcome, error) {
 	}
 	if !a.state.split.Load().admits(in.ticket) {
 		return outcome{fault: faultLateShipment}, nil
-	}
-	for _, m := range in.marks {
-		a.putDropMark(m)
 	}
 	for _, e := range in.erased {
 		t := a.state.catalog.stored(e.table)

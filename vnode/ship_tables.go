@@ -6,7 +6,6 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
@@ -15,7 +14,6 @@ type successor struct {
 	*Shipper
 	number    int
 	has       map[item]objectID // with the ids that they have there; nil: it was not asked yet
-	marked    hlc.Stamp         // of the last drop mark that it was sent
 	dropsUpTo id.Index          // it was sent the last drops up to this entry
 }
 
@@ -49,9 +47,6 @@ func (s *successor) pass(ctx context.Context, m *moment, stables, tables []item)
 		}
 	}
 	if err := s.shipLastDrops(ctx, m); err != nil {
-		return err
-	}
-	if err := s.mark(ctx, m); err != nil {
 		return err
 	}
 	if err := s.erase(ctx, m, slices.DeleteFunc(slices.Clone(tables), func(it item) bool { return !work[it].erased })); err != nil {

@@ -66,7 +66,6 @@ type moment struct {
 	view    *store.View
 	items   []item
 	changes changes // since the moment before
-	drops   []dropMark
 	piping  piping
 	round   uint64
 	final   bool // it is sealed for that round
@@ -78,7 +77,7 @@ func (s *state) moment(round uint64) *moment {
 	split := s.split.Load()
 	m := &moment{
 		position: s.position(), view: s.store.View(nil, store.Always), items: s.catalog.items(), changes: s.changes,
-		drops: s.drops.list, piping: s.piping, round: round, final: split.sealed && split.round == round,
+		piping: s.piping, round: round, final: split.sealed && split.round == round,
 	}
 	s.changes = changes{}
 	return m

@@ -87,7 +87,6 @@ func holdings(t *testing.T, replicas ...*Vnode) map[string]string {
 		s := v.current.Load()
 		view := s.view()
 		e := &Export{r: newReader(view)}
-		all[fmt.Sprint("drops", s.drops.list)] = ""
 		for _, it := range s.catalog.items() {
 			name, rows := fmt.Sprintf("%q", it.record(0)), []byte{}
 			if it.table != nil {

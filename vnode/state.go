@@ -26,10 +26,9 @@ type state struct {
 	// store is locked by Apply, and for a moment by who needs catalog and store as of one entry.
 	store *store.Store
 
-	catalog   *catalog      // written by Apply
-	redefined atomic.Uint64 // counts the calls of Apply that have changed the catalog
-	dedup     *dedupWindow  // written by Apply
-	drops     dropMarks
+	catalog   *catalog                   // written by Apply
+	redefined atomic.Uint64              // counts the calls of Apply that have changed the catalog
+	dedup     *dedupWindow               // written by Apply
 	executed  []executed                 // owned by Apply
 	tails     packer                     // owned by Apply
 	single    []singleRow                // likewise: memory
@@ -102,7 +101,7 @@ func (s *state) load(records store.Records) error {
 		return err
 	}
 	_, err = readJoins(records, []byte{keyJoined})
-	return errors.Join(err, s.drops.load(records), s.loadPiping(records),
+	return errors.Join(err, s.loadPiping(records),
 		walkObjects(records, []byte{keyErased}, func(_ objectID, record []byte) error {
 			_, err := parseErasures(record)
 			return err

@@ -155,12 +155,10 @@ type TableRows struct {
 	// Shape is what Rows and the tags were laid out by. If the table has another
 	// one the statement is refused with ErrSchemaChanged.
 	Shape Shape
-	// Stamp and Origin are set by pipes only: rows of another cluster keep the
-	// stamp that they were given there. Zero means this cluster, now.
+	// Stamp and Origin are set by a restore only: the version of its
+	// backup. Zero means this cluster, now.
 	Stamp  hlc.Stamp
 	Origin id.Cluster
-
-	restored bool // no drop stops them: see Restore
 }
 
 // Span is which of its Rows are the table's: [from, to).
@@ -200,9 +198,8 @@ const (
 	opAdoptRows     opKind = 16
 	opAdoptErasures opKind = 20
 	// From level.Files on, as is the one above.
-	opAlter   opKind = 17
-	opDelete  opKind = 18
-	opForeign opKind = 19
+	opAlter  opKind = 17
+	opDelete opKind = 18
 )
 
 func (CreateStable) kind() opKind { return opCreateStable }

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -124,12 +123,6 @@ func (v *Vnode) prepare(op Op) ([]byte, error) {
 	case UniteStable:
 		_, err := op.definition()
 		return appendOp(nil, op), err
-	case Foreign:
-		return v.prepareForeign(op)
-	case DropTable, DropStable, Trash:
-		if v.cfg.Level().Has(level.Files) {
-			return append(appendOp(nil, op), leavesMark), nil
-		}
 	case SetTags:
 		return v.prepareTags(op)
 	case Note:
