@@ -1,6 +1,7 @@
 package vnode
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"slices"
@@ -47,19 +48,27 @@ type mention struct {
 
 var insertMemories = sync.Pool{New: func() any { return &insertMemory{newest: map[string]int{}} }}
 
+// newInserter makes one with an empty body, to be released.
+func (v *Vnode) newInserter(tables []TableRows) inserter {
+	memory, _ := insertMemories.Get().(*insertMemory)
+	memory.body = memory.body[:0]
+	return inserter{
+		v: v, tables: tables, insertMemory: memory,
+		oldest: v.Oldest(0), window: v.cfg.window(v.position()), partial: v.cfg.Level().Has(level.Files),
+	}
+}
+
+func (m *insertMemory) release() { insertMemories.Put(m) }
+
 // prepareInsert encodes the rows of an insert, once: the bytes of its blocks
 // are those that every replica stores.
 func (v *Vnode) prepareInsert(op Insert) ([]byte, error) {
 	if len(op.Tables) == 0 {
 		return nil, fmt.Errorf("%w: no tables", ErrBadStatement)
 	}
-	memory, _ := insertMemories.Get().(*insertMemory)
-	defer insertMemories.Put(memory)
-	in := inserter{
-		v: v, tables: op.Tables, insertMemory: memory,
-		oldest: v.Oldest(0), window: v.cfg.window(v.position()), partial: v.cfg.Level().Has(level.Files),
-	}
-	in.body = binary.AppendUvarint(in.body[:0], uint64(in.link()))
+	in := v.newInserter(op.Tables)
+	defer in.release()
+	in.body = binary.AppendUvarint(in.body, uint64(in.link()))
 	for i, m := range in.mentions {
 		if m.repeats {
 			continue
@@ -181,7 +190,7 @@ func (in *inserter) blocks(p *target, all *placed, splits []int) error {
 	in.body = appendInsertTable(in.body, &p.insertTable)
 	for i := range p.blocks {
 		from, to := splits[i], splits[i+1]
-		in.block = in.appendPlaced(in.block[:0], all, len(p.schema.Live()), from, to, p.schema.Version, all.stamps(from, to))
+		in.block = in.appendPlaced(in.block[:0], all, len(p.schema.Live()), from, to, p.schema.Version, cmp.Or(p.versions, all.stamps(from, to)))
 		if len(in.block) > maxBlockBytes {
 			return fmt.Errorf("%d rows of %d bytes: %w", to-from, len(in.block), ErrTooLarge)
 		}
@@ -193,7 +202,8 @@ func (in *inserter) blocks(p *target, all *placed, splits []int) error {
 // target is one table of an insert.
 type target struct {
 	insertTable
-	schema *Schema
+	schema   *Schema
+	versions *rowStamps // of the rows of its only block; nil: all have own
 }
 
 // maxAhead is how far the clock of another cluster may be ahead of ours.

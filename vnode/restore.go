@@ -4,7 +4,9 @@ import (
 	"context"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
@@ -27,6 +29,19 @@ func (v *Vnode) Restore(ctx context.Context, tables []TableRows) (rows int64, er
 	s.store.Unlock()
 	s.leave()
 
+	if !v.cfg.Level().Has(level.Piped) || slices.ContainsFunc(tables, lacksVersions) {
+		return v.restoreAsOfBackup(ctx, tables, erased)
+	}
+	op := versionedInsert{tables: tables}
+	for i := range tables {
+		op.versions = append(op.versions, restoredVersions(&tables[i], erased[i]))
+	}
+	done, err := v.Write(ctx, Statement{Op: op})
+	return done.Rows, err
+}
+
+// restoreAsOfBackup gives all rows of a table the version of its backup.
+func (v *Vnode) restoreAsOfBackup(ctx context.Context, tables []TableRows, erased []erasures) (rows int64, _ error) {
 	var inserts []Insert // each has a table once: its rows have one version there
 	next := map[string]int{}
 	for i, t := range tables {
@@ -65,6 +80,14 @@ func (s *state) hiddenLocked(in *TableRows) (erased erasures) {
 // that and the next statement; the stamp of the backup is added, so that the newer of two wins.
 const restoredOrigin id.Cluster = 1 << 63
 
+// lift is the least version from v on with which no erasure hides a row of a backup.
+func (list erasures) lift(v version, ts int64, backup hlc.Stamp) version {
+	if e := list.within(ts, ts); len(e) > 0 && !v.above(e[0].upTo) {
+		return version{e[0].upTo.stamp, restoredOrigin | id.Cluster(backup)}
+	}
+	return v
+}
+
 // aboveErasures splits rows by the least version with which no erasure hides them.
 func aboveErasures(t TableRows, erased erasures) (parts []TableRows) {
 	if len(erased) == 0 || t.Rows.Len() == 0 {
@@ -75,10 +98,7 @@ func aboveErasures(t TableRows, erased erasures) (parts []TableRows) {
 		columns[i] = t.Rows.Columns[i].Column
 	}
 	for row, ts := range t.Rows.Timestamps {
-		v := version{t.Stamp, t.Origin}
-		if e := erased.within(ts, ts); len(e) > 0 && !v.above(e[0].upTo) {
-			v = version{e[0].upTo.stamp, restoredOrigin | id.Cluster(t.Stamp)}
-		}
+		v := erased.lift(version{t.Stamp, t.Origin}, ts, t.Stamp)
 		i := slices.IndexFunc(parts, func(p TableRows) bool { return v == version{p.Stamp, p.Origin} })
 		if i < 0 {
 			i, parts = len(parts), append(parts, t)

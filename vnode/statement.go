@@ -159,6 +159,9 @@ type TableRows struct {
 	// backup. Zero means this cluster, now.
 	Stamp  hlc.Stamp
 	Origin id.Cluster
+	// Stamps and Origins are the versions that the backup has for each row. Only Restore reads them.
+	Stamps  []hlc.Stamp
+	Origins []id.Cluster
 }
 
 // Span is which of its Rows are the table's: [from, to).

@@ -49,7 +49,7 @@ func (v *Vnode) Write(ctx context.Context, s Statement) (Result, error) {
 // roomFor refuses what fills a disk that is full.
 func (v *Vnode) roomFor(op Op) error {
 	switch op.(type) {
-	case Insert, CreateTable, CreateChild:
+	case Insert, versionedInsert, CreateTable, CreateChild:
 		if v.cfg.RoomForRows != nil {
 			return v.cfg.RoomForRows()
 		}
@@ -81,6 +81,8 @@ func (v *Vnode) prepare(op Op) ([]byte, error) {
 	switch op := op.(type) {
 	case Insert:
 		return v.prepareInsert(op)
+	case versionedInsert:
+		return v.prepareVersioned(op)
 	case CreateStable:
 		if err := checkColumns(op.Columns, op.Tags); err != nil {
 			return nil, err

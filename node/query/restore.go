@@ -24,7 +24,7 @@ import (
 // Restored is some tables of a backup on their way into a database.
 type Restored struct {
 	Database string
-	// Stamp and Origin are the version that the rows get: a row that was written later
+	// Stamp and Origin are the version of the backup: a row that was written later
 	// stays. Zero: they count as written now.
 	Stamp  hlc.Stamp
 	Origin id.Cluster
@@ -211,7 +211,8 @@ func keptRows(t *backup.Table, r *Restored, v *vnode.Vnode) vnode.TableRows {
 	rows := t.Rows
 	// A minute more: they would be too old before they are written.
 	oldest := v.Oldest(time.Minute)
-	if first, _ := slices.BinarySearch(rows.Timestamps, oldest); first > 0 {
+	first, _ := slices.BinarySearch(rows.Timestamps, oldest)
+	if first > 0 {
 		columns := make([]sql.Column, len(rows.Columns))
 		for i := range columns {
 			columns[i] = rows.Columns[i].Column
@@ -219,7 +220,7 @@ func keptRows(t *backup.Table, r *Restored, v *vnode.Vnode) vnode.TableRows {
 		rows = sql.NewRows(columns, rows.Len()-first)
 		rows.Append(t.Rows, first, t.Rows.Len())
 	}
-	out := vnode.TableRows{Table: t.Name, Rows: rows, Stamp: r.Stamp, Origin: r.Origin}
+	out := vnode.TableRows{Table: t.Name, Rows: rows, Stamp: r.Stamp, Origin: r.Origin, Stamps: t.Stamps[first:], Origins: t.Origins[first:]}
 	if t.Stable != "" {
 		out.Using = &vnode.Using{Stable: t.Stable, Tags: t.Values}
 		for _, tag := range t.Tags {
