@@ -1,6 +1,7 @@
 package vnode
 
 import (
+	"errors"
 	"fmt"
 	"testing"
 	"time"
@@ -110,4 +111,29 @@ func TestRestoreBringsBack(t *testing.T) {
 	restore(t, v, monday)
 	write(t, v, Undrop{Name: "p", Dropped: 1})
 	want("p 1 1 1", "p 2 1 1", "p 3 5 5")
+}
+
+// Hosts keep the shapes of tables, and learn of a change only by this refusal.
+func TestShapeChangesWithWhatAPipeBrings(t *testing.T) {
+	plain := CreateTable{Name: "p", Columns: createPumps.Columns}
+	other := CreateTable{Name: "p", Columns: tableColumns(intColumn("z"))}
+	for name, c := range map[string]struct{ before, change []Op }{
+		"a column of a super table": {[]Op{createPumps, pump()}, []Op{alterPumps(sql.AlterAdd, false, "z")}},
+		"a tag":                     {[]Op{createPumps, pump()}, []Op{alterPumps(sql.AlterDrop, true, "x")}},
+		"a super table made anew":   {[]Op{createPumps, pump()}, []Op{DropStable{Name: "st"}, createPumps, pump()}},
+		"a column of a table":       {[]Op{plain}, []Op{Alter{Name: "p", Alteration: sql.Alteration{Action: sql.AlterAdd, Column: intColumn("z")}}}},
+		"a table made anew":         {[]Op{plain}, []Op{DropTable{Name: "p"}, other}},
+	} {
+		a, b := newSites(t)
+		a.run(c.before...)
+		a.must(exchange(a, b))
+		in := insertInto("p", 1, 1, 1)
+		in.Tables[0].Shape = b.Table("p").Schema().Shape()
+		b.run(in)
+		a.run(c.change...)
+		a.must(a.ship(b))
+		if _, err := b.Write(t.Context(), Statement{Op: in}); !errors.Is(err, ErrSchemaChanged) {
+			t.Errorf("%s: rows of the former shape get %v", name, err)
+		}
+	}
 }
