@@ -1,0 +1,43 @@
+package e2e
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
+
+// Drops and rows arrive though the log was cut at a budget that was altered, and grants end with their tables.
+func TestDropsBeyondTheBudgetOfAPipe(t *testing.T) {
+	t.Parallel()
+	a, source := single(t)
+	b, sink := single(t)
+	run := func(statements ...string) {
+		t.Helper()
+		for _, s := range statements {
+			query(t, source, s)
+		}
+	}
+	arrive := func(from, to int) {
+		t.Helper()
+		put(t, source, from, to)
+		await(t, "the rows arrive", func() bool { return only(t, sink, "SELECT COUNT(*) AS n FROM d.t", "n", fmt.Sprint(to)) })
+	}
+	const columns = " (ts TIMESTAMP, n BIGINT)"
+	run("CREATE DATABASE d VGROUPS 1", "CREATE TABLE d.gone"+columns, "CREATE TABLE d.anew"+columns, "CREATE STABLE d.s"+columns+" TAGS (k INT)",
+		"CREATE TABLE d.child USING d.s TAGS (1)", "CREATE TABLE d.t"+columns, "CREATE PIPE p WITH SINK ('sink.node-urls'='"+b.HTTP+"')")
+	arrive(0, 1)
+	query(t, sink, "CREATE USER u PASS 'long-enough-1'")
+	for _, table := range []string{"gone", "anew", "child", "t"} {
+		query(t, sink, "GRANT READ ON d."+table+" TO u")
+	}
+
+	run("STOP PIPE p", "DROP TABLE d.gone, d.anew", "CREATE TABLE d.anew"+columns, "DROP STABLE d.s", "ALTER DATABASE d WAL_RETENTION_SIZE 1")
+	await(t, "the pipe has stopped", func() bool { return only(t, source, "SHOW PIPES", "status", "PAUSED") })
+	put(t, source, 1, 50)
+	await(t, "the log is cut at its budget", func() bool { return a.Says("held for pipes is cut") > 0 })
+	run("START PIPE p")
+	arrive(50, 51)
+	await(t, "grants have ended with their tables", func() bool {
+		return strings.Join(column(t, query(t, sink, "SHOW USER PRIVILEGES"), "table_name"), "") == "t"
+	})
+}
