@@ -3,6 +3,7 @@ package replica
 import (
 	"math"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -80,4 +81,21 @@ func TestProgress(t *testing.T) {
 	if want := "Comparing: 75 % of this pass, 10 rows copied, 1 of 2 vgroups done."; line != want || over {
 		t.Errorf("got %q, %v, want %q", line, over, want)
 	}
+}
+
+// FuzzTexts: an address never holds an account, and the statement that creates a database again has its KEEP.
+func FuzzTexts(f *testing.F) {
+	f.Add("https://b1:6041")
+	f.Add(`CREATE DATABASE d KEEP 90m COMMENT 'it\'s'`)
+	f.Fuzz(func(t *testing.T, text string) {
+		record{"": text}.count("")
+		if a, err := parseAddress(text); err == nil && strings.Contains(a.String(), "@") {
+			t.Errorf("got %v", a)
+		}
+		if db, err := parseDatabase(text); err == nil {
+			if again, err := parseDatabase(db.creation("d", 3)); err == nil && again.keepMinutes != db.keepMinutes {
+				t.Errorf("got %v, want %v", again, db)
+			}
+		}
+	})
 }

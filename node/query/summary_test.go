@@ -1,0 +1,26 @@
+package query
+
+import (
+	"encoding/json"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
+)
+
+// FuzzSummary: wherever a client says that a page begins, it has no more rows than its vgroup.
+func FuzzSummary(f *testing.F) {
+	f.Add([]byte(`{"Database":"d","Span":{"To":9000000000000},"From":{"Group":3,"Cursor":{"Table":1,"Begun":true}}}`))
+	f.Fuzz(func(t *testing.T, body []byte) {
+		s, e := sides(t, 64<<20, 3)
+		s.view.Level = level.Piped
+		_, _ = e.summaryHere(t.Context(), id.UUID{}, s.group, body)
+		var r SummaryRequest
+		if json.Unmarshal(body, &r) != nil {
+			return
+		}
+		if page, err := e.Summary(t.Context(), Session{User: "root"}, r); err == nil && page.Rows > 3 {
+			t.Errorf("got %+v, want 3 rows at most", page)
+		}
+	})
+}
