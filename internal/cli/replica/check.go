@@ -190,7 +190,7 @@ func (t *Tool) fix(ctx context.Context, p pair, findings []finding) ([]finding, 
 	}
 	flows, err := streamsOf(ctx, p.pipes, p.databases)
 	for _, f := range flows {
-		if f.sum("refusals") > 0 { // it might wait a minute for its next try
+		if f.worst()["status"] != paused { // else it would find a new database only at its next try
 			err = cmp.Or(err, f.at.exec(ctx, (&sql.SwitchPipe{Name: f.name, Databases: []string{f.database}}).String()))
 		}
 	}
