@@ -43,7 +43,7 @@ func (j *joined) stay(ctx context.Context, dead bool, length time.Duration) erro
 	return errors.Join(revive(), j.part(rift{}))
 }
 
-// firstStay goes on until a log was cut. No client sees when a busy host gets to
+// firstStay goes on until a log was cut and rows were mended. No client sees when a busy host gets to
 // cutting, so a stay that was too short is followed by a longer one.
 func (j *joined) firstStay(ctx context.Context) error {
 	for length := cutAfter; length <= 4*cutAfter; length *= 2 {
@@ -51,7 +51,7 @@ func (j *joined) firstStay(ctx context.Context) error {
 			return err
 		}
 		err := await(ctx, healWithin, func() error {
-			if err := j.countRepairs(); err != nil || j.proved.cuts > 0 {
+			if err := j.countRepairs(); err != nil || j.proved.cuts > 0 && j.proved.mended > 0 {
 				return err
 			}
 			return errNotNow
@@ -60,7 +60,7 @@ func (j *joined) firstStay(ctx context.Context) error {
 			return err
 		}
 	}
-	return errors.New("no stream has found its log cut")
+	return errors.New("no stream has found its log cut and mended the rows")
 }
 
 var mendedRows = regexp.MustCompile(`stream has compared all rows.* mended_rows=(\d+)`)
