@@ -66,7 +66,7 @@ func ParseURL(text string) (Config, error) {
 	c.User, c.Password = cmp.Or(keys.Get("user"), c.User), cmp.Or(keys.Get("password"), c.Password)
 	keys.Del("user")
 	keys.Del("password")
-	if err := c.Reconnect.Set(keys); err != nil {
+	if err := c.Reconnect.set(keys); err != nil {
 		return c, err
 	}
 	return c, c.Check()
@@ -74,8 +74,16 @@ func ParseURL(text string) (Config, error) {
 
 const defaultPort = "6041"
 
-// Set takes the keys of TDengine's Java driver.
-func (r *Reconnect) Set(keys url.Values) error {
+// Set takes keys of TDengine's Java driver, as they stand in a connection string.
+func (r *Reconnect) Set(text string) error {
+	keys, err := url.ParseQuery(text)
+	if err != nil {
+		return fmt.Errorf("want key=value&key=value: %w", err)
+	}
+	return r.set(keys)
+}
+
+func (r *Reconnect) set(keys url.Values) error {
 	for _, key := range slices.Sorted(maps.Keys(keys)) {
 		var n uint64
 		var err error

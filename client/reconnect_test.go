@@ -48,6 +48,19 @@ func TestParseURL(t *testing.T) {
 	}
 }
 
+// No keys that are taken leave a statement less time than Timeout.
+func FuzzKeys(f *testing.F) {
+	f.Add("enableAutoReconnect=true&slaveClusterHost=b,[::1]&reconnectIntervalMs=18446744073709551615&reconnectRetryCount=18446744073709551615")
+	f.Fuzz(func(t *testing.T, keys string) {
+		if c, err := ParseURL("http://a?" + keys); err == nil && c.statementTime() < c.Timeout {
+			t.Errorf("in a connection string: got %v", c.statementTime())
+		}
+		if c := DefaultConfig(); c.Reconnect.Set(keys) == nil && c.statementTime() < c.Timeout {
+			t.Errorf("by themselves: got %v", c.statementTime())
+		}
+	})
+}
+
 func TestIntervalAndRetries(t *testing.T) {
 	for keys, tries := range map[string]string{
 		"":                      "a b a@2s b@2s a@4s b@4s a@6s b@6s",

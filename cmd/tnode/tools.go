@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/url"
 	"os"
 	"slices"
 	"strings"
@@ -92,11 +91,7 @@ func readReconnect(c *cli.Context, r *client.Reconnect) error {
 	if r.Enabled = c.IsSet("reconnect"); r.Enabled && !c.IsSet("host") {
 		return errors.New("name the hosts of the first cluster with -h")
 	}
-	keys, err := url.ParseQuery(c.String("reconnect"))
-	if err != nil {
-		return err
-	}
-	return r.Set(keys)
+	return r.Set(c.String("reconnect"))
 }
 
 func statusCommand() *cli.Command {
