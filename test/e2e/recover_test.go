@@ -1,13 +1,21 @@
 package e2e
 
 import (
+	"bytes"
 	"context"
 	"fmt"
+	"maps"
+	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/backup"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/test/programs"
 )
 
 // refuses reports whether a host takes no row within a short while.
@@ -17,6 +25,34 @@ func refuses(t *testing.T, h *process) bool {
 	defer cancel()
 	_, err := dial(t, h).Query(ctx, "INSERT INTO d.t VALUES (1600000000000, -1)")
 	return err != nil
+}
+
+// rowsByOrigin is how many rows each origin has written, the fewest first.
+func rowsByOrigin(t *testing.T, h *process) []int {
+	t.Helper()
+	out, err := exec.Command(programs.Path("tnode"), "backup", "-h", h.HTTP, "-").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	r, counts := backup.NewReader(bytes.NewReader(out)), map[id.Cluster]int{}
+	for {
+		f, err := r.Next()
+		var tables []backup.Table
+		if err == nil && f.Kind == backup.KindTables {
+			tables, err = f.Tables()
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		if f.Kind == backup.KindWhole {
+			return slices.Sorted(maps.Values(counts))
+		}
+		for _, table := range tables {
+			for _, origin := range table.Origins {
+				counts[origin]++
+			}
+		}
+	}
 }
 
 // TestTwoOfThreeLost: one host goes on with the arbitrator while the other is
@@ -30,6 +66,7 @@ func TestTwoOfThreeLost(t *testing.T) {
 	query(t, c, "CREATE TABLE d.t (ts TIMESTAMP, n BIGINT)")
 	whole(t, c)
 	put(t, c, 0, 10)
+	quiet(t, c) // within a second of its first write a vgroup notes the time, in an entry that is not to be counted
 	b.End(syscall.SIGKILL)
 	put(t, dial(t, a), 10, 17)
 	a.End(syscall.SIGKILL)
@@ -88,6 +125,9 @@ func TestTwoOfThreeLost(t *testing.T) {
 	})
 	if n := rowsOf(t, dial(t, a)); n != 18 {
 		t.Errorf("the restored host has %d rows, want 18: 10 that the survivor had, 2 while it was alone, 6 since", n)
+	}
+	if got := rowsByOrigin(t, a); !slices.Equal(got, []int{8, 10}) {
+		t.Errorf("rows by origin: %v, want 8 of both hosts since the recovery, and 10 before", got)
 	}
 
 	a.End(syscall.SIGKILL) // both are down again: either may go on, not the one of before, and not both
