@@ -85,3 +85,24 @@ func TestNewerBackupWinsAndLaterWritesStay(t *testing.T) {
 		}
 	}
 }
+
+// BenchmarkRestore is a block of rows that were written one by one, without and with their own versions.
+func BenchmarkRestore(b *testing.B) {
+	old, _ := newSites(b)
+	old.run(createPumps)
+	for i := range blockRows {
+		old.run(pump(float64(i), float64(i%97), float64(i)))
+	}
+	for name, at := range map[string]level.Level{"without": level.Files, "with": level.Piped} {
+		b.Run(name, func(b *testing.B) {
+			a, _ := newSites(b)
+			a.cfg.Level, a.clock = func() level.Level { return at }, old.clock
+			a.now = old.now
+			a.run(createPumps)
+			in := old.backup()
+			for b.Loop() {
+				restore(b, a.Vnode, in)
+			}
+		})
+	}
+}
