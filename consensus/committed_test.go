@@ -135,11 +135,14 @@ func TestEntriesAreReadFromTheMemberThatHasThem(t *testing.T) {
 	})
 }
 
-// An answer is refused, or is one entry at least without a gap.
+// An answer is refused, or is one entry at least without a gap. No request gets a stranger any.
 func FuzzLent(f *testing.F) {
 	f.Add([]byte{})
 	f.Add([]byte{2, 1, 'x', 3, 0})
 	f.Fuzz(func(t *testing.T, answer []byte) {
+		if _, err := new(Host).lend(t.Context(), id.UUID{1}, answer); err == nil {
+			t.Error("a stranger is answered")
+		}
 		if got, err := parseLent(answer, 7); err == nil && got[len(got)-1].Index != id.Index(7+len(got)) {
 			t.Errorf("got %q", values(got))
 		}

@@ -26,3 +26,15 @@ func TestRetention(t *testing.T) {
 		}
 	}
 }
+
+// Whatever the option says, which may come from another cluster, there is a budget.
+func FuzzRetention(f *testing.F) {
+	f.Add("18014398509481984") // 2^64 bytes
+	f.Add("x")
+	f.Fuzz(func(t *testing.T, text string) {
+		o := Options{Others: []Option{{optionRetention, text}}}
+		if got := o.RetentionBytes(1 << 30); got == 0 || got > math.MaxInt64 {
+			t.Errorf("got %d", got)
+		}
+	})
+}

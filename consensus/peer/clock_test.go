@@ -1,0 +1,19 @@
+package peer
+
+import (
+	"encoding/binary"
+	"testing"
+)
+
+// An answer is refused, or is one number and no more.
+func FuzzClock(f *testing.F) {
+	answer, _ := AnswerClock(f.Context(), Remote{}, nil)
+	f.Add(answer)
+	f.Add(append(answer, 0))
+	f.Fuzz(func(t *testing.T, answer []byte) {
+		want, n := binary.Varint(answer)
+		if got, err := ParseClock(answer); err == nil && (int64(got) != want || n != len(answer)) {
+			t.Errorf("got %d, want %d of %d bytes", got, want, n)
+		}
+	})
+}
