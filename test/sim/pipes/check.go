@@ -14,11 +14,12 @@ import (
 
 // contents is what clients see in a vgroup or a cluster.
 type contents struct {
-	tables map[table]string // and super tables, with their fields in order of name
-	values map[place]int    // but for NULL
+	tables  map[table]string // and super tables, with their fields in order of name
+	values  map[place]int    // but for NULL
+	summary vnode.Summary    // of a cluster
 }
 
-func newContents() contents { return contents{map[table]string{}, map[place]int{}} }
+func newContents() contents { return contents{tables: map[table]string{}, values: map[place]int{}} }
 
 func fieldsOf(s *vnode.Schema) (list []string) {
 	for _, c := range slices.Concat(s.All(), s.Tags()) {
@@ -119,9 +120,7 @@ func (c *cluster) checkGroups() contents {
 	all := newContents()
 	for _, g := range c.groups {
 		all.read(g.master)
-		if a, b := g.state(g.master), g.state(g.follower()); a != b {
-			c.w.failf("replicas", "those of %s differ: %s and %s", g, a, b)
-		}
+		all.summary.Add(g.summary(g.master))
 		if a, b := c.groups[0].stables(), g.stables(); a != b {
 			c.w.failf("vgroups", "%s has the super tables %s, and %s has %s", c.groups[0], a, g, b)
 		}
@@ -130,6 +129,18 @@ func (c *cluster) checkGroups() contents {
 		}
 	}
 	return all
+}
+
+// checkReplicas ends a run.
+func (w *world) checkReplicas() {
+	defer w.catch()
+	for _, c := range w.clusters {
+		for _, g := range c.groups {
+			if a, b := g.state(g.master), g.state(g.follower()); a != b {
+				w.failf("replicas", "those of %s differ: %s and %s", g, a, b)
+			}
+		}
+	}
 }
 
 func (g *group) state(r *replica) string {
@@ -153,13 +164,6 @@ func (g *group) stables() string {
 func (g *group) summary(r *replica) (sum vnode.Summary) {
 	for at := (vnode.Cursor{}); !at.End; {
 		sum.Add(must(r.Summarize(ctx, &at, timeOf(oldSlots), 2000, func(name string) bool { return g.c.groupOf(name) == g })))
-	}
-	return sum
-}
-
-func (c *cluster) summary() (sum vnode.Summary) {
-	for _, g := range c.groups {
-		sum.Add(g.summary(g.master))
 	}
 	return sum
 }
@@ -220,7 +224,7 @@ func (c *cluster) checkEqual(o *cluster, own, theirs contents) {
 			c.w.failf("P2", "%s has %s = %d, and %s has not", c, at, own.values[at], o)
 		}
 	}
-	if c.name > o.name && c.summary() != o.summary() {
-		c.w.failf("P10", "%s has the summary %+v, and %s has %+v", c, c.summary(), o, o.summary())
+	if c.name > o.name && own.summary != theirs.summary {
+		c.w.failf("P10", "%s has the summary %+v, and %s has %+v", c, own.summary, o, theirs.summary)
 	}
 }

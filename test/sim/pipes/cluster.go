@@ -22,7 +22,9 @@ type cluster struct {
 	groups     []*group
 	pipes      []*pipe // that leave it
 	mnode      definitions
+	view       mnode.View
 	backup     *backup
+	failIn     int  // counts down to the proposal of a stream that is lost
 	joined     bool // a pipe has ever left or reached it
 }
 
@@ -64,8 +66,9 @@ func (c *cluster) Grace() mnode.Grace {
 }
 
 func (c *cluster) View() *mnode.View {
-	v := &mnode.View{Databases: []mnode.Database{{Name: database}}}
-	v.Cluster.ID = c.id
+	v := &c.view // its memory is used again: nobody keeps it beyond a step
+	v.Cluster.ID, v.Pipes, v.Definitions = c.id, v.Pipes[:0], v.Definitions[:0]
+	v.Databases = append(v.Databases[:0], mnode.Database{Name: database})
 	for _, g := range c.groups {
 		v.Databases[0].Groups = append(v.Databases[0].Groups, g.id)
 	}
@@ -136,7 +139,7 @@ func (c *cluster) split() {
 		return
 	}
 	c.mnode.finish()
-	c.w.amid = nil // successors are filled side by side
+	c.w.amid, c.failIn = nil, 0 // successors are filled side by side
 	next := c.newGroups(2 * n)
 	for i, g := range c.groups {
 		round := c.w.number()

@@ -24,14 +24,14 @@ var layouts = []struct{ name, pipes string }{
 const (
 	usualVerbs = "insert insert insert insert insert insert create ship ship act act act"
 	otherVerbs = "create child twice tag delete delete drop trash trash undrop undrop purge add add modify remove rename " +
-		"slow spread amid amid lose late wait settle tell elect restart powercut copy cut backup putback recover split stop unpipe"
+		"slow spread amid race race fail lose late wait settle tell elect restart powercut copy cut backup putback recover split stop unpipe"
 	// amidVerbs can be taken while another step is under way.
 	amidVerbs = "insert twice create child tag delete drop trash undrop purge add modify remove rename spread act ship late cut"
 )
 
 // themes are verbs that get in each other's way. Half of all runs have much of one.
 var themes = []string{
-	"trash undrop delete", "add remove rename", "drop create amid", "trash undrop add remove", "amid slow act", "tag rename trash",
+	"trash undrop delete", "add remove rename", "drop create race", "trash undrop add remove", "amid slow act", "tag rename trash",
 	"putback wait", "unpipe remove drop",
 }
 
@@ -102,7 +102,11 @@ func (g *generator) step(verb string) {
 			verb = g.pick(g.verbs...)
 		}
 		g.step(verb)
-		g.lines[len(g.lines)-1] = fmt.Sprint("amid ", g.IntN(8), " ", g.lines[len(g.lines)-1])
+		g.postpone(g.IntN(8))
+	case "race":
+		g.race(pipe)
+	case "fail":
+		g.add(verb, c, 1+g.IntN(4))
 	case "slow", "spread", "backup", "split":
 		g.add(verb, c)
 	case "putback", "recover":
@@ -124,6 +128,27 @@ func (g *generator) step(verb string) {
 	default:
 		g.statement(verb, c)
 	}
+}
+
+// postpone has the last step taken amid a later one.
+func (g *generator) postpone(places int) {
+	last := &g.lines[len(g.lines)-1]
+	*last = fmt.Sprint("amid ", places, " ", *last)
+}
+
+// race has a statement meet, as it is delivered, one of the sink about the same table, or its own double.
+func (g *generator) race(pipe string) {
+	all, verbs := g.tables, strings.Fields("insert insert insert insert drop trash undrop delete add remove")
+	g.tables = []string{g.pick(all...)}
+	g.add("ship", pipe)
+	if g.statement(g.pick(verbs...), pipe[:1]); g.IntN(4) == 0 {
+		g.add("late", pipe, 0)
+	} else {
+		g.statement(g.pick(verbs...), pipe[2:])
+	}
+	g.postpone(2 + g.IntN(4))
+	g.add("ship", pipe)
+	g.tables = all
 }
 
 // around adds a step, and another one some steps before it.

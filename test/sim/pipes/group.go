@@ -96,6 +96,11 @@ func (g *group) Propose(_ context.Context, _ id.Group, data []byte) (any, error)
 			binary.BigEndian.PutUint64(data[1:], max(binary.BigEndian.Uint64(data[1:]), uint64(g.master.Newest()+1)))
 		}
 	}
+	if client == nil && g.c.failIn > 0 {
+		if g.c.failIn--; g.c.failIn == 0 {
+			return nil, consensus.ErrLost
+		}
+	}
 	g.log = append(g.log, consensus.Entry{Index: g.last() + 1, Data: data})
 	results := must(g.master.Apply(g.log[g.last()-1:]))
 	if between {

@@ -45,7 +45,8 @@ func main() {
 	seed := flag.Uint64("seed", 0, "run only this seed")
 	file := flag.String("script", "", "run only the script in this `file`")
 	flag.Parse()
-	debug.SetGCPercent(1600) // the heap is tiny
+	debug.SetGCPercent(-1) // little stays alive: collect seldom, and give nothing back in between
+	debug.SetMemoryLimit(int64(1+o.procs) << 26)
 	runtime.GOMAXPROCS(o.procs)
 	if *seed != 0 {
 		o.from, o.seeds = *seed, 1

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
@@ -71,7 +72,9 @@ func (g *group) tell() {
 	}
 	on, holders := g.master.Piped()
 	if on != (len(numbers) > 0) || slices.ContainsFunc(holders, func(n uint64) bool { return !slices.Contains(numbers, n) }) {
-		check(g.master.SetPipes(ctx, numbers))
+		for errors.Is(g.master.SetPipes(ctx, numbers), consensus.ErrLost) {
+			g.c.w.tracef("    %s is told again", g)
+		}
 	}
 }
 

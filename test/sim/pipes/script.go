@@ -50,6 +50,7 @@ func (s script) run(trace io.Writer) *failure {
 			break
 		}
 	}
+	w.checkReplicas()
 	return w.failure.Load()
 }
 
@@ -137,6 +138,8 @@ func (c *cluster) accident(s step) bool {
 		c.mnode.slow = true
 	case "spread": // and one more
 		c.mnode.step()
+	case "fail": // N: the Nth entry from now that a stream proposes is lost, as in an election
+		c.failIn = s.number(2)
 	case "tell": // VGROUP hears which pipes there are
 		group().tell()
 	case "elect": // VGROUP

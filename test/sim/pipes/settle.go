@@ -16,6 +16,7 @@ import (
 func (w *world) settle() {
 	w.amid = nil
 	for _, c := range w.clusters {
+		c.failIn = 0
 		c.mnode.finish()
 		c.tell()
 	}
