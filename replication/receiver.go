@@ -48,6 +48,7 @@ type status struct {
 	Receipt vnode.Receipt
 	Direct  []id.Cluster
 	Oldest  int64
+	Newest  id.Group  `json:",omitzero"`
 	Lost    hlc.Stamp `json:",omitzero"`
 }
 
@@ -71,7 +72,8 @@ func (r Receiver) Greet(ctx context.Context, h Hello) (Welcome, error) {
 			return Welcome{}, err
 		}
 		w.Direct = slices.DeleteFunc(s.Direct, func(c id.Cluster) bool { return i > 0 && !slices.Contains(w.Direct, c) })
-		w.Receipts, w.Oldest, w.Lost = append(w.Receipts, s.Receipt), max(w.Oldest, s.Oldest), max(w.Lost, s.Lost)
+		w.Receipts, w.Oldest, w.Lost = append(w.Receipts, s.Receipt), max(w.Oldest, s.Oldest), append(w.Lost, s.Lost)
+		w.Newest = max(w.Newest, s.Newest)
 	}
 	w.Clock = r.Host.Now()
 	return w, nil
@@ -124,6 +126,9 @@ func (r Receiver) status(ctx context.Context, v *vnode.Vnode, of vnode.StreamID)
 	}
 	s := status{Receipt: v.Receipt(of), Oldest: v.Oldest(0), Lost: v.Lost()}
 	for stream, receipt := range v.Receipts() {
+		if stream.Source == of.Source {
+			s.Newest = max(s.Newest, stream.Group)
+		}
 		if stream.Sink == of.Sink && r.Host.Now().Sub(receipt.Heard.Time()).Abs() < directFor {
 			s.Direct = union(s.Direct, []id.Cluster{stream.Source})
 		}

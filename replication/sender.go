@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -18,11 +19,12 @@ import (
 
 // Config says what a Sender ships. It is fixed after NewSender: when the pipe changes, another one goes on.
 type Config struct {
-	Hello Hello
-	Pipe  mnode.Pipe
-	Skips []mnode.Skip // of this stream
-	Vnode *vnode.Vnode // which leads its group
-	Sink  Sink
+	Hello  Hello
+	Pipe   mnode.Pipe
+	Skips  []mnode.Skip // of this stream
+	Vnode  *vnode.Vnode // which leads its group
+	Groups []id.Group   // of its database
+	Sink   Sink
 	// Committed reads the committed entries of the group after one: at least one, and about so many bytes.
 	// If they are cut off it fails with vnode.ErrGap.
 	Committed func(ctx context.Context, after id.Index, bytes int) ([]consensus.Entry, error)
@@ -128,6 +130,9 @@ func (s *Sender) greet(ctx context.Context) (g Greeted, _ error) {
 	g = Greeted{
 		Hold: s.cfg.Vnode.Held(s.cfg.Pipe.Number), Sink: fmt.Sprint(s.cfg.Hello.Stream.Source, w.Origin, w.Groups),
 		Resyncs: s.cfg.Pipe.Resyncs, Receipts: w.Receipts, Direct: w.Direct,
+	}
+	if len(s.cfg.Groups) > 0 && w.Newest > slices.Max(s.cfg.Groups) { // this side was put back to before a split
+		g.Sink += fmt.Sprint(" ", w.Newest)
 	}
 	g.Noted = progressOf(g.Hold)
 	for i, r := range w.Receipts {

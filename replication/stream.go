@@ -41,6 +41,7 @@ type Stream struct {
 	last     Effect
 	greeting Greeted // the last one
 	why      string  // it is anchored
+	doubt    bool    // of the next anchor: see Effect.Doubt
 	halved   int     // how often a batch was, as the link is slow
 	owed     owed
 	due      due
@@ -117,6 +118,7 @@ func (s *Stream) Step(now time.Duration, latest id.Index, event Event) Effect {
 	case Anchored:
 		s.Phase, s.Anchor, s.At, s.Read, s.Omitted = Resetting, e.Hold.Anchor, e.Hold.At, e.Hold.At.Index, nil
 		s.Progress = Progress{Repair: Repair{Pass: 1, Why: s.why}}
+		s.doubt = false
 	case Shipped:
 		s.shipped(now, e)
 	case Compared:
@@ -145,6 +147,7 @@ func (s *Stream) greeted(now time.Duration, g Greeted) {
 		s.Omitted = union(s.Omitted, r.Omitted)
 	}
 	s.greeting, s.Receipts, s.due.greet = g, g.Receipts, now+greetEvery
+	s.doubt = g.Unknown || g.Hold.Anchor.Index == 0 || s.Sink != "" && s.Sink != g.Sink // no receipt vouches for this log
 	if s.why = s.lacks(&g); s.why != "" {
 		s.Phase = Anchoring
 		return
@@ -255,7 +258,7 @@ func (s *Stream) next(now time.Duration, latest id.Index) Effect {
 	case s.Phase == Greeting, s.Phase == Shipping && now >= s.due.greet:
 		return Effect{Act: Greet}
 	case s.Phase == Anchoring:
-		return Effect{Act: Anchor, Doubt: s.greeting.Unknown}
+		return Effect{Act: Anchor, Doubt: s.doubt}
 	case s.Phase == Resetting, now >= s.due.beat:
 		return s.confirm(math.MaxUint64)
 	case s.owed.note:

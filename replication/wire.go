@@ -43,7 +43,8 @@ type Welcome struct {
 	Receipts []vnode.Receipt // of each
 	Direct   []id.Cluster    `json:",omitempty"` // the origins that all of them have heard of lately
 	Oldest   int64           // the smallest timestamp that all of them keep
-	Lost     hlc.Stamp       `json:",omitzero"` // see vnode.Sink
+	Lost     []hlc.Stamp     `json:",omitempty"` // see vnode.Sink
+	Newest   id.Group        `json:",omitzero"`  // the last vgroup of the source that has a receipt
 	Clock    time.Time
 	// Hosts is the URL of each of its dnodes; empty: not known now.
 	Hosts map[id.Host]string `json:",omitempty"`

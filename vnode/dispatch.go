@@ -20,8 +20,8 @@ type Sink struct {
 	OwnOnly bool
 	// Oldest is the smallest timestamp that it keeps.
 	Oldest int64
-	// Lost is the largest Vnode.Lost of its vgroups.
-	Lost hlc.Stamp
+	// Lost is the Vnode.Lost of each of its vgroups.
+	Lost []hlc.Stamp
 	// Describe sends the state of every table that has rows, and of every super table that was dropped.
 	Describe bool
 	// Skips reports whether an operator has had a table or super table left out of an entry.

@@ -104,9 +104,8 @@ func (x *extraction) insert(d *decoder, own version, end objectID) {
 func (x *extraction) forward(d *decoder) {
 	d.deliveryHead()
 	for _, b := range d.pipedBlocks() {
-		if len(b.path) > 1 && b.path[0] == x.Stream.Sink && b.newest.stamp < x.Lost {
-			// The sink was put back while they went round a ring: our comparison may have come before them.
-			b.path = slices.Concat([]id.Cluster{0}, b.path[1:])
+		if len(b.path) > 1 && b.path[0] == x.Stream.Sink && x.mayHaveLost(&b) {
+			d.stop(ErrGap) // they have come round a ring, and our comparison may have been before them
 		}
 		switch {
 		case d.err != nil:
@@ -121,6 +120,12 @@ func (x *extraction) forward(d *decoder) {
 		}
 		x.Filtered += int64(b.head.rows)
 	}
+}
+
+// mayHaveLost reports whether the sink may lack a block that was written there.
+func (x *extraction) mayHaveLost(b *pipedBlock) bool {
+	t := x.state.catalog.tableOf(b.table)
+	return t != nil && len(x.Lost) == len(x.Has) && b.newest.stamp < x.Lost[x.Of(t.Name)]
 }
 
 func (x *extraction) block(t *Table, b pipedBlock) {

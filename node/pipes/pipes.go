@@ -184,7 +184,7 @@ func (s *Streams) ship(ctx context.Context, d duty, view *mnode.View, db mnode.D
 		},
 		Pipe:  p,
 		Skips: slices.DeleteFunc(slices.Clone(view.Skips), func(k mnode.Skip) bool { return Key{k.Number, k.Group} != d.Key }),
-		Vnode: d.v, Sink: sink, Pace: s.host.Pace, Now: s.host.Now,
+		Vnode: d.v, Groups: db.Groups, Sink: sink, Pace: s.host.Pace, Now: s.host.Now,
 		Committed: func(ctx context.Context, after id.Index, bytes int) ([]consensus.Entry, error) {
 			return s.host.Committed(ctx, d.Group, after, bytes)
 		},

@@ -104,6 +104,7 @@ func (c *cluster) Define(_ context.Context, d mnode.Define) error {
 
 func (c *cluster) backUp() {
 	c.mnode.finish()
+	c.tell()
 	c.backup = &backup{taken: c.w.number()}
 	for _, g := range c.groups {
 		c.backup.groups = append(c.backup.groups, *g)

@@ -84,7 +84,8 @@ func (p *pipe) newSender(g *group) *sender {
 		Hello: replication.Hello{
 			Pipe: p.Name, Cluster: c.id, Database: database, Stream: vnode.StreamID{Source: c.origin, Group: g.id, Pipe: p.Number},
 		},
-		Pipe: p.Pipe, Vnode: g.master.Vnode, Sink: &p.link, Pace: unpaced, Now: c.Now, Parallel: 1, Log: quiet,
+		Pipe: p.Pipe, Vnode: g.master.Vnode, Groups: c.View().Databases[0].Groups,
+		Sink: &p.link, Pace: unpaced, Now: c.Now, Parallel: 1, Log: quiet,
 		Committed: func(_ context.Context, after id.Index, _ int) ([]consensus.Entry, error) {
 			if after < g.compacted && s.act == replication.Ship && g.master.Held(p.Number).Pipe != 0 {
 				c.w.failf("P6", "%s needs the log of %s after %d, and has let it go up to %d", p, g, after, g.compacted)
