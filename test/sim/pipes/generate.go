@@ -20,11 +20,13 @@ var layouts = []struct{ name, pipes string }{
 }
 
 // The verbs, as often as they are to be drawn. A run has the usual ones, and a random share of the
-// others: most bugs need a few kinds of step often, and a repair for another reason would hide them.
+// others: most bugs need a few kinds of step often.
 const (
 	usualVerbs = "insert insert insert insert insert insert create ship ship act act act"
 	otherVerbs = "create child twice tag delete delete drop trash trash undrop undrop purge add add modify remove rename " +
 		"slow spread amid race race fail lose late wait settle tell elect restart powercut copy cut backup putback recover split stop unpipe"
+	// repairVerbs make streams compare all rows, which mends what shipping has got wrong. A third of all runs have none.
+	repairVerbs = "undrop cut putback recover split unpipe"
 	// amidVerbs can be taken while another step is under way.
 	amidVerbs = "insert twice create child tag delete drop trash undrop purge add modify remove rename spread act ship late cut"
 )
@@ -32,7 +34,7 @@ const (
 // themes are verbs that get in each other's way. Half of all runs have much of one.
 var themes = []string{
 	"trash undrop delete", "add remove rename", "drop create race", "trash undrop add remove", "amid slow act", "tag rename trash",
-	"putback wait", "unpipe remove drop",
+	"putback wait", "fail lose race", "unpipe remove drop",
 }
 
 // generator writes the script of a seed. Names are few, so that statements meet.
@@ -59,6 +61,9 @@ func generate(seed uint64) (_ script, layout string) {
 	}
 	if g.IntN(2) == 0 {
 		g.verbs = append(g.verbs, slices.Repeat(strings.Fields(g.pick(themes...)), 3)...)
+	}
+	if g.IntN(3) == 0 {
+		g.verbs = slices.DeleteFunc(g.verbs, func(verb string) bool { return slices.Contains(strings.Fields(repairVerbs), verb) })
 	}
 	for _, c := range g.clusters {
 		g.add("cluster", c, g.pick("1", "1", "2", "2", "3"), g.pick("3650", "3650", "100"), g.pick("0s", "0s", "0s", "3ms", "-2s", "20s", "-25m", "40m"))
@@ -106,7 +111,8 @@ func (g *generator) step(verb string) {
 	case "race":
 		g.race(pipe)
 	case "fail":
-		g.add(verb, c, 1+g.IntN(4))
+		g.add(verb, pipe[2:], 1+g.IntN(4))
+		g.add("ship", pipe)
 	case "slow", "spread", "backup", "split":
 		g.add(verb, c)
 	case "putback", "recover":
