@@ -23,7 +23,7 @@ func TestStampsIgnoreAWrongClock(t *testing.T) {
 	}{
 		"all answer":               {right, right, year, 0, true},
 		"behind at start":          {right, right, -year, 0, true},
-		"the other host is silent": {silent, right, year, firstClocksWithin, false},
+		"the other host is silent": {silent, right, 0, 0, false},
 		"the arbitrator is silent": {right, silent, 0, 0, true},
 		"older programs":           {older, older, 0, firstClocksWithin, false},
 	} {

@@ -33,8 +33,8 @@ func Confirmed(own Setting, others []Reading) bool {
 	return agree > 0 && 2*agree >= len(others)
 }
 
-// Median is the time that most clocks of a cluster show. A stamp that is ahead is a floor for ever, and
-// one that is behind is soon forgotten: so in doubt it is the earlier one. Zero has heard nobody.
+// Median is the time that most clocks of a cluster show. One other clock does not outvote the own one,
+// unless it shows that the own one has leapt. Zero has heard nobody.
 type Median struct {
 	known    bool
 	setting  Setting
@@ -47,11 +47,20 @@ func (m Median) Step(own Setting, others []Reading, elapsed time.Duration) Media
 		m.insisted += elapsed
 		return m
 	}
+	if !m.known {
+		m.setting = own
+	}
+	if len(others) == 1 {
+		if other := others[0].nearest(m.setting); m.Correction(own) != 0 && m.Correction(other) == 0 {
+			return Median{known: true, setting: other}
+		}
+		return Median{known: true, setting: own}
+	}
 	votes := []Setting{own}
 	for _, r := range others {
 		votes = append(votes, r.nearest(own))
 	}
-	if len(votes)%2 == 0 && m.known { // of two the one counts that has not leapt
+	if len(votes)%2 == 0 { // a tie changes nothing
 		votes = append(votes, m.setting)
 	}
 	slices.Sort(votes)
