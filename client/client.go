@@ -2,7 +2,7 @@
 // knows several hosts, tries the next one when one does not answer, and repeats only
 // what is safe to repeat.
 //
-// It needs nothing but the standard library and has no background work.
+// It needs nothing but the standard library. Only a ping may outlast the call that has caused it.
 package client
 
 import (
@@ -116,10 +116,10 @@ func (c *Client) Exec(ctx context.Context, statement string) (int64, error) {
 // when it may have run already; anything else ends with ErrUnknownOutcome then. What
 // was running when a host went away is repeated once and not again.
 func (c *Client) Query(ctx context.Context, statement string) (*Rows, error) {
-	ctx, cancel := context.WithTimeout(ctx, c.config.statementTime())
+	limited, cancel := context.WithTimeout(ctx, c.config.statementTime())
 	defer cancel()
 	var rows *Rows
-	err := c.run(ctx, statement, func(x *exchange) (err error) {
+	err := c.run(limited, ctx, statement, func(x *exchange) (err error) {
 		defer x.close()
 		rows, err = x.all()
 		return err
@@ -128,8 +128,8 @@ func (c *Client) Query(ctx context.Context, statement string) (*Rows, error) {
 }
 
 // run tries hosts until take has what it wants of an answer. take closes the exchange,
-// unless it returns nil.
-func (c *Client) run(ctx context.Context, statement string, take func(*exchange) error) error {
+// unless it returns nil. ctx is caller, limited to the time of a statement.
+func (c *Client) run(ctx, caller context.Context, statement string, take func(*exchange) error) error {
 	r := c.first
 	if forEitherCluster(statement) {
 		r = c.either
@@ -148,7 +148,7 @@ func (c *Client) run(ctx context.Context, statement string, take func(*exchange)
 		if final(err) {
 			r.answered(at)
 		} else if !errors.Is(context.Cause(ctx), context.Canceled) {
-			r.failed(at) // also if this statement ends here: the next one is to fare better
+			t.patient = c.failed(caller, r, at, err) // also if this statement ends here: the next one is to fare better
 		}
 		if err, over := t.note(ctx, host, err); over {
 			return err

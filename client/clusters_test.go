@@ -22,6 +22,7 @@ const (
 	unplugged = "unplugged" // never takes them
 	frozen    = "frozen"    // takes statements and says nothing
 	dying     = "dying"     // takes them and hangs up
+	busy      = "busy"      // answers pings at once, and statements after 10 s
 )
 
 // wire is hosts under fake time. It notes who was dialled when.
@@ -62,6 +63,11 @@ func (w *wire) dial(ctx context.Context, endPoint string) (net.Conn, error) {
 		defer far.Close()
 		if r, err := http.ReadRequest(bufio.NewReader(far)); err == nil {
 			io.Copy(io.Discard, r.Body)
+			if does == busy {
+				if does = changed; r.Method == http.MethodPost {
+					time.Sleep(10 * time.Second)
+				}
+			}
 		}
 		if does == frozen {
 			io.Copy(io.Discard, far)
@@ -134,4 +140,27 @@ func TestRefusalAfterAnUnknownOutcome(t *testing.T) {
 		w := newWire(t, listed(), map[string]string{"a": dying, "b": `{"code":9731,"desc":"Table does not exist"}`})
 		w.exec(t, insertRow, "a b", ErrUnknownOutcome)
 	})
+}
+
+func TestTimeoutChangesClusterOnlyIfAPingFails(t *testing.T) {
+	for does, want := range map[string]string{busy: "a:1", frozen: "c:1"} {
+		for _, deadline := range []time.Duration{time.Second, time.Minute} {
+			synctest.Test(t, func(t *testing.T) {
+				config := listed()
+				config.Reconnect = Reconnect{Enabled: true, Secondary: []string{"c:1"}}
+				w := newWire(t, config, map[string]string{"a": does, "b": down, "c": changed})
+				for range 3 {
+					ctx, cancel := context.WithTimeout(t.Context(), deadline)
+					if _, err := w.Query(ctx, "SELECT 1"); err != nil && deadline == time.Minute {
+						t.Errorf("%s: %v", does, err)
+					}
+					cancel()
+					time.Sleep(time.Minute)
+				}
+				if got, _ := w.either.next(); got != want {
+					t.Errorf("%s, within %v: got %s, want %s", does, deadline, got, want)
+				}
+			})
+		}
+	}
 }

@@ -85,7 +85,7 @@ func TestClusterIsLeftOnlyWhenAllItsHostsFail(t *testing.T) {
 		w.exec(t, insertRow, "a2 a1", nil)
 		w.hosts["a1"], w.hosts["a2"] = frozen, frozen
 		w.exec(t, insertNow, "a1", ErrUnknownOutcome)
-		w.exec(t, insertNow, "a2", ErrUnknownOutcome)
+		w.exec(t, insertNow, "a2 a2@2s", ErrUnknownOutcome) // and a ping
 		w.hosts["a1"] = changed
 		w.exec(t, insertNow, "b1", nil)
 		w.hosts["b1"] = down

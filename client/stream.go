@@ -27,10 +27,10 @@ type Stream struct {
 // Stream runs any statement. Until its first row is here it goes from host to host as
 // Query does; what goes wrong later ends the stream. It must be closed.
 func (c *Client) Stream(ctx context.Context, statement string) (*Stream, error) {
-	ctx, cancel := context.WithCancelCause(ctx)
+	limited, cancel := context.WithCancelCause(ctx)
 	tooLate := time.AfterFunc(c.config.statementTime(), func() { cancel(context.DeadlineExceeded) })
 	s := &Stream{}
-	err := c.run(ctx, statement, func(x *exchange) error {
+	err := c.run(limited, ctx, statement, func(x *exchange) error {
 		var err error
 		if s.first, err = x.next(); err != nil {
 			x.close()

@@ -41,7 +41,7 @@ func (c *Client) transfer(ctx context.Context, method, path string, body []byte)
 		case said && !refused.Temporary() && (refused.Code != codeNoVgroup || round):
 			return nil, err
 		}
-		c.first.failed(at)
+		c.failed(ctx, c.first, at, err)
 		if round {
 			wait(ctx, pause)
 			pause = min(2*pause, longestPause)

@@ -24,6 +24,7 @@ type tries struct {
 	failed    int             // tries
 	unsure    bool            // one of them may have run
 	reached   bool            // some host took a connection
+	patient   bool            // the next host was late, but answers pings
 	lost      int             // how many hosts went away while they ran it
 	silent    map[string]bool // hosts that had it and did not answer in time
 	outside   int             // how many said in a row that they are in no cluster
@@ -36,7 +37,7 @@ type tries struct {
 // only if another host can be asked the same. The longer nobody has answered, the
 // more likely is that the statement itself takes long.
 func (t *tries) time() time.Duration {
-	if t.hosts == 1 {
+	if t.hosts == 1 || t.patient {
 		return 0
 	}
 	if first := firstWord(t.statement); first != "INSERT" && !slices.Contains(harmless, first) {
@@ -47,7 +48,9 @@ func (t *tries) time() time.Duration {
 
 // note takes the failure of a try at a host and says whether it is the last.
 func (t *tries) note(ctx context.Context, host string, err error) (_ error, over bool) {
-	t.failed++
+	if !t.patient { // else that try is made again
+		t.failed++
+	}
 	var refused *Error
 	said := errors.As(err, &refused)
 	if said && refused.Code == CodeNoDnode {
@@ -97,7 +100,7 @@ func (t *tries) exhausted() bool {
 // pause comes before the next try: when all hosts have failed, they are given a moment.
 func (t *tries) pause() time.Duration {
 	switch {
-	case t.failed%t.hosts != 0:
+	case t.patient || t.failed%t.hosts != 0:
 		return 0
 	case t.config.Reconnect.Enabled:
 		return t.config.Reconnect.Interval
