@@ -79,7 +79,7 @@ func (v *View) Lacks(offered User) (User, bool) {
 				g.Read, g.Write = g.Read && !w.Read, g.Write && !w.Write
 			}
 		}
-		if _, known := v.Database(g.Database); (g.Read || g.Write) && (known || g.Database == "") && len(grants) < grantsAtOnce {
+		if db, known := v.Database(g.Database); (g.Read || g.Write) && (known && !db.Unpiped || g.Database == "") && len(grants) < grantsAtOnce {
 			grants = append(grants, g)
 		}
 	}

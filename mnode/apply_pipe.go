@@ -126,6 +126,8 @@ func (p Pipe) check() error {
 		return fail(CodeParameter, "Invalid parameters: %d hosts of the sink, want 1 to %d", len(s.URLs), maxSinkHosts)
 	case len(strings.Join(s.URLs, ""))+len(s.User)+len(s.Password)+len(s.CA) > maxSinkBytes:
 		return fail(CodeParameter, "Invalid parameters: hosts, account and certificates of a sink take %d bytes at most", maxSinkBytes)
+	case s.CA != "" && slices.ContainsFunc(s.URLs, func(url string) bool { return strings.HasPrefix(url, "http://") }):
+		return fail(CodeParameter, "Invalid parameters: a pipe with 'sink.ssl.ca' would not encrypt towards a host with http://. Give 'sink.node-urls' with https:// as well, or 'sink.ssl.ca'=''")
 	}
 	return nil
 }

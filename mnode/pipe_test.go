@@ -201,3 +201,19 @@ func TestPipesBringNoUserOrGrantBack(t *testing.T) {
 		t.Errorf("with %d withdrawals the user comes back: %t", len(b.Withdrawals), lacks)
 	}
 }
+
+func TestNoGrantIsAdoptedOnAnUnpipedDatabase(t *testing.T) {
+	c := newPiped(t, t0)
+	grants := []Grant{{Database: "a", Read: true}, {Database: "b", Read: true}}
+	c.do(SetReplicate{"a", false}, AdoptUser{User{Name: "u", Hash: testHash, Created: t0, Grants: grants}})
+	if got := c.rights(); got != "b.*:r" {
+		t.Errorf("got %q, want b.*:r", got)
+	}
+}
+
+func TestPipeWithACAHasNoPlainHost(t *testing.T) {
+	c := newPiped(t, t0)
+	c.refuses(AlterPipe{"ab", PipeChange{CA: new("pem")}}, "would not encrypt")
+	c.do(AlterPipe{"ab", PipeChange{CA: new("pem"), Hosts: toB.Hosts}})
+	c.refuses(AlterPipe{"ab", PipeChange{Hosts: []string{"http://b1:6041"}}}, "would not encrypt")
+}

@@ -120,7 +120,7 @@ type Database struct {
 	Groups  []id.Group // its vgroups in the order in which tables are dealt over them
 	Split   Split      `json:",omitzero" level:"5"`
 	Grown   bool       `json:",omitempty" level:"5"` // it had fewer vgroups once
-	Unpiped bool       `json:",omitempty" level:"7"` // REPLICATE 0: no pipe takes it
+	Unpiped bool       `json:",omitempty" level:"7"` // REPLICATE 0: no pipe takes it, or writes into it
 }
 
 // Recent is the remembered answer to a Request.

@@ -69,11 +69,29 @@ func (r *Request) Encode() ([]byte, error) {
 // DecodeRequest reads what Encode wrote. The parcel is a part of b, and is not looked at.
 func DecodeRequest(b []byte) (r Request, err error) {
 	head, parcel, _ := bytes.Cut(b, []byte{'\n'})
-	if err := json.Unmarshal(head, &r); err != nil {
+	if err := decodeHead(head, &r); err != nil {
 		return Request{}, fmt.Errorf("read a delivery: %w", err)
 	}
 	r.Parcel = parcel
 	return r, nil
+}
+
+// DecodeHello reads the JSON of a greeting.
+func DecodeHello(b []byte) (h Hello, _ error) {
+	if err := decodeHead(b, &h); err != nil {
+		return Hello{}, fmt.Errorf("read a greeting: %w", err)
+	}
+	return h, nil
+}
+
+// maxHeadBytes bounds the JSON that names the database, and so is read before rights can be checked.
+const maxHeadBytes = 64 << 10
+
+func decodeHead(b []byte, into any) error {
+	if len(b) > maxHeadBytes {
+		return fmt.Errorf("%d bytes of JSON, want %d at most", len(b), maxHeadBytes)
+	}
+	return json.Unmarshal(b, into)
 }
 
 // Blocks are packed already: what is left to gain is names and heads, which the fastest level finds.

@@ -79,3 +79,12 @@ func FuzzWire(f *testing.F) {
 		}
 	})
 }
+
+func FuzzHello(f *testing.F) {
+	f.Add([]byte(`{"Pipe":"ab","Database":"d","To":9}`))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		if h, err := DecodeHello(b); err != nil && h.Database != "" {
+			t.Errorf("got %+v beside %v", h, err)
+		}
+	})
+}

@@ -207,7 +207,7 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 }, {
 	Name:     "REPLICATE",
 	Syntax:   "ALTER DATABASE db REPLICATE {0 | 1}",
-	Text:     "With 0 no pipe takes the database, and no log is held. Back at 1, the default, its pipes compare all rows.",
+	Text:     "With 0 no pipe takes the database or writes into it, and no log is held. Back at 1, the default, its pipes compare all rows.",
 	Examples: []string{"ALTER DATABASE plant REPLICATE 0"},
 }, {
 	Name:     "DROP PIPE",

@@ -4,7 +4,6 @@ package pipe
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -112,16 +111,22 @@ type into string
 func (database into) String() string { return "a pipe into " + string(database) }
 
 func (h *handler) mayWrite(ctx context.Context, s query.Session, database string) error {
-	return h.rights.Allow(ctx, s, into(database), sql.Need{Right: sql.RightWrite, On: sql.TableName{Database: database}})
+	if err := h.rights.Allow(ctx, s, into(database), sql.Need{Right: sql.RightWrite, On: sql.TableName{Database: database}}); err != nil {
+		return err
+	}
+	if db, ok := h.host.View().Database(database); ok && db.Unpiped {
+		return fmt.Errorf("database %s has REPLICATE 0 at the sink. To keep the two apart, at the source: ALTER DATABASE %[1]s REPLICATE 0; to unite them, REPLICATE 1 at the sink", database)
+	}
+	return nil
 }
 
 // greetWithin is shorter than the patience of a source, so that it is told which vgroup has no master.
 const greetWithin = 4 * time.Second
 
 func (h *handler) greet(ctx context.Context, s query.Session, body []byte) (any, error) {
-	var hello replication.Hello
-	if err := json.Unmarshal(body, &hello); err != nil {
-		return nil, fmt.Errorf("read a greeting: %w", err)
+	hello, err := replication.DecodeHello(body)
+	if err != nil {
+		return nil, err
 	}
 	if err := h.isMeant(hello.To); err != nil {
 		return nil, err

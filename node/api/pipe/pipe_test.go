@@ -111,6 +111,20 @@ func TestRequestForAnotherClusterChangesNothing(t *testing.T) {
 	}
 }
 
+func TestWhatEvenRootIsRefused(t *testing.T) {
+	s := newSink()
+	s.view.Databases[0].Unpiped = true
+	h := &handler{rights: s, host: s, log: quiet}
+	for want, padding := range map[string]int{"REPLICATE 0 at the sink": 0, "bytes of JSON": 64 << 10} {
+		for _, run := range []method{h.greet, h.deliver} {
+			_, err := run(t.Context(), query.Session{User: "root"}, []byte(`{"Database":"d"}`+strings.Repeat(" ", padding)))
+			if err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("got %v, want %q", err, want)
+			}
+		}
+	}
+}
+
 // Whatever somebody without rights sends is refused.
 func FuzzBodies(f *testing.F) {
 	f.Add([]byte(`{"Database":"new"}`))
