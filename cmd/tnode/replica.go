@@ -30,9 +30,10 @@ func replicaCommand() *cli.Command {
 		Subcommands: []*cli.Command{
 			replicaVerb(startReplica, &cli.Command{
 				Name: "start", Usage: "begin to ship, and wait for the first copy; repeated, it only adds", ArgsUsage: "[DATABASE...]",
-				Description: "Without a DATABASE all are shipped, also later ones, but for log and audit.\nThe replica keeps the account with which this command logs in to the sink; --sink-user changes it later.",
+				Description: "Without a DATABASE a new replica ships all, also later ones, but for log and audit.\nThe replica keeps the account with which this command logs in to the sink; --sink-user changes it later.",
 				Flags: both(toFlag(),
 					&cli.StringFlag{Name: "id", Aliases: []string{"i"}, Usage: "`ID` of the replica to add to; with -t also that of a new one"},
+					&cli.BoolFlag{Name: "all", Usage: "have a replica that names its databases ship all from now on"},
 					&cli.BoolFlag{Name: "users", Usage: "ship users and their rights, too"},
 					&cli.BoolFlag{Name: "no-wait", Usage: "do not wait for the first copy"}),
 			}),
@@ -109,10 +110,12 @@ func startReplica(c *cli.Context, t *replica.Tool, databases []string) error {
 	switch {
 	case len(t.Sink.Hosts) == 0 && c.String("id") == "":
 		return usage(c, errors.New("-t names the cluster to ship to, or -i a replica to add to"), false)
+	case c.Bool("all") && len(databases) > 0:
+		return usage(c, errors.New("name databases, or say --all"), false)
 	case t.Both && len(t.Sink.Hosts) > 0 && len(t.Source.Hosts) == 0:
 		return usage(c, errors.New("--both needs -f: the name by which the other cluster reaches this one"), false)
 	}
-	return t.Start(c.Context, replica.Wish{ID: c.String("id"), Databases: databases, Users: c.Bool("users"), Wait: !c.Bool("no-wait")})
+	return t.Start(c.Context, replica.Wish{ID: c.String("id"), Databases: databases, All: c.Bool("all"), Users: c.Bool("users"), Wait: !c.Bool("no-wait")})
 }
 
 func checkReplica(c *cli.Context, t *replica.Tool, args []string) error {

@@ -22,7 +22,7 @@ func toFlag() cli.Flag {
 func sinkFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{Name: "sink-user", Usage: "`USER` at the sink, if it is another one"},
-		&cli.BoolFlag{Name: "sink-password", Usage: "ask for the password at the sink, if it is another one"},
+		&cli.BoolFlag{Name: "sink-password", Usage: "ask for the password at the sink; that of the source goes only to the hosts of -t"},
 		&cli.StringFlag{Name: "sink-password-file", Usage: "`FILE` whose first line is that password"},
 		&cli.StringFlag{Name: "sink-ca", Usage: "encrypt towards the sink, and believe the authorities in `FILE`"},
 	}
@@ -59,6 +59,18 @@ func sinkAccess(c *cli.Context, source client.Config) (a replica.Access, err err
 		if err != nil {
 			return a, &exitError{exitUsage, err}
 		}
+	}
+	secret := source.Password != client.DefaultConfig().Password
+	if len(a.Hosts) == 0 && !c.IsSet("sink-password-file") && (secret || c.Bool("sink-password")) { // a sink may be somebody else's
+		a.Config.Password = ""
+		a.Ask = func(hosts string) (string, error) {
+			password, err := askPassword(c.Context, "Password at the sink "+hosts+": ")
+			if err != nil {
+				return "", fmt.Errorf("the sink %s is not sent the password of the source: %w (scripts use --sink-password-file)", hosts, err)
+			}
+			return password, nil
+		}
+		return a, nil
 	}
 	a.Config.Password, err = passwordOf(c, "sink-password", "Password at the sink: ", source.Password)
 	return a, err

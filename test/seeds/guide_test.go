@@ -130,7 +130,9 @@ func (g *guide) conflict(t *testing.T) {
 	settle(t, a)
 	g.follow(t, "A conflict")
 	settle(t, b, a)
-	a.replica(t, 1, "check --fix twin plant --password-file "+filepath.Join(g.dir, "root.txt")).want(t, 1, "verdict=differs").want(t, 1, "what=.*--any-order.*")
+	password := filepath.Join(g.dir, "root.txt")
+	a.replica(t, 1, "check --password-file "+password, "is not sent the password of the source", "--sink-password-file")
+	a.replica(t, 1, "check --fix twin plant -t "+b.Peer+" --password-file "+password).want(t, 1, "verdict=differs").want(t, 1, "what=.*--any-order.*")
 	converge(t, a, b, "plant", 202)
 	for _, s := range []*site{a, b} {
 		s.show(t, "SELECT SUM(level) AS x, SUM(level_2) AS y FROM plant.meters").want(t, 1, "x=1", "y=2.5")

@@ -54,7 +54,8 @@ func starting(t *testing.T, a, b *site) (id string) {
 		a.replica(t, 1, "start -i nosuch ship", "it has "+id)
 	})
 	step(t, "B22 D13 all but log and audit, also later ones", func(t *testing.T) {
-		a.replica(t, 0, "start -t "+b.Peer)
+		a.replica(t, 0, "start --no-wait -t "+b.Peer, "ships only plant", "--all")
+		a.replica(t, 0, "start --all -t "+b.Peer)
 		a.run(t, "CREATE DATABASE later VGROUPS 1")
 		settle(t, a)
 		b.show(t, "SHOW DATABASES").want(t, 3).want(t, 3, "name=plant|ship|later")

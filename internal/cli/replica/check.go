@@ -27,7 +27,7 @@ func (t *Tool) Check(ctx context.Context, ids, databases []string, fix bool) (Ve
 	if err != nil {
 		return 0, err
 	}
-	worst, all := Equal, newTable("source", "sink", "verdict", "subject", "what", "at", "statement")
+	worst, all := Equal, newTable("source", "sink", "verdict", "subject", "what", "at", "statement", "or_at_the_other")
 	for _, p := range pairs {
 		fmt.Fprintf(t.Log, "Comparing %s with %s. This reads all rows, at the pace of a backup.\n", p.sides[0].name, p.sides[1].name)
 		findings, err := p.compare(ctx)
@@ -42,8 +42,8 @@ func (t *Tool) Check(ctx context.Context, ids, databases []string, fix bool) (Ve
 			if worst = max(worst, f.verdict); f.statement != "" {
 				at = p.sides[f.side].name
 			}
-			if all.add(p.sides[0].name, p.sides[1].name, f.verdict.String(), f.subject, f.what, at, f.statement); !t.JSON {
-				t.printFinding(f, at, i > 0 && f.subject == findings[i-1].subject && f.what == findings[i-1].what)
+			if all.add(p.sides[0].name, p.sides[1].name, f.verdict.String(), f.subject, f.what, at, f.statement, f.otherwise); !t.JSON {
+				t.printFinding(f, p, i > 0 && f.subject == findings[i-1].subject && f.what == findings[i-1].what)
 			}
 		}
 	}
@@ -53,7 +53,7 @@ func (t *Tool) Check(ctx context.Context, ids, databases []string, fix bool) (Ve
 	return worst, nil
 }
 
-func (t *Tool) printFinding(f finding, at string, repeated bool) {
+func (t *Tool) printFinding(f finding, p pair, repeated bool) {
 	if !repeated {
 		fmt.Fprintf(t.Out, "%-9s  %s: %s\n", f.verdict, f.subject, f.what)
 	}
@@ -61,7 +61,10 @@ func (t *Tool) printFinding(f finding, at string, repeated bool) {
 		if f.safe {
 			who = "--fix runs"
 		}
-		fmt.Fprintf(t.Out, "%13s%s at %s: %s;\n", "", who, at, f.statement)
+		fmt.Fprintf(t.Out, "%13s%s at %s: %s;\n", "", who, p.sides[f.side].name, f.statement)
+	}
+	if f.otherwise != "" {
+		fmt.Fprintf(t.Out, "%13sor, if that was meant, at %s: %s;\n", "", p.sides[1-f.side].name, f.otherwise)
 	}
 }
 
@@ -113,7 +116,7 @@ func (p pair) compare(ctx context.Context) ([]finding, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &comparison{sides: sides, anyOrder: p.anyOrder, mirror: len(p.pipes) == 0 || p.pipes[0].at != p.pipes[len(p.pipes)-1].at}
+	c := &comparison{sides: sides, joined: len(p.pipes) > 0, anyOrder: p.anyOrder, mirror: len(p.pipes) == 0 || p.pipes[0].at != p.pipes[len(p.pipes)-1].at}
 	names := p.databases
 	if len(names) == 0 {
 		names = keysOf(sides[0].databases, sides[1].databases)

@@ -18,6 +18,16 @@ type Access struct {
 	CA     string // the authorities of Config.TLS in PEM, for a pipe to this cluster
 	// Chosen says that the account was named, and so replaces that of a pipe that exists.
 	Chosen bool
+	// Ask gets the password for hosts that the operator has not named. Nil: Config has it.
+	Ask func(hosts string) (string, error)
+}
+
+// along is the way into the sink of a pipe.
+func (a Access) along(p pipe) (_ Access, err error) {
+	if a.Hosts = p.urls; a.Ask != nil {
+		a.Config.Password, err = a.Ask(strings.Join(p.urls, ","))
+	}
+	return a, err
 }
 
 // ErrUnreachable is in the error of a cluster that does not answer.

@@ -26,6 +26,7 @@ type finding struct {
 	verdict       Verdict
 	subject, what string
 	remedy
+	otherwise string // a statement for the other side, if the difference was meant
 }
 
 // remedy is a statement that would mend a finding. Zero: there is none.
@@ -40,14 +41,18 @@ type comparison struct {
 	sides [2]inventory // source and sink
 	// mirror says that they are to stand in for each other. A one-way sink may well have its own users and KEEP.
 	mirror   bool
+	joined   bool // by some pipe
 	anyOrder bool
 	conflict bool // a repair would stop at some table
 	findings []finding
 }
 
 func (c *comparison) add(v Verdict, subject string, r remedy, format string, args ...any) {
-	c.findings = append(c.findings, finding{v, subject, fmt.Sprintf(format, args...), r})
+	c.findings = append(c.findings, finding{v, subject, fmt.Sprintf(format, args...), r, ""})
 }
+
+// or gives the last finding its second way out: what one side lacks may have been taken away on purpose.
+func (c *comparison) or(statement string) { c.findings[len(c.findings)-1].otherwise = statement }
 
 // both says what each side has.
 func (c *comparison) both(a, b string) string {
@@ -86,15 +91,19 @@ func (c *comparison) users() {
 		if side := slices.Index([]string{a[name], b[name]}, ""); side >= 0 {
 			create := fmt.Sprintf("CREATE USER %s PASS <password> %s", quoted(name), a[name]+b[name])
 			c.add(c.felt(), "user "+name, remedy{side: side, statement: create}, "missing at %s", c.sides[side].host)
+			c.or("DROP USER " + quoted(name))
 		} else if a[name] != b[name] {
 			c.add(c.felt(), "user "+name, remedy{side: 1, statement: "ALTER USER " + quoted(name) + " " + a[name]}, "%s", c.both(a[name], b[name]))
+			c.or("ALTER USER " + quoted(name) + " " + b[name])
 		}
 	}
 	order := func(g, h grant) int { return cmp.Or(cmp.Compare(g.user, h.user), cmp.Compare(g.right, h.right)) }
 	for side, inv := range c.sides {
 		for _, g := range slices.SortedFunc(maps.Keys(c.sides[1-side].grants), order) {
 			if !inv.grants[g] {
-				c.add(c.felt(), "user "+g.user, remedy{side: side, statement: "GRANT " + g.right + " TO " + quoted(g.user)}, "lacks %s at %s", g.right, inv.host)
+				c.add(c.felt(), "user "+g.user, remedy{side: side, statement: "GRANT " + g.right + " TO " + quoted(g.user)},
+					"lacks %s at %s; no pipe brings back a right that was revoked there, or has ended with a DROP", g.right, inv.host)
+				c.or("REVOKE " + g.right + " FROM " + quoted(g.user))
 			}
 		}
 	}
@@ -107,6 +116,7 @@ func (c *comparison) users() {
 // whether the other one is to have its database.
 func (c *comparison) database(name string, wanted [2]bool) bool {
 	a, b, subject := c.sides[0].databases[name], c.sides[1].databases[name], "database "+name
+	keepApart := "ALTER DATABASE " + quoted(name) + " REPLICATE 0"
 	switch lacks := slices.Index([]string{a.precision, b.precision}, ""); {
 	case lacks >= 0 && c.sides[lacks].trash[name]:
 		verdict := Note
@@ -114,9 +124,12 @@ func (c *comparison) database(name string, wanted [2]bool) bool {
 			verdict = Differs
 		}
 		c.add(verdict, subject, remedy{side: lacks, statement: "UNDROP DATABASE " + quoted(name)}, "dropped at %s only: that does not travel", c.sides[lacks].host)
+		c.or(keepApart)
 	case lacks >= 0 && wanted[1-lacks]:
 		create := c.sides[1-lacks].databases[name].creation(name, c.sides[lacks].replicas)
-		c.add(Differs, subject, remedy{lacks, create, true}, "missing at %s", c.sides[lacks].host)
+		// A pipe creates it by itself, unless it was dropped or the account may not.
+		c.add(Differs, subject, remedy{lacks, create, !c.joined}, "missing at %s", c.sides[lacks].host)
+		c.or(keepApart)
 	case lacks >= 0:
 		c.add(Note, subject, remedy{}, "only at %s, and not shipped", c.sides[1-lacks].host)
 	case wanted == [2]bool{}:

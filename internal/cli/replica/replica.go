@@ -43,6 +43,7 @@ type pipe struct {
 	state       string
 	urls        []string
 	sinkCluster string // empty: not known
+	databases   string // as it is shown
 }
 
 func (c *cluster) pipes(ctx context.Context) ([]pipe, error) {
@@ -50,7 +51,7 @@ func (c *cluster) pipes(ctx context.Context) ([]pipe, error) {
 	var list []pipe
 	for _, r := range rows {
 		urls := strings.Fields(strings.ReplaceAll(r["sink"], ",", " "))
-		list = append(list, pipe{c, r["name"], r["state"], urls, r["sink_cluster"]})
+		list = append(list, pipe{c, r["name"], r["state"], urls, r["sink_cluster"], r["databases"]})
 	}
 	return list, err
 }
@@ -138,8 +139,10 @@ func (t *Tool) withWayBack(ctx context.Context, pipes []pipe) ([]pipe, error) {
 }
 
 func (t *Tool) sinkOf(ctx context.Context, p pipe) (*cluster, error) {
-	access := t.Sink
-	access.Hosts = p.urls
+	access, err := t.Sink.along(p)
+	if err != nil {
+		return nil, err
+	}
 	return t.open(ctx, "sink", access)
 }
 

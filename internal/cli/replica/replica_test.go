@@ -28,7 +28,8 @@ func TestVerdictOnRows(t *testing.T) {
 		{"an old row, at rest", contents{settled: one}, rest, rest, Differs, 2},
 		{"a new row, at rest", contents{recent: one}, rest, rest, Differs, 2},
 		{"a tag, at rest", contents{settled: client.Summary{Definitions: 1}}, rest, rest, Differs, 2},
-		{"a new row, with writers", contents{recent: one}, rest, stream(running, "6", "0"), Equal, 0},
+		{"a new row, with writers", contents{recent: one}, rest, stream(running, "6", "0"), Undecided, 0},
+		{"a new row, on its way", contents{recent: one}, stream(running, "5", "1"), stream(running, "5", "1"), Undecided, 0},
 		{"an old row, with writers", contents{settled: one}, rest, stream(running, "6", "0"), Undecided, 0},
 		{"an old row, on its way", contents{settled: one}, stream(running, "5", "1"), rest, Undecided, 0},
 		{"a repair has ended meanwhile", contents{settled: one}, stream(repairing, "5", "0"), rest, Undecided, 0},
@@ -98,4 +99,26 @@ func FuzzTexts(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestWhatIsMissingMayHaveBeenTakenAway(t *testing.T) {
+	c := comparison{joined: true, sides: [2]inventory{{
+		users: map[string]string{"ann": "ENABLE 1"}, grants: map[grant]bool{{"ann", "READ ON d.*"}: true},
+		databases: map[string]database{"d": {precision: "ms"}},
+	}}}
+	c.users()
+	c.database("d", [2]bool{true})
+	for i, want := range []string{"DROP USER ann", "REVOKE READ ON d.* FROM ann", "ALTER DATABASE d REPLICATE 0"} {
+		if f := c.findings[i]; f.safe || f.otherwise != want {
+			t.Errorf("got %+v, want it left to the operator, with %s", f, want)
+		}
+	}
+}
+
+func TestOnlyAllWidensAPipe(t *testing.T) {
+	for _, all := range []bool{false, true} {
+		if got := (Wish{All: all}).additions("p"); slices.Contains(got, "ALTER PIPE p ADD ALL DATABASES") != all {
+			t.Errorf("all %t: got %q", all, got)
+		}
+	}
 }

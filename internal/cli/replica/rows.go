@@ -92,7 +92,7 @@ func (c *comparison) contents(db string, has [2]contents, t traffic) {
 	case halted:
 		c.add(verdict, subject, remedy{}, "%s; %s", sizes, f.describe())
 	case verdict == Undecided && a.settled == b.settled:
-		c.add(Equal, subject, remedy{}, "%d rows up to a minute ago; later ones are being written, and are not compared", a.settled.Rows)
+		c.add(verdict, subject, remedy{}, "the same %d rows up to a minute ago; later ones differ, and may be on their way: check again with writers paused", a.settled.Rows)
 	case verdict == Undecided:
 		c.add(verdict, subject, remedy{}, "%s, while writers were at work: check again, if need be with writers paused", sizes)
 	case cmp.Or(t.pipes[:]...) == "":

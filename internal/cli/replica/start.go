@@ -15,7 +15,8 @@ import (
 // Wish is what Start is to bring about.
 type Wish struct {
 	ID        string   // empty: that of the pipe between the two clusters, or a new word
-	Databases []string // none: all, unless ID names a pipe that exists
+	Databases []string // none: a new pipe takes all, and one that exists keeps its own
+	All       bool     // one that exists is to take all, too
 	Users     bool     // also users and grants
 	Wait      bool     // for the first copy
 }
@@ -33,6 +34,9 @@ func (t *Tool) Start(ctx context.Context, w Wish) error {
 	var pipes []pipe
 	for _, s := range steps {
 		pipes = append(pipes, s.pipe)
+		if len(w.Databases) == 0 && !w.All && s.databases != "" && !strings.HasPrefix(s.databases, "*") {
+			fmt.Fprintf(t.Log, "Replica %s at %s ships only %s, as before: --all adds all other databases.\n", s.name, s.at.name, s.databases)
+		}
 	}
 	if err := t.carryOut(ctx, steps); err != nil || !w.Wait {
 		return err
@@ -50,7 +54,11 @@ func (t *Tool) planAddition(ctx context.Context, w Wish) (steps []step, _ error)
 	for i, p := range pipes {
 		s := step{pipe: p, done: "started", statements: w.additions(p.name)}
 		if i == 0 && t.Sink.Chosen {
-			s.statements = slices.Insert(s.statements, 0, modifySink(p.name, t.Sink.keys()))
+			access, err := t.Sink.along(p)
+			if err != nil {
+				return nil, err
+			}
+			s.statements = slices.Insert(s.statements, 0, modifySink(p.name, access.keys()))
 		}
 		steps, clusters = append(steps, s), append(clusters, p.at)
 	}
@@ -129,7 +137,7 @@ func (w Wish) join(from, to *cluster, have []pipe, word string) (step, error) {
 
 // additions is the statements for a pipe that exists.
 func (w Wish) additions(name string) (statements []string) {
-	if len(w.Databases) > 0 || w.ID == "" {
+	if len(w.Databases) > 0 || w.All {
 		statements = append(statements, (&sql.AlterPipe{Name: name, Add: append([]string(nil), w.Databases...), AddAll: len(w.Databases) == 0}).String())
 	}
 	if w.Users {
@@ -151,7 +159,7 @@ func (w Wish) findDatabases(ctx context.Context, in ...*cluster) error {
 		}
 	}
 	if len(missing) > 0 {
-		return errors.New("there is no database " + strings.Join(missing, ", ") + ": create it first, or name none to have all shipped, also later ones")
+		return errors.New("there is no database " + strings.Join(missing, ", ") + ": create it first, or use --all to have all shipped, also later ones")
 	}
 	return nil
 }
