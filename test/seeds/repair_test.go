@@ -66,8 +66,7 @@ func TestRepairs(t *testing.T) {
 		b.show(t, "SHOW DATABASES").want(t, 0)
 		tnode(t, 0, "restore -h "+b.HTTP+" "+backup)
 		a.replica(t, 0, "start -i p")
-		b.awaitCount(t, "plant", rows)
-		// Restored rows have the version of their backup, so the summaries may differ until they have travelled, too.
+		converge(t, a, b, "plant", rows)
 		a.replica(t, 0, "start --both -t "+b.Peer)
 		converge(t, a, b, "plant", rows)
 	})
