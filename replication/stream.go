@@ -91,7 +91,7 @@ const (
 	batchBytes = 1 << 20
 	mostHalved = 6
 	// linger lets entries gather, so that a busy source makes few batches.
-	linger = 40 * time.Millisecond
+	linger = 80 * time.Millisecond
 	// greetEvery is how soon an idle stream notices that its sink is gone, or has lost something.
 	greetEvery = 5 * time.Second
 	// confirmEvery bounds how long the log is held for what the sink has.
@@ -164,7 +164,7 @@ func (s *Stream) greeted(now time.Duration, g Greeted) {
 func (s *Stream) lacks(g *Greeted) string {
 	switch {
 	case g.Unknown:
-		return "the log does not have the sink's position"
+		return "the log does not have the sink's position: it was cut at its budget, or has lost its end"
 	case s.Sink == "":
 		return cmp.Or(s.why, "first copy")
 	case s.Sink != g.Sink || len(s.Counts) != len(g.Receipts):

@@ -132,10 +132,6 @@ func (in *intake) unpack() error {
 			return corruptf("table %s is of another vgroup", in.tables[i].name)
 		}
 	}
-	for i := range in.blocks {
-		t := &in.tables[in.blocks[i].table]
-		t.active = t.active.max(in.blocks[i].newest)
-	}
 	newest, now := in.newest(), in.v.now()
 	if newest > in.v.Newest() && newest.Ahead(now.UnixNano()) > maxAhead {
 		return fmt.Errorf("%w: %s there, %s here", ErrAhead, newest.Time().Format(time.RFC3339), now.UTC().Format(time.RFC3339))

@@ -109,7 +109,7 @@ func (x *dispatch) skips(who identity) bool {
 // room is the parcel of a vgroup that takes one more thing.
 func (x *dispatch) room(vgroup int) *openParcel {
 	p := x.open[vgroup]
-	if p != nil && p.size+len(p.rows) < fullParcelBytes && p.count < maxParcelBlocks && max(len(p.known), len(p.tables), len(p.asked)) < maxParcelItems {
+	if p != nil && !p.full() {
 		return p
 	}
 	x.seal(vgroup)
@@ -140,6 +140,19 @@ func (x *dispatch) end(after id.Index) (*Batch, error) {
 		return nil, ErrGap
 	}
 	return &x.Batch, nil
+}
+
+func (p *openParcel) full() bool {
+	return p.size+len(p.rows) >= fullParcelBytes || p.count >= maxParcelBlocks || max(len(p.definitions), len(p.tables), len(p.asked)) >= maxParcelItems
+}
+
+func (p *openParcel) addBlock(table int, b *pipedBlock) {
+	if cap(p.rows)-len(p.rows) < 2*len(b.block) { // append would grow it in small steps
+		p.rows = slices.Grow(p.rows, len(p.rows)+2*len(b.block))
+	}
+	b.table = objectID(table)
+	p.rows = b.append(p.rows, &p.last)
+	p.last.table, p.last.newest, p.last.path, p.count = b.table, b.newest, b.path, p.count+1
 }
 
 func (p *openParcel) define(f *definition) {
@@ -202,11 +215,11 @@ func (x *dispatch) place(vgroup int, t tableAs) (*openParcel, int) {
 	return x.open[vgroup], x.open[vgroup].places[t]
 }
 
-func (x *dispatch) addBlock(vgroup int, t tableAs, b pipedBlock) {
+func (x *dispatch) addBlock(vgroup int, t tableAs, b pipedBlock) seat {
 	p, n := x.place(vgroup, t)
-	b.table = objectID(n)
-	p.rows = b.append(p.rows, &p.last)
-	p.last, p.count, x.Rows = b, p.count+1, x.Rows+int64(b.head.rows)
+	p.addBlock(n, &b)
+	x.Rows += int64(b.head.rows)
+	return seat{p, n}
 }
 
 // mention adds all that there is under a name now: drops, and a table or super table.

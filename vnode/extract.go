@@ -20,7 +20,7 @@ func (v *Vnode) Extract(after id.Index, entries []consensus.Entry, to Sink) (*Ba
 		return nil, err
 	}
 	defer s.leave()
-	x := &extraction{dispatch: s.newDispatch(to), own: []id.Cluster{to.Stream.Source}}
+	x := &extraction{dispatch: s.newDispatch(to), own: []id.Cluster{to.Stream.Source}, seats: map[objectID]seat{}}
 	if !to.Describe {
 		x.erasedAfter = after
 	}
@@ -41,6 +41,14 @@ type extraction struct {
 	*dispatch
 	own   []id.Cluster   // the path of what was written here
 	voids *store.Records // nil: there are none
+	seats map[objectID]seat
+}
+
+// seat is where the last rows of a table have gone. Most sites write one row of each of many tables, again
+// and again.
+type seat struct {
+	parcel *openParcel
+	number int
 }
 
 func (x *extraction) add(e consensus.Entry) error {
@@ -80,7 +88,11 @@ func (x *extraction) add(e consensus.Entry) error {
 
 // insert adds the rows of an insert whose places in the log end before end.
 func (x *extraction) insert(d *decoder, own version, end objectID) {
+	row := pipedBlock{shippedBlock{newest: own}, x.own}
 	for n := d.count(3); n > 0 && d.err == nil; n-- {
+		if x.singleRow(d, &row) {
+			continue
+		}
 		in := d.insertTable()
 		t := x.state.catalog.tableOf(in.id)
 		if in.id == 0 {
@@ -99,17 +111,35 @@ func (x *extraction) insert(d *decoder, own version, end objectID) {
 	}
 }
 
+// singleRow is a short cut for the next table of an insert, if that has a seat and gets one row.
+func (x *extraction) singleRow(d *decoder, row *pipedBlock) bool {
+	next := *d
+	if next.byte() != refID {
+		return false
+	}
+	at := x.seats[objectID(next.uvarint())]
+	if at.parcel == nil || at.parcel.full() || next.byte() != 1 {
+		return false
+	}
+	if row.block = next.bytes(); len(row.block) == 0 || row.block[0]&flagOneRow == 0 {
+		return false
+	}
+	at.parcel.addBlock(at.number, row)
+	d.src, x.Rows = next.src, x.Rows+1
+	return true
+}
+
 // forward adds rows that a pipe has brought, unless the sink has them or gets them from their origin.
 // A path grows with each hop and names no cluster twice, so they come to rest (P5).
 func (x *extraction) forward(d *decoder) {
 	d.deliveryHead()
-	for _, b := range d.pipedBlocks() {
+	for read := (pipedBlock{}); d.pipedBlock(&read); {
+		b := read
 		if len(b.path) > 1 && b.path[0] == x.Stream.Sink && x.mayHaveLost(&b) {
 			d.stop(ErrGap) // they have come round a ring, and our comparison may have been before them
+			return
 		}
 		switch {
-		case d.err != nil:
-			return
 		case x.OwnOnly, slices.Contains(b.path, x.Stream.Sink):
 		case !slices.Contains(x.Direct, b.path[0]):
 			b.path = slices.Concat(b.path, x.own)
@@ -137,7 +167,9 @@ func (x *extraction) block(t *Table, b pipedBlock) {
 	case x.skips(t.identity()):
 		x.Skipped += int64(b.head.rows)
 	default:
-		x.addBlock(vgroup, asItIs(t), b)
+		if at := x.addBlock(vgroup, asItIs(t), b); x.Skips == nil {
+			x.seats[t.id] = at
+		}
 	}
 }
 

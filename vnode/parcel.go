@@ -20,7 +20,7 @@ type parcel struct {
 	definitions []*definition
 	tables      []tableState
 	stretches   []stretchSum // to be compared
-	blocks      []pipedBlock
+	blocks      []byte       // see pipedBlock
 }
 
 const (
@@ -52,7 +52,7 @@ type tableState struct {
 	described bool
 	lastDrop
 	created version
-	active  version    // the newest of all that was done to it, but for rows
+	active  version    // the newest of all that was done to it, but for rows that are not in the parcel
 	tags    []tagState // in the order of the schema
 	erased  erasures   // some
 
@@ -159,7 +159,9 @@ func (d *decoder) tableState(def *definition) tableState {
 func (p *parcel) append(dst []byte) []byte {
 	places, all := map[*definition]int{}, slices.Clone(p.definitions)
 	for i := range p.tables {
-		all = append(all, p.tables[i].def)
+		if f := p.tables[i].def; i == 0 || f != p.tables[i-1].def {
+			all = append(all, f)
+		}
 	}
 	var list []byte
 	for _, f := range all {
@@ -212,9 +214,11 @@ func (d *decoder) parcel() *parcel {
 	for n := below(d.uvarint(), 2*maxParcelItems); n > 0 && d.err == nil; n-- {
 		p.stretches = append(p.stretches, stretchSum{withRows(d.uvarint()), Range{d.varint(), d.varint()}, rowSum{d.uvarint(), d.uint64()}})
 	}
-	p.blocks = d.pipedBlocks()
-	for i := range p.blocks {
-		withRows(uint64(p.blocks[i].table))
+	p.blocks = d.src
+	for b := (pipedBlock{}); d.pipedBlock(&b); {
+		if n := withRows(uint64(b.table)); d.err == nil {
+			p.tables[n].active = p.tables[n].active.max(b.newest)
+		}
 	}
 	return p
 }
@@ -228,9 +232,6 @@ func (p *parcel) newest() (newest hlc.Stamp) {
 	}
 	for i := range p.tables {
 		newest = max(newest, p.tables[i].at.stamp, p.tables[i].active.stamp)
-	}
-	for i := range p.blocks {
-		newest = max(newest, p.blocks[i].newest.stamp)
 	}
 	return newest
 }

@@ -135,6 +135,7 @@ func (a *applier) setPipes(d *decoder) (outcome, error) {
 	if err := d.end(); err != nil {
 		return outcome{}, err
 	}
+	onlyOwn := !p.used
 	if p.used = true; what == pipesAre {
 		a.release(pipes)
 	}
@@ -146,7 +147,9 @@ func (a *applier) setPipes(d *decoder) (outcome, error) {
 	case what == pipesAre:
 		a.endPiping()
 	case !p.on:
-		a.shedAll(func(e erasure) bool { return e.upTo.origin == a.head.origin || e.upTo.origin == a.state.cfg.Cluster })
+		a.shedAll(func(e erasure) bool {
+			return onlyOwn || e.upTo.origin == a.head.origin || e.upTo.origin == a.state.cfg.Cluster
+		})
 	}
 	return outcome{}, nil
 }

@@ -124,21 +124,17 @@ func (a *applier) forgetReceipts() {
 // deliver stores rows of another cluster, all or none, with the receipt for them.
 func (a *applier) deliver(d *decoder) (outcome, error) {
 	stream, next := d.deliveryHead()
-	blocks := d.pipedBlocks()
-	if err := d.end(); err != nil {
-		return outcome{}, err
+	blocks, last := *d, a.state.receiptLocked(stream)
+	stale := next.Count != last.Count+1
+	for b := (pipedBlock{}); d.pipedBlock(&b); {
+		t := a.state.catalog.byID[b.table] // only Apply changes it
+		stale = stale || t == nil || b.head.schema > t.Schema().Version
 	}
-	last := a.state.receiptLocked(stream)
-	if next.Count != last.Count+1 {
-		return outcome{fault: faultStaleDelivery}, nil
+	if err := d.end(); err != nil || stale {
+		return outcome{fault: faultStaleDelivery}, err
 	}
-	for i := range blocks {
-		if t := a.state.catalog.byID[blocks[i].table]; t == nil || blocks[i].head.schema > t.Schema().Version { // only Apply changes it
-			return outcome{fault: faultStaleDelivery}, nil
-		}
-	}
-	for i := range blocks {
-		if err := a.putPiped(&blocks[i]); err != nil {
+	for b := (pipedBlock{}); blocks.pipedBlock(&b); {
+		if err := a.putPiped(&b); err != nil {
 			return outcome{}, err
 		}
 	}
@@ -176,19 +172,20 @@ func (b *pipedBlock) append(dst []byte, before *pipedBlock) []byte {
 	return appendBytes(binary.AppendVarint(dst, int64(b.table-before.table)), b.block)
 }
 
-// pipedBlocks reads blocks up to the end.
-func (d *decoder) pipedBlocks() (list []pipedBlock) {
-	for b := (pipedBlock{}); len(d.src) > 0; list = append(list, b) {
-		if d.byte() == 0 {
-			b.newest, b.path = d.version(), d.clusters()
-		}
-		b.table += objectID(d.varint())
-		b.block = d.bytes()
-		var err error
-		b.head, err = parseHead(b.block)
-		if d.stop(err); len(b.path) == 0 || len(list) == maxParcelBlocks {
-			d.fail("block without a path, or one too many")
-		}
+// pipedBlock reads the next block in place of the one before, and reports whether there was one.
+func (d *decoder) pipedBlock(b *pipedBlock) bool {
+	if len(d.src) == 0 {
+		return false
 	}
-	return list
+	if d.byte() == 0 {
+		b.newest, b.path = d.version(), d.clusters()
+	}
+	b.table += objectID(d.varint())
+	b.block = d.bytes()
+	var err error
+	b.head, err = parseHead(b.block)
+	if d.stop(err); len(b.path) == 0 {
+		d.fail("block without a path")
+	}
+	return d.err == nil
 }

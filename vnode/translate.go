@@ -46,7 +46,7 @@ type destination struct {
 }
 
 func (in *intake) translate(ctx context.Context) (*translation, error) {
-	x := &translation{intake: in, statements: make([][]byte, 1), kept: Range{in.v.Oldest(0), latest[in.v.cfg.Precision] + 1}}
+	x := &translation{intake: in, statements: [][]byte{make([]byte, 0, len(in.blocks))}, kept: Range{in.v.Oldest(0), latest[in.v.cfg.Precision] + 1}}
 	x.build.width = in.v.cfg.window(in.v.position())
 	view, err := x.findTables()
 	if err != nil {
@@ -61,9 +61,10 @@ func (in *intake) translate(ctx context.Context) (*translation, error) {
 		}
 		x.own.cut = 0 // a newer row here makes an older one needless
 	}
-	for i := range in.blocks {
-		if err := x.block(ctx, &in.blocks[i]); err != nil {
-			return nil, fmt.Errorf("table %s: %w", in.tables[in.blocks[i].table].name, err)
+	var b pipedBlock
+	for d := (decoder{src: in.blocks}); d.pipedBlock(&b); {
+		if err := x.block(ctx, &b); err != nil {
+			return nil, fmt.Errorf("table %s: %w", in.tables[b.table].name, err)
 		}
 	}
 	return x, nil
