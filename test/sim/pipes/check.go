@@ -220,7 +220,7 @@ func (c *cluster) checkEqual(o *cluster, own, theirs contents) {
 		c.w.failf("P2", "%s has the tables %v, and %s has %v", c, own.tables, o, theirs.tables)
 	}
 	for _, at := range own.places() {
-		if value, ok := theirs.values[at]; (!ok || value != own.values[at]) && c.joinedWith(o, at.time) {
+		if value, ok := theirs.values[at]; (!ok || value != own.values[at] && !c.w.model.merged(value, own.values[at])) && c.joinedWith(o, at.time) {
 			c.w.failf("P2", "%s has %s = %d, and %s has not", c, at, own.values[at], o)
 		}
 	}

@@ -135,6 +135,9 @@ func (p *pipe) run(g *group, acts, entries int) {
 		if w.trace != nil && e.Act != replication.Greet && e.Act != replication.Note && e.Act != replication.Confirm {
 			w.tracef("  %s>%s %s after %d (%s)", g, p.sink, e.Act, s.Status().Current, s.Status().Repair.Why)
 		}
+		if e.Act != replication.Greet {
+			w.acts++
+		}
 		s.act, s.entries = e.Act, entries
 		s.Do(ctx, e)
 		s.act = replication.Wait

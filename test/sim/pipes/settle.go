@@ -40,11 +40,11 @@ const (
 	mostRounds = 150
 )
 
-// rest runs all streams until each says that it is in sync, and no log grows. It is their operator, too.
+// rest runs all streams until each says that it is in sync, and only greets. It is their operator, too.
 func (w *world) rest() {
 	for n := 0; !w.failed(); n++ {
 		w.now += round
-		before := w.entries()
+		before := w.acts
 		for _, p := range w.pipes() {
 			p.ship()
 		}
@@ -53,7 +53,7 @@ func (w *world) rest() {
 		}
 		p, status := w.laggard()
 		switch {
-		case p == nil && w.entries() == before:
+		case p == nil && w.acts == before:
 			return
 		case n == mostRounds:
 			w.failf("rest", "the logs do not come to rest; %v says %+v", p, status)
@@ -63,15 +63,6 @@ func (w *world) rest() {
 			p.followAdvice(status.Failure, n+len(p.sink.groups))
 		}
 	}
-}
-
-func (w *world) entries() (sum int) {
-	for _, c := range w.clusters {
-		for _, g := range c.groups {
-			sum += len(g.log)
-		}
-	}
-	return sum
 }
 
 // laggard is a stream that is not in sync, if there is any: one that fails if possible.

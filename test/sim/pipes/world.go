@@ -26,6 +26,7 @@ type world struct {
 	now      time.Duration // since the epoch
 	clusters []*cluster
 	model    model
+	acts     int    // of all streams, but for greetings
 	serial   uint64 // the last number that was given to anything
 
 	amid   step // see interrupt
