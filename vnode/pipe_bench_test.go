@@ -1,17 +1,17 @@
 package vnode
 
 import (
-	"cmp"
 	"fmt"
 	"math/rand/v2"
 	"testing"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// BenchmarkPipe is what each end pays for a batch of 16 statements with a row for each of 500 tables.
+// BenchmarkPipe is what each end pays for a batch of two statements with a row for each of 4,000 tables.
 func BenchmarkPipe(b *testing.B) {
-	const tables, statements = 500, 16
+	const tables, statements = 4000, 2
 	from, to := newSites(b)
 	write := func(ts float64) {
 		var in Insert
@@ -24,30 +24,21 @@ func BenchmarkPipe(b *testing.B) {
 	from.run(createPumps)
 	write(0)
 	from.must(exchange(from, to))
-	for ts := range statements {
-		write(float64(1 + ts))
-	}
-	sink, after := from.sink(to), len(from.log.entries)-statements
-	sink.Describe = false
-	extract := func() *Batch {
-		batch, err := from.Extract(id.Index(after), from.log.entries[after:], sink)
+	var source, sink time.Duration
+	for b.Loop() {
+		after := len(from.log.entries)
+		for n := range statements {
+			write(float64(after + n))
+		}
+		way, began := from.sink(to), time.Now()
+		way.Describe = false
+		batch, err := from.Extract(id.Index(after), from.log.entries[after:], way)
 		from.must(err)
-		return batch
+		extracted := time.Now()
+		_, err = from.send(to, batch, 0)
+		to.must(err)
+		source, sink = source+extracted.Sub(began), sink+time.Since(extracted)
 	}
-	batch := extract()
-	for name, run := range map[string]func(){
-		"source": func() { extract() },
-		"sink": func() {
-			_, err := from.send(to, batch, 0)
-			to.must(cmp.Or(err, to.current.Load().store.Flush(b.Context())))
-		},
-	} {
-		b.Run(name, func(b *testing.B) {
-			b.ReportAllocs()
-			for b.Loop() {
-				run()
-			}
-			b.ReportMetric(float64(b.Elapsed())/float64(b.N*tables*statements), "ns/row")
-		})
-	}
+	b.ReportMetric(float64(source)/float64(b.N*tables*statements), "source-ns/row")
+	b.ReportMetric(float64(sink)/float64(b.N*tables*statements), "sink-ns/row")
 }
