@@ -76,7 +76,7 @@ func (x *dispatch) addStretch(t tableAs, span Range, sum rowSum) {
 		return
 	}
 	p, n := x.place(x.Of(t.Name), t)
-	p.stretches, p.asked = append(p.stretches, stretchSum{n, span, sum}), append(p.asked, Stretch{t.id, span})
+	p.addStretch(n, Stretch{t.id, span}, sum)
 }
 
 // Fetch makes a batch of the rows of some stretches.

@@ -166,7 +166,7 @@ const uniteRounds = 6
 // uniteTables proposes the states of tables until they say nothing new.
 func (in *intake) uniteTables(ctx context.Context) error {
 	for range uniteRounds {
-		news, conflict := &parcel{}, in.conflict
+		news, conflict := &parcelWriter{}, in.conflict
 		for i := range in.tables {
 			t := &in.tables[i]
 			if !t.described {
@@ -182,10 +182,10 @@ func (in *intake) uniteTables(ctx context.Context) error {
 			} else if err != nil {
 				return err
 			} else if step == stepDrop || step != stepNone && in.conflict == nil {
-				news.tables = append(news.tables, *t)
+				news.add(t)
 			}
 		}
-		if len(news.tables) == 0 {
+		if news.tables.count == 0 {
 			return conflict
 		}
 		if err := in.propose(ctx, opUniteTables, news.append(appendGrace(nil, in.Grace))); err != nil {

@@ -57,21 +57,17 @@ type dispatch struct {
 	erasedAfter id.Index
 	comparing   bool
 
-	open        []*openParcel // by vgroup
+	open        []*parcelWriter   // by vgroup
+	seats       map[objectID]seat // the last of each table
 	definitions map[*Schema]*definition
 	mentioned   map[string]bool
 }
 
-// openParcel is a parcel that takes more.
-type openParcel struct {
-	parcel
-	asked  []Stretch
-	known  map[*definition]bool
-	places map[tableAs]int
-	rows   []byte
-	last   pipedBlock
-	count  int // of blocks
-	size   int // of all but rows
+// seat is where a table stands, and with which columns.
+type seat struct {
+	parcel *parcelWriter
+	number int
+	schema *Schema
 }
 
 // tableAs is a table with the columns that it had when its rows were read.
@@ -92,7 +88,8 @@ func (t tableAs) frozen() *Table {
 func (s *state) newDispatch(to Sink) *dispatch {
 	return &dispatch{
 		Sink: to, Batch: Batch{Parcels: make([][]Parcel, len(to.Has))}, state: s,
-		open: make([]*openParcel, len(to.Has)), definitions: map[*Schema]*definition{}, mentioned: map[string]bool{},
+		open: make([]*parcelWriter, len(to.Has)), definitions: map[*Schema]*definition{}, mentioned: map[string]bool{},
+		seats: map[objectID]seat{},
 	}
 }
 
@@ -107,13 +104,13 @@ func (x *dispatch) skips(who identity) bool {
 }
 
 // room is the parcel of a vgroup that takes one more thing.
-func (x *dispatch) room(vgroup int) *openParcel {
+func (x *dispatch) room(vgroup int) *parcelWriter {
 	p := x.open[vgroup]
 	if p != nil && !p.full() {
 		return p
 	}
 	x.seal(vgroup)
-	x.open[vgroup] = &openParcel{known: map[*definition]bool{}, places: map[tableAs]int{}}
+	x.open[vgroup] = &parcelWriter{}
 	if p == nil && x.Describe { // a child of one of them may stand in the way of a namesake
 		for _, r := range listDrops(x.state.records(), allDrops, func(r dropRecord) bool { return r.stable && !x.skips(r.identity) }) {
 			x.room(vgroup).define(&definition{name: r.name, lastDrop: r.lastDrop})
@@ -124,8 +121,7 @@ func (x *dispatch) room(vgroup int) *openParcel {
 
 func (x *dispatch) seal(vgroup int) {
 	if p := x.open[vgroup]; p != nil {
-		bytes := append(p.append(make([]byte, 0, p.size+len(p.rows))), p.rows...)
-		x.Parcels[vgroup] = append(x.Parcels[vgroup], Parcel{bytes, p.asked})
+		x.Parcels[vgroup] = append(x.Parcels[vgroup], Parcel{p.append(nil), p.asked})
 	}
 }
 
@@ -140,34 +136,6 @@ func (x *dispatch) end(after id.Index) (*Batch, error) {
 		return nil, ErrGap
 	}
 	return &x.Batch, nil
-}
-
-func (p *openParcel) full() bool {
-	return p.size+len(p.rows) >= fullParcelBytes || p.count >= maxParcelBlocks || max(len(p.definitions), len(p.tables), len(p.asked)) >= maxParcelItems
-}
-
-func (p *openParcel) addBlock(table int, b *pipedBlock) {
-	if cap(p.rows)-len(p.rows) < 2*len(b.block) { // append would grow it in small steps
-		p.rows = slices.Grow(p.rows, len(p.rows)+2*len(b.block))
-	}
-	b.table = objectID(table)
-	p.rows = b.append(p.rows, &p.last)
-	p.last.table, p.last.newest, p.last.path, p.count = b.table, b.newest, b.path, p.count+1
-}
-
-func (p *openParcel) define(f *definition) {
-	if !p.known[f] {
-		p.known[f], p.definitions, p.size = true, append(p.definitions, f), p.size+len(f.append(nil))
-	}
-}
-
-// add adds a table, and returns its number in the parcel.
-func (p *openParcel) add(t tableState) int {
-	p.define(t.def)
-	if p.tables, p.size = append(p.tables, t), p.size+len(t.name)+4; t.described {
-		p.size += len(t.append(nil))
-	}
-	return len(p.tables) - 1
 }
 
 func (x *dispatch) stableDefinition(s *Stable, schema *Schema) *definition {
@@ -194,15 +162,15 @@ func (x *dispatch) describe(vgroup int, t tableAs, erasedAfter id.Index) {
 	for more := true; more; more = len(left) > 0 {
 		p, n := x.room(vgroup), min(len(left), shipmentItems)
 		state.erased, left = left[:n], left[n:]
-		p.places[t] = p.add(state)
+		x.seats[t.id] = seat{p, p.add(&state), t.schema}
 	}
 }
 
 // place is the parcel that takes rows of a table, and its number there.
-func (x *dispatch) place(vgroup int, t tableAs) (*openParcel, int) {
+func (x *dispatch) place(vgroup int, t tableAs) (*parcelWriter, int) {
 	p := x.room(vgroup)
-	if n, ok := p.places[t]; ok {
-		return p, n
+	if at := x.seats[t.id]; at.parcel == p && at.schema == t.schema {
+		return p, at.number
 	}
 	switch {
 	case x.Describe:
@@ -210,16 +178,17 @@ func (x *dispatch) place(vgroup int, t tableAs) (*openParcel, int) {
 	case t.Stable == nil:
 		x.describe(vgroup, t, x.erasedAfter)
 	default:
-		p.places[t] = p.add(tableState{name: t.Name, def: x.stableDefinition(t.Stable, t.schema)})
+		n := p.add(&tableState{name: t.Name, def: x.stableDefinition(t.Stable, t.schema)})
+		x.seats[t.id] = seat{p, n, t.schema}
+		return p, n
 	}
-	return x.open[vgroup], x.open[vgroup].places[t]
+	return x.open[vgroup], x.seats[t.id].number
 }
 
-func (x *dispatch) addBlock(vgroup int, t tableAs, b pipedBlock) seat {
+func (x *dispatch) addBlock(vgroup int, t tableAs, b pipedBlock) {
 	p, n := x.place(vgroup, t)
 	p.addBlock(n, &b)
 	x.Rows += int64(b.head.rows)
-	return seat{p, n}
 }
 
 // mention adds all that there is under a name now: drops, and a table or super table.
@@ -239,7 +208,7 @@ func (x *dispatch) mention(name string) {
 		if r.stable {
 			x.room(vgroup).define(&definition{name: name, lastDrop: r.lastDrop})
 		} else {
-			x.room(vgroup).add(tableState{name: name, def: &definition{name: r.under}, described: true, lastDrop: r.lastDrop})
+			x.room(vgroup).add(&tableState{name: name, def: &definition{name: r.under}, described: true, lastDrop: r.lastDrop})
 		}
 	}
 	if s != nil {

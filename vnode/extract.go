@@ -20,7 +20,14 @@ func (v *Vnode) Extract(after id.Index, entries []consensus.Entry, to Sink) (*Ba
 		return nil, err
 	}
 	defer s.leave()
-	x := &extraction{dispatch: s.newDispatch(to), own: []id.Cluster{to.Stream.Source}, seats: map[objectID]seat{}}
+	x := &extraction{dispatch: s.newDispatch(to), own: []id.Cluster{to.Stream.Source}}
+	const rowBytes = 24 // about, of a single one in the log
+	tables, _ := v.Counts()
+	size := 0
+	for _, e := range entries {
+		size += len(e.Data)
+	}
+	x.seats = make(map[objectID]seat, min(tables, size/rowBytes, maxParcelItems))
 	if !to.Describe {
 		x.erasedAfter = after
 	}
@@ -41,14 +48,6 @@ type extraction struct {
 	*dispatch
 	own   []id.Cluster   // the path of what was written here
 	voids *store.Records // nil: there are none
-	seats map[objectID]seat
-}
-
-// seat is where the last rows of a table have gone. Most sites write one row of each of many tables, again
-// and again.
-type seat struct {
-	parcel *openParcel
-	number int
 }
 
 func (x *extraction) add(e consensus.Entry) error {
@@ -90,7 +89,7 @@ func (x *extraction) add(e consensus.Entry) error {
 func (x *extraction) insert(d *decoder, own version, end objectID) {
 	row := pipedBlock{shippedBlock{newest: own}, x.own}
 	for n := d.count(3); n > 0 && d.err == nil; n-- {
-		if x.singleRow(d, &row) {
+		if x.Skips == nil && x.singleRow(d, &row) {
 			continue
 		}
 		in := d.insertTable()
@@ -167,9 +166,7 @@ func (x *extraction) block(t *Table, b pipedBlock) {
 	case x.skips(t.identity()):
 		x.Skipped += int64(b.head.rows)
 	default:
-		if at := x.addBlock(vgroup, asItIs(t), b); x.Skips == nil {
-			x.seats[t.id] = at
-		}
+		x.addBlock(vgroup, asItIs(t), b)
 	}
 }
 

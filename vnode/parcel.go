@@ -155,34 +155,6 @@ func (d *decoder) tableState(def *definition) tableState {
 	return t
 }
 
-// append appends a parcel but for its blocks, which follow. Definitions that only its tables name are added.
-func (p *parcel) append(dst []byte) []byte {
-	places, all := map[*definition]int{}, slices.Clone(p.definitions)
-	for i := range p.tables {
-		if f := p.tables[i].def; i == 0 || f != p.tables[i-1].def {
-			all = append(all, f)
-		}
-	}
-	var list []byte
-	for _, f := range all {
-		if _, known := places[f]; !known {
-			places[f] = len(places)
-			list = f.append(list)
-		}
-	}
-	dst = append(binary.AppendUvarint(append(dst, parcelVersion), uint64(len(places))), list...)
-	dst = binary.AppendUvarint(dst, uint64(len(p.tables)))
-	for i := range p.tables {
-		dst = p.tables[i].append(binary.AppendUvarint(dst, uint64(places[p.tables[i].def])))
-	}
-	dst = binary.AppendUvarint(dst, uint64(len(p.stretches)))
-	for _, s := range p.stretches {
-		dst = binary.AppendVarint(binary.AppendVarint(binary.AppendUvarint(dst, uint64(s.table)), s.From), s.To)
-		dst = binary.BigEndian.AppendUint64(binary.AppendUvarint(dst, s.rows), s.sum)
-	}
-	return dst
-}
-
 // parcel reads one up to the end, and proves all but what is inside its blocks.
 func (d *decoder) parcel() *parcel {
 	p := &parcel{}
@@ -208,7 +180,7 @@ func (d *decoder) parcel() *parcel {
 	}
 	for n := below(d.uvarint(), 2*maxParcelItems); n > 0 && d.err == nil; n-- {
 		if def := below(d.uvarint(), len(p.definitions)); d.err == nil {
-			p.tables = append(p.tables, d.tableState(p.definitions[def]))
+			p.tables = append(slices.Grow(p.tables, min(n, len(d.src))), d.tableState(p.definitions[def]))
 		}
 	}
 	for n := below(d.uvarint(), 2*maxParcelItems); n > 0 && d.err == nil; n-- {
