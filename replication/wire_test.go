@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/golden"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
@@ -35,6 +36,10 @@ func bodies(t testing.TB) (list [][]byte) {
 	add(EncodeAnswer(0, &Failure{Refused, "no", "t"}))
 	add(json.Marshal(Progress{"11 12 [3]", 1, []uint64{5}, Repair{2, "first copy", vnode.Cursor{Table: 1, Begun: true, Time: 2, Tables: 3}, true, 4}}))
 	return list
+}
+
+func TestWireGolden(t *testing.T) {
+	golden.Promise(t, "wire.golden", append(bytes.Join(bodies(t), []byte("\n")), '\n'))
 }
 
 func TestCauses(t *testing.T) {

@@ -118,12 +118,12 @@ func (g *generator) deliverErasure(tables []string, e erasure) bool {
 	for _, name := range tables {
 		x.describe(0, asItIs(g.v.Table(name)), math.MaxUint64)
 	}
-	p := x.room(0)
-	for i := range p.tables {
-		t := &p.tables[i]
+	var p parcelWriter
+	for _, t := range (&decoder{src: x.room(0).append(nil)}).parcel().tables {
 		if t.erased, t.active = (erasures{e}), t.active.max(e.upTo); !e.upTo.above(t.at) {
 			return false
 		}
+		p.add(&t)
 	}
 	if _, err := g.v.propose(g.t.Context(), opUniteTables, p.append(appendGrace(nil, Grace{}))); err != nil {
 		g.t.Fatal(err)

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/golden"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -266,6 +267,25 @@ func TestDeliveryHasEffectOnce(t *testing.T) {
 	if _, err := b.take(d); !errors.Is(err, ErrStaleDelivery) {
 		t.Errorf("a second time: got %v", err)
 	}
+}
+
+// Clusters are upgraded one by one: the recorded parcel, and the sum of its rows, hold for ever.
+func TestPipeGolden(t *testing.T) {
+	a, b, d := firstDelivery(t)
+	d.Parcel = golden.Promise(t, "parcel.golden", d.Parcel)
+	before := len(b.log.entries)
+	if _, err := b.take(d); err != nil || a.text() != b.text() {
+		t.Errorf("got %s, %v, want %s", b.text(), err, a.text())
+	}
+	list := fmt.Appendf(nil, "summary: %+v\n", b.summary())
+	for _, e := range b.log.entries[before:] {
+		list = fmt.Appendf(list, "entry: %x\n", e.Data)
+	}
+	b.must(b.current.Load().records().Walk(nil, func(key, value []byte) error {
+		list = fmt.Appendf(list, "record %c %x: %x\n", key[0], key[1:], value)
+		return nil
+	}))
+	golden.Promise(t, "piped.golden", list)
 }
 
 func TestStampsFarAheadWait(t *testing.T) {
