@@ -209,9 +209,10 @@ func (c *cluster) alter(name string, action sql.AlterAction, field, newName stri
 func (c *cluster) alterBy(name string, x sql.Alteration) {
 	c.about(name, func(g *group, o order, stable bool) error {
 		meaning := change{kind: created, table: table{name: name}, field: x.Column.Name, to: x.NewName}
-		if x.Action == sql.AlterRename {
+		switch x.Action {
+		case sql.AlterRename:
 			meaning.kind = renamed
-		} else if x.Action == sql.AlterDrop {
+		case sql.AlterDrop:
 			meaning.kind, meaning.seen = droppedField, g.values(name, x.Column.Name)
 		}
 		return g.change(o, vnode.Alter{Name: name, Stable: stable, Alteration: x, Numbered: o.Numbered}, meaning)
