@@ -79,7 +79,8 @@ func TestRepairs(t *testing.T) {
 	step(t, "a database that is gone is filled from the other side", func(t *testing.T) {
 		a.run(t, "PURGE DATABASE plant")
 		a.await(t, "SHOW DROPPED DATABASES", "none", func(l listing) bool { return len(l) == 0 })
-		a.replica(t, 0, "check --fix p plant", "CREATE DATABASE")
+		a.run(t, a.replica(t, 1, "check --fix p plant").want(t, 1, "statement=CREATE DATABASE.*").cell("statement"))
+		a.replica(t, 0, "restart --both")
 		converge(t, a, b, "plant", rows)
 	})
 }

@@ -75,6 +75,18 @@ func TestWordsAreEnoughAndPlain(t *testing.T) {
 	}
 }
 
+func TestWaitingEndsThoughClientsWrite(t *testing.T) {
+	waiting := backlog{}
+	for _, c := range []struct {
+		current, latest string
+		left            int
+	}{{"3", "9", 6}, {"8", "20", 1}, {"19", "30", 0}} {
+		if got := waiting.left([]flow{{streams: []record{{"status": running, "current": c.current, "latest": c.latest}}}}); got != c.left {
+			t.Errorf("%+v: got %d", c, got)
+		}
+	}
+}
+
 func TestProgress(t *testing.T) {
 	line, over := progress([]flow{{streams: []record{
 		{"status": running, "mended_rows": "7"}, {"status": repairing, "repair_percent": "50", "mended_rows": "3"}, {"status": paused},

@@ -150,9 +150,10 @@ const (
 	refusedTimes   = 4
 )
 
-// await tells of the progress of pipes until they have compared all rows. They go on if it is interrupted.
+// await tells of the progress of pipes until they have compared all rows, and shipped what was waiting. They go on
+// if it is interrupted.
 func (t *Tool) await(ctx context.Context, pipes []pipe, databases []string) error {
-	well, told, last := time.Now(), time.Now(), ""
+	well, told, last, waiting := time.Now(), time.Now(), "", backlog{}
 	for loop.Pause(ctx, lookEvery) == nil {
 		flows, err := streamsOf(ctx, pipes, databases)
 		if err != nil && ctx.Err() == nil {
@@ -172,6 +173,9 @@ func (t *Tool) await(ctx context.Context, pipes []pipe, databases []string) erro
 			well = time.Now()
 		}
 		line, over := progress(flows)
+		if left := waiting.left(flows); over && left > 0 {
+			line, over = fmt.Sprintf("Catching up: %d entries of the log are left.", left), false
+		}
 		if over || line != last && time.Since(told) >= tellEvery {
 			if !over && last == "" {
 				fmt.Fprintln(t.Log, "Ctrl-C ends the waiting, not the copy.")
@@ -184,6 +188,23 @@ func (t *Tool) await(ctx context.Context, pipes []pipe, databases []string) erro
 		}
 	}
 	return errors.New("the copy goes on: tnode replica status says how far it is")
+}
+
+// backlog is where the log of each stream ended when it was first seen. One that has just begun is
+// RUNNING, though its first batch may be refused.
+type backlog map[[3]string]int
+
+// left is how many entries up to there have yet to be shipped.
+func (b backlog) left(flows []flow) (entries int) {
+	for _, f := range flows {
+		for _, r := range f.streams {
+			stream := [3]string{f.name, r["sink"], r["vgroup_id"]}
+			if b[stream] = cmp.Or(b[stream], r.count("latest")); r["status"] != paused {
+				entries += max(0, b[stream]-r.count("current"))
+			}
+		}
+	}
+	return entries
 }
 
 // progress is a line about all streams that are not paused.
