@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"io"
+	"os"
 	"path/filepath"
 	"slices"
 	"testing"
@@ -55,14 +56,18 @@ func TestEveryPlantedBugIsARule(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var named []byte
+	named, err := os.ReadFile("../../docs/pipes.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	named = bytes.ReplaceAll(named, []byte(" |"), []byte(", "))
 	for _, g := range guards {
 		named = append(named, g+", "...)
 	}
 	for _, f := range files {
 		name := "planted/" + f[len("planted/"):len(f)-len(".patch")] + ", "
 		if !bytes.Contains(named, []byte(name)) {
-			t.Errorf("%s guards no rule in %s", f, rulesFile)
+			t.Errorf("%s guards no rule in %s or docs/pipes.md", f, rulesFile)
 		}
 	}
 }
