@@ -1,7 +1,6 @@
 package replication
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -169,7 +168,9 @@ func (t *trip) deliver(ctx context.Context, b *vnode.Batch) (differ []vnode.Stre
 	t.counts.Add(Counts{Sent: b.Rows, Filtered: b.Filtered, Skipped: b.Skipped})
 	for _, l := range legs {
 		t.counts.Add(l.Counts)
-		differ, err = append(differ, l.differ...), cmp.Or(err, l.err)
+		if differ = append(differ, l.differ...); l.err != nil && (err == nil || FailureOf(l.err).Table != "") {
+			err = l.err // a conflict in one vgroup may be why the others fail
+		}
 	}
 	return differ, err
 }

@@ -110,7 +110,7 @@ func (v *Vnode) Fetch(ctx context.Context, stretches []Stretch, anchor Position,
 
 // fetch adds the rows of a range that have a version up to a cut. The log brings the others.
 func (x *dispatch) fetch(ctx context.Context, from *Export, build *builder, t tableAs, span Range, cut hlc.Stamp) error {
-	path := []id.Cluster{0, x.Stream.Source}
+	path := []id.Cluster{foundAt | id.Cluster(x.state.position().stamp), x.Stream.Source}
 	build.begin(store.Series(t.id), t.schema, func(b *store.Block) error {
 		x.addBlock(x.Of(t.Name), t, pipedBlock{shippedBlock{newest: versionOf(b), block: b.Data, head: blockHead{rows: b.Rows}}, path})
 		return nil

@@ -2,7 +2,10 @@ package vnode
 
 import (
 	"fmt"
+	"math"
 	"slices"
+
+	"github.com/cespare/xxhash/v2"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
@@ -26,6 +29,24 @@ type cursor struct {
 
 // version is that of a row of a decoded block.
 func (c *cursor) version(row int) version { return c.stamps.at(row) }
+
+// value is a number for a value of a decoded block. Of two with one version that with the larger exists:
+// they meet if two clusters have renamed different columns to one name.
+func (c *cursor) value(column, row int) uint64 {
+	switch v := &c.rows.Columns[column]; {
+	case v.Nulls.Get(row):
+		return 0
+	case v.Type.Storage() == sql.StoreInts:
+		return mix(uint64(v.Ints[row]) + notNull)
+	case v.Type.Storage() == sql.StoreFloats:
+		return mix(math.Float64bits(v.Floats[row]) + notNull)
+	default:
+		return xxhash.Sum64(v.Bytes(row))
+	}
+}
+
+// notNull keeps zero from being taken for NULL: 2^64 by the golden ratio.
+const notNull = 0x9e3779b97f4a7c15
 
 // time is that of the next row.
 func (c *cursor) time() int64 { return c.rows.Timestamps[c.at] }
@@ -170,7 +191,7 @@ func (c *cursor) combine(newest *cursor, others []*cursor, erased version) {
 	for j := range c.rows.Columns {
 		from, v := newest, newest.stamps.cell(j, newest.at)
 		for _, o := range others {
-			if x := o.stamps.cell(j, o.at); x.above(v) {
+			if x := o.stamps.cell(j, o.at); x.above(v) || x == v && o.value(j, o.at) > from.value(j, from.at) {
 				from, v = o, x
 			}
 		}

@@ -134,7 +134,7 @@ func (x *extraction) forward(d *decoder) {
 	d.deliveryHead()
 	for read := (pipedBlock{}); d.pipedBlock(&read); {
 		b := read
-		if len(b.path) > 1 && b.path[0] == x.Stream.Sink && x.mayHaveLost(&b) {
+		if x.mayHaveLost(&b) {
 			d.stop(ErrGap) // they have come round a ring, and our comparison may have been before them
 			return
 		}
@@ -151,10 +151,17 @@ func (x *extraction) forward(d *decoder) {
 	}
 }
 
-// mayHaveLost reports whether the sink may lack a block that was written there.
+// mayHaveLost reports whether the sink may lack a block that set out from there, and has come by another cluster.
 func (x *extraction) mayHaveLost(b *pipedBlock) bool {
+	path, sent := b.path, b.newest.stamp
+	if path[0] >= foundAt {
+		path, sent = path[1:], hlc.Stamp(path[0]-foundAt)
+	}
+	if len(path) < 2 || path[0] != x.Stream.Sink || len(x.Lost) != len(x.Has) {
+		return false
+	}
 	t := x.state.catalog.tableOf(b.table)
-	return t != nil && len(x.Lost) == len(x.Has) && b.newest.stamp < x.Lost[x.Of(t.Name)]
+	return t != nil && sent < x.Lost[x.Of(t.Name)]
 }
 
 func (x *extraction) block(t *Table, b pipedBlock) {

@@ -137,7 +137,9 @@ func (a *applier) tableUndropped(t *Table, floor version) {
 	if a.state.piping.used {
 		a.putLastDrop(t.identity(), lastDrop{a.me, floor})
 		t = a.shedErasures(t, func(erasure) bool { return true }).movedTo(t.Stable)
-		t.floor = floor
+		if t.floor = floor; t.Stable == nil {
+			t.schema.Store(t.datedSchema().namedAnew(a.me.stamp))
+		}
 		a.replaceTable(t)
 		a.doubt()
 	}
@@ -164,7 +166,10 @@ func (a *applier) stableDropped(s *Stable) {
 // stableUndropped takes every drop of a super table back.
 func (a *applier) stableUndropped(s *Stable) {
 	if a.date.Stamp != 0 {
-		a.putLastDrop(s.identity(), lastDrop{at: version{stamp: a.stableStamp(s.Name)}})
+		at := a.stableStamp(s.Name)
+		a.putLastDrop(s.identity(), lastDrop{at: version{stamp: at}})
+		s.schema.Store(s.Schema().dated(longAgo).namedAnew(at))
+		a.putObject(s.id, appendStable(nil, s))
 		a.doubt()
 	}
 }

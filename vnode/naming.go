@@ -119,6 +119,17 @@ func (s *Schema) namingAfter(x sql.Alteration, when Date) naming {
 	return n
 }
 
+// namedAnew is a dated schema whose fields have had their names since a stamp at most. So UNDROP
+// keeps from them what another cluster has heard of a later namesake.
+func (s *Schema) namedAnew(at hlc.Stamp) *Schema {
+	next := *s
+	next.naming.since = map[string]hlc.Stamp{}
+	for _, f := range s.fields() {
+		next.naming.since[f.Name] = max(f.since, at)
+	}
+	return &next
+}
+
 func byRetirement(a, b retirement) int {
 	if a.since != b.since {
 		return cmp.Compare(a.since, b.since)
@@ -171,6 +182,11 @@ func (list retirements) resolve(fields []field) (next []field, collided bool) {
 		}
 	}
 	return next, collided
+}
+
+// withheld reports whether a field has kept its name in resolve, in whichever cluster.
+func (list retirements) withheld(f field) bool {
+	return slices.ContainsFunc(list, func(r retirement) bool { return r.to != "" && r.since == f.since && r.to != f.Name })
 }
 
 func (r retirement) append(dst []byte) []byte {

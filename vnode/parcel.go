@@ -1,6 +1,7 @@
 package vnode
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/binary"
 	"slices"
@@ -67,6 +68,11 @@ func (t *tableState) identity() identity { return identity{name: t.name, under: 
 type tagState struct {
 	sql.Value
 	set version
+}
+
+// above reports whether a tag replaces another. As in rows, the values decide between equal versions.
+func (t tagState) above(o tagState) bool {
+	return t.set.above(o.set) || t.set == o.set && t.Value != o.Value && bytes.Compare(appendValue(nil, t.Value), appendValue(nil, o.Value)) > 0
 }
 
 // stretchSum is the rows of a table in a range.

@@ -141,7 +141,7 @@ func (a *applier) setPipes(d *decoder) (outcome, error) {
 	}
 	switch {
 	case what == pipeComesAnew && !p.on:
-		a.forgetRemovals()
+		a.forgetRemovals(false) // vgroups come to this at different moments, or not at all
 	case what == pipesLeave, len(pipes) > 0:
 		a.beginPiping()
 	case what == pipesAre:
@@ -157,28 +157,28 @@ func (a *applier) setPipes(d *decoder) (outcome, error) {
 func (a *applier) beginPiping() {
 	if p := &a.state.piping; !p.on {
 		p.used, p.on = true, true
-		a.forgetRemovals()
+		a.forgetRemovals(true)
 	}
 }
 
 func (a *applier) endPiping() {
 	if p := &a.state.piping; p.on {
 		p.on = false
-		a.forgetDrops()
+		a.forgetDrops(true)
 	}
 }
 
 // forgetRemovals keeps all that was dropped or deleted so far from what other clusters have. The
 // sources that there are now say again what holds for them, and send what was removed here alone.
-func (a *applier) forgetRemovals() {
-	a.forgetDrops()
+func (a *applier) forgetRemovals(stables bool) {
+	a.forgetDrops(stables)
 	a.shedAll(func(erasure) bool { return true })
 	a.doubt()
 }
 
-// forgetDrops forgets those of tables, super tables, columns and tags.
-func (a *applier) forgetDrops() {
-	for _, r := range listDrops(a.state.store.Records(), allDrops, func(r dropRecord) bool { return !r.undropped() }) {
+// forgetDrops forgets those of tables and their columns; with stables also those of super tables.
+func (a *applier) forgetDrops(stables bool) {
+	for _, r := range listDrops(a.state.store.Records(), allDrops, func(r dropRecord) bool { return !r.undropped() && (stables || !r.stable) }) {
 		a.state.store.Delete(r.key())
 	}
 	forget := func(of *atomic.Pointer[Schema]) bool {
@@ -192,7 +192,7 @@ func (a *applier) forgetDrops() {
 		return true
 	}
 	for _, s := range a.state.catalog.stables { // only Apply changes them
-		if forget(&s.schema) {
+		if stables && forget(&s.schema) {
 			a.putObject(s.id, appendStable(nil, s))
 		}
 	}

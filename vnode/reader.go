@@ -265,7 +265,8 @@ func (r *reader) earliest() run {
 		return run{block: newest, lo: lo, hi: newest.at}
 	}
 	row := run{block: newest, lo: newest.at, hi: newest.at + 1}
-	if !newest.stamps.complete(newest.at) {
+	ties := func(c *cursor) bool { return c != newest && c.version(c.at) == newest.version(newest.at) }
+	if !newest.stamps.complete(newest.at) || slices.ContainsFunc(r.taken, ties) {
 		c := r.scratch()
 		c.combine(newest, r.taken, absent)
 		c.Block, c.at, c.end = newest.Block, 0, 1

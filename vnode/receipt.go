@@ -158,10 +158,13 @@ func (a *applier) putPiped(b *pipedBlock) error {
 // pipedBlock is a block between clusters. In a parcel its table is a number there.
 type pipedBlock struct {
 	shippedBlock
-	// path is the clusters that have it, beginning with the one where it was written; with zero if
-	// a comparison has found it.
+	// path is the clusters that have it, beginning with the one where it was written; see foundAt
+	// if a comparison has found it.
 	path []id.Cluster
 }
+
+// foundAt is above every origin. With the stamp of that moment it begins the path of what a comparison sends.
+const foundAt id.Cluster = 1 << 63
 
 // append appends a block. What it has in common with the one before is not repeated.
 func (b *pipedBlock) append(dst []byte, before *pipedBlock) []byte {

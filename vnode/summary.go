@@ -9,7 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 )
 
-// Summary says what tables hold, by names, times and versions: a version names one write (P1). It is
+// Summary says what tables hold, by names, times, versions and values. It is
 // a sum, so those of vgroups add up, and two clusters with the same rows have the same however they
 // deal them out. It finds accidents, not forgeries.
 type Summary struct {
@@ -67,46 +67,37 @@ func summaryOf(who identity, s *Schema, t *Table) Summary {
 // rowSum is a Summary of rows alone.
 type rowSum struct{ rows, sum uint64 }
 
-// summer sums up rows of one table: for each row and each value that is not absent a hash of table,
-// time and version, times a weight of the column. A row that was written at once takes one hash.
+// summer sums up rows of one table: a hash for each row, and one for each value that is not absent.
 type summer struct {
 	rowSum
 	cut     hlc.Stamp // newer versions do not count
 	table   uint64
-	weights []uint64
-	whole   uint64 // their sum, and one for the row
+	columns []uint64
 }
 
 func newSummer(table string, s *Schema, cut hlc.Stamp) *summer {
-	x := &summer{cut: cut, table: xxhash.Sum64String(table), whole: 1}
+	x := &summer{cut: cut, table: xxhash.Sum64String(table)}
 	for _, c := range s.Live() {
-		weight := xxhash.Sum64String(c.Name) << 1 // even, so that the whole is odd
-		x.weights, x.whole = append(x.weights, weight), x.whole+weight
+		x.columns = append(x.columns, xxhash.Sum64String(c.Name))
 	}
 	return x
 }
 
 func (x *summer) add(r run) {
 	for row, stamps := r.lo, &r.block.stamps; row < r.hi; row++ {
-		place, v := mix(x.table+uint64(r.block.rows.Timestamps[row])), stamps.at(row)
-		hash := x.hash(place, v)
-		if x.sum += hash * x.whole; v.stamp <= x.cut {
-			x.rows++
+		place := mix(x.table + uint64(r.block.rows.Timestamps[row]))
+		if v := stamps.at(row); v.stamp <= x.cut {
+			x.rows, x.sum = x.rows+1, x.sum+v.hash(place)
 		}
-		for j, cells := range stamps.cells {
-			if len(cells) > 0 && cells[row] != v {
-				x.sum += (x.hash(place, cells[row]) - hash) * x.weights[j]
+		for j, column := range x.columns {
+			if v := stamps.cell(j, row); v != absent && v.stamp <= x.cut {
+				x.sum += v.hash(place + column + r.block.value(j, row))
 			}
 		}
 	}
 }
 
-func (x *summer) hash(place uint64, v version) uint64 {
-	if v == absent || v.stamp > x.cut {
-		return 0
-	}
-	return mix(mix(place+uint64(v.stamp)) + uint64(v.origin))
-}
+func (v version) hash(of uint64) uint64 { return mix(mix(of+uint64(v.stamp)) + uint64(v.origin)) }
 
 // mix is the finalizer of SplitMix64 (Steele, Lea and Flood, 2014; constants by Stafford).
 func mix(x uint64) uint64 {

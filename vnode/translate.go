@@ -248,22 +248,24 @@ func (x *translation) check(c *cursor, s *Schema) error {
 // leaveKnown takes only rows that have a version up to the cut which is newer than what is here.
 func (x *translation) leaveKnown(ctx context.Context, c *cursor, to *destination) error {
 	times, erased := c.rows.Timestamps, erasuresOf(x.own.r.view.Records, store.Series(to.table.id))
-	judge := func(row int, own *rowStamps, at int) {
+	judge := func(row int, own *cursor, at int) {
 		floor := to.table.floor.max(erased.within(times[row], times[row]).newest())
 		lacks := func(v, here version) bool { return v.stamp <= x.Cut && v.above(here.max(floor)) }
-		news := lacks(c.version(row), own.at(at))
+		news := lacks(c.version(row), own.version(at))
 		for j := range c.rows.Columns {
-			news = news || lacks(c.stamps.cell(j, row), own.cell(j, at))
+			v, here := c.stamps.cell(j, row), own.stamps.cell(j, at)
+			news = news || lacks(v, here) || v == here && lacks(v, absent) && c.value(j, row) > own.value(j, at)
 		}
 		x.take[row] = x.take[row] && news
 	}
+	nothing := &cursor{}
 	for row := range times {
-		judge(row, &rowStamps{}, 0)
+		judge(row, nothing, 0)
 	}
 	return x.own.runs(ctx, to.frozen(), Range{c.head.first, c.head.last + 1}, func(r run) error {
 		for at := r.lo; at < r.hi; at++ {
 			if row, both := slices.BinarySearch(times, r.block.rows.Timestamps[at]); both {
-				judge(row, &r.block.stamps, at)
+				judge(row, r.block, at)
 			}
 		}
 		return nil

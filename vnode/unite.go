@@ -63,7 +63,7 @@ func (s *Schema) unite(table string, theirs *Schema) (union, error) {
 	case !next.withinLimits():
 		why = "together they are more than a table can have; " + ErrTableLimit.Error()
 	default:
-		return union{next, collided || s.contests(theirs, kept)}, nil
+		return union{next, collided || s.contests(theirs, kept) || slices.ContainsFunc(all[len(own):], retired.withheld)}, nil
 	}
 	return union{}, &ConflictError{Table: table, Why: why, Source: theirs.text(), Sink: s.text()}
 }

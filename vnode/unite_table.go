@@ -87,7 +87,7 @@ func (t *tableState) setTags(schema *Schema, tags []tagState) (changed bool) {
 		if from < 0 {
 			continue
 		}
-		if tag := t.tags[from-len(t.def.schema.all)]; tag.set.above(tags[i].set) && checkTag(schema.tags[i], tag.Value) == nil {
+		if tag := t.tags[from-len(t.def.schema.all)]; tag.above(tags[i]) && checkTag(schema.tags[i], tag.Value) == nil {
 			tags[i], changed = tag, true
 		}
 	}

@@ -68,14 +68,19 @@ func (c contents) places() []place {
 	})
 }
 
-// values is those of a table or super table in a vgroup: in one field, or in all.
+// values is those of a table or super table in a vgroup: in all fields, or in one and no other.
 func (g *group) values(name, field string) map[int]bool {
-	found := map[int]bool{}
+	found, elsewhere := map[int]bool{}, map[int]bool{}
 	for at, value := range newContents().read(g.master).values {
-		if (at.name == name || at.under == name) && (field == "" || at.field == field) {
+		switch {
+		case at.name != name && at.under != name:
+		case field == "" || at.field == field:
 			found[value] = true
+		default: // RENAMEs that have crossed leave a value under two names
+			elsewhere[value] = true
 		}
 	}
+	maps.DeleteFunc(found, func(value int, _ bool) bool { return elsewhere[value] })
 	return found
 }
 
@@ -220,7 +225,7 @@ func (c *cluster) checkEqual(o *cluster, own, theirs contents) {
 		c.w.failf("P2", "%s has the tables %v, and %s has %v", c, own.tables, o, theirs.tables)
 	}
 	for _, at := range own.places() {
-		if value, ok := theirs.values[at]; (!ok || value != own.values[at] && !c.w.model.merged(value, own.values[at])) && c.joinedWith(o, at.time) {
+		if value, ok := theirs.values[at]; (!ok || value != own.values[at]) && c.joinedWith(o, at.time) {
 			c.w.failf("P2", "%s has %s = %d, and %s has not", c, at, own.values[at], o)
 		}
 	}

@@ -225,20 +225,6 @@ func (m *model) crossed(c *change) bool {
 	})
 }
 
-// merged reports whether two values are of one statement, and of two fields that were renamed in two
-// clusters at once. If those have got one name, each cluster keeps its own: a limit in docs/pipes.md.
-func (m *model) merged(a, b int) bool {
-	x, y := m.writes[a], m.writes[b]
-	renames := func(c *change, x *write) bool {
-		return c.kind == renamed && c.name == x.definer() && slices.Contains(m.names(x), c.field)
-	}
-	return x.event == y.event && m.any(func(r *change) bool {
-		return renames(r, x) && m.any(func(o *change) bool {
-			return renames(o, y) && o != r && !m.before(r.event, o.event) && !m.before(o.event, r.event)
-		})
-	})
-}
-
 // forbids reports whether a value must be gone wherever a change has come.
 func (m *model) forbids(c *change, x *write) bool {
 	byVersion := c.erases(x) && x.time != tagTime // a table that outlives its drop keeps its tags
