@@ -199,7 +199,7 @@ func (m *model) mayRemove(c *change, x *write, in *cluster) bool {
 	case c.private && c.cluster != x.cluster:
 		return false
 	case c.kind == droppedField:
-		return c.name == x.definer() && slices.Contains(m.names(x), c.field) && (!m.outlives(x, c) || m.crossed(c))
+		return c.name == x.definer() && slices.Contains(m.names(x), c.field) && (!m.outlives(x, c) || m.crossed(c) || m.returned(x, c))
 	case c.kind == undropped: // of a namesake it keeps the rows only
 		return x.time == tagTime && (c.name == x.name || c.name == x.under) && !x.above(c.version) && !c.seen[x.value]
 	case c.kind == deleted:
@@ -216,6 +216,17 @@ func (m *model) mayRemove(c *change, x *write, in *cluster) bool {
 // outlives reports whether a value was written to a namesake of what a change has dropped.
 func (m *model) outlives(x *write, c *change) bool {
 	return m.before(c.event, x.event) && (c.binding || c.private)
+}
+
+// returned reports whether a value was written to the very field that a change had dropped: its table was
+// dropped, too, and has come back from a cluster that had not heard of the change. A limit in docs/pipes.md.
+func (m *model) returned(x *write, c *change) bool {
+	between := func(after, o *change) bool { return o.name == c.name && after.began < o.began && o.began < x.began }
+	return m.any(func(drop *change) bool {
+		return (drop.kind == droppedTable || drop.kind == droppedStable) && between(c, drop) && !m.any(func(own *change) bool {
+			return (own.kind == undropped || own.kind == created && cmp.Or(own.field, c.field) == c.field) && own.cluster == x.cluster && between(drop, own)
+		})
+	})
 }
 
 // crossed reports whether a field may have got a name elsewhere while a change dropped that name.
