@@ -1,6 +1,7 @@
 package faults
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"net"
@@ -45,7 +46,7 @@ func TestFaultsFireTheirAlerts(t *testing.T) {
 		fault.begin()
 		p.awaitFiring(fault.alerts...)
 		if i == 0 { // the panel of alarms has something to show
-			p.draws("../../packaging/grafana/dashboard.json")
+			p.draws(false)
 		}
 		if got := p.fired(time.Since(began)); !slices.Equal(got, fault.alerts) {
 			t.Errorf("%s: %v have fired, want %v", fault.name, got, fault.alerts)
@@ -58,6 +59,24 @@ func TestFaultsFireTheirAlerts(t *testing.T) {
 	if ever := p.fired(time.Hour); !slices.Equal(ever, slices.Compact(all)) {
 		t.Errorf("alerts in all the time: %v, want %v", ever, slices.Compact(all))
 	}
+	p.watchesAPipe()
+}
+
+// watchesAPipe makes one whose first copy meets a conflict.
+func (p *prometheus) watchesAPipe() {
+	sink, err := rig.New(p.t.TempDir(), rig.Options{Bin: rig.Bin()})
+	p.must(err)
+	defer func() { p.must(sink.Close()) }()
+	ctx, cancel := context.WithTimeout(p.t.Context(), patience)
+	defer cancel()
+	p.must(rig.Connect(p.Rig, sink), sink.UpAlone(ctx))
+	p.must(sink.SQL(ctx, rig.A, "CREATE DATABASE odd VGROUPS 1"), sink.SQL(ctx, rig.A, "CREATE TABLE odd.t (ts TIMESTAMP, v DOUBLE)"))
+	p.whole()
+	p.query(p.both(), "CREATE DATABASE odd REPLICA 2 VGROUPS 1")
+	p.query(p.both(), "CREATE TABLE odd.t (ts TIMESTAMP, v INT)")
+	p.query(p.both(), fmt.Sprintf("CREATE PIPE p WITH SINK ('sink.node-urls'='%s', 'sink.password'='%s')", sink.EndPoint(rig.A), rig.Password))
+	p.draws(true)
+	p.awaitFiring("PipeIsStopped")
 }
 
 // prometheus watches the machines of a rig, from outside.
@@ -121,10 +140,10 @@ func (p *prometheus) fired(within time.Duration) []string {
 	return p.names(fmt.Sprintf(`count by (alertname) (count_over_time(ALERTS{alertstate="firing"}[%dms]))`, within.Milliseconds()))
 }
 
-// draws waits until every panel of a dashboard shows something.
-func (p *prometheus) draws(path string) {
+// draws waits until every panel of the dashboard shows something: those of pipes, or the others.
+func (p *prometheus) draws(pipes bool) {
 	p.t.Helper()
-	b, err := os.ReadFile(path)
+	b, err := os.ReadFile("../../packaging/grafana/dashboard.json")
 	p.must(err)
 	var dashboard struct {
 		Panels []struct {
@@ -133,11 +152,16 @@ func (p *prometheus) draws(path string) {
 		}
 	}
 	p.must(json.Unmarshal(b, &dashboard))
-	p.write(rig.A)
 	for _, panel := range dashboard.Panels {
 		for _, target := range panel.Targets {
 			query := strings.ReplaceAll(target.Expr, "$__rate_interval", "1m")
-			p.await("the panel "+panel.Title+" has data", func() bool { return len(p.names(query)) > 0 })
+			if strings.Contains(query, "tnode_pipe_") != pipes {
+				continue
+			}
+			p.await("the panel "+panel.Title+" has data", func() bool {
+				p.write(rig.A)
+				return len(p.names(query)) > 0
+			})
 		}
 	}
 }
