@@ -39,10 +39,11 @@ type Stream struct {
 	Trouble  Trouble
 
 	last     Effect
-	greeting Greeted // the last one
-	why      string  // it is anchored
-	doubt    bool    // of the next anchor: see Effect.Doubt
-	halved   int     // how often a batch was, as the link is slow
+	began    time.Duration // the last effect
+	greeting Greeted       // the last one
+	why      string        // it is anchored
+	doubt    bool          // of the next anchor: see Effect.Doubt
+	halved   int           // how often a batch was, as the link is slow
 	owed     owed
 	due      due
 }
@@ -90,7 +91,8 @@ const (
 	// On a link that is too slow for that, it is halved down to 16 KiB.
 	batchBytes = 1 << 20
 	mostHalved = 6
-	// linger lets entries gather, so that a busy source makes few batches.
+	// linger lets entries gather, so that a busy source makes few batches. It counts from the beginning
+	// of the last one: what came while that was under way has waited already.
 	linger = 80 * time.Millisecond
 	// greetEvery is how soon an idle stream notices that its sink is gone, or has lost something.
 	greetEvery = 5 * time.Second
@@ -133,7 +135,7 @@ func (s *Stream) Step(now time.Duration, latest id.Index, event Event) Effect {
 	case *Failure:
 		s.failed(now, e)
 	}
-	if s.last = s.next(now, latest); s.last.ForLog {
+	if s.last, s.began = s.next(now, latest), now; s.last.ForLog {
 		s.Trouble = Trouble{} // nothing is left that could fail
 	}
 	return s.last
@@ -200,7 +202,7 @@ func (s *Stream) shipped(now time.Duration, e Shipped) {
 		s.At, s.owed.confirm = e.Upto, true
 	}
 	if s.grow(now); !e.More {
-		s.due.ship = now + linger
+		s.due.ship = s.began + linger
 	}
 }
 

@@ -135,3 +135,13 @@ func (s *story) deliver(upto vnode.Position, vgroups ...int) []vnode.Receipt {
 	}
 	return slices.Clone(s.ends.Receipts)
 }
+
+func TestTimeUnderWayCountsAsLingering(t *testing.T) {
+	s := &story{ends: Greeted{Sink: "b", Receipts: make([]vnode.Receipt, 2)}}
+	s.run(time.Second)
+	s.latest++
+	shipped := s.do(s.Step(s.now, s.latest, nil))
+	if e := s.Step(s.now+linger/2, s.latest+1, shipped); e.Act != Wait || e.Until != s.now+linger {
+		t.Errorf("got %+v, want to wait until %s", e, s.now+linger)
+	}
+}
