@@ -83,6 +83,7 @@ func (s *Sender) ship(ctx context.Context) (e Shipped, _ error) {
 	if len(entries) == 0 {
 		return e, &Failure{Cause: Silent, Text: fmt.Sprintf("the log has no entry after %d yet", after)}
 	}
+	t.sink.Roster = &s.roster
 	b, err := v.Extract(after, entries, t.sink)
 	if err != nil {
 		return e, err

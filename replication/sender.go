@@ -51,6 +51,7 @@ type Sender struct {
 	skew    time.Duration
 	batch   Task // the last one that was begun
 	said    Status
+	roster  vnode.Roster
 }
 
 // NewSender makes a Sender that does nothing by itself.

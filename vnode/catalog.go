@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
@@ -26,6 +27,8 @@ type catalog struct {
 	// was: see tombstone.
 	tombstones map[string][]*tombstone
 	dropped    map[objectID]*tombstone
+	// removals counts the tables that have left byID, or were replaced there: see Roster.
+	removals atomic.Uint64
 }
 
 func newCatalog() *catalog {
@@ -73,6 +76,9 @@ func (c *catalog) addTable(t *Table) {
 }
 
 func (c *catalog) addTableLocked(t *Table) {
+	if c.byID[t.id] != nil {
+		c.removals.Add(1)
+	}
 	c.tables[t.Name], c.byID[t.id] = t, t
 	if t.Stable != nil {
 		c.children[t.Stable.id][t.id] = t
@@ -89,6 +95,7 @@ func (c *catalog) dropTable(t *Table, stone *tombstone) {
 
 func (c *catalog) dropTableLocked(t *Table) {
 	delete(c.byID, t.id)
+	c.removals.Add(1)
 	if c.tables[t.Name] == t {
 		delete(c.tables, t.Name)
 	}

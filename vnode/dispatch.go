@@ -1,6 +1,7 @@
 package vnode
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
@@ -26,6 +27,8 @@ type Sink struct {
 	Describe bool
 	// Skips reports whether an operator has had a table or super table left out of an entry.
 	Skips func(name string, entry id.Index) bool
+	// Roster, if set, is that of the stream's last batch.
+	Roster *Roster
 }
 
 // Batch is what a stream has under way.
@@ -57,17 +60,9 @@ type dispatch struct {
 	erasedAfter id.Index
 	comparing   bool
 
-	open        []*parcelWriter   // by vgroup
-	seats       map[objectID]seat // the last of each table
+	open        []*parcelWriter // by vgroup
 	definitions map[*Schema]*definition
 	mentioned   map[string]bool
-}
-
-// seat is where a table stands, and with which columns.
-type seat struct {
-	parcel *parcelWriter
-	number int
-	schema *Schema
 }
 
 // tableAs is a table with the columns that it had when its rows were read.
@@ -86,10 +81,11 @@ func (t tableAs) frozen() *Table {
 }
 
 func (s *state) newDispatch(to Sink) *dispatch {
+	to.Roster = cmp.Or(to.Roster, &Roster{})
+	to.Roster.begin(s.catalog, len(to.Has))
 	return &dispatch{
 		Sink: to, Batch: Batch{Parcels: make([][]Parcel, len(to.Has))}, state: s,
 		open: make([]*parcelWriter, len(to.Has)), definitions: map[*Schema]*definition{}, mentioned: map[string]bool{},
-		seats: map[objectID]seat{},
 	}
 }
 
@@ -110,7 +106,8 @@ func (x *dispatch) room(vgroup int) *parcelWriter {
 		return p
 	}
 	x.seal(vgroup)
-	x.open[vgroup] = &parcelWriter{}
+	x.Roster.parcels++
+	x.open[vgroup] = newParcelWriter(x.Roster.parcels)
 	if p == nil && x.Describe { // a child of one of them may stand in the way of a namesake
 		for _, r := range listDrops(x.state.records(), allDrops, func(r dropRecord) bool { return r.stable && !x.skips(r.identity) }) {
 			x.room(vgroup).define(&definition{name: r.name, lastDrop: r.lastDrop})
@@ -122,6 +119,8 @@ func (x *dispatch) room(vgroup int) *parcelWriter {
 func (x *dispatch) seal(vgroup int) {
 	if p := x.open[vgroup]; p != nil {
 		x.Parcels[vgroup] = append(x.Parcels[vgroup], Parcel{p.append(nil), p.asked})
+		x.open[vgroup] = nil
+		p.release()
 	}
 }
 
@@ -162,27 +161,32 @@ func (x *dispatch) describe(vgroup int, t tableAs, erasedAfter id.Index) {
 	for more := true; more; more = len(left) > 0 {
 		p, n := x.room(vgroup), min(len(left), shipmentItems)
 		state.erased, left = left[:n], left[n:]
-		x.seats[t.id] = seat{p, p.add(&state), t.schema}
+		at := x.Roster.enrol(t.Table, vgroup)
+		at.parcel, at.number, at.schema = p.serial, p.add(&state), t.schema
 	}
 }
 
 // place is the parcel that takes rows of a table, and its number there.
 func (x *dispatch) place(vgroup int, t tableAs) (*parcelWriter, int) {
-	p := x.room(vgroup)
-	if at := x.seats[t.id]; at.parcel == p && at.schema == t.schema {
-		return p, at.number
-	}
+	p, at := x.room(vgroup), x.Roster.enrol(t.Table, vgroup)
 	switch {
+	case at.parcel == p.serial && at.schema == t.schema:
 	case x.Describe:
 		x.describe(vgroup, t, 0)
 	case t.Stable == nil:
 		x.describe(vgroup, t, x.erasedAfter)
 	default:
-		n := p.add(&tableState{name: t.Name, def: x.stableDefinition(t.Stable, t.schema)})
-		x.seats[t.id] = seat{p, n, t.schema}
-		return p, n
+		x.name(p, at, t.schema)
 	}
-	return x.open[vgroup], x.seats[t.id].number
+	return x.open[vgroup], at.number
+}
+
+// name adds a child to a parcel, without its state.
+func (x *dispatch) name(p *parcelWriter, child *seat, schema *Schema) {
+	if p.child.schema != schema {
+		p.child.schema, p.child.definition = schema, p.define(x.stableDefinition(child.stable, schema))
+	}
+	child.parcel, child.number, child.schema = p.serial, p.addName(p.child.definition, child.name), schema
 }
 
 func (x *dispatch) addBlock(vgroup int, t tableAs, b pipedBlock) {

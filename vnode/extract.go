@@ -21,13 +21,6 @@ func (v *Vnode) Extract(after id.Index, entries []consensus.Entry, to Sink) (*Ba
 	}
 	defer s.leave()
 	x := &extraction{dispatch: s.newDispatch(to), own: []id.Cluster{to.Stream.Source}}
-	const rowBytes = 24 // about, of a single one in the log
-	tables, _ := v.Counts()
-	size := 0
-	for _, e := range entries {
-		size += len(e.Data)
-	}
-	x.seats = make(map[objectID]seat, min(tables, size/rowBytes, maxParcelItems))
 	if !to.Describe {
 		x.erasedAfter = after
 	}
@@ -110,21 +103,26 @@ func (x *extraction) insert(d *decoder, own version, end objectID) {
 	}
 }
 
-// singleRow is a short cut for the next table of an insert, if that has a seat and gets one row.
+// singleRow is a short cut for the next table of an insert, if that is in the roster and gets one row.
 func (x *extraction) singleRow(d *decoder, row *pipedBlock) bool {
-	next := *d
-	if next.byte() != refID {
+	table, block, rest := cutSingle(d.src)
+	if block == nil || block[0]&flagOneRow == 0 {
 		return false
 	}
-	at := x.seats[objectID(next.uvarint())]
-	if at.parcel == nil || at.parcel.full() || next.byte() != 1 {
+	at := x.Roster.find(table)
+	if at == nil || x.entry <= x.Has[at.vgroup] {
 		return false
 	}
-	if row.block = next.bytes(); len(row.block) == 0 || row.block[0]&flagOneRow == 0 {
-		return false
+	p := x.room(at.vgroup)
+	if at.parcel != p.serial {
+		if x.Describe || at.stable == nil {
+			return false
+		}
+		x.name(p, at, at.stable.Schema())
 	}
-	at.parcel.addBlock(at.number, row)
-	d.src, x.Rows = next.src, x.Rows+1
+	row.block = block
+	p.addBlock(at.number, row)
+	d.src, x.Rows = rest, x.Rows+1
 	return true
 }
 

@@ -3,6 +3,7 @@ package vnode
 import (
 	"encoding/binary"
 	"slices"
+	"sync"
 )
 
 // parcelWriter makes the bytes of a parcel. Its zero value is an empty one.
@@ -11,7 +12,28 @@ type parcelWriter struct {
 
 	numbers map[*definition]int
 	asked   []Stretch
-	last    pipedBlock
+	last    blockChain
+
+	serial uint64   // tells it from the others of a Roster
+	child  struct { // the last one that was only named
+		schema     *Schema
+		definition int
+	}
+}
+
+// parcelWriters are empty, and have memory.
+var parcelWriters = sync.Pool{New: func() any { return &parcelWriter{} }}
+
+func newParcelWriter(serial uint64) *parcelWriter {
+	p := parcelWriters.Get().(*parcelWriter)
+	p.serial = serial
+	return p
+}
+
+// release gives its memory to a later one.
+func (p *parcelWriter) release() {
+	*p = parcelWriter{tables: section{bytes: p.tables.bytes[:0]}, blocks: section{bytes: p.blocks.bytes[:0]}}
+	parcelWriters.Put(p)
 }
 
 // section is one of the lists of a parcel.
@@ -61,6 +83,11 @@ func (p *parcelWriter) add(t *tableState) int {
 	return p.tables.added(t.append(binary.AppendUvarint(p.tables.room(len(t.name)), uint64(p.define(t.def)))))
 }
 
+// addName is add for a table that is not described.
+func (p *parcelWriter) addName(definition int, name string) int {
+	return p.tables.added(appendBool(appendBytes(binary.AppendUvarint(p.tables.room(len(name)), uint64(definition)), name), false))
+}
+
 func (p *parcelWriter) addStretch(table int, s Stretch, sum rowSum) {
 	dst := binary.AppendVarint(binary.AppendVarint(binary.AppendUvarint(p.stretches.bytes, uint64(table)), s.From), s.To)
 	p.stretches.added(binary.BigEndian.AppendUint64(binary.AppendUvarint(dst, sum.rows), sum.sum))
@@ -68,9 +95,7 @@ func (p *parcelWriter) addStretch(table int, s Stretch, sum rowSum) {
 }
 
 func (p *parcelWriter) addBlock(table int, b *pipedBlock) {
-	b.table = objectID(table)
-	p.blocks.added(b.append(p.blocks.room(len(b.block)), &p.last))
-	p.last.table, p.last.newest, p.last.path = b.table, b.newest, b.path
+	p.blocks.added(p.last.append(p.blocks.room(len(b.block)), objectID(table), b.newest, b.path, b.block))
 }
 
 // append appends the parcel.

@@ -25,13 +25,14 @@ func BenchmarkPipe(b *testing.B) {
 	write(0)
 	from.must(exchange(from, to))
 	var source, sink time.Duration
+	var roster Roster
 	for b.Loop() {
 		after := len(from.log.entries)
 		for n := range statements {
 			write(float64(after + n))
 		}
 		way, began := from.sink(to), time.Now()
-		way.Describe = false
+		way.Describe, way.Roster = false, &roster
 		batch, err := from.Extract(id.Index(after), from.log.entries[after:], way)
 		from.must(err)
 		extracted := time.Now()

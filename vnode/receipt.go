@@ -149,10 +149,9 @@ func (a *applier) deliver(d *decoder) (outcome, error) {
 }
 
 func (a *applier) putPiped(b *pipedBlock) error {
-	t := a.state.catalog.byID[b.table]
 	a.at.stamp = max(a.at.stamp, b.newest.stamp)
-	a.state.changes.note(t.id, Range{From: b.head.first, To: b.head.last + 1}, b.oldest())
-	return a.putRows(t, b.newest, b.oldest(), b.block, &b.head)
+	a.state.changes.note(b.table, Range{From: b.head.first, To: b.head.last + 1}, b.oldest())
+	return a.putRows(b.table, b.newest, b.oldest(), b.block, &b.head)
 }
 
 // pipedBlock is a block between clusters. In a parcel its table is a number there.
@@ -166,13 +165,20 @@ type pipedBlock struct {
 // foundAt is above every origin. With the stamp of that moment it begins the path of what a comparison sends.
 const foundAt id.Cluster = 1 << 63
 
-// append appends a block. What it has in common with the one before is not repeated.
-func (b *pipedBlock) append(dst []byte, before *pipedBlock) []byte {
-	same := b.newest == before.newest && slices.Equal(b.path, before.path)
+// blockChain writes pipedBlocks. What one has in common with the one before is not repeated.
+type blockChain struct {
+	table  objectID
+	newest version
+	path   []id.Cluster
+}
+
+func (c *blockChain) append(dst []byte, table objectID, newest version, path []id.Cluster, block []byte) []byte {
+	same := newest == c.newest && slices.Equal(path, c.path)
 	if dst = appendBool(dst, same); !same {
-		dst = appendClusters(appendVersion(dst, b.newest), b.path)
+		dst, c.newest, c.path = appendClusters(appendVersion(dst, newest), path), newest, path
 	}
-	return appendBytes(binary.AppendVarint(dst, int64(b.table-before.table)), b.block)
+	dst, c.table = binary.AppendVarint(dst, int64(table-c.table)), table
+	return appendBytes(dst, block)
 }
 
 // pipedBlock reads the next block in place of the one before, and reports whether there was one.
@@ -180,14 +186,20 @@ func (d *decoder) pipedBlock(b *pipedBlock) bool {
 	if len(d.src) == 0 {
 		return false
 	}
-	if d.byte() == 0 {
+	rest := d.src[1:]
+	if d.src[0] == 0 {
+		d.src = rest
 		b.newest, b.path = d.version(), d.clusters()
+		rest = d.src
 	}
-	b.table += objectID(d.varint())
-	b.block = d.bytes()
-	var err error
-	b.head, err = parseHead(b.block)
-	if d.stop(err); len(b.path) == 0 {
+	step, n := binary.Varint(rest)
+	if n <= 0 {
+		d.fail("bad number")
+		return false
+	}
+	b.table += objectID(step)
+	b.block, d.src = cutBlock(rest[n:])
+	if d.stop(b.head.parse(b.block)); len(b.path) == 0 {
 		d.fail("block without a path")
 	}
 	return d.err == nil

@@ -1,6 +1,8 @@
 package vnode
 
 import (
+	"encoding/binary"
+
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
@@ -19,25 +21,72 @@ type singleRow struct {
 	block []byte
 }
 
+// cutSingle reads the table of an insert that src begins with, if that is given by its id and has one
+// block. Otherwise block is nil.
+func cutSingle(src []byte) (table objectID, block, rest []byte) {
+	if len(src) == 0 || src[0] != refID {
+		return 0, nil, nil
+	}
+	of, n := binary.Uvarint(src[1:])
+	if n <= 0 || 1+n == len(src) || src[1+n] != 1 {
+		return 0, nil, nil
+	}
+	block, rest = cutBlock(src[2+n:])
+	return objectID(of), block, rest
+}
+
+// cutBlock reads a length and as many bytes. block is nil if they are none, or not there.
+func cutBlock(src []byte) (block, rest []byte) {
+	size, n := binary.Uvarint(src)
+	if n <= 0 || size == 0 || size > uint64(len(src)-n) {
+		return nil, nil
+	}
+	end := n + int(size)
+	return src[n:end:end], src[end:]
+}
+
+// parse is parseHead in place, and quick for a plain row.
+func (h *blockHead) parse(block []byte) (err error) {
+	if len(block) > 2 && block[0] == plainRow && block[1] > 0 && block[1] < 0x80 {
+		if time, n := binary.Varint(block[2:]); n > 0 {
+			*h = blockHead{}
+			h.schema, h.rows, h.oneRow, h.first, h.last, h.size, h.body = uint32(block[1]), 1, true, time, time, len(block), block[2+n:]
+			return nil
+		}
+	}
+	*h, err = parseHead(block)
+	return err
+}
+
+// fits reports whether the body of a plain row is one value for each of these columns.
+func fits(body []byte, columns []sql.Column) bool {
+	d := decoder{src: body}
+	for i := range columns {
+		switch c := &columns[i]; c.Type.Storage() {
+		case sql.StoreInts:
+			d.uvarint()
+		case sql.StoreFloats:
+			d.number()
+		default:
+			if len(d.bytes()) > bytesOf(*c) {
+				return false
+			}
+		}
+	}
+	return d.err == nil && len(d.src) == 0
+}
+
 // singleRows takes the n tables of an insert apart, if all exist and each gets a plain row.
 func (a *applier) singleRows(d decoder, n int) (rows []singleRow) {
 	rows = a.state.single[:0]
+	var head blockHead
 	for range n {
-		if d.byte() != refID {
+		table, block, rest := cutSingle(d.src)
+		t := a.state.catalog.byID[table] // only Apply changes it
+		if t == nil || block == nil || block[0] != plainRow || head.parse(block) != nil || head.schema != t.Schema().Version {
 			return nil
 		}
-		t := a.state.catalog.byID[objectID(d.uvarint())] // only Apply changes it
-		if t == nil || d.byte() != 1 {
-			return nil
-		}
-		block := d.bytes()
-		head := decoder{src: block}
-		if head.byte() != plainRow || head.uvarint() != uint64(t.Schema().Version) {
-			return nil
-		}
-		if rows = append(rows, singleRow{t, head.varint(), block}); head.err != nil {
-			return nil
-		}
+		rows, d.src = append(rows, singleRow{t, head.first, block}), rest
 	}
 	if a.state.single = rows; d.end() != nil {
 		return nil

@@ -23,7 +23,7 @@ type translation struct {
 	own     *Export       // the rows here, in a comparison
 	kept    Range
 	build   builder
-	last    pipedBlock
+	last    blockChain
 	count   int    // of blocks in the last statement
 	decoded int    // values since freeReaders
 	take    []bool // of the rows of the block at hand
@@ -46,7 +46,7 @@ type destination struct {
 }
 
 func (in *intake) translate(ctx context.Context) (*translation, error) {
-	x := &translation{intake: in, statements: [][]byte{make([]byte, 0, len(in.blocks))}, kept: Range{in.v.Oldest(0), latest[in.v.cfg.Precision] + 1}}
+	x := &translation{intake: in, statements: [][]byte{make([]byte, 0, len(in.blocks)*5/4)}, kept: Range{in.v.Oldest(0), latest[in.v.cfg.Precision] + 1}}
 	x.build.width = in.v.cfg.window(in.v.position())
 	view, err := x.findTables()
 	if err != nil {
@@ -164,6 +164,10 @@ func (x *translation) block(ctx context.Context, b *pipedBlock) (err error) {
 		x.Dropped += int64(b.head.rows)
 		return nil
 	}
+	if x.singleRow(b, to) {
+		x.emit(to.table, b.path, b.newest, withSchema(b.block, to.schema.Version), 1)
+		return nil
+	}
 	c := to.from.acquire()
 	defer to.from.release(c)
 	c.Block, c.head = store.Block{First: b.head.first, Stamp: b.newest.stamp, Origin: b.newest.origin}, b.head
@@ -198,6 +202,15 @@ func (x *translation) block(ctx context.Context, b *pipedBlock) (err error) {
 	}
 	x.emit(to.table, b.path, b.newest, withSchema(b.block, to.schema.Version), b.head.rows)
 	return nil
+}
+
+// singleRow is a short cut: it reports whether a block is a plain row that can be stored as it is.
+func (x *translation) singleRow(b *pipedBlock, to *destination) bool {
+	if b.block[0] != plainRow || x.own != nil || b.head.first < x.kept.From || b.head.first >= x.kept.To || len(x.statements) > maxStatements {
+		return false
+	}
+	from, err := to.from.planOf(b.head.schema)
+	return err == nil && from.plain() && fits(b.head.body, to.schema.Live())
 }
 
 // freeReaders lets go of the memory that each keeps for its next block.
@@ -292,9 +305,9 @@ func (x *translation) rebuild(c *cursor, to *destination, path []id.Cluster) err
 func (x *translation) emit(t *Table, path []id.Cluster, newest version, block []byte, rows int) {
 	const heads = 16 << 10 // of the statement and of the block, with their lists of clusters
 	if len(x.statements[len(x.statements)-1])+len(block)+heads > MaxStatementBytes || x.count == maxParcelBlocks {
-		x.statements, x.last, x.count = append(x.statements, nil), pipedBlock{}, 0
+		x.statements, x.last, x.count = append(x.statements, nil), blockChain{}, 0
 	}
-	b, to := pipedBlock{shippedBlock{table: t.id, newest: newest, block: block}, path}, &x.statements[len(x.statements)-1]
-	*to = b.append(*to, &x.last)
-	x.last, x.count, x.Stored = b, x.count+1, x.Stored+int64(rows)
+	to := &x.statements[len(x.statements)-1]
+	*to = x.last.append(*to, t.id, newest, path, block)
+	x.count, x.Stored = x.count+1, x.Stored+int64(rows)
 }
