@@ -15,11 +15,8 @@ const (
 	paceLeast = 2e6
 	// paceWindow is how often the pace is set anew. Most writes take far less.
 	paceWindow = 500 * time.Millisecond
-	// paceFaster is what a good window adds, as a part of the most: from the least
-	// to the most in some ten seconds. paceSlower is what a bad one leaves.
-	paceFaster, paceSlower = 0.05, 0.7
-	// paceBegin is what a copy begins with, as a part of the most.
-	paceBegin = 0.25
+	// paceSlower is what a bad window leaves.
+	paceSlower = 0.7
 	// paceCalmAfter is how long after the last of a copy writes count as those of
 	// calm times again: what it wrote is on its way to a disk.
 	paceCalmAfter = 10 * time.Second
@@ -29,8 +26,20 @@ const (
 	// paceMemory is how many windows make calm times: what a cluster does in the
 	// last 20 s tells best what it does next.
 	paceMemory = 40
-	// paceTolerance is how many times as long as in calm times a write may take.
-	paceTolerance = 1.5
+)
+
+// gait is how hard a copy may press on writes.
+type gait struct {
+	begin, faster float64 // what it begins with, and what a good window adds, as parts of the most
+	tolerance     float64 // how many times as long as in calm times a write may take
+}
+
+var (
+	// brisk is for rows that lack a replica: from the least to the most in some ten seconds.
+	brisk = gait{begin: 0.25, faster: 0.05, tolerance: 1.5}
+	// gentle is for a move, during which nothing is at risk. It has to keep p99 within 1.5 times that
+	// of calm times, and p99 rises sooner than what pace compares (docs/benchmarks).
+	gentle = gait{faster: 0.02, tolerance: 1.25}
 )
 
 // pace spreads what is sent as copies evenly over time, and less of it while
@@ -50,10 +59,12 @@ type pace struct {
 
 	mu struct {
 		sync.Mutex
-		next   time.Time // when the next byte may go
-		rate   float64   // bytes per second; zero: no copy yet
-		sent   time.Time // when the last byte went
-		window struct {
+		next    time.Time // when the next byte may go
+		rate    float64   // bytes per second; zero: no copy yet
+		gait    gait      // of the copy that is most in a hurry
+		hurried time.Time // when a brisk one last asked
+		sent    time.Time // when the last byte went
+		window  struct {
 			since        time.Time
 			sum, squares float64 // of what writes took, in seconds
 		}
@@ -66,26 +77,52 @@ type pace struct {
 
 // take says in how long n more bytes may go, which then count as gone; zero or
 // less: now.
-func (p *pace) take(n int) time.Duration {
+func (p *pace) take(n int, g gait) time.Duration {
 	now := time.Now()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.turnLocked(now)
+	if g == brisk {
+		p.mu.hurried = now
+	}
+	if g == brisk || now.Sub(p.mu.hurried) >= paceCalmAfter {
+		p.mu.gait = g
+	}
 	at := p.mu.next
 	if least := now.Add(-paceCredit); at.Before(least) {
 		at = least
 	}
 	if p.mu.rate == 0 {
-		p.mu.rate, at = p.begin(), now
+		p.mu.rate, at = p.begin(p.mu.gait), now
 	}
 	p.mu.next = at.Add(time.Duration(float64(n) / p.mu.rate * float64(time.Second)))
 	p.mu.sent = at
 	return at.Sub(now)
 }
 
+// gaitOf is that of a copy of a group that this host leads: gentle if two or more voters have its
+// rows, and none lacks any.
+func gaitOf(s Status) gait {
+	voters := 0
+	for _, m := range s.Members {
+		if m.Witness || m.Learner {
+			continue
+		}
+		if voters++; m.Role != RoleMaster && m.Role != RoleSlave {
+			return brisk
+		}
+	}
+	if voters < 2 {
+		return brisk
+	}
+	return gentle
+}
+
 // Pace waits until so many bytes may be read for something that writes must not feel:
 // it shares with the copies that this host sends what is left to them.
-func (h *Host) Pace(ctx context.Context, bytes int) error { return loop.Pause(ctx, h.pace.take(bytes)) }
+func (h *Host) Pace(ctx context.Context, bytes int) error {
+	return loop.Pause(ctx, h.pace.take(bytes, brisk))
+}
 
 // wrote says how long a write took that this host led, from its proposal until it
 // was applied.
@@ -121,13 +158,13 @@ func (p *pace) turnLocked(now time.Time) {
 		}
 	case p.mu.rate == 0: // the next copy begins
 	case wait == 0: // there is nobody to give way to
-		p.mu.rate = min(p.mu.rate+paceFaster*p.most(), p.most())
+		p.mu.rate = min(p.mu.rate+brisk.faster*p.most(), p.most())
 	case calm.windows == 0: // nobody knows what writes take here
-		p.mu.rate = p.begin()
-	case wait > paceTolerance*p.calmLocked():
+		p.mu.rate = p.begin(brisk)
+	case wait > p.mu.gait.tolerance*p.calmLocked():
 		p.mu.rate = max(p.mu.rate*paceSlower, p.least())
 	default:
-		p.mu.rate = min(p.mu.rate+paceFaster*p.most(), p.most())
+		p.mu.rate = min(p.mu.rate+p.mu.gait.faster*p.most(), p.most())
 	}
 }
 
@@ -140,6 +177,6 @@ func (p *pace) calmLocked() float64 {
 	return waits[n/2]
 }
 
-func (p *pace) most() float64  { return float64(p.bytesPerSecond) }
-func (p *pace) least() float64 { return min(paceLeast, p.most()) }
-func (p *pace) begin() float64 { return max(paceBegin*p.most(), p.least()) }
+func (p *pace) most() float64        { return float64(p.bytesPerSecond) }
+func (p *pace) least() float64       { return min(paceLeast, p.most()) }
+func (p *pace) begin(g gait) float64 { return max(g.begin*p.most(), p.least()) }

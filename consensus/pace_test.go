@@ -1,6 +1,7 @@
 package consensus
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math"
@@ -16,7 +17,7 @@ func TestPace(t *testing.T) {
 		p := pace{bytesPerSecond: 1000}
 		begun := time.Now()
 		for range 5 {
-			if err := loop.Pause(t.Context(), p.take(500)); err != nil {
+			if err := loop.Pause(t.Context(), p.take(500, brisk)); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -26,14 +27,14 @@ func TestPace(t *testing.T) {
 		time.Sleep(time.Minute) // what was not sent then is not made up for
 		begun = time.Now()
 		for range 3 {
-			_ = loop.Pause(t.Context(), p.take(500)) // t's context does not end here
+			_ = loop.Pause(t.Context(), p.take(500, brisk)) // t's context does not end here
 		}
 		if took := time.Since(begun); took != time.Second {
 			t.Errorf("the third 500 bytes went after %s, want 1s", took)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
-		if err := loop.Pause(ctx, p.take(1)); !errors.Is(err, context.DeadlineExceeded) {
+		if err := loop.Pause(ctx, p.take(1, brisk)); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("got %v, want the end of the context", err)
 		}
 	})
@@ -47,8 +48,8 @@ func TestPaceOfADistantReader(t *testing.T) {
 		away time.Duration
 		want float64 // bytes per second
 	}{
-		{0, paceBegin * pacedMost},
-		{10 * time.Millisecond, paceBegin * pacedMost},
+		{0, brisk.begin * pacedMost},
+		{10 * time.Millisecond, brisk.begin * pacedMost},
 		{time.Second, answerBytes},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -57,7 +58,7 @@ func TestPaceOfADistantReader(t *testing.T) {
 			for time.Since(begun) < time.Minute {
 				wait := time.Duration(0)
 				for answer := 0; answer < answerBytes && wait <= 0; answer += n {
-					sent, wait = sent+n, p.take(n)
+					sent, wait = sent+n, p.take(n, brisk)
 				}
 				if err := loop.Pause(t.Context(), wait); err != nil {
 					t.Fatal(err)
@@ -72,7 +73,8 @@ func TestPaceOfADistantReader(t *testing.T) {
 
 // paced drives a pace through times in which writes take this or that.
 type paced struct {
-	t *testing.T
+	t    *testing.T
+	asks gait
 	pace
 }
 
@@ -94,7 +96,7 @@ func (p *paced) copies(length time.Duration, write func(rate float64) time.Durat
 	begun := time.Now()
 	var wrote time.Time
 	for time.Since(begun) < length {
-		if err := loop.Pause(p.t.Context(), p.take(n)); err != nil {
+		if err := loop.Pause(p.t.Context(), p.take(n, cmp.Or(p.asks, brisk))); err != nil {
 			p.t.Fatal(err)
 		}
 		if time.Since(begun) > half {
@@ -197,9 +199,41 @@ func TestPaceForgetsAStall(t *testing.T) {
 func TestPaceWithoutACalmTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &paced{t: t, pace: pace{bytesPerSecond: pacedMost}}
-		p.want("first writes", p.copies(time.Minute, always(50*time.Millisecond)), paceBegin*pacedMost)
+		p.want("first writes", p.copies(time.Minute, always(50*time.Millisecond)), brisk.begin*pacedMost)
 		time.Sleep(paceCalmAfter)
 		p.writes(30*time.Second, 50*time.Millisecond)
 		p.want("the next copy", p.copies(time.Minute, always(50*time.Millisecond)), pacedMost)
 	})
+}
+
+func TestMovesGiveWaySooner(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := &paced{t: t, asks: gentle, pace: pace{bytesPerSecond: pacedMost}}
+		p.writes(30*time.Second, 2*time.Millisecond)
+		p.take(1, gentle)
+		p.want("at first", p.mu.rate, paceLeast)
+		p.want("writes as before", p.copies(time.Minute, always(2*time.Millisecond)), pacedMost)
+		p.want("writes take 1.4 times as long", p.copies(time.Minute, always(2800*time.Microsecond)), paceLeast)
+		p.want("beside a copy that is needed", p.copies(time.Minute, func(float64) time.Duration {
+			p.take(1, brisk)
+			return 2800 * time.Microsecond
+		}), pacedMost)
+		p.want("after that", p.copies(time.Minute, always(2800*time.Microsecond)), paceLeast)
+	})
+}
+
+func TestOnlyAWholeGroupIsCopiedGently(t *testing.T) {
+	master, learner, witness := MemberStatus{Role: RoleMaster}, MemberStatus{Member: Member{Learner: true}}, MemberStatus{Member: Member{Witness: true}}
+	for name, c := range map[string]struct {
+		members []MemberStatus
+		want    gait
+	}{
+		"a move":                  {[]MemberStatus{master, {Role: RoleSlave}, witness, learner}, gentle},
+		"a dead host is replaced": {[]MemberStatus{master, {Role: RoleOffline}, witness, learner}, brisk},
+		"a second replica":        {[]MemberStatus{master, witness, learner}, brisk},
+	} {
+		if got := gaitOf(Status{Members: c.members}); got != c.want {
+			t.Errorf("%s: got %+v, want %+v", name, got, c.want)
+		}
+	}
 }

@@ -246,6 +246,7 @@ func (h *Host) serveRead(ctx context.Context, from id.UUID, req []byte) ([]byte,
 		return nil, err
 	}
 	var p pieces
+	status, _ := h.Status(a.group)
 	err = s.use(ctx, func(ctx context.Context, snap Snapshot) error {
 		s.again = s.again || len(a.after) == 0 && s.after != nil
 		wait := time.Duration(0)
@@ -268,7 +269,7 @@ func (h *Host) serveRead(ctx context.Context, from id.UUID, req []byte) ([]byte,
 			p.list = append(p.list, piece{data: data, next: next})
 			n, a.after = n+len(data), next
 			s.progress.add(len(data))
-			wait = h.pace.take(len(data))
+			wait = h.pace.take(len(data), gaitOf(status))
 		}
 		return loop.Pause(ctx, wait)
 	})
