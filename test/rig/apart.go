@@ -3,6 +3,7 @@ package rig
 import (
 	"fmt"
 	"os"
+	"os/exec"
 	"runtime"
 	"strconv"
 
@@ -36,4 +37,27 @@ func leaveLastProcessor() error {
 		}
 	}
 	return nil
+}
+
+// KeepAwake keeps all processors from halting, as idle=poll does, until stop is called. A virtual one
+// that has halted may take milliseconds to be given its turn again, which drowns a p99. What runs
+// instead gives way to everything else (SCHED_IDLE).
+func KeepAwake() (stop func(), _ error) {
+	var loops []*exec.Cmd
+	stop = func() {
+		for _, c := range loops {
+			_ = c.Process.Kill() // it may be gone
+			_ = c.Wait()         // says that it was killed
+		}
+	}
+	for n := range lastProcessor() + 1 {
+		// The loop also ends with this process.
+		c := exec.Command("taskset", "--cpu-list", strconv.Itoa(n), "chrt", "--idle", "0", "sh", "-c", "while kill -0 $PPID; do :; done")
+		if err := c.Start(); err != nil {
+			stop()
+			return nil, fmt.Errorf("keep processor %d awake: %w", n, err)
+		}
+		loops = append(loops, c)
+	}
+	return stop, nil
 }

@@ -84,6 +84,20 @@ func run(ctx context.Context) (err error) {
 	if err := prepare(ctx, r); err != nil {
 		return err
 	}
+	return measureAll(ctx, r)
+}
+
+func measureAll(ctx context.Context, r *rig.Rig) error {
+	if *grow {
+		if err := awaitRound(ctx, r); err != nil {
+			return err
+		}
+	}
+	letSleep, err := rig.KeepAwake()
+	if err != nil {
+		return err
+	}
+	defer letSleep()
 	steady.PrintHead()
 	if *beside > 0 {
 		return measureBeside(ctx, r)

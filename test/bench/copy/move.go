@@ -87,12 +87,14 @@ func awaitTasks(ctx context.Context, r *rig.Rig, l *steady.Load) error {
 	return l.During(time.Second) // the old replica is removed when the move is over
 }
 
+// awaitRound adds a host, and returns shortly before it gets anything: a new master begins no round for ten minutes.
+func awaitRound(ctx context.Context, r *rig.Rig) error {
+	return errors.Join(r.Start(rig.C), r.SQL(ctx, rig.A, "CREATE DNODE '"+r.PeerEndPoint(rig.C)+"'"), loop.Pause(ctx, 9*time.Minute))
+}
+
 // measureGrowth measures all that follows by itself from CREATE DNODE and from DROP DNODE, with the
-// pauses between moves. A new master begins no round for ten minutes.
+// pauses between moves.
 func measureGrowth(ctx context.Context, r *rig.Rig) error {
-	if err := errors.Join(r.Start(rig.C), r.SQL(ctx, rig.A, "CREATE DNODE '"+r.PeerEndPoint(rig.C)+"'"), loop.Pause(ctx, 9*time.Minute)); err != nil {
-		return err
-	}
 	l, err := steady.Start(ctx, r.EndPoint(rig.A), *rate, *rows)
 	if err != nil {
 		return err

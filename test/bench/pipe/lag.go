@@ -28,7 +28,7 @@ func (l *load) lag(ctx context.Context, rate float64) error {
 	}
 	var written turn
 	var lags []time.Duration
-	lasts := 4 * *length
+	lasts := 8 * *length
 	acks := make(chan time.Time, lasts/markEvery+2) // never full; closed after the last mark
 	all, running := errgroup.WithContext(ctx)
 	all.Go(func() (err error) {

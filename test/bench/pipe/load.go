@@ -46,7 +46,7 @@ func (l *load) measure(ctx context.Context) error {
 		if err := l.define(ctx, fmt.Sprintf("CREATE STABLE %s.%s (ts TIMESTAMP, v DOUBLE, n BIGINT) TAGS (place INT)", db, l.stable), string(tables)); err != nil {
 			return err
 		}
-		if _, err := l.turn(ctx, db, *length/4); err != nil { // to warm up
+		if _, err := l.turn(ctx, db, *length/2); err != nil { // to warm up
 			return err
 		}
 	}
@@ -152,7 +152,7 @@ func (l *load) catchUp(ctx context.Context, full float64) error {
 	if _, err := l.atSource.Exec(ctx, "STOP PIPE p"); err != nil {
 		return err
 	}
-	if _, err := l.write(ctx, piped, 4**length, 0); err != nil {
+	if _, err := l.write(ctx, piped, 8**length, 0); err != nil {
 		return err
 	}
 	has, err := l.arrived(ctx, l.stable)

@@ -23,8 +23,8 @@ import (
 
 var (
 	bin    = flag.String("bin", "bin", "directory of tnode and tarbitrator")
-	length = flag.Duration("for", 4*time.Second, "length of one turn; lag and absence take four times that")
-	rounds = flag.Int("rounds", 5, "turns with and without a stream")
+	length = flag.Duration("for", 2*time.Second, "length of one turn; lag and absence take eight times that")
+	rounds = flag.Int("rounds", 20, "turns with and without a stream")
 	only   = flag.String("only", "", "measure only the cases whose name contains this")
 )
 
