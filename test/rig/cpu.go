@@ -35,3 +35,16 @@ func cpuTime(pid int) (time.Duration, error) {
 	}
 	return time.Duration(user+system) * clockTick, nil
 }
+
+// Stolen is for how long the host of this virtual machine has kept its processors from running so far.
+func Stolen() (time.Duration, error) {
+	stat, err := os.ReadFile("/proc/stat")
+	if err != nil {
+		return 0, fmt.Errorf("read stolen time: %w", err)
+	}
+	var other, stolen int64 // the eighth number: proc_stat(5)
+	if _, err := fmt.Sscanf(string(stat), "cpu %d %d %d %d %d %d %d %d", &other, &other, &other, &other, &other, &other, &other, &stolen); err != nil {
+		return 0, fmt.Errorf("read stolen time in /proc/stat: %w", err)
+	}
+	return time.Duration(stolen) * clockTick, nil
+}

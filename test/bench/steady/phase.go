@@ -15,8 +15,9 @@ import (
 type Phase struct {
 	Took          time.Duration
 	p50, p99, max time.Duration
-	written       uint64 // bytes that the disk was given to write
-	used          []used // by each process
+	stolen        time.Duration // see rig.Stolen
+	written       uint64        // bytes that the disk was given to write
+	used          []used        // by each process
 }
 
 // used is what one process needed.
@@ -49,7 +50,7 @@ func (l *Load) Watch(r *rig.Rig, names []string, f func() error) (Phase, error) 
 		return Phase{}, errors.New("fewer than 100 statements, no p99")
 	}
 	p := Phase{
-		Took: to.Sub(from), written: after.written - before.written,
+		Took: to.Sub(from), written: after.written - before.written, stolen: after.stolen - before.stolen,
 		p50: times[len(times)/2], p99: times[len(times)*99/100], max: times[len(times)-1],
 	}
 	for i := range names {
@@ -63,6 +64,7 @@ func (l *Load) Watch(r *rig.Rig, names []string, f func() error) (Phase, error) 
 // counts is what was used up to a moment.
 type counts struct {
 	cpu     []time.Duration // by each process
+	stolen  time.Duration
 	written uint64
 }
 
@@ -73,6 +75,9 @@ func count(r *rig.Rig, names []string) (c counts, err error) {
 			return c, err
 		}
 		c.cpu = append(c.cpu, cpu)
+	}
+	if c.stolen, err = rig.Stolen(); err != nil {
+		return c, err
 	}
 	c.written, err = rig.DiskWritten(filepath.Dir(r.Log(rig.A)))
 	return c, err
@@ -118,7 +123,7 @@ func (m *memory) stop() (resident, own []uint64) {
 
 // PrintHead names the columns of Print.
 func PrintHead() {
-	fmt.Printf("%-9s %6s %9s %9s %9s %9s  %-22s %s\n", "", "s", "p50", "p99", "max", "MB to disk", "cores used by a b w", "MB of memory (own) of a b w")
+	fmt.Printf("%-9s %6s %9s %9s %9s %9s %10s  %-22s %s\n", "", "s", "p50", "p99", "max", "stolen", "MB to disk", "cores used by a b w", "MB of memory (own) of a b w")
 }
 
 // Print prints a line of a table.
@@ -128,7 +133,7 @@ func (p Phase) Print(name string) {
 		cpu = append(cpu, fmt.Sprintf("%.2f", u.cpu))
 		memory = append(memory, fmt.Sprintf("%d (%d)", u.resident>>20, u.own>>20))
 	}
-	fmt.Printf("%-9s %6.1f %9s %9s %9s %9d  %-22s %s\n", name, p.Took.Seconds(), ms(p.p50), ms(p.p99), ms(p.max),
+	fmt.Printf("%-9s %6.1f %9s %9s %9s %9s %10d  %-22s %s\n", name, p.Took.Seconds(), ms(p.p50), ms(p.p99), ms(p.max), ms(p.stolen),
 		p.written/1e6, strings.Join(cpu, " "), strings.Join(memory, " "))
 }
 
