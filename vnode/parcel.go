@@ -193,7 +193,7 @@ func (d *decoder) parcel() *parcel {
 		p.stretches = append(p.stretches, stretchSum{withRows(d.uvarint()), Range{d.varint(), d.varint()}, rowSum{d.uvarint(), d.uint64()}})
 	}
 	p.blocks = d.src
-	for b := (pipedBlock{}); d.pipedBlock(&b); {
+	for b := (pipedBlock{}); d.pipedBytes(&b); {
 		if n := withRows(uint64(b.table)); d.err == nil {
 			p.tables[n].active = p.tables[n].active.max(b.newest)
 		}

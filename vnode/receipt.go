@@ -126,9 +126,10 @@ func (a *applier) deliver(d *decoder) (outcome, error) {
 	stream, next := d.deliveryHead()
 	blocks, last := *d, a.state.receiptLocked(stream)
 	stale := next.Count != last.Count+1
-	for b := (pipedBlock{}); d.pipedBlock(&b); {
+	for b := (pipedBlock{}); d.pipedBytes(&b); {
 		t := a.state.catalog.byID[b.table] // only Apply changes it
-		stale = stale || t == nil || b.head.schema > t.Schema().Version
+		schema, _ := schemaOf(b.block)
+		stale = stale || t == nil || schema > uint64(t.Schema().Version)
 	}
 	if err := d.end(); err != nil || stale {
 		return outcome{fault: faultStaleDelivery}, err
@@ -137,6 +138,9 @@ func (a *applier) deliver(d *decoder) (outcome, error) {
 		if err := a.putPiped(&b); err != nil {
 			return outcome{}, err
 		}
+	}
+	if blocks.err != nil {
+		return outcome{}, blocks.err
 	}
 	if last.Index == 0 {
 		if all, _ := readReceipts(a.state.store.Records()); len(all) >= maxReceipts {
@@ -183,6 +187,15 @@ func (c *blockChain) append(dst []byte, table objectID, newest version, path []i
 
 // pipedBlock reads the next block in place of the one before, and reports whether there was one.
 func (d *decoder) pipedBlock(b *pipedBlock) bool {
+	if !d.pipedBytes(b) {
+		return false
+	}
+	d.stop(b.head.parse(b.block))
+	return d.err == nil
+}
+
+// pipedBytes is pipedBlock without the head, which is most of the work for a single row.
+func (d *decoder) pipedBytes(b *pipedBlock) bool {
 	if len(d.src) == 0 {
 		return false
 	}
@@ -198,9 +211,8 @@ func (d *decoder) pipedBlock(b *pipedBlock) bool {
 		return false
 	}
 	b.table += objectID(step)
-	b.block, d.src = cutBlock(rest[n:])
-	if d.stop(b.head.parse(b.block)); len(b.path) == 0 {
-		d.fail("block without a path")
+	if b.block, d.src = cutBlock(rest[n:]); b.block == nil || len(b.path) == 0 {
+		d.fail("block without bytes or path")
 	}
 	return d.err == nil
 }

@@ -61,13 +61,13 @@ func (in *intake) translate(ctx context.Context) (*translation, error) {
 		}
 		x.own.cut = 0 // a newer row here makes an older one needless
 	}
-	var b pipedBlock
-	for d := (decoder{src: in.blocks}); d.pipedBlock(&b); {
+	d := decoder{src: in.blocks}
+	for b := (pipedBlock{}); d.pipedBlock(&b); {
 		if err := x.block(ctx, &b); err != nil {
 			return nil, fmt.Errorf("table %s: %w", in.tables[b.table].name, err)
 		}
 	}
-	return x, nil
+	return x, d.err
 }
 
 // findTables fills targets. For a comparison it opens their rows.
@@ -228,13 +228,19 @@ func (p *plan) plain() bool {
 	return !p.lacking && len(p.columns) == len(p.want.from) && slices.IsSorted(p.want.from)
 }
 
+// schemaOf is the version of the columns that a block names, and where that number ends.
+func schemaOf(block []byte) (version uint64, end int) {
+	version, n := binary.Uvarint(block[1:])
+	return version, 1 + n
+}
+
 // withSchema is a block that names another version of the same columns.
 func withSchema(block []byte, version uint32) []byte {
-	was, n := binary.Uvarint(block[1:])
+	was, end := schemaOf(block)
 	if was == uint64(version) {
 		return block
 	}
-	return append(binary.AppendUvarint([]byte{block[0]}, uint64(version)), block[1+n:]...)
+	return append(binary.AppendUvarint([]byte{block[0]}, uint64(version)), block[end:]...)
 }
 
 // check proves of a decoded block what Write would have made sure of.
