@@ -190,13 +190,13 @@ func (l *Load) Acknowledged() int64 {
 	return Epoch + row*1000
 }
 
-// between is how long the statements took that were due in this time, sorted.
-func (l *Load) between(from, to time.Time) []time.Duration {
+// between is how long the statements took that were due in this time but for some spans, sorted.
+func (l *Load) between(from, to time.Time, without spans) []time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	var list []time.Duration
 	for _, a := range l.mu.done {
-		if !a.due.Before(from) && a.due.Before(to) {
+		if !a.due.Before(from) && a.due.Before(to) && !without.cover(a.due) {
 			list = append(list, a.took)
 		}
 	}

@@ -1,12 +1,15 @@
 package steady
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"path/filepath"
 	"slices"
 	"strings"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/tarbitrator/tarbitrator/test/rig"
 )
@@ -15,9 +18,10 @@ import (
 type Phase struct {
 	Took          time.Duration
 	p50, p99, max time.Duration
-	stolen        time.Duration // see rig.Stolen
-	written       uint64        // bytes that the disk was given to write
-	used          []used        // by each process
+	leftOut       float64 // the share of statements that these are without: see watchStolen
+	p99OfAll      time.Duration
+	written       uint64 // bytes that the disk was given to write
+	used          []used // by each process
 }
 
 // used is what one process needed.
@@ -33,11 +37,19 @@ func (l *Load) Watch(r *rig.Rig, names []string, f func() error) (Phase, error) 
 		return Phase{}, err
 	}
 	memory := startMemory(r, names)
+	watching, stop := context.WithCancel(context.Background())
+	var stolen spans
+	var watcher errgroup.Group
+	watcher.Go(func() (err error) {
+		stolen, err = watchStolen(watching)
+		return err
+	})
 	from := time.Now()
 	err = f()
 	to := time.Now()
 	resident, own := memory.stop()
-	if err != nil {
+	stop()
+	if err := errors.Join(err, watcher.Wait()); err != nil {
 		return Phase{}, err
 	}
 	after, err := count(r, names)
@@ -45,13 +57,14 @@ func (l *Load) Watch(r *rig.Rig, names []string, f func() error) (Phase, error) 
 		return Phase{}, err
 	}
 	time.Sleep(time.Second) // the last ones are answered
-	times := l.between(from, to)
+	all, times := l.between(from, to, nil), l.between(from, to, stolen)
 	if len(times) < 100 {
-		return Phase{}, errors.New("fewer than 100 statements, no p99")
+		return Phase{}, errors.New("fewer than 100 statements at times when no processor was stolen, no p99")
 	}
 	p := Phase{
-		Took: to.Sub(from), written: after.written - before.written, stolen: after.stolen - before.stolen,
+		Took: to.Sub(from), written: after.written - before.written,
 		p50: times[len(times)/2], p99: times[len(times)*99/100], max: times[len(times)-1],
+		leftOut: 1 - float64(len(times))/float64(len(all)), p99OfAll: all[len(all)*99/100],
 	}
 	for i := range names {
 		p.used = append(p.used, used{
@@ -64,7 +77,6 @@ func (l *Load) Watch(r *rig.Rig, names []string, f func() error) (Phase, error) 
 // counts is what was used up to a moment.
 type counts struct {
 	cpu     []time.Duration // by each process
-	stolen  time.Duration
 	written uint64
 }
 
@@ -75,9 +87,6 @@ func count(r *rig.Rig, names []string) (c counts, err error) {
 			return c, err
 		}
 		c.cpu = append(c.cpu, cpu)
-	}
-	if c.stolen, err = rig.Stolen(); err != nil {
-		return c, err
 	}
 	c.written, err = rig.DiskWritten(filepath.Dir(r.Log(rig.A)))
 	return c, err
@@ -123,7 +132,8 @@ func (m *memory) stop() (resident, own []uint64) {
 
 // PrintHead names the columns of Print.
 func PrintHead() {
-	fmt.Printf("%-9s %6s %9s %9s %9s %9s %10s  %-22s %s\n", "", "s", "p50", "p99", "max", "stolen", "MB to disk", "cores used by a b w", "MB of memory (own) of a b w")
+	fmt.Printf("%-9s %6s %9s %9s %9s %9s %11s %10s  %-22s %s\n", "", "s", "p50", "p99", "max", "left out", "p99 of all",
+		"MB to disk", "cores used by a b w", "MB of memory (own) of a b w")
 }
 
 // Print prints a line of a table.
@@ -133,7 +143,7 @@ func (p Phase) Print(name string) {
 		cpu = append(cpu, fmt.Sprintf("%.2f", u.cpu))
 		memory = append(memory, fmt.Sprintf("%d (%d)", u.resident>>20, u.own>>20))
 	}
-	fmt.Printf("%-9s %6.1f %9s %9s %9s %9s %10d  %-22s %s\n", name, p.Took.Seconds(), ms(p.p50), ms(p.p99), ms(p.max), ms(p.stolen),
+	fmt.Printf("%-9s %6.1f %9s %9s %9s %7.0f %% %11s %10d  %-22s %s\n", name, p.Took.Seconds(), ms(p.p50), ms(p.p99), ms(p.max), 100*p.leftOut, ms(p.p99OfAll),
 		p.written/1e6, strings.Join(cpu, " "), strings.Join(memory, " "))
 }
 
