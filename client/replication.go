@@ -95,6 +95,8 @@ type PipeMetrics struct {
 	TooOld   int64   `json:"too_old_rows"`  // for the sink's KEEP
 	Dropped  int64   `json:"dropped_rows"`  // their table was
 	Skipped  int64   `json:"skipped_rows"`
+	// Overruled ones have found a newer value or DELETE of another cluster at the sink.
+	Overruled int64 `json:"overruled_rows"`
 }
 
 // PipeSource is a stream of another cluster that reaches this one. Pipe, Cluster and From are empty

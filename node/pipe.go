@@ -25,7 +25,7 @@ func (n *Node) servePipes(auth *api.Authenticator) {
 		n.host.Handle(method, func(ctx context.Context, _ id.UUID, g id.Group, body []byte) ([]byte, error) {
 			forgetDropped := h.watchGrants(g)
 			defer forgetDropped(ctx)
-			return replication.Receiver{Host: h}.Serve(ctx, g, method, body)
+			return replication.Receiver{Host: h, OverruledFile: n.config.OverruledFile}.Serve(ctx, g, method, body)
 		})
 	}
 	pipe.Serve(n.server, auth, n.engine, h, n.log)

@@ -66,5 +66,6 @@ func (n *Node) collectShipped(t *api.MetricText) {
 		add("too_old", x.TooOld)
 		add("dropped", x.Dropped)
 		add("skipped", x.Skipped)
+		add("overruled", x.Overruled)
 	}
 }

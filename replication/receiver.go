@@ -41,7 +41,11 @@ type Host interface {
 
 // Receiver is the Sink that any host of a cluster is. It keeps nothing. Its caller has checked the
 // sender's rights, and made the database.
-type Receiver struct{ Host Host }
+type Receiver struct {
+	Host Host
+	// OverruledFile, if set, gets the rows that lose to newer ones: see keepOverruled.
+	OverruledFile string
+}
 
 // status is what one vgroup adds to a Welcome.
 type status struct {
@@ -143,7 +147,12 @@ func (r Receiver) deliver(ctx context.Context, v *vnode.Vnode, req Request) (vno
 	if place < 0 {
 		return vnode.Delivered{}, vnode.ErrStaleDelivery
 	}
+	var keep func([]vnode.Overruled) error
+	if r.OverruledFile != "" {
+		keep = func(rows []vnode.Overruled) error { return keepOverruled(r.OverruledFile, db.Name, rows) }
+	}
 	return v.Deliver(ctx, req.Delivery, vnode.Reception{
+		Keep:  keep,
 		Piped: view.Piped(db.Name),
 		Grace: vnode.Grace(grace),
 		Owns:  func(table string) bool { return mnode.Shard(table, len(db.Groups)) == place },

@@ -125,7 +125,7 @@ func (a *applier) adoptRows(d *decoder) (out outcome, err error) {
 			out.fault = faultNoTable // a replay, in which a client has dropped it since, goes on
 			continue
 		}
-		if err := a.putRows(t.id, b.newest, b.oldest(), b.block, &b.head); err != nil {
+		if err := a.putRows(t, b.newest, b.oldest(), b.block, &b.head); err != nil {
 			return out, err
 		}
 	}

@@ -125,16 +125,16 @@ func (a *applier) block(t *Table, in *insertTable, block []byte) (rows int, err 
 		oldest = 0
 	}
 	a.state.changes.note(t.id, Range{From: h.first, To: h.last + 1}, oldest)
-	return h.rows, a.putRows(t.id, v, oldest, block, &h)
+	return h.rows, a.putRows(t, v, oldest, block, &h)
 }
 
 // putRows stores a block. No value of it is newer than v, or has a stamp below oldest.
-func (a *applier) putRows(table objectID, v version, oldest hlc.Stamp, block []byte, h *blockHead) error {
+func (a *applier) putRows(t *Table, v version, oldest hlc.Stamp, block []byte, h *blockHead) error {
 	b := store.Block{
-		Series: store.Series(table), First: h.first, Last: h.last, Rows: h.rows,
+		Series: store.Series(t.id), First: h.first, Last: h.last, Rows: h.rows,
 		Stamp: v.stamp, Origin: v.origin, Oldest: oldest, Size: len(block), Data: block,
 	}
-	a.wrote(table, v)
+	a.wrote(t, v)
 	return a.state.store.Add(&b, a.packTail)
 }
 

@@ -299,7 +299,7 @@ func newStable(of objectID, o *object) *Stable {
 }
 
 func newTable(of objectID, o *object, stable *Stable) *Table {
-	t := &Table{Name: o.name, Stable: stable, Created: createdAt(o.created), id: of, history: o.history}
+	t := &Table{Name: o.name, Stable: stable, Created: createdAt(o.created), id: of, history: o.history, written: longAgo}
 	if stable == nil {
 		t.schema.Store(o.schema)
 	} else {

@@ -19,8 +19,10 @@ type Delivery struct {
 	Receipt
 	// Cut is set in a comparison: only versions up to this stamp count, and only rows that are
 	// lacking are stored.
-	Cut    hlc.Stamp `json:",omitzero"`
-	Parcel []byte    `json:"-"` // empty: the receipt alone changes
+	Cut hlc.Stamp `json:",omitzero"`
+	// Again says that a comparison has been here before, and has counted what is overruled.
+	Again  bool   `json:",omitzero"`
+	Parcel []byte `json:"-"` // empty: the receipt alone changes
 }
 
 // Delivered is what has come of a delivery.
@@ -35,11 +37,14 @@ type Tally struct {
 	Stored  int64 `json:",omitzero"`
 	TooOld  int64 `json:",omitzero"` // for its KEEP
 	Dropped int64 `json:",omitzero"` // their table was
+	// Overruled ones have found a newer value or DELETE of another cluster. Shipped ones count as stored, too.
+	Overruled int64 `json:",omitzero"`
 }
 
 // Add adds another.
 func (t *Tally) Add(o Tally) {
 	t.Stored, t.TooOld, t.Dropped = t.Stored+o.Stored, t.TooOld+o.TooOld, t.Dropped+o.Dropped
+	t.Overruled += o.Overruled
 }
 
 // Reception is what Deliver needs of the cluster around a vgroup.
@@ -49,6 +54,8 @@ type Reception struct {
 	Owns  func(table string) bool // the name hashes to this vgroup
 	// Define returns once all vgroups of the database have carried out a UniteStable.
 	Define func(ctx context.Context, stable string, definition []byte) error
+	// Keep, if set, is given what is overruled, before the delivery has effect. It may get a row twice.
+	Keep func([]Overruled) error
 }
 
 // Deliver takes a delivery in, on the host that leads the group: first the definitions, if they say

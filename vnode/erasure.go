@@ -121,6 +121,7 @@ func (a *applier) eraseAll(t *Table, more erasures) {
 			first := sort.Search(len(list), func(i int) bool { return list[i].To > e.From })
 			met := list.within(e.From, e.To-1)
 			e.index = a.index()
+			a.raise(t, e.upTo)
 			list = slices.Replace(list, first, first+len(met), met.with(e)...)
 		}
 		s.Set(objectKey(keyErased, objectID(of)), list.within(a.state.cfg.oldest(a.at), math.MaxInt64).append(nil))

@@ -69,5 +69,6 @@ func (a *applier) join(from, to *Table) {
 	s.Delete(objectKey(keyObject, from.id))
 	a.unwatch(from.id)
 	a.unwatch(to.id)
+	to.written = 0
 	a.state.changes.note(to.id, Range{}.whole(), 0)
 }

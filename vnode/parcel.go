@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/binary"
+	"math"
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
@@ -22,6 +23,7 @@ type parcel struct {
 	tables      []tableState
 	stretches   []stretchSum // to be compared
 	blocks      []byte       // see pipedBlock
+	oldest      hlc.Stamp    // no block has a smaller one
 }
 
 const (
@@ -192,10 +194,10 @@ func (d *decoder) parcel() *parcel {
 	for n := below(d.uvarint(), 2*maxParcelItems); n > 0 && d.err == nil; n-- {
 		p.stretches = append(p.stretches, stretchSum{withRows(d.uvarint()), Range{d.varint(), d.varint()}, rowSum{d.uvarint(), d.uint64()}})
 	}
-	p.blocks = d.src
+	p.blocks, p.oldest = d.src, math.MaxUint64
 	for b := (pipedBlock{}); d.pipedBytes(&b); {
 		if n := withRows(uint64(b.table)); d.err == nil {
-			p.tables[n].active = p.tables[n].active.max(b.newest)
+			p.tables[n].active, p.oldest = p.tables[n].active.max(b.newest), min(p.oldest, b.oldest())
 		}
 	}
 	return p

@@ -24,6 +24,9 @@ type site struct {
 	t     testing.TB
 	log   *testLog
 	clock *time.Time
+
+	overruled []Overruled // that it was given to keep
+	counted   int64       // as overruled
 }
 
 // newSites makes clusters that have no pipes yet.
@@ -70,10 +73,16 @@ func ownsAll(string) bool { return true }
 
 func (s *site) take(d Delivery) (Delivered, error) {
 	grace := Grace{s.clock.UnixMilli(), s.clock.UnixMilli() + 1}
-	return s.Deliver(s.t.Context(), d, Reception{Grace: grace, Owns: ownsAll, Define: func(ctx context.Context, _ string, definition []byte) error {
+	keep := func(rows []Overruled) error {
+		s.overruled = append(s.overruled, rows...)
+		return nil
+	}
+	done, err := s.Deliver(s.t.Context(), d, Reception{Grace: grace, Owns: ownsAll, Keep: keep, Define: func(ctx context.Context, _ string, definition []byte) error {
 		_, err := s.Write(ctx, Statement{Op: UniteStable{Definition: definition, Grace: grace}})
 		return err
 	}})
+	s.counted += done.Overruled
+	return done, err
 }
 
 func (s *site) sink(to *site) Sink {
@@ -84,7 +93,7 @@ func (s *site) sink(to *site) Sink {
 func (s *site) send(to *site, b *Batch, cut hlc.Stamp) (differ []Stretch, _ error) {
 	stream := s.sink(to).Stream
 	for _, p := range append(b.Parcels[0], Parcel{}) {
-		d := Delivery{stream, to.Receipt(stream), cut, p.Bytes}
+		d := Delivery{Stream: stream, Receipt: to.Receipt(stream), Cut: cut, Parcel: p.Bytes}
 		if p.Bytes == nil {
 			d.Position = cmp.Or(b.Upto, d.Position)
 		}

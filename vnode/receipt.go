@@ -126,16 +126,18 @@ func (a *applier) deliver(d *decoder) (outcome, error) {
 	stream, next := d.deliveryHead()
 	blocks, last := *d, a.state.receiptLocked(stream)
 	stale := next.Count != last.Count+1
+	var tables []*Table // of each block
 	for b := (pipedBlock{}); d.pipedBytes(&b); {
 		t := a.state.catalog.byID[b.table] // only Apply changes it
 		schema, _ := schemaOf(b.block)
 		stale = stale || t == nil || schema > uint64(t.Schema().Version)
+		tables = append(tables, t)
 	}
 	if err := d.end(); err != nil || stale {
 		return outcome{fault: faultStaleDelivery}, err
 	}
-	for b := (pipedBlock{}); blocks.pipedBlock(&b); {
-		if err := a.putPiped(&b); err != nil {
+	for b := (pipedBlock{}); blocks.pipedBlock(&b); tables = tables[1:] {
+		if err := a.putPiped(tables[0], &b); err != nil {
 			return outcome{}, err
 		}
 	}
@@ -152,10 +154,10 @@ func (a *applier) deliver(d *decoder) (outcome, error) {
 	return outcome{}, nil
 }
 
-func (a *applier) putPiped(b *pipedBlock) error {
+func (a *applier) putPiped(t *Table, b *pipedBlock) error {
 	a.at.stamp = max(a.at.stamp, b.newest.stamp)
 	a.state.changes.note(b.table, Range{From: b.head.first, To: b.head.last + 1}, b.oldest())
-	return a.putRows(b.table, b.newest, b.oldest(), b.block, &b.head)
+	return a.putRows(t, b.newest, b.oldest(), b.block, &b.head)
 }
 
 // pipedBlock is a block between clusters. In a parcel its table is a number there.

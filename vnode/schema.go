@@ -148,6 +148,9 @@ type Table struct {
 	schema atomic.Pointer[Schema]    // plain tables only; written by Apply only
 	tags   atomic.Pointer[tagValues] // child tables only; written by Apply only
 	history
+	// written is a stamp that no row or erasure of it is above; zero: not known. It is in memory only,
+	// and guarded by the store's lock.
+	written hlc.Stamp
 }
 
 // movedTo is a copy of a table, under this super table. A reader may still use t.

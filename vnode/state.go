@@ -97,6 +97,7 @@ func (s *state) load(records store.Records) error {
 	if s.catalog, _, err = loadCatalog(records); err != nil {
 		return err
 	}
+	s.catalog.writtenUpTo(p.stamp)
 	if s.executed, err = loadExecuted(records); err != nil {
 		return err
 	}

@@ -1,12 +1,15 @@
 package vnode
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
@@ -20,7 +23,8 @@ type translation struct {
 	differ     []int
 
 	targets []destination // by table of the parcel
-	own     *Export       // the rows here, in a comparison
+	own     *Export       // the rows here: in a comparison, or of tables that may overrule some
+	losers  losers
 	kept    Range
 	build   builder
 	last    blockChain
@@ -43,6 +47,8 @@ type destination struct {
 	from   *reader // decodes their blocks into the columns of schema
 	// mayReturn says that it was dropped by itself, not with its super table.
 	mayReturn bool
+	// written is Table.written, if the table may overrule a row of the parcel.
+	written hlc.Stamp
 }
 
 func (in *intake) translate(ctx context.Context) (*translation, error) {
@@ -67,10 +73,13 @@ func (in *intake) translate(ctx context.Context) (*translation, error) {
 			return nil, fmt.Errorf("table %s: %w", in.tables[b.table].name, err)
 		}
 	}
-	return x, d.err
+	if d.err != nil {
+		return nil, d.err
+	}
+	return x, x.keepLosers()
 }
 
-// findTables fills targets. For a comparison it opens their rows.
+// findTables fills targets. It opens the rows of those that have to be read.
 func (x *translation) findTables() (*store.View, error) {
 	s := x.state
 	s.store.Lock()
@@ -108,9 +117,16 @@ func (x *translation) findTables() (*store.View, error) {
 			}
 			from = readerOf(in.def.schema, t.Schema())
 		}
-		x.targets[i], found = destination{table: t, schema: t.Schema(), from: from}, append(found, t)
+		to := &x.targets[i]
+		*to = destination{table: t, schema: t.Schema(), from: from}
+		if written := cmp.Or(t.written, math.MaxUint64); written >= x.oldest && !x.Again {
+			to.written = written
+		}
+		if to.written != 0 || x.Cut != 0 {
+			found = append(found, t)
+		}
 	}
-	if x.Cut == 0 {
+	if len(found) == 0 && x.Cut == 0 {
 		return nil, nil
 	}
 	return s.store.View(seriesOf(s.store.Records(), found), store.Always), nil
@@ -164,7 +180,8 @@ func (x *translation) block(ctx context.Context, b *pipedBlock) (err error) {
 		x.Dropped += int64(b.head.rows)
 		return nil
 	}
-	if x.singleRow(b, to) {
+	contested := to.written != 0 && b.oldest() <= to.written
+	if !contested && x.singleRow(b, to) {
 		x.emit(to.table, b.path, b.newest, withSchema(b.block, to.schema.Version), 1)
 		return nil
 	}
@@ -192,7 +209,12 @@ func (x *translation) block(ctx context.Context, b *pipedBlock) (err error) {
 			x.TooOld++
 		}
 	}
-	if x.own != nil {
+	if contested {
+		if err := x.countLosers(ctx, c, to); err != nil {
+			return err
+		}
+	}
+	if x.Cut != 0 {
 		if err := x.leaveKnown(ctx, c, to); err != nil {
 			return err
 		}
@@ -206,7 +228,7 @@ func (x *translation) block(ctx context.Context, b *pipedBlock) (err error) {
 
 // singleRow is a short cut: it reports whether a block is a plain row that can be stored as it is.
 func (x *translation) singleRow(b *pipedBlock, to *destination) bool {
-	if b.block[0] != plainRow || x.own != nil || b.head.first < x.kept.From || b.head.first >= x.kept.To || len(x.statements) > maxStatements {
+	if b.block[0] != plainRow || x.Cut != 0 || b.head.first < x.kept.From || b.head.first >= x.kept.To || len(x.statements) > maxStatements {
 		return false
 	}
 	from, err := to.from.planOf(b.head.schema)

@@ -40,9 +40,9 @@ func (a *applier) watched(t *Table, floor version, since id.Index) bool {
 }
 
 // wrote says that a table has got rows up to a version.
-func (a *applier) wrote(table objectID, v version) {
-	if len(a.state.watches) > 0 && v.above(a.state.watches[table].floor) {
-		a.unwatch(table)
+func (a *applier) wrote(t *Table, v version) {
+	if a.raise(t, v); len(a.state.watches) > 0 && v.above(a.state.watches[t.id].floor) {
+		a.unwatch(t.id)
 	}
 }
 

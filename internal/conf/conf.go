@@ -50,6 +50,8 @@ type Config struct {
 	ScrubInterval      time.Duration // from one check of everything stored to the next, zero for none; default 1 day
 	MaxRetryWaitTime   time.Duration // how long a statement waits for a master; default 20 s
 
+	OverruledFile string // gets rows of other clusters that lose to newer ones; default none
+
 	AlertCommand string // program that tells people of alarms; default none
 
 	StatementMemory uint64 // bytes for all statements together; default 0: a quarter of what there is

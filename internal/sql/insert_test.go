@@ -67,6 +67,28 @@ func cell(r *Rows, i, c int) string {
 	return Value{}.SQL()
 }
 
+func TestInsertTextGivesItsValuesBack(t *testing.T) {
+	values := []Value{
+		{Int: -5}, {Int: 1}, {Int: -128}, {Int: 7}, {Int: -1 << 63}, {Int: 255}, {Int: -1}, {Float: float64(float32(0.1))}, {Float: -1e-300},
+		{Text: "\\x';--\n\\%\xff"}, {Text: "größ"}, {Text: `\x41`}, {Int: 1714550400000},
+	}
+	var names []string
+	for i, c := range everyType {
+		names, values[i].Type = append(names, c.Name), c.Type
+	}
+	values[3] = Value{}
+	text := InsertText(TableName{Database: "d", Name: "Select"}, names, values)
+	_, batches, err := readAll(text)
+	if err != nil || strings.Contains(text, "\n") {
+		t.Fatalf("%s: %v", text, err)
+	}
+	for i, v := range values {
+		if got := cell(batches[0], 0, i); got != v.SQL() {
+			t.Errorf("%s: got %s, want %s", names[i], got, v.SQL())
+		}
+	}
+}
+
 func TestInsertValues(t *testing.T) {
 	tests := []struct {
 		column, sql, want string // want: the value, or 0x and an error

@@ -5,6 +5,17 @@ import (
 	"strings"
 )
 
+// InsertText is the INSERT of one row, which gives these columns these very values.
+func InsertText(table TableName, columns []string, values []Value) string {
+	names, constants := make([]string, len(columns)), make([]string, len(columns))
+	for i, v := range values {
+		if names[i], constants[i] = quoteName(columns[i]), v.SQL(); v.Type == TypeVarBinary {
+			constants[i] = fmt.Sprintf(`'\x%x'`, v.Text)
+		}
+	}
+	return fmt.Sprintf("INSERT INTO %s (%s) VALUES (%s)", table, strings.Join(names, ", "), strings.Join(constants, ", "))
+}
+
 func (s *CreateDnode) String() string {
 	return "CREATE DNODE " + quoteString(s.EndPoint.String()) + printProof(s.Proof)
 }

@@ -124,11 +124,12 @@ func listTasks(pipes []client.Pipe, sees func(string) bool) *table {
 
 func listMetrics(pipes []client.Pipe) *table {
 	t := newTable(pipeColumn, bigint("tasks"), column("mean_ms", sql.TypeDouble), column("lag_ms", sql.TypeDouble), bigint("bytes"), bigint("sent_rows"),
-		bigint("stored_rows"), bigint("filtered_rows"), bigint("mended_rows"), bigint("too_old_rows"), bigint("dropped_rows"), bigint("skipped_rows"))
+		bigint("stored_rows"), bigint("filtered_rows"), bigint("mended_rows"), bigint("too_old_rows"), bigint("dropped_rows"), bigint("skipped_rows"),
+		bigint("overruled_rows"))
 	for _, p := range pipes {
 		m := p.Metrics
 		t.add(text(p.Name), integer(m.Tasks), fraction(m.MeanMs), fraction(m.LagMs), integer(m.Bytes), integer(m.Sent),
-			integer(m.Stored), integer(m.Filtered), integer(m.Mended), integer(m.TooOld), integer(m.Dropped), integer(m.Skipped))
+			integer(m.Stored), integer(m.Filtered), integer(m.Mended), integer(m.TooOld), integer(m.Dropped), integer(m.Skipped), integer(m.Overruled))
 	}
 	return t
 }

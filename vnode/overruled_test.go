@@ -1,0 +1,104 @@
+package vnode
+
+import (
+	"fmt"
+	"math"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+)
+
+// lost is what a site was given to keep.
+func (s *site) lost() (lines []string) {
+	s.t.Helper()
+	for _, r := range s.overruled {
+		line := fmt.Sprint(r.Table, " ", r.Values[0].Int-testNow.UnixMilli())
+		for i, v := range r.Values[1:] {
+			line += " " + r.Columns[1+i] + "=" + valueText(v)
+		}
+		lines = append(lines, line)
+	}
+	if s.counted != int64(len(lines)) {
+		s.t.Errorf("%d rows were counted, and %q kept", s.counted, lines)
+	}
+	return lines
+}
+
+// While they are apart A writes rows, and then B does something.
+func TestWhatLosesIsCountedOnce(t *testing.T) {
+	onlyV := pump(2, 7, 7)
+	onlyV.Tables[0].Rows.Columns = onlyV.Tables[0].Rows.Columns[:1]
+	one, three := pump(2, 5, 5), pump(2, 5, 5, 3, 5, 5, 4, 5, 5)
+	from := func(ms int64) Range { return Range{testNow.UnixMilli() + ms, math.MaxInt64} }
+	for _, c := range []struct {
+		name string
+		a    Op
+		b    []Op
+		want []string
+	}{
+		{"one row", one, []Op{pump(2, 6, 6)}, []string{"p 2 v=5 n=5"}},
+		{"the middle of a block", three, []Op{pump(3, 6, 5)}, []string{"p 3 v=5"}},
+		{"some columns", one, []Op{onlyV}, []string{"p 2 v=5"}},
+		{"other rows", pump(2, 5, 5, 4, 5, 5), []Op{pump(3, 6, 6, 5, 6, 6)}, nil},
+		{"a repetition", three, []Op{three}, nil},
+		{"DELETE", three, []Op{Delete{Table: "p", Range: from(3)}}, []string{"p 3 v=5 n=5", "p 4 v=5 n=5"}},
+		{"DELETE, then a row", three, []Op{Delete{Table: "p", Range: from(2)}, pump(3, 5, 5)}, []string{"p 2 v=5 n=5", "p 4 v=5 n=5"}},
+		{"a tag behind the row", one, []Op{pump(2, 6, 5), SetTags{"p", []string{"y"}, ints(6)}}, []string{"p 2 v=5"}},
+		{"a new column", one, []Op{pump(2, 6, 5), alterPumps(sql.AlterAdd, false, "a")}, []string{"p 2 v=5"}},
+	} {
+		for _, how := range []string{"A first", "B first", "from files", "by a comparison"} {
+			t.Run(c.name+", "+how, func(t *testing.T) {
+				a, b := newSites(t)
+				a.run(createPumps, pump(1, 1, 1))
+				a.must(exchange(a, b))
+				a.run(c.a)
+				b.run(c.b...)
+				switch how {
+				case "B first":
+					a.must(b.ship(a))
+				case "from files":
+					mergeAll(t, b.Vnode)
+					b.restart()
+				case "by a comparison":
+					a.must(a.SetPipes(t.Context(), []uint64{2})) // lets the log go
+				}
+				a.must(exchange(a, b))
+				wantLines(t, b.lost(), c.want...)
+				wantLines(t, a.lost())
+			})
+		}
+	}
+}
+
+func TestToOverwriteWhatHasArrivedOverrulesNothing(t *testing.T) {
+	a, b := newSites(t)
+	a.run(createPumps, pump(1, 1, 1))
+	a.must(exchange(a, b))
+	b.run(pump(1, 2, 2))
+	a.must(exchange(a, b))
+	a.run(pump(1, 3, 3), pump(1, 4, 4))
+	a.must(exchange(a, b))
+	wantLines(t, append(a.lost(), b.lost()...))
+}
+
+// What makes counting cheap: a backlog reads no table that the sink has not written to since.
+func TestRowsOfOneWriterAreNotLookedUp(t *testing.T) {
+	a, b := newSites(t)
+	a.run(createPumps, pump(1, 1, 1), createSensor("own"))
+	a.must(exchange(a, b))
+	b.restart()
+	a.run(pump(2, 2, 2), insertInto("own", 2, 2, 2))
+	b.run(insertInto("own", 3, 3, 3))
+	to := a.sink(b)
+	batch, err := a.Extract(to.Has[0], a.log.entries[to.Has[0]:], to)
+	a.must(err)
+	x := &translation{intake: &intake{state: b.current.Load(), parcel: (&decoder{src: batch.Parcels[0][0].Bytes}).parcel()}}
+	view, err := x.findTables()
+	b.must(err)
+	defer view.Close()
+	for _, to := range x.targets {
+		if read := to.written != 0; read != (to.table.Name == "own") {
+			t.Errorf("table %s is read: %t", to.table.Name, read)
+		}
+	}
+}
