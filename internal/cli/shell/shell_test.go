@@ -33,6 +33,8 @@ func TestSplit(t *testing.T) {
 		{"select 'it''s;one'; b", []string{"select 'it''s;one'", "b"}},
 		{"a -- one; two\n; b", []string{"a -- one; two", "b"}},
 		{"a /* ; */ b; c", []string{"a /* ; */ b", "c"}},
+		{"a; -- one\n/* two */ b; /* three */; -- four\n", []string{"a", "-- one\n/* two */ b"}},
+		{"a; /* open", []string{"a", "/* open"}},
 		{"a 'open; b", []string{"a 'open; b"}},
 	} {
 		if got := Split(c.text); !slices.Equal(got, c.want) {

@@ -3,29 +3,32 @@ package shell
 import "strings"
 
 // Split takes a text apart at its semicolons, but not at those in quotes and
-// comments, and drops what is empty.
+// comments, and drops what is empty or only a comment.
 func Split(text string) []string {
 	var statements []string
-	add := func(s string) {
-		if s = strings.TrimSpace(s); s != "" {
-			statements = append(statements, s)
+	start, said := 0, false
+	end := func(at int) {
+		if said {
+			statements = append(statements, strings.TrimSpace(text[start:at]))
 		}
+		start, said = at+1, false
 	}
-	start := 0
 	for i := 0; i < len(text); i++ {
 		switch c := text[i]; {
 		case c == ';':
-			add(text[start:i])
-			start = i + 1
+			end(i)
 		case c == '\'' || c == '"' || c == '`':
-			i = quoted(text, i)
+			i, said = quoted(text, i), true
 		case strings.HasPrefix(text[i:], "--"):
 			i = skip(text, i, "\n")
 		case strings.HasPrefix(text[i:], "/*"):
 			i = skip(text, i+2, "*/")
+			said = said || i == len(text) // the host says that it is not closed
+		case c > ' ':
+			said = true
 		}
 	}
-	add(text[start:])
+	end(len(text))
 	return statements
 }
 
