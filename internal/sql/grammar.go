@@ -191,7 +191,8 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 }, {
 	Name:   "STOP PIPE",
 	Syntax: "{STOP | START} PIPE pipe [DATABASE db, ...]",
-	Text: "A pipe that is stopped loses nothing. The log is held for it up to WAL_RETENTION_SIZE; beyond that it compares all rows when it is started. " +
+	Text: "What is written after STOP or DROP PIPE has answered is not shipped. A pipe that is stopped loses nothing. " +
+		"The log is held for it up to WAL_RETENTION_SIZE; beyond that it compares all rows when it is started. " +
 		"START also has a stream try at once that the sink has refused.",
 	Examples: []string{"STOP PIPE ab DATABASE plant", "START PIPE ab"},
 }, {

@@ -22,7 +22,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// lookEvery is how soon a stream begins under a new master, or heeds a change of its pipe.
+// lookEvery is how soon a stream begins under a new master, or after a change of its pipe.
 const lookEvery = 100 * time.Millisecond
 
 // Host is what Streams needs of its host.
@@ -184,7 +184,7 @@ func (s *Streams) ship(ctx context.Context, d duty, view *mnode.View, db mnode.D
 		},
 		Pipe:  p,
 		Skips: slices.DeleteFunc(slices.Clone(view.Skips), func(k mnode.Skip) bool { return Key{k.Number, k.Group} != d.Key }),
-		Vnode: d.v, Groups: db.Groups, Sink: sink, Pace: s.host.Pace, Now: s.host.Now,
+		Vnode: d.v, Groups: db.Groups, Sink: heeding{sink, func() bool { return s.wants(d, db.Name) }}, Pace: s.host.Pace, Now: s.host.Now,
 		Committed: func(ctx context.Context, after id.Index, bytes int) ([]consensus.Entry, error) {
 			return s.host.Committed(ctx, d.Group, after, bytes)
 		},

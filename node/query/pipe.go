@@ -27,19 +27,28 @@ func (e *Engine) pipe(ctx context.Context, s Session, parsed sql.Statement) erro
 			return err
 		}
 		c.All, c.Databases = q.AddAll, q.Add
-		return e.cluster.Exec(ctx, mnode.AlterPipe{Name: q.Name, Change: c})
+		return e.restrain(ctx, mnode.AlterPipe{Name: q.Name, Change: c})
 	case *sql.SwitchPipe:
-		return e.cluster.Exec(ctx, mnode.SwitchPipe(*q))
+		return e.restrain(ctx, mnode.SwitchPipe(*q))
 	case *sql.RepairPipe:
 		return e.cluster.Exec(ctx, mnode.RepairPipe(*q))
 	case *sql.SkipPipe:
 		return e.skip(ctx, s, q)
 	case *sql.DropPipe:
-		return e.cluster.Exec(ctx, mnode.DropPipe{Name: q.Name, Lenient: q.IfExists})
+		return e.restrain(ctx, mnode.DropPipe{Name: q.Name, Lenient: q.IfExists})
 	case *sql.Replicate:
-		return e.cluster.Exec(ctx, mnode.SetReplicate(*q))
+		return e.restrain(ctx, mnode.SetReplicate(*q))
 	}
 	return unsupported(parsed.String())
+}
+
+// restrain runs a command after which less may be shipped. What is written after its answer is not.
+func (e *Engine) restrain(ctx context.Context, c mnode.Command) error {
+	if err := e.cluster.Exec(ctx, c); err != nil {
+		return err
+	}
+	e.config.Pipes.Announce(ctx)
+	return nil
 }
 
 func pipeChange(source sql.PipeSource, sink sql.PipeSink) (mnode.PipeChange, error) {

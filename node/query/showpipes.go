@@ -16,6 +16,8 @@ import (
 type Pipes interface {
 	// Survey has the metrics of a window, with zero all; and finished tasks if they are asked for.
 	Survey(ctx context.Context, window time.Duration, tasks bool) client.Replication
+	// Announce returns once all hosts that answer ship by the metadata that this one has.
+	Announce(ctx context.Context)
 	// Refused is what would get a stream past a refusal; zero: nothing would.
 	Refused(ctx context.Context, pipe uint64, g id.Group) mnode.Skip
 }
