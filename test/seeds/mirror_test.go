@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -37,6 +39,42 @@ func TestMirror(t *testing.T) {
 	})
 	mirroring(t, a, b)
 	outages(t, a, b)
+}
+
+// TestOverruledRows has both sides write one row while they are apart.
+func TestOverruledRows(t *testing.T) {
+	t.Parallel()
+	file := filepath.Join(t.TempDir(), "not-yet", "overruled.sql")
+	a, b := siteOf(t, programs.NewHost(t, "", "").Start()).ready(t), siteOf(t, programs.NewHost(t, "", "", "overruledFile "+file).Start()).ready(t)
+	a.create(t, "plant", "")
+	a.run(t, "CREATE PIPE ab WITH SINK ('sink.node-urls'='"+b.HTTP+"')")
+	b.run(t, "CREATE PIPE ba WITH SINK ('sink.node-urls'='"+a.HTTP+"')")
+	a.run(t, "CREATE TABLE plant.t (ts TIMESTAMP, v INT, note VARCHAR(9))")
+	for n := range 2 { // by then both first copies are over, and those that they ask for
+		a.write(t, "plant", 20*n, 20*n+10)
+		b.awaitCount(t, "plant", 20*n+10)
+		b.write(t, "plant", 20*n+10, 20*n+20)
+		converge(t, a, b, "plant", 20*n+20)
+	}
+	a.run(t, "STOP PIPE ab")
+	a.awaitRows(t, "SHOW PIPES", "state=DISABLED")
+	a.run(t, fmt.Sprintf("INSERT INTO plant.t VALUES (%d, 1, 'it''s') (%d, 2, 'same')", yesterday, yesterday+1))
+	b.run(t, fmt.Sprintf("INSERT INTO plant.t VALUES (%d, 1, 'later') (%d, 2, 'same')", yesterday, yesterday+1))
+	a.run(t, "START PIPE ab")
+	a.await(t, showStreams, "a refusal that names the key", func(l listing) bool { return strings.Contains(fmt.Sprint(l), "overruledFile") })
+	if err := os.Mkdir(filepath.Dir(file), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	settle(t, a, b)
+	a.show(t, "SHOW REPLICATION METRICS").want(t, 1, "overruled_rows=1")
+	b.show(t, "SHOW REPLICATION METRICS").want(t, 1, "overruled_rows=0")
+	a.show(t, "SELECT note FROM plant.t").want(t, 1, "note=later")
+
+	shell := command(t, programs.Path("tnode"), "sql", "-h", b.HTTP)
+	shell.Stdin = strings.NewReader(textOf(t, file))
+	finish(t, shell, 0)
+	settle(t, a, b)
+	a.show(t, "SELECT v, note FROM plant.t").want(t, 1, "v=1", "note=it's")
 }
 
 func mirroring(t *testing.T, a, b *site) {
