@@ -162,6 +162,17 @@ func (x *extraction) mayHaveLost(b *pipedBlock) bool {
 	return t != nil && sent < x.Lost[x.Of(t.Name)]
 }
 
+// mayBeLost is a path that says so of its beginning: it has set out before anything was lost there.
+func mayBeLost(path []id.Cluster) []id.Cluster {
+	if path[0] >= foundAt {
+		return slices.Concat([]id.Cluster{foundAt}, path[1:])
+	}
+	if len(path) < 2 || len(path) == MaxClusters {
+		return path
+	}
+	return slices.Concat([]id.Cluster{foundAt}, path)
+}
+
 func (x *extraction) block(t *Table, b pipedBlock) {
 	if t == nil {
 		return

@@ -47,6 +47,8 @@ type destination struct {
 	from   *reader // decodes their blocks into the columns of schema
 	// mayReturn says that it was dropped by itself, not with its super table.
 	mayReturn bool
+	// unaware says that the source has not heard of the last drop of its super table.
+	unaware bool
 	// written is Table.written, if the table may overrule a row of the parcel.
 	written hlc.Stamp
 }
@@ -86,7 +88,7 @@ func (x *translation) findTables() (*store.View, error) {
 	defer s.store.Unlock()
 	x.targets = make([]destination, len(x.tables))
 	var found []*Table
-	readers := map[*definition]*reader{}
+	readers, unaware := map[*definition]*reader{}, map[*definition]bool{}
 	for _, f := range x.definitions {
 		if f.name == "" {
 			continue
@@ -96,6 +98,9 @@ func (x *translation) findTables() (*store.View, error) {
 		}
 		if s.hasStableLocked(f) {
 			readers[f] = readerOf(f.schema, s.catalog.stable(f.name).Schema())
+			if f.lastDrop != lastDropOf(s.store.Records(), f.identity()) {
+				unaware[f] = true
+			}
 		}
 	}
 	for i := range x.tables {
@@ -118,7 +123,7 @@ func (x *translation) findTables() (*store.View, error) {
 			from = readerOf(in.def.schema, t.Schema())
 		}
 		to := &x.targets[i]
-		*to = destination{table: t, schema: t.Schema(), from: from}
+		*to = destination{table: t, schema: t.Schema(), from: from, unaware: unaware[in.def]}
 		if written := cmp.Or(t.written, math.MaxUint64); written >= x.oldest && !x.Again {
 			to.written = written
 		}
@@ -179,6 +184,9 @@ func (x *translation) block(ctx context.Context, b *pipedBlock) (err error) {
 	if to.table == nil || !b.newest.above(to.table.floor) {
 		x.Dropped += int64(b.head.rows)
 		return nil
+	}
+	if to.unaware { // a namesake on their way has saved these rows from a drop that takes them where they were written
+		b.path = mayBeLost(b.path)
 	}
 	contested := to.written != 0 && b.oldest() <= to.written
 	if !contested && x.singleRow(b, to) {
