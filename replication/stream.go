@@ -120,7 +120,7 @@ func (s *Stream) Step(now time.Duration, latest id.Index, event Event) Effect {
 	case Anchored:
 		s.Phase, s.Anchor, s.At, s.Read, s.Omitted = Resetting, e.Hold.Anchor, e.Hold.At, e.Hold.At.Index, nil
 		s.Progress = Progress{Repair: Repair{Pass: 1, Why: s.why}}
-		s.doubt = false
+		s.doubt, s.owed.compare = false, true // drops go first: rows may show a gap until they have come round
 	case Shipped:
 		s.shipped(now, e)
 	case Compared:

@@ -145,3 +145,19 @@ func TestTimeUnderWayCountsAsLingering(t *testing.T) {
 		t.Errorf("got %+v, want to wait until %s", e, s.now+linger)
 	}
 }
+
+// Only a comparison may carry the news that ends what makes each batch fail.
+func TestRepairGoesOnThoughEachBatchMeetsAGap(t *testing.T) {
+	s := &story{ends: Greeted{Sink: "b", Receipts: make([]vnode.Receipt, 2)}}
+	for range 50 {
+		s.latest++
+		e := s.Step(s.now, s.latest, s.event)
+		if e.Act == Compare {
+			return
+		}
+		if s.event, s.now = s.do(e), s.now+time.Second; e.Act == Ship {
+			s.event = FailureOf(vnode.ErrGap)
+		}
+	}
+	t.Error("it anchors again and again, and never compares")
+}
