@@ -90,6 +90,7 @@ func (s *Sender) ship(ctx context.Context) (e Shipped, _ error) {
 	}
 	s.batch = Task{Act: Ship, First: after + 1, Upto: b.Upto}
 	if _, err := t.deliver(ctx, b); err != nil {
+		t.fail()
 		return e, err
 	}
 	if b.Upto.Index != 0 {
@@ -113,6 +114,7 @@ func (s *Sender) compare(ctx context.Context) (e Compared, _ error) {
 		}
 	}
 	if err != nil {
+		t.fail()
 		return e, err
 	}
 	t.end(0)
@@ -132,9 +134,17 @@ func (s *Sender) confirm(ctx context.Context, vgroups []int) (Confirmed, error) 
 	return Confirmed{t.receipts}, err
 }
 
+// fail leaves what some vgroups have taken to the next task of its kind: they will not get it again.
+func (t *trip) fail() {
+	c := t.counts.Tally
+	t.uncounted[t.batch.Act].Add(Counts{Sent: c.Stored + c.TooOld + c.Dropped, Tally: c})
+}
+
 func (t *trip) end(lag time.Duration) {
 	if task := t.batch; t.cfg.Done != nil {
 		task.Ended, task.Lag, task.Counts = t.cfg.Now(), max(lag, 0), t.counts
+		task.Add(t.uncounted[task.Act])
+		t.uncounted[task.Act] = Counts{}
 		task.Took = task.Ended.Sub(t.began)
 		t.cfg.Done(task)
 	}

@@ -52,6 +52,8 @@ type Sender struct {
 	batch   Task // the last one that was begun
 	said    Status
 	roster  vnode.Roster
+	// uncounted is what batches have done before they failed, by their act.
+	uncounted [Note + 1]Counts
 }
 
 // NewSender makes a Sender that does nothing by itself.

@@ -79,13 +79,13 @@ func (g *group) tell() {
 }
 
 func (p *pipe) newSender(g *group) *sender {
-	c, s := p.source, &sender{}
+	c, s, sink := p.source, &sender{}, &answers{&p.link, map[replication.Act]vnode.Tally{}}
 	s.Sender = replication.NewSender(replication.Config{
 		Hello: replication.Hello{
 			Pipe: p.Name, Cluster: c.id, Database: database, Stream: vnode.StreamID{Source: c.origin, Group: g.id, Pipe: p.Number},
 		},
 		Pipe: p.Pipe, Vnode: g.master.Vnode, Groups: c.View().Databases[0].Groups,
-		Sink: &p.link, Pace: unpaced, Now: c.Now, Parallel: 1, Log: quiet,
+		Sink: sink, Pace: unpaced, Now: c.Now, Parallel: 1, Log: quiet,
 		Committed: func(_ context.Context, after id.Index, _ int) ([]consensus.Entry, error) {
 			if after < g.compacted && s.act == replication.Ship && g.master.Held(p.Number).Pipe != 0 {
 				c.w.failf("P6", "%s needs the log of %s after %d, and has let it go up to %d", p, g, after, g.compacted)
@@ -100,9 +100,31 @@ func (p *pipe) newSender(g *group) *sender {
 			if t.Act == replication.Ship && t.Sent != t.Stored+t.TooOld+t.Dropped {
 				c.w.failf("P9", "%s has not counted all rows: %+v", p, t.Counts)
 			}
+			if t.Tally != sink.told[t.Act] {
+				c.w.failf("P9", "%s has counted %+v, and was told %+v", p, t.Tally, sink.told[t.Act])
+			}
+			delete(sink.told, t.Act)
 		},
 	})
 	return s
+}
+
+// answers is the link of one sender, with what the sink has told that since its last task of each kind.
+type answers struct {
+	*link
+	told map[replication.Act]vnode.Tally
+}
+
+func (a *answers) Deliver(ctx context.Context, r replication.Request) (vnode.Delivered, error) {
+	done, err := a.link.Deliver(ctx, r)
+	act := replication.Ship
+	if r.Cut != 0 {
+		act = replication.Compare
+	}
+	sum := a.told[act]
+	sum.Add(done.Tally)
+	a.told[act] = sum
+	return done, err
 }
 
 func (p *pipe) ship() {
