@@ -20,12 +20,13 @@ import (
 // servePipes lets the streams of other clusters in, and other hosts ask about those of this one.
 func (n *Node) servePipes(auth *api.Authenticator) {
 	h := pipeHost{cluster{Host: n.host}, n}
+	receiver := replication.Receiver{Host: h, Overruled: replication.NewOverruledFile(n.config.OverruledFile)}
 	n.host.Handle(pipes.MethodReport, n.streams.Serve)
 	for _, method := range []string{replication.MethodReceipt, replication.MethodDeliver} {
 		n.host.Handle(method, func(ctx context.Context, _ id.UUID, g id.Group, body []byte) ([]byte, error) {
 			forgetDropped := h.watchGrants(g)
 			defer forgetDropped(ctx)
-			return replication.Receiver{Host: h, OverruledFile: n.config.OverruledFile}.Serve(ctx, g, method, body)
+			return receiver.Serve(ctx, g, method, body)
 		})
 	}
 	pipe.Serve(n.server, auth, n.engine, h, n.log)

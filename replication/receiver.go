@@ -42,9 +42,8 @@ type Host interface {
 // Receiver is the Sink that any host of a cluster is. It keeps nothing. Its caller has checked the
 // sender's rights, and made the database.
 type Receiver struct {
-	Host Host
-	// OverruledFile, if set, gets the rows that lose to newer ones: see keepOverruled.
-	OverruledFile string
+	Host      Host
+	Overruled *OverruledFile // nil: such rows are only counted
 }
 
 // status is what one vgroup adds to a Welcome.
@@ -148,8 +147,8 @@ func (r Receiver) deliver(ctx context.Context, v *vnode.Vnode, req Request) (vno
 		return vnode.Delivered{}, vnode.ErrStaleDelivery
 	}
 	var keep func([]vnode.Overruled) error
-	if r.OverruledFile != "" {
-		keep = func(rows []vnode.Overruled) error { return keepOverruled(r.OverruledFile, db.Name, rows) }
+	if r.Overruled != nil {
+		keep = func(rows []vnode.Overruled) error { return r.Overruled.keep(ctx, db.Name, rows) }
 	}
 	return v.Deliver(ctx, req.Delivery, vnode.Reception{
 		Keep:  keep,

@@ -217,7 +217,7 @@ func (d *decoder) naming(s *Schema) {
 	}
 	for range d.count(columnBytes + 3) {
 		r := retirement{field{d.column(), role(d.byte()), hlc.Stamp(d.uvarint())}, d.text()}
-		if len(r.to) > MaxNameBytes || r.role == roleTime && r.to == "" {
+		if r.to != "" && checkName(r.to) != nil || r.role == roleTime && r.to == "" {
 			d.fail("bad retirement")
 		}
 		n.retired = append(n.retired, r)

@@ -122,5 +122,8 @@ func (x *translation) keepLosers() error {
 	if x.losers = (losers{}); len(rows) == 0 {
 		return nil
 	}
+	if err := x.v.roomFor(Insert{}); err != nil { // or each of the tries that are refused would keep them
+		return err
+	}
 	return x.Keep(rows)
 }

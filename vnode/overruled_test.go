@@ -1,6 +1,8 @@
 package vnode
 
 import (
+	"bytes"
+	"errors"
 	"fmt"
 	"math"
 	"testing"
@@ -87,7 +89,9 @@ func TestRowsOfOneWriterAreNotLookedUp(t *testing.T) {
 	a.run(createPumps, pump(1, 1, 1), createSensor("own"))
 	a.must(exchange(a, b))
 	b.restart()
-	a.run(pump(2, 2, 2), insertInto("own", 2, 2, 2))
+	partial := pump(3, 3, 3)
+	partial.Tables[0].Rows.Columns = partial.Tables[0].Rows.Columns[:1]
+	a.run(pump(2, 2, 2), partial, insertInto("own", 2, 2, 2))
 	b.run(insertInto("own", 3, 3, 3))
 	to := a.sink(b)
 	batch, err := a.Extract(to.Has[0], a.log.entries[to.Has[0]:], to)
@@ -99,6 +103,39 @@ func TestRowsOfOneWriterAreNotLookedUp(t *testing.T) {
 	for _, to := range x.targets {
 		if read := to.written != 0; read != (to.table.Name == "own") {
 			t.Errorf("table %s is read: %t", to.table.Name, read)
+		}
+	}
+}
+
+func TestFullSinkKeepsNoLosersYet(t *testing.T) {
+	a, b := newSites(t)
+	a.run(createPumps, pump(1, 1, 1))
+	a.must(exchange(a, b))
+	a.run(pump(2, 5, 5))
+	b.run(pump(2, 6, 6))
+	b.cfg.RoomForRows = func() error { return ErrNoRoom }
+	if err := a.ship(b); !errors.Is(err, ErrNoRoom) {
+		t.Fatalf("got %v, want a refusal", err)
+	}
+	b.cfg.RoomForRows = nil
+	a.must(a.ship(b))
+	wantLines(t, b.lost(), "p 2 v=5 n=5")
+}
+
+// Names are printed in statements that an operator runs.
+func TestParcelWithANameThatCannotBeQuoted(t *testing.T) {
+	for _, name := range []string{"table", "super", "column", "renamed"} {
+		a, b := newSites(t)
+		a.must(exchange(a, b))
+		a.run(CreateStable{Name: "super", Columns: tableColumns(intColumn("column"), intColumn("v")), Tags: createPumps.Tags}, createSensor("table"),
+			Alter{Name: "super", Stable: true, Alteration: sql.Alteration{Action: sql.AlterRename, Column: sql.Column{Name: "v"}, NewName: "renamed"}})
+		to := a.sink(b)
+		batch, err := a.Extract(to.Has[0], a.log.entries[to.Has[0]:], to)
+		a.must(err)
+		parcel := &batch.Parcels[0][0].Bytes
+		(*parcel)[bytes.LastIndex(*parcel, []byte(name))] = '`'
+		if _, err := a.send(b, batch, 0); err == nil || len(b.Tables())+len(b.Stables()) > 0 {
+			t.Errorf("a back quote in %q: got %v", name, err)
 		}
 	}
 }

@@ -23,7 +23,7 @@ type parcel struct {
 	tables      []tableState
 	stretches   []stretchSum // to be compared
 	blocks      []byte       // see pipedBlock
-	oldest      hlc.Stamp    // no block has a smaller one
+	oldest      hlc.Stamp    // no value in them has a smaller one
 }
 
 const (
@@ -107,7 +107,7 @@ func (d *decoder) definition() *definition {
 		}
 		d.naming(f.schema)
 	}
-	if d.err == nil && (len(f.name) > MaxNameBytes || f.schema != nil && (!f.schema.sound() || (f.name == "") != (len(f.schema.tags) == 0))) {
+	if d.err == nil && (f.name != "" && checkName(f.name) != nil || f.schema != nil && (!f.schema.sound() || (f.name == "") != (len(f.schema.tags) == 0))) {
 		d.fail("bad definition")
 	}
 	return f
@@ -145,6 +145,7 @@ func (d *decoder) tableState(def *definition) tableState {
 	if !t.described {
 		return t
 	}
+	d.stop(checkName(t.name))
 	t.lastDrop, t.created, t.active = d.lastDrop(), d.version(), d.version()
 	newest := t.created
 	if def.schema != nil {
@@ -197,7 +198,7 @@ func (d *decoder) parcel() *parcel {
 	p.blocks, p.oldest = d.src, math.MaxUint64
 	for b := (pipedBlock{}); d.pipedBytes(&b); {
 		if n := withRows(uint64(b.table)); d.err == nil {
-			p.tables[n].active, p.oldest = p.tables[n].active.max(b.newest), min(p.oldest, b.oldest())
+			p.tables[n].active, p.oldest = p.tables[n].active.max(b.newest), min(p.oldest, b.earliest())
 		}
 	}
 	return p

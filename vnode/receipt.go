@@ -168,6 +168,15 @@ type pipedBlock struct {
 	path []id.Cluster
 }
 
+// earliest is a stamp that no value of a block is below. It needs no head.
+func (b *pipedBlock) earliest() hlc.Stamp {
+	flags, merged := b.block[0], b.path[0] >= foundAt
+	if flags&flagStamps != 0 || merged && flags&versionMask == partialVersion {
+		return 0
+	}
+	return b.newest.stamp
+}
+
 // foundAt is above every origin. With the stamp of that moment it begins the path of what a comparison sends.
 const foundAt id.Cluster = 1 << 63
 

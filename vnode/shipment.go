@@ -107,7 +107,7 @@ func (d *decoder) rowsShipment() (t ticket, blocks []shippedBlock) {
 
 // oldest is a stamp that no value of the block is older than.
 func (b *shippedBlock) oldest() hlc.Stamp {
-	if flags := b.block[0]; flags&flagStamps != 0 || flags&versionMask == partialVersion {
+	if b.head.stamped || b.head.partial {
 		return 0
 	}
 	return b.newest.stamp

@@ -185,12 +185,13 @@ func (x *translation) block(ctx context.Context, b *pipedBlock) (err error) {
 		x.Dropped += int64(b.head.rows)
 		return nil
 	}
+	path := b.path
 	if to.unaware { // a namesake on their way has saved these rows from a drop that takes them where they were written
-		b.path = mayBeLost(b.path)
+		path = mayBeLost(path)
 	}
-	contested := to.written != 0 && b.oldest() <= to.written
+	contested := to.written != 0 && b.earliest() <= to.written
 	if !contested && x.singleRow(b, to) {
-		x.emit(to.table, b.path, b.newest, withSchema(b.block, to.schema.Version), 1)
+		x.emit(to.table, path, b.newest, withSchema(b.block, to.schema.Version), 1)
 		return nil
 	}
 	c := to.from.acquire()
@@ -228,9 +229,9 @@ func (x *translation) block(ctx context.Context, b *pipedBlock) (err error) {
 		}
 	}
 	if slices.Contains(x.take, false) || !c.from.plain() || b.head.last-b.head.first > x.build.width {
-		return x.rebuild(c, to, b.path)
+		return x.rebuild(c, to, path)
 	}
-	x.emit(to.table, b.path, b.newest, withSchema(b.block, to.schema.Version), b.head.rows)
+	x.emit(to.table, path, b.newest, withSchema(b.block, to.schema.Version), b.head.rows)
 	return nil
 }
 

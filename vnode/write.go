@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
@@ -139,6 +140,9 @@ func (v *Vnode) prepare(op Op) ([]byte, error) {
 func checkName(name string) error {
 	if name == "" || len(name) > MaxNameBytes {
 		return fmt.Errorf("%w: name %q is empty or longer than %d bytes", ErrBadStatement, name, MaxNameBytes)
+	}
+	if strings.Contains(name, "`") { // no statement can name it, and one that is printed would end there
+		return fmt.Errorf("%w: name %q has a back quote", ErrBadStatement, name)
 	}
 	return nil
 }

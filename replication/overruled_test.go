@@ -1,0 +1,29 @@
+package replication
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"syscall"
+	"testing"
+)
+
+func TestFullDiskLeavesNoHalfLine(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "overruled.sql")
+	var was syscall.Rlimit
+	if err := errors.Join(appendWhole(path, []byte("one\n")), os.Truncate(path, 1<<30), syscall.Getrlimit(syscall.RLIMIT_FSIZE, &was)); err != nil {
+		t.Fatal(err)
+	}
+	// The limit holds for all files of this process, so it is far out.
+	if err := syscall.Setrlimit(syscall.RLIMIT_FSIZE, &syscall.Rlimit{Cur: 1<<30 + 2, Max: was.Max}); err != nil {
+		t.Fatal(err)
+	}
+	failed := appendWhole(path, []byte("two\n"))
+	info, err := os.Stat(path)
+	if err := errors.Join(err, syscall.Setrlimit(syscall.RLIMIT_FSIZE, &was)); err != nil {
+		t.Fatal(err)
+	}
+	if !errors.Is(failed, syscall.EFBIG) || info.Size() != 1<<30 {
+		t.Errorf("got %v and %d bytes more, want an error and none", failed, info.Size()-1<<30)
+	}
+}
