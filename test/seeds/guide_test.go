@@ -102,6 +102,11 @@ func TestGuides(t *testing.T) {
 		a.awaitRows(t, "SHOW GRANTS", "user_name=mirror") // else check would find them different
 		b.awaitRows(t, "SHOW GRANTS", "user_name=ann")
 		g.follow(t, "An account of its own", "Running")
+		a.create(t, "later", "") // which that account creates at the sink
+		b.awaitRows(t, "SHOW DATABASES", "name=later")
+		a.write(t, "later", 0, 1)
+		converge(t, a, b, "later", 1)
+		settle(t, a, b)
 		g.follow(t, "Part them again", "removed")
 		a.show(t, "SHOW PIPES").want(t, 0)
 		b.show(t, "SHOW PIPES").want(t, 0)

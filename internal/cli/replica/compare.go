@@ -97,13 +97,13 @@ func (c *comparison) users() {
 			c.or("ALTER USER " + quoted(name) + " " + b[name])
 		}
 	}
-	order := func(g, h grant) int { return cmp.Or(cmp.Compare(g.user, h.user), cmp.Compare(g.right, h.right)) }
+	order := func(g, h grant) int { return cmp.Or(cmp.Compare(g.user, h.user), cmp.Compare(g.right(), h.right())) }
 	for side, inv := range c.sides {
 		for _, g := range slices.SortedFunc(maps.Keys(c.sides[1-side].grants), order) {
-			if !inv.grants[g] {
-				c.add(c.felt(), "user "+g.user, remedy{side: side, statement: "GRANT " + g.right + " TO " + quoted(g.user)},
-					"lacks %s at %s; no pipe brings back a right that was revoked there, or has ended with a DROP", g.right, inv.host)
-				c.or("REVOKE " + g.right + " FROM " + quoted(g.user))
+			if !inv.gives(g) {
+				c.add(c.felt(), "user "+g.user, remedy{side: side, statement: "GRANT " + g.right() + " TO " + quoted(g.user)},
+					"lacks %s at %s; no pipe brings back a right that was revoked there, or has ended with a DROP", g.right(), inv.host)
+				c.or("REVOKE " + g.right() + " FROM " + quoted(g.user))
 			}
 		}
 	}

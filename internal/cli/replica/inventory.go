@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -26,7 +27,17 @@ type database struct {
 	options     map[string]string // all, each as CREATE DATABASE takes it
 }
 
-type grant struct{ user, right string }
+type grant struct {
+	user, privilege string
+	on              sql.Scope
+}
+
+func (g grant) right() string { return fmt.Sprintf("%s ON %s", g.privilege, g.on) }
+
+// gives reports whether a side has a grant, or a wider one.
+func (inv inventory) gives(g grant) bool {
+	return slices.ContainsFunc([]sql.Scope{g.on, {Database: g.on.Database}, {}}, func(on sql.Scope) bool { return inv.grants[grant{g.user, g.privilege, on}] })
+}
 
 // ownSettings are keys that name a machine or its files.
 var ownSettings = strings.Fields(`firstEp secondEp fqdn bind serverPort gossipPort gossipKey joinKey httpPort tlsCert tlsKey
@@ -63,7 +74,7 @@ func (c *cluster) inventory(ctx context.Context) (inventory, error) {
 	}
 	for _, g := range r.rows(ctx, "SHOW GRANTS") {
 		on := sql.Scope{Database: strings.TrimPrefix(g["db_name"], "*"), Table: g["table_name"]}
-		inv.grants[grant{g["user_name"], fmt.Sprintf("%s ON %s", strings.ToUpper(g["privilege"]), on)}] = true
+		inv.grants[grant{g["user_name"], strings.ToUpper(g["privilege"]), on}] = true
 	}
 	for _, v := range r.rows(ctx, "SHOW VARIABLES") {
 		inv.settings[v["name"]] = v["value"]

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
 // What needs clusters is in test/seeds. Here is what they can't be made to do on cue.
@@ -115,7 +116,7 @@ func FuzzTexts(f *testing.F) {
 
 func TestWhatIsMissingMayHaveBeenTakenAway(t *testing.T) {
 	c := comparison{joined: true, sides: [2]inventory{{
-		users: map[string]string{"ann": "ENABLE 1"}, grants: map[grant]bool{{"ann", "READ ON d.*"}: true},
+		users: map[string]string{"ann": "ENABLE 1"}, grants: map[grant]bool{{"ann", "READ", sql.Scope{Database: "d"}}: true},
 		databases: map[string]database{"d": {precision: "ms"}},
 	}}}
 	c.users()
@@ -132,5 +133,13 @@ func TestOnlyAllWidensAPipe(t *testing.T) {
 		if got := (Wish{All: all}).additions("p"); slices.Contains(got, "ALTER PIPE p ADD ALL DATABASES") != all {
 			t.Errorf("all %t: got %q", all, got)
 		}
+	}
+}
+
+func TestRightThatAWiderOneGivesIsNotMissing(t *testing.T) {
+	all, one, other := grant{"ann", "WRITE", sql.Scope{}}, grant{"ann", "WRITE", sql.Scope{Database: "d"}}, grant{"ann", "READ", sql.Scope{Database: "d"}}
+	c := comparison{sides: [2]inventory{{grants: map[grant]bool{all: true}}, {grants: map[grant]bool{all: true, one: true, other: true}}}}
+	if c.users(); len(c.findings) != 1 || c.findings[0].statement != "GRANT READ ON d.* TO ann" {
+		t.Errorf("got %+v, want READ alone to be missing", c.findings)
 	}
 }

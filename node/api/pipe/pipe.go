@@ -82,7 +82,8 @@ func (h *handler) admit(r *http.Request, run method) (any, error) {
 	ctx := r.Context()
 	user, err := h.auth.Authenticate(ctx, r.Header.Get("Authorization"))
 	if err != nil {
-		return nil, fmt.Errorf("the sink does not let the pipe's account in: %w", err)
+		name, _, _ := r.BasicAuth()
+		return nil, fmt.Errorf("the sink does not let the pipe's account %.32q in: %w", name, err)
 	}
 	if !h.host.View().Level.Has(level.Piped) {
 		return nil, errors.New("not all hosts of the sink run a version with pipes: SHOW TRANSACTIONS there says whom that waits for")
@@ -181,7 +182,11 @@ func (h *handler) create(ctx context.Context, s query.Session, hello *replicatio
 		o.Replica = max(o.Replica, 2)
 	}
 	o.Replica, o.FirstKeepMinutes = min(o.Replica, view.DataHosts()), 0
-	switch err = h.host.CreateDatabase(ctx, name, o, s.User); {
+	owner := s.User
+	if account, _ := view.User(owner); account.MayWrite(name, "", "") { // it gets no right that it does not need
+		owner = ""
+	}
+	switch err = h.host.CreateDatabase(ctx, name, o, owner); {
 	case err == nil:
 		h.log.Info("a pipe has created a database", "database", name, "options", o.String(), "user", s.User, "peer", s.Address)
 	case errors.Is(err, &mnode.Error{Code: mnode.CodeDatabaseExists}), errors.Is(err, &mnode.Error{Code: mnode.CodeCreating}): // by another stream

@@ -77,7 +77,7 @@ func TestWhoIsLetIn(t *testing.T) {
 		greet, deliver           string
 	}{
 		{"root", "right", "d", 1, "silent: group 2 has no master", "silent: group 2 has no master"},
-		{"root", "wrong", "d", 1, "refused: the sink does not let", "refused: the sink does not let"},
+		{"root", "wrong", "d", 1, `refused: the sink does not let the pipe's account "root"`, "refused: the sink does not let"},
 		{"guest", "right", "d", 1, "refused: denied", "refused: denied"},
 		{"guest", "right", "new", 1, "refused: denied", "refused: denied"},
 		{"root", "right", "new", 2, "refused: the sink is the source itself", "stale"},
