@@ -47,6 +47,9 @@ func (s *Master) Report(r Report) (Answer, error) {
 	now, v := time.Now(), s.mnode.View()
 	d, ok := v.DnodeOf(r.UUID)
 	if !ok || d.Dropped || d.ID != r.Dnode {
+		if next, waits := v.DnodeAt(r.EndPoint); waits && next.UUID.IsZero() && !next.Restoring && d.Dropped {
+			s.noteRefusedJoin(next.ID)
+		}
 		return Answer{}, fail(CodeRefused, "dnode %d with directory %s is no member: it was %s", r.Dnode, r.UUID.Short(), v.whyNoMember(r))
 	}
 	if refusal := s.tooOld(d.EndPoint, r.Level); refusal != nil {

@@ -124,7 +124,7 @@ func (p *planner) unremovable(d Dnode) string {
 			return fmt.Sprintf("its replica of vgroup %d has no place to go", g.ID)
 		}
 		if _, _, led := p.f.leader(p.now, p.v, g); !led {
-			return fmt.Sprintf("group %d has no master without it", g.ID)
+			return p.v.masterless(g.ID) + " without it"
 		}
 	}
 	if p.v.dispensable(d) != nil {

@@ -88,7 +88,7 @@ func (p *planner) headless(g Group) {
 	case !p.v.InTrash(g.ID) && !slices.ContainsFunc(data, func(m Member) bool { return !m.Joining && !p.v.gone(m) }):
 		p.task(g, "change members", "every replica of vgroup %d was in a directory that was given up: keep that directory, its rows are nowhere else. The other vgroups of %s still serve: copy their rows before you DROP DATABASE", g.ID, g.Database)
 	case slices.ContainsFunc(g.Members, func(m Member) bool { return m.Joining || m.Leaving || p.v.departs(m) }):
-		p.task(g, "change members", "group %d has no master", g.ID)
+		p.task(g, "change members", "%s", p.v.masterless(g.ID))
 	}
 }
 

@@ -38,7 +38,9 @@ func (s *Master) Remarks() []Remark {
 			}
 		}
 		if at, ok := s.mu.facts.RefusedJoins[d.ID]; ok && now.Sub(at) < refusedJoinAge && !d.Restoring {
-			r.Unready = because(NewDirectory, "")
+			if r.Unready = because(NewDirectory, ""); d.UUID.IsZero() {
+				r.Unready = because(DroppedDirectory, "")
+			}
 		}
 		if s.mu.older[d.EndPoint] {
 			r.Unready = because(OlderProgram, "")

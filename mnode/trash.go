@@ -2,6 +2,7 @@ package mnode
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"time"
 
@@ -144,6 +145,14 @@ func (v *View) DatabaseOf(g Group) (Database, bool) {
 		return t.Database, true
 	}
 	return v.Database(g.Database)
+}
+
+// masterless says that a group has no master; of one that users do not see, also how to end the wait.
+func (v *View) masterless(g id.Group) string {
+	if t := v.trashedWith(g); t != nil {
+		return fmt.Sprintf("group %d of the dropped database %s (if nobody will want it back type PURGE DATABASE %[2]s ID %d) has no master", g, t.Name, t.Dropped)
+	}
+	return fmt.Sprintf("group %d has no master", g)
 }
 
 // needs is the refusal to give up a dnode without which t can't be kept. It names the id:

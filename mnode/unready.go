@@ -12,13 +12,14 @@ type Cause uint8
 
 // The causes; their numbers are part of the wire format.
 const (
-	OtherCause     Cause = iota // the reason says it
-	SettingsDiffer              // Detail names the keys, with both values
-	RemovalBlocked              // away for longer than offlineThreshold, and still a member: Detail says why
-	NewDirectory                // a process asks to be let in from its end point, with a directory that was never in the cluster
-	OlderProgram                // it can't read what the cluster writes
-	Unresolved                  // Detail is the name that does not resolve on the host that says so
-	OtherCluster                // a host of another cluster answers at its end point
+	OtherCause       Cause = iota // the reason says it
+	SettingsDiffer                // Detail names the keys, with both values
+	RemovalBlocked                // away for longer than offlineThreshold, and still a member: Detail says why
+	NewDirectory                  // a process asks to be let in from its end point, with a directory that was never in the cluster
+	OlderProgram                  // it can't read what the cluster writes
+	Unresolved                    // Detail is the name that does not resolve on the host that says so
+	OtherCluster                  // a host of another cluster answers at its end point
+	DroppedDirectory              // it has never joined, and a host reports from its end point with the directory of a dropped dnode
 )
 
 // because is a cause in the words that users read.
@@ -31,6 +32,8 @@ func because(c Cause, detail string) Unready {
 		text = "REMOVAL_BLOCKED: longer away than offlineThreshold, but "
 	case NewDirectory:
 		text = "new directory: is its disk mounted? see SHOW ALARMS"
+	case DroppedDirectory:
+		text = "it runs with the directory of a dnode that was dropped"
 	case OlderProgram:
 		text = olderProgram
 	}

@@ -100,10 +100,13 @@ func (a *alarms) collect(t *api.MetricText) {
 }
 
 // findings is what this host finds now: the cluster's troubles as it knows
-// them. An old copy knows only that it is one.
+// them. An old copy knows only that it is one, and so does a host that was dropped.
 func (n *Node) findings() ([]alarm.Finding, consensus.Mode) {
-	if r := n.host.Readiness(); r.State == host.OldCopy {
+	switch r := n.host.Readiness(); r.State {
+	case host.OldCopy:
 		return []alarm.Finding{{Code: alarm.OldCopy, Object: n.name(), What: r.What, Next: r.Next}}, consensus.ModeUnknown
+	case host.Dropped:
+		return []alarm.Finding{{Code: alarm.HostRemoved, Object: n.name(), What: r.What, Next: "do as that says: until then this host serves nobody"}}, consensus.ModeUnknown
 	}
 	o := n.host.Overview()
 	return o.Findings(), o.Mode()

@@ -103,6 +103,8 @@ func (o Overview) adviseOffline(d DnodeRow) string {
 	switch {
 	case d.Cause == mnode.NewDirectory:
 		return fmt.Sprintf("is the disk of its dataDir mounted? If another machine has that name in fqdn, correct it there. Only if the directory is lost for good, type RESTORE DNODE %d", d.ID)
+	case d.Cause == mnode.DroppedDirectory:
+		return "its replicas were made on other hosts: stop it, move what is in its dataDir aside and start it"
 	case d.Cause == mnode.Unresolved && joined:
 		return adviseName(d.Detail)
 	case d.Cause == mnode.Unresolved:

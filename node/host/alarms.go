@@ -192,7 +192,7 @@ func (o Overview) findMasters(add finder) {
 	if n == 0 {
 		return
 	}
-	away := o.away()
+	away := append(o.missedLeavers(), o.away()...)
 	next := "two of three are enough: bring back " + strings.Join(away, " or ")
 	if len(away) == 1 {
 		next = "bring back " + away[0]
@@ -211,6 +211,19 @@ func (o Overview) findMasters(add finder) {
 	for _, object := range objects {
 		add(alarm.NoMaster, object, "no master: statements wait and then fail, nothing of them is stored", next)
 	}
+}
+
+// missedLeavers names the hosts that are being dropped, are not there, and have a replica of a group without a master.
+func (o Overview) missedLeavers() (names []string) {
+	for _, d := range o.Dnodes {
+		misses := func(g GroupRow) bool {
+			return !g.led() && slices.ContainsFunc(g.Members, func(m MemberRow) bool { return m.Dnode == d.ID })
+		}
+		if d.Status == DnodeDropping && d.Reason != "" && slices.ContainsFunc(o.all(), misses) {
+			names = append(names, fmt.Sprintf("dnode %d (%s) with its directory, although it is being dropped", d.ID, d.EndPoint))
+		}
+	}
+	return names
 }
 
 // alone reports whether this host reaches nobody of the others that there are.

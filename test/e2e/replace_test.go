@@ -278,10 +278,16 @@ func TestOfflineThreshold(t *testing.T) {
 	if member(t, c, "3") {
 		t.Error("a removed host came back by itself")
 	}
+	await(t, "it raises an alarm about itself", func() bool { return third.Says("code=HOST_REMOVED") > 0 })
+	query(t, c, "CREATE DNODE '"+third.Peer+"'") // too soon
+	awaitCell(t, c, "SHOW DNODES", "offline reason", "the directory of a dnode that was dropped")
+	awaitCell(t, c, "SHOW ALARMS", "next_step", "move what is in its dataDir aside and start it")
+	if third.Says("code=NO_MASTER") > 0 {
+		t.Error("a removed host has raised an alarm about the cluster")
+	}
 	third.End(syscall.SIGKILL)
 	wipe(t, third)
 	third.Start()
-	query(t, c, "CREATE DNODE '"+third.Peer+"'")
 	await(t, "it is in again, and the alarm ends", func() bool {
 		return member(t, c, "4") && !strings.Contains(raised(t, c), "HOST_REMOVED")
 	})
