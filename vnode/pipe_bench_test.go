@@ -11,25 +11,33 @@ import (
 
 // BenchmarkPipe is what each end pays for a batch of two statements with a row for each of 4,000 tables.
 func BenchmarkPipe(b *testing.B) {
+	b.Run("one writes", func(b *testing.B) { benchmarkPipe(b, false) })
+	b.Run("both write", func(b *testing.B) { benchmarkPipe(b, true) }) // each row is looked up: see overruled.go
+}
+
+func benchmarkPipe(b *testing.B, both bool) {
 	const tables, statements = 4000, 2
 	from, to := newSites(b)
-	write := func(ts float64) {
+	write := func(at *site, ts float64) {
 		var in Insert
 		for i := range tables {
 			in.Tables = append(in.Tables, pump(ts, float64(rand.IntN(9999))/100, float64(i)).Tables...)
 			in.Tables[i].Table = fmt.Sprint("pump", i)
 		}
-		from.run(in)
+		at.run(in)
 	}
 	from.run(createPumps)
-	write(0)
+	write(from, 0)
 	from.must(exchange(from, to))
 	var source, sink time.Duration
 	var roster Roster
 	for b.Loop() {
 		after := len(from.log.entries)
 		for n := range statements {
-			write(float64(after + n))
+			write(from, float64(2*(after+n)))
+		}
+		if both {
+			write(to, float64(2*after+1))
 		}
 		way, began := from.sink(to), time.Now()
 		way.Describe, way.Roster = false, &roster
