@@ -159,6 +159,9 @@ func (in *intake) stables(ctx context.Context) error {
 		if in.conflict = cmp.Or(in.conflict, err); err != nil || p == (stablePlan{}) {
 			continue
 		}
+		if own := in.state.catalog.stable(f.name); own != nil && !p.drop {
+			f = f.against(own.Schema())
+		}
 		if err := in.Define(ctx, f.name, f.append(nil)); err != nil {
 			return err
 		}
@@ -189,7 +192,7 @@ func (in *intake) uniteTables(ctx context.Context) error {
 			} else if err != nil {
 				return err
 			} else if step == stepDrop || step != stepNone && in.conflict == nil {
-				news.add(t)
+				news.add(in.proposal(t, step))
 			}
 		}
 		if news.tables.count == 0 {
@@ -200,6 +203,17 @@ func (in *intake) uniteTables(ctx context.Context) error {
 		}
 	}
 	return ErrStaleDelivery
+}
+
+// proposal is the state of a table as it goes into the log.
+func (in *intake) proposal(t *tableState, step tableStep) *tableState {
+	own := in.state.catalog.table(t.name)
+	if step != stepUnite || own == nil || own.Stable != nil {
+		return t
+	}
+	proposed := *t
+	proposed.def = t.def.against(own.Schema())
+	return &proposed
 }
 
 // plan is the next step for a table. If that may drop it, its rows are looked at.

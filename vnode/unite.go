@@ -114,6 +114,23 @@ func (s *Schema) contests(theirs *Schema, kept []field) bool {
 	return false
 }
 
+// against is a definition as the master proposes it to a schema. A retirement that is older than one
+// which is here has crossed that one, also if both come round a ring together. contests sees that only
+// while they come apart, so the later ones, which say nothing new, are left out.
+func (f *definition) against(s *Schema) *definition {
+	if f.schema == nil {
+		return f
+	}
+	theirs := f.schema.naming.retired
+	first := slices.IndexFunc(theirs, func(r retirement) bool { return !s.naming.retired.has(r) })
+	if first < 0 {
+		return f
+	}
+	schema := *f.schema
+	schema.naming.retired = append(slices.Clone(theirs[:first]), slices.DeleteFunc(slices.Clone(theirs[first:]), s.naming.retired.has)...)
+	return &definition{name: f.name, lastDrop: f.lastDrop, schema: &schema}
+}
+
 // withFields is a schema in which its fields have become the first of these, and the rest is added.
 func (s *Schema) withFields(fields []field) *Schema {
 	next := *s
