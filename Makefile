@@ -135,6 +135,7 @@ bench: build ## every figure of docs/benchmarks: hot paths, consensus, faults, c
 	bin/bench/faults
 	bin/bench/copy
 	bin/bench/copy -move -state 450 -vgroups 3 -rate 100
+	bin/bench/copy -grow -state 90 -vgroups 6 -window 30s
 	bin/bench/backup
 	bin/bench/pipe
 	$(GO) test -count=1 -run PowerCut ./internal/wal -cycles 300

@@ -34,20 +34,21 @@ import (
 )
 
 var (
-	bin     = flag.String("bin", "bin", "directory of tnode and tarbitrator")
-	rounds  = flag.Int("rounds", 3, "copies; medians are reported")
-	window  = flag.Duration("window", 15*time.Second, "how long to measure before, without the other host, and after")
-	stateMB = flag.Int("state", 1024, "size of the data, in MB")
-	rate    = flag.Int("rate", 200, "statements per second")
-	rows    = flag.Int("rows", 100, "rows of one statement")
-	vgroups = flag.Int("vgroups", 2, "vgroups of the database")
-	missed  = flag.Int("missed", 0, "MB that the host misses and gets from the log, not as a copy; zero: it gets a copy")
-	beside  = flag.Int("beside", 0, "MB/s that are written beside; there is no copy then")
-	wire    = flag.Int("wire", 0, "Mbit/s of that host's cable; zero: as fast as it goes")
-	disk    = flag.Bool("disk", false, "host A writes to this machine's disk, not to memory; so it does with -beside")
-	move    = flag.Bool("move", false, "a third host joins, and a replica of each vgroup moves there")
-	grow    = flag.Bool("grow", false, "a third host is added, and dropped again; the cluster moves what it likes, at its default pace")
-	keep    = flag.Bool("keep", false, "keep the logs")
+	bin      = flag.String("bin", "bin", "directory of tnode and tarbitrator")
+	rounds   = flag.Int("rounds", 3, "copies; medians are reported")
+	window   = flag.Duration("window", 15*time.Second, "how long to measure before, without the other host, and after")
+	stateMB  = flag.Int("state", 1024, "size of the data, in MB")
+	rate     = flag.Int("rate", 200, "statements per second")
+	rows     = flag.Int("rows", 100, "rows of one statement")
+	vgroups  = flag.Int("vgroups", 2, "vgroups of the database")
+	missed   = flag.Int("missed", 0, "MB that the host misses and gets from the log, not as a copy; zero: it gets a copy")
+	beside   = flag.Int("beside", 0, "MB/s that are written beside; there is no copy then")
+	wire     = flag.Int("wire", 0, "Mbit/s of that host's cable; zero: as fast as it goes")
+	disk     = flag.Bool("disk", false, "host A writes to this machine's disk, not to memory; so it does with -beside")
+	move     = flag.Bool("move", false, "a third host joins, and a replica of each vgroup moves there")
+	grow     = flag.Bool("grow", false, "a third host is added, and dropped again; the cluster moves what it likes, which takes a quarter of an hour")
+	interval = flag.Int("interval", 0, "balanceInterval with -grow, in seconds; zero: the default")
+	keep     = flag.Bool("keep", false, "keep the logs")
 )
 
 func main() { rig.Main(run) }
@@ -88,11 +89,6 @@ func run(ctx context.Context) (err error) {
 }
 
 func measureAll(ctx context.Context, r *rig.Rig) error {
-	if *grow {
-		if err := awaitRound(ctx, r); err != nil {
-			return err
-		}
-	}
 	letSleep, err := rig.KeepAwake()
 	if err != nil {
 		return err

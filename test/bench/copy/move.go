@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/keyfile"
-	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/test/bench/steady"
 	"github.com/tarbitrator/tarbitrator/test/rig"
 )
@@ -21,6 +20,8 @@ func withThirdHost(o *rig.Options, dir string) error {
 	o.Spares, o.Apart, o.Config = true, rig.C, []string{"joinKey " + key}
 	if *move {
 		o.Config = append(o.Config, "balance 0")
+	} else if *interval > 0 {
+		o.Config = append(o.Config, fmt.Sprint("balanceInterval ", *interval))
 	}
 	return keyfile.Make(key)
 }
@@ -87,14 +88,12 @@ func awaitTasks(ctx context.Context, r *rig.Rig, l *steady.Load) error {
 	return l.During(time.Second) // the old replica is removed when the move is over
 }
 
-// awaitRound adds a host, and returns shortly before it gets anything: a new master begins no round for ten minutes.
-func awaitRound(ctx context.Context, r *rig.Rig) error {
-	return errors.Join(r.Start(rig.C), r.SQL(ctx, rig.A, "CREATE DNODE '"+r.PeerEndPoint(rig.C)+"'"), loop.Pause(ctx, 9*time.Minute))
-}
-
 // measureGrowth measures all that follows by itself from CREATE DNODE and from DROP DNODE, with the
 // pauses between moves.
 func measureGrowth(ctx context.Context, r *rig.Rig) error {
+	if err := r.Start(rig.C); err != nil {
+		return err
+	}
 	l, err := steady.Start(ctx, r.EndPoint(rig.A), *rate, *rows)
 	if err != nil {
 		return err
@@ -106,7 +105,12 @@ func measureGrowth(ctx context.Context, r *rig.Rig) error {
 		name   string
 		during func() error
 	}{
-		{"calm", func() error { return l.Until(func() (bool, error) { return hasTasks(ctx, r) }) }},
+		{"calm", func() error {
+			if err := errors.Join(l.During(*window), r.SQL(ctx, rig.A, "CREATE DNODE '"+r.PeerEndPoint(rig.C)+"'"), l.During(3*time.Second)); err != nil {
+				return err
+			}
+			return l.Until(func() (bool, error) { return hasTasks(ctx, r) })
+		}},
 		{"added", func() error { return awaitTasks(ctx, r, l) }},
 		{"calm", func() error { return l.During(*window) }},
 		{"dropped", func() error { return errors.Join(r.SQL(ctx, rig.A, "DROP DNODE 3"), awaitTasks(ctx, r, l)) }},
