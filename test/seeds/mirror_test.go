@@ -50,11 +50,14 @@ func TestOverruledRows(t *testing.T) {
 	a.run(t, "CREATE PIPE ab WITH SINK ('sink.node-urls'='"+b.HTTP+"')")
 	b.run(t, "CREATE PIPE ba WITH SINK ('sink.node-urls'='"+a.HTTP+"')")
 	a.run(t, "CREATE TABLE plant.t (ts TIMESTAMP, v INT, note VARCHAR(9))")
-	for n := range 2 { // by then both first copies are over, and those that they ask for
+	for n := range 3 { // a repair counts otherwise: these rounds see to it that none is left to come
 		a.write(t, "plant", 20*n, 20*n+10)
 		b.awaitCount(t, "plant", 20*n+10)
 		b.write(t, "plant", 20*n+10, 20*n+20)
 		converge(t, a, b, "plant", 20*n+20)
+		if settle(t, a, b); n == 0 {
+			a.run(t, "STOP PIPE ab", "START PIPE ab") // it greets, and hears that the first copy of ba has asked for one
+		}
 	}
 	a.run(t, "STOP PIPE ab")
 	a.awaitRows(t, "SHOW PIPES", "state=DISABLED")
