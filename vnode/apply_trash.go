@@ -10,9 +10,9 @@ func (a *applier) trash(op Trash) outcome {
 	s, t := a.stable(op.Name), a.table(op.Name)
 	switch {
 	case op.Stable && s != nil:
-		a.hide(&Trashed{Name: op.Name, Stable: s, Grace: op.Grace, shared: a.recordDrop(s.identity(), s.Schema().incarnation)})
+		a.hide(&Trashed{Name: op.Name, Stable: s, Grace: op.Grace, shared: a.recordDrop(s.identity(), s.Schema().incarnation.since)})
 	case !op.Stable && t != nil:
-		a.hideTable(t, op.Grace, a.recordDrop(t.identity(), t.incarnation))
+		a.hideTable(t, op.Grace, a.recordDrop(t.identity(), t.visibleSince()))
 	case op.IfExists:
 		return outcome{result: Result{Existed: true}}
 	case op.Stable:
@@ -114,11 +114,12 @@ func (a *applier) undrop(op Undrop) outcome {
 // undropStable brings a super table and its children back under an incarnation.
 func (a *applier) undropStable(t *Trashed, as incarnation) {
 	s := t.Stable
+	hidden := max(s.Schema().incarnation.since, t.shared)
 	for _, child := range a.showStable(s, as) {
-		a.hideTable(child, t.Grace, a.recordDrop(child.identity(), child.incarnation))
+		a.hideTable(child, t.Grace, a.recordDrop(child.identity(), child.since))
 	}
 	for _, child := range a.coveredChildren(s) {
-		if last := a.state.lastDropLocked(child.identity()); last.of > child.since { // a later table of that name was dropped
+		if last := a.state.lastDropLocked(child.identity()); last.of > max(child.since, hidden) { // a later table of that name was dropped
 			a.showTable(child, a.undropIncarnation(child.identity(), s, child.incarnation, true))
 		} else {
 			a.hideTable(child, t.Grace, last.at)

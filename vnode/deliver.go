@@ -162,9 +162,6 @@ func (in *intake) stables(ctx context.Context) error {
 		}
 		p, err := in.planStable(f)
 		if err == nil && p.step != stepNone {
-			if p.step == stepUnite {
-				f = f.against(p.own.Schema())
-			}
 			switch err = in.define(ctx, f, p); {
 			case errors.Is(err, ErrTableExists): // in another vgroup
 				err = kindConflict(f.identity(), "a table")
@@ -218,7 +215,7 @@ func (in *intake) uniteTables(ctx context.Context) error {
 			} else if err != nil {
 				return err
 			} else if p.step == stepDrop || p.step != stepNone && in.conflict == nil {
-				news.add(in.proposal(t, p.step))
+				news.add(t)
 				growth += p.growth(t, in.state.catalog.stable(t.def.name))
 				changed.add(t.name, p.step, t.def.name == "" && (p.step != stepUnite || p.next != nil))
 			}
@@ -242,17 +239,6 @@ func (in *intake) proposeTables(ctx context.Context, news *parcelWriter, growth 
 	defer release()
 	changed.report(in.Audit)
 	return in.propose(ctx, opUniteTables, news.append(appendGrace(nil, in.Grace)))
-}
-
-// proposal is the state of a table as it goes into the log.
-func (in *intake) proposal(t *tableState, step mergeStep) *tableState {
-	own := in.state.catalog.table(t.name)
-	if step != stepUnite || own == nil || own.Stable != nil {
-		return t
-	}
-	proposed := *t
-	proposed.def = t.def.against(own.Schema())
-	return &proposed
 }
 
 // plan returns the next step for a table.

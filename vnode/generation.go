@@ -205,14 +205,23 @@ func (a *applier) now() Date {
 	return Date{a.me.stamp, a.state.piping.on}
 }
 
-// recordDrop records that the current statement drops a table or super table. It
-// returns the time of the drop, or zero if the drop is local.
-func (a *applier) recordDrop(who identity, i incarnation) hlc.Stamp {
+// visibleSince returns when a table last got its name. UNDROP STABLE gives all children their
+// names again, without changing their records.
+func (t *Table) visibleSince() hlc.Stamp {
+	if t.Stable != nil && t.Stable.Schema().incarnation.undropped {
+		return max(t.since, t.Stable.Schema().incarnation.since)
+	}
+	return t.since
+}
+
+// recordDrop records that the current statement drops a table or super table that got its
+// name at since. It returns the time of the drop, or zero if the drop is local.
+func (a *applier) recordDrop(who identity, since hlc.Stamp) hlc.Stamp {
 	now := a.now()
 	if !now.Piped {
 		return 0
 	}
-	l := lastDrop{of: i.since, at: max(now.Stamp, i.since+1, a.state.lastDropLocked(who).at+1)}
+	l := lastDrop{of: since, at: max(now.Stamp, since+1, a.state.lastDropLocked(who).at+1)}
 	a.mergeDrop(who, l)
 	return l.at
 }

@@ -156,9 +156,9 @@ func (list retirements) follow(f field) field {
 
 // resolve is what has become of the fields of one table. One that would get the name of another
 // keeps its own. All do if that goes on for more rounds than people can cause.
-func (list retirements) resolve(fields []field) (next []field, collided bool) {
+func (list retirements) resolve(fields []field) []field {
 	const maxRounds = 16
-	fields, next = slices.Clone(fields), slices.Clone(fields)
+	fields, next := slices.Clone(fields), slices.Clone(fields)
 	for round, again := 0, len(list) > 0; again; round++ {
 		if again = false; round == maxRounds {
 			for i := range fields {
@@ -172,11 +172,21 @@ func (list retirements) resolve(fields []field) (next []field, collided bool) {
 		}
 		for i, f := range next {
 			if f.Name != "" && f.Name != fields[i].Name && bearers[f.Name] > 1 {
-				fields[i].since, again, collided = f.since, true, true
+				fields[i].since, again = f.since, true
 			}
 		}
 	}
-	return next, collided
+	return next
+}
+
+// onlyDropsFollow reports whether another cluster's list continues this one with DROPs that
+// leave no field of their name in kept, and has no RENAME. Such a DROP removes the same values
+// in every cluster, whatever rows were in transit.
+func (list retirements) onlyDropsFollow(theirs retirements, kept []field) bool {
+	isRename := func(r retirement) bool { return r.to != "" }
+	survives := func(r retirement) bool { return slices.ContainsFunc(kept, r.like) }
+	return len(theirs) > len(list) && slices.Equal(list, theirs[:len(list)]) &&
+		!slices.ContainsFunc(theirs, isRename) && !slices.ContainsFunc(theirs[len(list):], survives)
 }
 
 // withheld reports whether a field has kept its name in resolve, in whichever cluster.

@@ -37,20 +37,20 @@ func (s *Schema) text() string {
 // union is what comes of two definitions of a table.
 type union struct {
 	next *Schema // nil: nothing changes
-	// contested says that both sides have changed one name without knowing of each other. Values
-	// that one has let go may count again: only a comparison of the rows finds them.
-	contested bool
+	// resync is set if clusters may have stored earlier rows under different columns. The
+	// pipes then compare all rows.
+	resync bool
 }
 
 // unite adds to a dated schema what another cluster's says. Invariant: the fields that come of any
 // number of definitions do not depend on their order. Where they stand in the table does.
 func (s *Schema) unite(table string, theirs *Schema) (union, error) {
 	own, retired := s.fields(), s.naming.retired.with(theirs.naming.retired)
-	kept, collided := retired.resolve(own)
-	brought, _ := retired.resolve(theirs.fields())
+	kept, brought := retired.resolve(own), retired.resolve(theirs.fields())
 	all, why := uniteFields(kept, brought)
+	newlyRetired := len(retired) > len(s.naming.retired)
 	merged := s.incarnation.merge(theirs.incarnation)
-	if why == "" && slices.Equal(all, own) && len(retired) == len(s.naming.retired) && merged == s.incarnation {
+	if why == "" && slices.Equal(all, own) && !newlyRetired && merged == s.incarnation {
 		return union{}, nil
 	}
 	next := s.withFields(all)
@@ -62,7 +62,8 @@ func (s *Schema) unite(table string, theirs *Schema) (union, error) {
 	case !next.withinLimits():
 		why = "together they are more than a table can have; " + ErrTableLimit.Error()
 	default:
-		return union{next, collided || s.contests(theirs, kept) || slices.ContainsFunc(all[len(own):], retired.withheld)}, nil
+		resync := newlyRetired && !s.naming.retired.onlyDropsFollow(theirs.naming.retired, kept)
+		return union{next, resync || slices.ContainsFunc(brought, retired.withheld)}, nil
 	}
 	return union{}, &ConflictError{Table: table, Why: why, Source: theirs.text(), Sink: s.text()}
 }
@@ -96,40 +97,6 @@ func placesOf(fields []field) map[string]int {
 	return places
 }
 
-// contests reports whether a retirement that is new here meets a field that outlives it, or one of
-// the same name that is new there.
-func (s *Schema) contests(theirs *Schema, kept []field) bool {
-	for _, r := range theirs.naming.retired {
-		if s.naming.retired.has(r) {
-			continue
-		}
-		rival := func(o retirement) bool {
-			return !theirs.naming.retired.has(o) && (o.Name == r.Name || o.Name == r.to || o.to == r.Name)
-		}
-		if slices.ContainsFunc(kept, r.like) || slices.ContainsFunc(s.naming.retired, rival) {
-			return true
-		}
-	}
-	return false
-}
-
-// against is a definition as the master proposes it to a schema. A retirement that is older than one
-// which is here has crossed that one, also if both come round a ring together. contests sees that only
-// while they come apart, so the later ones, which say nothing new, are left out.
-func (f *definition) against(s *Schema) *definition {
-	if f.schema == nil {
-		return f
-	}
-	theirs := f.schema.naming.retired
-	first := slices.IndexFunc(theirs, func(r retirement) bool { return !s.naming.retired.has(r) })
-	if first < 0 {
-		return f
-	}
-	schema := *f.schema
-	schema.naming.retired = append(slices.Clone(theirs[:first]), slices.DeleteFunc(slices.Clone(theirs[first:]), s.naming.retired.has)...)
-	return &definition{name: f.name, lastDrop: f.lastDrop, schema: &schema}
-}
-
 // withFields is a schema in which its fields have become the first of these, and the rest is added.
 func (s *Schema) withFields(fields []field) *Schema {
 	next := *s
@@ -160,7 +127,7 @@ func (s *Schema) withFields(fields []field) *Schema {
 
 // sources says for each field of a schema which one of another cluster's it is; -1: none.
 func (s *Schema) sources(theirs *Schema) []int {
-	brought, _ := s.naming.retired.resolve(theirs.fields())
+	brought := s.naming.retired.resolve(theirs.fields())
 	own, places := s.fields(), placesOf(brought)
 	from := slices.Repeat([]int{-1}, len(own))
 	for i, f := range own {

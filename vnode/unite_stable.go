@@ -149,7 +149,7 @@ func (a *applier) uniteStable(op UniteStable) outcome {
 			a.createPipedStable(in, op.Grace)
 		default:
 			p.next.changed = a.pos
-			if a.putStable(p.own, p.next); p.contested {
+			if a.putStable(p.own, p.next); p.resync {
 				a.doubt()
 			}
 		}

@@ -200,7 +200,7 @@ func (a *applier) takeUnion(in *tableState, p tablePlan) {
 	if p.erased != nil {
 		a.erase(t, p.erased, true)
 	}
-	if p.contested {
+	if p.resync {
 		a.doubt()
 	}
 }
