@@ -20,8 +20,11 @@ type Delivery struct {
 	// lacking are stored.
 	Cut hlc.Stamp `json:",omitzero"`
 	// Again says that a comparison has been here before, and has counted what is overruled.
-	Again  bool   `json:",omitzero"`
-	Parcel []byte `json:"-"` // empty: the receipt alone changes
+	Again bool `json:",omitzero"`
+	// SourceLost reports that the source may have lost rows which it has delivered. In a ring
+	// their origin may have lost them too, and only this vgroup's streams can bring them back.
+	SourceLost bool   `json:",omitzero"`
+	Parcel     []byte `json:"-"` // empty: the receipt alone changes
 }
 
 // Delivered is what has come of a delivery.
@@ -131,6 +134,9 @@ func (in *intake) open(ctx context.Context) error {
 		if err := in.unpack(); err != nil {
 			return err
 		}
+	}
+	if in.SourceLost && in.Piped {
+		return in.propose(ctx, opSetPipes, []byte{pipesResync})
 	}
 	return in.v.ShareRemovals(ctx, in.Piped) // a DROP of a table that arrives now must be shared
 }

@@ -136,8 +136,9 @@ func (v *Vnode) ShareRemovals(ctx context.Context, piped bool) (err error) {
 
 // The first byte of opSetPipes.
 const (
-	pipesAre   = 1 // the pipes whose numbers follow leave the database, and no others
-	pipesLeave = 2 // at least one pipe leaves the database
+	pipesAre    = 1 // the pipes whose numbers follow leave the database, and no others
+	pipesLeave  = 2 // at least one pipe leaves the database
+	pipesResync = 3 // as pipesLeave, and the outgoing streams compare all rows
 )
 
 func (a *applier) setPipes(d *decoder) (outcome, error) {
@@ -152,7 +153,10 @@ func (a *applier) setPipes(d *decoder) (outcome, error) {
 	if what == pipesAre {
 		a.release(pipes)
 	}
-	a.setPiped(what == pipesLeave || len(pipes) > 0)
+	a.setPiped(what != pipesAre || len(pipes) > 0)
+	if what == pipesResync {
+		a.state.piping.gap = a.index()
+	}
 	return outcome{}, nil
 }
 

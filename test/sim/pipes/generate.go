@@ -25,9 +25,9 @@ var layouts = []struct{ name, pipes string }{
 const (
 	usualVerbs = "insert insert insert insert insert insert create ship ship act act act"
 	otherVerbs = "create child twice restore harm tag delete delete drop trash trash undrop undrop purge add add modify remove rename " +
-		"slow spread amid race race fail lose late wait settle tell elect restart powercut copy cut backup putback recover split stop unpipe"
+		"slow spread amid race race mistake fail lose late wait settle tell elect restart powercut copy cut backup putback recover split stop unpipe"
 	// repairVerbs make streams compare all rows, which mends what shipping has got wrong. A third of all runs have none.
-	repairVerbs = "harm undrop cut putback recover split unpipe"
+	repairVerbs = "harm rename mistake undrop cut putback recover split unpipe"
 	// amidVerbs can be taken while another step is under way.
 	amidVerbs = "insert twice create child tag delete drop trash undrop purge add modify remove rename spread act ship late cut"
 )
@@ -114,6 +114,8 @@ func (g *generator) step(verb string) {
 		g.postpone(g.IntN(8))
 	case "race":
 		g.race(pipe)
+	case "mistake":
+		g.mistake(pipe)
 	case "harm":
 		g.statement(g.pick("delete", "delete", "drop", "trash", "remove"), c)
 		g.lines[len(g.lines)-1] = fmt.Sprint("harm ", c, " ", g.lines[len(g.lines)-1])
@@ -161,6 +163,18 @@ func (g *generator) race(pipe string) {
 	}
 	g.postpone(2 + g.IntN(4))
 	g.add("ship", pipe)
+	g.tables = all
+}
+
+// mistake drops a table and undrops it, while the sink has rows of it that it has not shipped.
+func (g *generator) mistake(pipe string) {
+	all := g.tables
+	g.tables = []string{g.pick(all...)}
+	g.statement("insert", pipe[2:])
+	for _, verb := range []string{"trash", "undrop"} {
+		g.statement(verb, pipe[:1])
+		g.add("ship", pipe)
+	}
 	g.tables = all
 }
 
