@@ -175,9 +175,11 @@ func (a *aggregation) run(t *Table, r run) error {
 			return err
 		}
 	}
-	if err := a.r.decode(r.block); err != nil {
-		return err
-	}
+	return a.r.decodeRun(r, func(r run) error { return a.addDecoded(t, r) })
+}
+
+// addDecoded adds the rows of a decoded run.
+func (a *aggregation) addDecoded(t *Table, r run) error {
 	if !a.everyRow() {
 		return a.add(r.block.rows, r.lo, r.hi)
 	}

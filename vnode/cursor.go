@@ -1,8 +1,10 @@
 package vnode
 
 import (
+	"cmp"
 	"fmt"
 	"math"
+	"math/bits"
 	"slices"
 
 	"github.com/cespare/xxhash/v2"
@@ -13,6 +15,10 @@ import (
 
 // cursor is one block on its way through a reader: what the index says of it, its bytes once
 // somebody has asked for them, and then its rows.
+//
+// A block is bounded in decoded size only with the columns of its own schema version. If that
+// version lacks most wanted columns, the cursor is therefore narrow: it has only the oldest of
+// them, in order of ID, and all others are absent. decodeRun widens its rows for the caller.
 type cursor struct {
 	store.Block
 	source *store.Reader
@@ -22,10 +28,13 @@ type cursor struct {
 	head blockHead
 	from *plan // nil until it is loaded
 
-	rows    *sql.Rows // wanted columns; nil until it is decoded
+	rows    *sql.Rows // the wanted columns, unless it is narrow; nil until it is decoded
 	stamps  rowStamps
 	at, end int // the rows that were not given out
 }
+
+// width is the number of columns of a decoded block.
+func (c *cursor) width() int { return len(c.rows.Columns) }
 
 // version is that of a row of a decoded block.
 func (c *cursor) version(row int) version { return c.stamps.at(row) }
@@ -56,7 +65,8 @@ type plan struct {
 	version uint32
 	columns []sql.Column
 	want    projection
-	lacking bool // that version does not have them all
+	held    projection // the columns of its cursors: want, unless they are narrow
+	lacking bool       // that version does not have them all
 }
 
 func (r *reader) planOf(version uint32) (*plan, error) {
@@ -79,11 +89,49 @@ func (r *reader) planOf(version uint32) (*plan, error) {
 		}
 	}
 	p.want, p.lacking = project(from, len(p.columns)), slices.Contains(from, -1)
+	if p.held = p.want; p.lacking {
+		p.held = r.narrowed(p.want)
+	}
 	if len(r.plans) == maxFree {
 		r.plans = nil
 	}
 	r.plans = append(r.plans, p)
 	return p, nil
+}
+
+// narrowed returns the projection for cursors of blocks that lack some wanted columns. Its width
+// is rounded up to a power of two, so that a reader has cursors of only a few widths.
+func (r *reader) narrowed(want projection) projection {
+	if r.rank == nil {
+		order := make([]int, len(r.ids))
+		for j := range order {
+			order[j] = j
+		}
+		slices.SortFunc(order, func(a, b int) int { return cmp.Compare(r.ids[a], r.ids[b]) })
+		r.rank = make([]int, len(order))
+		for i, j := range order {
+			r.rank[j], r.byID = i, append(r.byID, r.wanted[j])
+		}
+	}
+	from, width := make([]int, len(r.ids)), 0
+	for j, place := range want.from {
+		if from[r.rank[j]] = place; place >= 0 {
+			width = max(width, 1<<bits.Len(uint(r.rank[j])))
+		}
+	}
+	if 2*width >= len(from) { // the saving is not worth the copy in decodeRun
+		return want
+	}
+	return project(from[:width], len(want.to))
+}
+
+// place returns the index in src of column j of dst, and whether src has that column. Either dst
+// has all wanted columns, or both have the same width.
+func (r *reader) place(dst, src *cursor, j int) (int, bool) {
+	if src.width() != dst.width() {
+		j = r.rank[j]
+	}
+	return j, j < src.width()
 }
 
 // maxFree bounds the cursors, the rows and the plans that are kept for later.
@@ -98,21 +146,26 @@ func (r *reader) acquire() *cursor {
 	return &cursor{}
 }
 
-// acquireRows is empty rows with the wanted columns.
-func (r *reader) acquireRows() *sql.Rows {
-	if n := len(r.unused); n > 0 {
-		rows := r.unused[n-1]
-		r.unused = r.unused[:n-1]
-		rows.Reset()
-		return rows
+// acquireRows gives a cursor empty rows of the given width.
+func (r *reader) acquireRows(c *cursor, width int) {
+	columns := r.wanted
+	if width < len(columns) {
+		columns, c.stamps.cells = r.byID[:width], nil // do not keep the memory of a wider cursor
 	}
-	return sql.NewRows(r.wanted, 0)
+	for i, rows := range slices.Backward(r.unused) {
+		if len(rows.Columns) == width {
+			c.rows, r.unused = rows, slices.Delete(r.unused, i, i+1)
+			rows.Reset()
+			return
+		}
+	}
+	c.rows = sql.NewRows(columns, 0)
 }
 
 // scratch is a cursor without a block, for rows that are put together.
-func (r *reader) scratch() *cursor {
+func (r *reader) scratch(width int) *cursor {
 	c := r.acquire()
-	c.rows = r.acquireRows()
+	r.acquireRows(c, width)
 	c.stamps.reset()
 	return c
 }
@@ -161,8 +214,47 @@ func (r *reader) decode(c *cursor) error {
 	if err := r.load(c); err != nil {
 		return err
 	}
-	c.rows, c.stamps.all = r.acquireRows(), versionOf(&c.Block)
-	return c.failed(r.dec.decode(c.rows, &c.stamps, &c.head, c.from.columns, c.from.want))
+	return r.decodeAs(c, c.from.held)
+}
+
+// decodeAs decodes a loaded block with one of the projections of its plan.
+func (r *reader) decodeAs(c *cursor, p projection) error {
+	r.acquireRows(c, len(p.from))
+	c.stamps.all = versionOf(&c.Block)
+	return c.failed(r.dec.decode(c.rows, &c.stamps, &c.head, c.from.columns, p))
+}
+
+// decodeRun passes the rows of a run to take, with all wanted columns. It widens the rows of a
+// narrow cursor in chunks of about foldValues values. Each chunk is valid until take returns.
+func (r *reader) decodeRun(x run, take func(run) error) error {
+	src := x.block
+	err := r.decode(src)
+	if err == nil && src.width() == len(r.wanted) {
+		return take(x)
+	}
+	for n := 0; x.lo < x.hi && err == nil; x.lo += n {
+		n = min(x.hi-x.lo, 1+foldValues/len(r.wanted))
+		c := r.scratch(len(r.wanted))
+		c.Block, c.rows.Timestamps = src.Block, append(c.rows.Timestamps, src.rows.Timestamps[x.lo:x.lo+n]...)
+		for i := range n {
+			c.stamps.add(src.version(x.lo + i))
+		}
+		for j := range c.rows.Columns {
+			k, ok := r.place(c, src, j)
+			if !ok {
+				allNull(&c.rows.Columns[j], n)
+				clear(c.stamps.own(j, n))
+				continue
+			}
+			c.rows.Columns[j].Append(&src.rows.Columns[k], x.lo, x.lo+n)
+			if own := src.stamps.column(k); len(own) > 0 {
+				copy(c.stamps.own(j, n), own[x.lo:])
+			}
+		}
+		err = take(run{block: c, hi: n})
+		r.release(c)
+	}
+	return err
 }
 
 // decodeReceived decodes a block that is not in the store. The caller has measured it, and
@@ -173,7 +265,7 @@ func (r *reader) decodeReceived(b *shippedBlock) (c *cursor, err error) {
 	if c.from, err = r.planOf(b.head.schema); err != nil {
 		return c, err
 	}
-	if err := r.decode(c); err != nil || b.head.oneRow {
+	if err := r.decodeAs(c, c.from.want); err != nil || b.head.oneRow {
 		return c, err
 	}
 	for j, place := range c.from.want.from {
@@ -186,7 +278,7 @@ func (r *reader) decodeReceived(b *shippedBlock) (c *cursor, err error) {
 
 // withoutErased takes from a decoded block what its erasures erase.
 func (r *reader) withoutErased(c *cursor) {
-	left, times, row := r.scratch(), c.rows.Timestamps, 0
+	left, times, row := r.scratch(c.width()), c.rows.Timestamps, 0
 	keep := func(end int) {
 		left.rows.Append(c.rows, row, end)
 		left.stamps.append(&c.stamps, row, end)
@@ -196,7 +288,7 @@ func (r *reader) withoutErased(c *cursor) {
 		n, _ := slices.BinarySearch(times[row:], e.From)
 		for keep(row + n); row < len(times) && times[row] < e.To; row++ {
 			if c.at = row; c.version(row).above(e.upTo) {
-				left.combine(c, nil, e.upTo)
+				r.combine(left, c, []*cursor{c}, e.upTo)
 			}
 		}
 	}
@@ -205,21 +297,25 @@ func (r *reader) withoutErased(c *cursor) {
 	r.release(left)
 }
 
-// combine appends the row that newest stands at, with the newest value that it or any of the others
-// has there for each column. Values up to the version erased are absent.
-func (c *cursor) combine(newest *cursor, others []*cursor, erased version) {
+// combine appends to c the current row of newest, which is one of sources. Each column gets the
+// newest value that any source has in its current row. Values up to the version erased are absent.
+func (r *reader) combine(c, newest *cursor, sources []*cursor, erased version) {
 	row, whole := c.rows.Len(), newest.version(newest.at)
 	c.rows.Timestamps = append(c.rows.Timestamps, newest.time())
 	c.stamps.add(whole)
 	for j := range c.rows.Columns {
-		from, v := newest, newest.stamps.cell(j, newest.at)
-		for _, o := range others {
-			if x := o.stamps.cell(j, o.at); x.above(v) || x == v && o.value(j, o.at) > from.value(j, from.at) {
-				from, v = o, x
+		from, column, v := newest, 0, absent
+		for _, o := range sources {
+			k, ok := r.place(c, o, j)
+			if !ok {
+				continue
+			}
+			if x := o.stamps.cell(k, o.at); x.above(v) || x == v && v != absent && o.value(k, o.at) > from.value(column, from.at) {
+				from, column, v = o, k, x
 			}
 		}
 		if v.above(erased) {
-			c.rows.Columns[j].Append(&from.rows.Columns[j], from.at, from.at+1)
+			c.rows.Columns[j].Append(&from.rows.Columns[column], from.at, from.at+1)
 		} else {
 			v = absent
 			c.rows.Columns[j].AppendNull()

@@ -90,10 +90,7 @@ func (e *Export) runs(ctx context.Context, t *Table, span Range, take func(run) 
 		if r.whole && e.cut != 0 && r.block.Oldest > e.cut {
 			continue
 		}
-		if err := e.r.decode(r.block); err != nil {
-			return err
-		}
-		if err := take(r); err != nil {
+		if err := e.r.decodeRun(r, take); err != nil {
 			return err
 		}
 	}

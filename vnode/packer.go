@@ -145,7 +145,7 @@ func (p *packer) drain() error {
 func (p *packer) add(r run) error {
 	c := r.block
 	if !r.whole {
-		return p.b.add(r)
+		return p.r.decodeRun(r, p.b.add)
 	}
 	switch err := p.r.load(c); {
 	case err != nil:
@@ -162,8 +162,5 @@ func (p *packer) add(r run) error {
 		}
 		return p.b.flushIfFull()
 	}
-	if err := p.r.decode(c); err != nil {
-		return err
-	}
-	return p.b.add(r)
+	return p.r.decodeRun(r, p.b.add)
 }

@@ -2,6 +2,7 @@ package vnode
 
 import (
 	"container/heap"
+	"maps"
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -33,7 +34,9 @@ type reader struct {
 type selection struct {
 	schema *Schema
 	wanted []sql.Column
-	ids    []uint16 // of the wanted columns
+	ids    []uint16     // of the wanted columns
+	byID   []sql.Column // wanted, in order of ID; nil until a block lacks a column
+	rank   []int        // the index in byID of each wanted column
 	plans  []*plan
 	dec    blockDecoder
 	free   []*cursor
@@ -158,6 +161,7 @@ func (r *reader) advance() (err error) {
 }
 
 // next gives the next run, until ok is false. The run is valid until the next call.
+// Use decodeRun to read its rows.
 func (r *reader) next() (_ run, ok bool, err error) {
 	r.putBackTaken()
 	for r.ahead != nil && (len(r.active) == 0 || r.ahead.First <= r.active[0].time()) {
@@ -176,7 +180,7 @@ func (r *reader) next() (_ run, ok bool, err error) {
 	if len(r.active) == 0 {
 		return run{}, false, nil
 	}
-	return r.earliest(), true, nil
+	return r.earliest(len(r.wanted)), true, nil
 }
 
 // limit is the first timestamp that a block may have which is not at hand, or the end of the range.
@@ -196,6 +200,7 @@ func (r *reader) begin(c *cursor) error {
 	if err := r.decode(c); err != nil {
 		return err
 	}
+	c.from = nil // a plan can be much larger than a narrow cursor
 	if c.erased != nil {
 		r.withoutErased(c)
 	}
@@ -216,21 +221,33 @@ const (
 )
 
 // values is how many a decoded block has. A column itself takes as much memory as eight.
-func (r *reader) values(c *cursor) int { return (c.rows.Len() + 8) * (1 + len(r.wanted)) }
+func (r *reader) values(c *cursor) int { return (c.rows.Len() + 8) * (1 + c.width()) }
 
-// fold makes one block of all that are active. The next fold waits for as many values as this one
-// has kept, so rows that overwrite nothing are not copied again and again.
+// fold merges the active blocks into one for each width, so narrow rows stay narrow. The next fold
+// waits for as many values as this one has kept, so rows that overwrite nothing are not copied
+// again and again.
 func (r *reader) fold() {
-	all, ahead := r.scratch(), r.ahead
-	all.Block, r.ahead = r.active[0].Block, nil
-	for len(r.active) > 0 {
-		x := r.earliest()
-		all.rows.Append(x.block.rows, x.lo, x.hi)
-		all.stamps.append(&x.block.stamps, x.lo, x.hi)
-		r.putBackTaken()
+	byWidth, ahead := map[int]byTime{}, r.ahead
+	for _, c := range r.active {
+		byWidth[c.width()] = append(byWidth[c.width()], c)
 	}
-	all.at, all.end, r.ahead, r.credit = 0, all.rows.Len(), ahead, r.values(all)
-	r.putBack(all)
+	var folded byTime
+	r.ahead, r.credit = nil, 0
+	for _, width := range slices.Sorted(maps.Keys(byWidth)) {
+		r.active = byWidth[width]
+		heap.Init(&r.active)
+		all := r.scratch(width)
+		all.Block = r.active[0].Block
+		for len(r.active) > 0 {
+			x := r.earliest(width)
+			all.rows.Append(x.block.rows, x.lo, x.hi)
+			all.stamps.append(&x.block.stamps, x.lo, x.hi)
+			r.putBackTaken()
+		}
+		all.at, all.end, r.credit = 0, all.rows.Len(), r.credit+r.values(all)
+		heap.Push(&folded, all)
+	}
+	r.active, r.ahead = folded, ahead
 }
 
 func (r *reader) putBackTaken() {
@@ -249,8 +266,9 @@ func (r *reader) putBack(c *cursor) {
 	}
 }
 
-// earliest is the run that begins with the earliest row of the active blocks.
-func (r *reader) earliest() run {
+// earliest is the run that begins with the earliest row of the active blocks. If it has to
+// combine several blocks, the row gets the given width. A run has at most maxBlockRows rows.
+func (r *reader) earliest(width int) run {
 	newest := r.active[0]
 	for ts := newest.time(); len(r.active) > 0 && r.active[0].time() == ts; {
 		c := r.active[0]
@@ -260,15 +278,17 @@ func (r *reader) earliest() run {
 		}
 	}
 	if lo := newest.at; len(r.taken) == 1 { // it goes on until another block has a row
-		more, _ := slices.BinarySearch(newest.rows.Timestamps[lo+1:newest.end], r.limit())
+		more, _ := slices.BinarySearch(newest.rows.Timestamps[lo+1:min(newest.end, lo+maxBlockRows)], r.limit())
 		newest.at += 1 + more
 		return run{block: newest, lo: lo, hi: newest.at}
 	}
 	row := run{block: newest, lo: newest.at, hi: newest.at + 1}
-	ties := func(c *cursor) bool { return c != newest && c.version(c.at) == newest.version(newest.at) }
-	if !newest.stamps.complete(newest.at) || slices.ContainsFunc(r.taken, ties) {
-		c := r.scratch()
-		c.combine(newest, r.taken, absent)
+	mayAdd := func(c *cursor) bool {
+		return c.width() > newest.width() || c != newest && c.version(c.at) == newest.version(newest.at)
+	}
+	if !newest.stamps.complete(newest.at) || slices.ContainsFunc(r.taken, mayAdd) {
+		c := r.scratch(width)
+		r.combine(c, newest, r.taken, absent)
 		c.Block, c.at, c.end = newest.Block, 0, 1
 		row, r.taken = run{block: c, hi: 1}, append(r.taken, c)
 	}

@@ -104,10 +104,7 @@ func (s *scan) forward(t *Table, span Range, take func(run) error) error {
 		if err != nil || !ok {
 			return err
 		}
-		if err := s.r.decode(run.block); err != nil {
-			return err
-		}
-		if err := take(run); err != nil {
+		if err := s.r.decodeRun(run, take); err != nil {
 			return err
 		}
 	}

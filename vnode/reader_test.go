@@ -1,0 +1,124 @@
+package vnode
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
+)
+
+// addColumns adds columns to table t and returns their names, the last one first.
+func addColumns(t *testing.T, v *Vnode, columns []sql.Column) (names []string) {
+	t.Helper()
+	for _, c := range columns {
+		write(t, v, Alter{Name: "t", Alteration: sql.Alteration{Action: sql.AlterAdd, Column: c}})
+		names = append(names, c.Name)
+	}
+	slices.Reverse(names)
+	return names
+}
+
+// The validator bounds a block with the columns that its table has at that time. Columns that
+// are added later must not multiply the memory that is needed to read it.
+func TestAddedColumnsDoNotInflateOldBlocks(t *testing.T) {
+	wide := widestColumns()[:1024]
+	for name, c := range map[string]struct{ blocks, rows int64 }{
+		"one block":          {1, blockRows},
+		"overlapping blocks": {foldBlocks - 2, 512},
+		"folded blocks":      {2000, 4},
+	} {
+		t.Run(name, func(t *testing.T) {
+			v, _ := leader(t, testConfig(t.TempDir()))
+			write(t, v, CreateTable{Name: "t", Columns: wide[:2]})
+			for i := range c.blocks {
+				write(t, v, Insert{Tables: []TableRows{{Table: "t", Rows: repeated(wide[1], sql.Value{Int: i}, int(c.rows), i, c.blocks)}}})
+			}
+			reversed := append(addColumns(t, v, wide[2:]), wide[1].Name)
+			for i := range int64(2 * foldBlocks) { // these are folded with the old blocks
+				write(t, v, Insert{Tables: []TableRows{{Table: "t", Rows: repeated(wide[len(wide)-1], sql.Value{Int: i}, 2, c.blocks, 1+i)}}})
+			}
+			// Each reader calls sample with its results. sample ends it once all blocks have begun.
+			check := func(name string, read func(sample func(last int64) error) error) {
+				before, peak := liveHeap(), int64(0)
+				err := read(func(last int64) error {
+					if last < testNow.UnixMilli()+c.blocks {
+						return nil
+					}
+					peak = liveHeap() - before
+					return errSampled
+				})
+				t.Logf("%s: %d MiB", name, peak>>20)
+				if !errors.Is(err, errSampled) || peak > 48<<20 {
+					t.Errorf("%s: got %v with %d MiB of live heap, want at most 48 MiB", name, err, peak>>20)
+				}
+			}
+			for name, req := range map[string]ScanRequest{"scan": {Table: "t"}, "reordered scan": {Table: "t", Columns: reversed}} {
+				check(name, func(sample func(int64) error) error {
+					return v.Scan(t.Context(), req, func(_ *Table, rows *sql.Rows) error { return sample(rows.Timestamps[rows.Len()-1]) })
+				})
+			}
+			view, table := v.current.Load().view(), v.Table("t")
+			defer view.Close()
+			check("export", func(sample func(int64) error) error {
+				e := &Export{r: newReader(view)}
+				defer e.close()
+				return e.runs(t.Context(), table, Range{}.whole(), func(r run) error { return sample(r.block.rows.Timestamps[r.hi-1]) })
+			})
+			check("flush", func(sample func(int64) error) error {
+				p, source := &packer{b: builder{width: 1 << 40}}, view.Reader()
+				defer source.Close()
+				return p.pack(seriesFeed{source: source, of: table.series}, table.Schema(), Range{}.whole(), func(b *store.Block) error { return sample(b.Last) })
+			})
+		})
+	}
+}
+
+var errSampled = errors.New("heap sampled")
+
+// Blocks of many widths overlap, overwrite each other, are partly deleted, and are folded.
+func TestBlocksOfDifferentWidthsMerge(t *testing.T) {
+	v, _ := leader(t, testConfig(t.TempDir()))
+	columns, random := widestColumns()[1:40], rand.New(rand.NewPCG(1, 2))
+	write(t, v, CreateTable{Name: "t", Columns: tableColumns(columns[0])})
+	names, model := []string{columns[0].Name}, map[int64]map[string]sql.Value{}
+	for i := range int64(16 * len(columns)) {
+		if i > 0 && i%16 == 0 {
+			names = append(names, addColumns(t, v, columns[len(names):][:1])...)
+		}
+		c, value := columns[random.IntN(len(names))], sql.Value{Type: sql.TypeBigInt, Int: i}
+		rows := repeated(c, value, 150, random.Int64N(50), 1+random.Int64N(20))
+		write(t, v, Insert{Tables: []TableRows{{Table: "t", Rows: rows}}})
+		for _, ts := range rows.Timestamps {
+			if model[ts] == nil {
+				model[ts] = map[string]sql.Value{}
+			}
+			model[ts][c.Name] = value
+		}
+		if from := testNow.UnixMilli() + 3*i; i%50 == 0 {
+			write(t, v, Delete{Table: "t", Range: Range{From: from, To: from + 20}})
+			maps.DeleteFunc(model, func(ts int64, _ map[string]sql.Value) bool { return from <= ts && ts < from+20 })
+		}
+	}
+	for range 2 {
+		for _, n := range []int{len(names), 7, 1} {
+			random.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
+			var want []string
+			for _, ts := range slices.Sorted(maps.Keys(model)) {
+				line := fmt.Sprint("t ", ts-testNow.UnixMilli())
+				for _, name := range names[:n] {
+					line += " " + valueText(model[ts][name])
+				}
+				want = append(want, line)
+			}
+			if got := scanText(t, v, ScanRequest{Table: "t", Columns: names[:n]}); !slices.Equal(got, want) {
+				t.Errorf("columns %v: the %d rows differ from the %d of the model", names[:n], len(got), len(want))
+			}
+		}
+		mergeAll(t, v)
+	}
+}
