@@ -130,6 +130,33 @@ func (a *applier) putRows(t *Table, v version, oldest hlc.Stamp, block []byte, h
 // packTail is the store.Packer of a table that has just got rows.
 func (a *applier) packTail(r *store.Reader, of store.Series, emit func(*store.Block) error) error {
 	s := a.state
+	schema := s.catalog.stored(s.owners.table(of)).Schema()
+	if err := checkTailWidth(r, of, schema); err != nil {
+		return err
+	}
 	s.tails.b.width = s.cfg.window(a.at)
-	return s.tails.pack(seriesFeed{source: r, of: of}, s.catalog.stored(s.owners.table(of)).Schema(), Range{}.whole(), emit)
+	return s.tails.pack(seriesFeed{source: r, of: of}, schema, Range{}.whole(), emit)
+}
+
+// maxTailWidening is the number of columns that packing may add to the rows of a tail.
+const maxTailWidening = 64
+
+// checkTailWidth returns store.ErrKeepTail if many columns were added since a block of the tail
+// was written. Packing would take time and memory that the size of the log does not bound.
+func checkTailWidth(r *store.Reader, of store.Series, s *Schema) error {
+	if len(s.Live()) <= maxTailWidening || s.Version == 1 {
+		return nil
+	}
+	live := s.liveColumns()
+	added := uint64(live[len(live)-1-maxTailWidening].Added) // columns are in the order of their addition
+	r.Begin(of, store.Always)
+	for {
+		b, err := r.Next()
+		if b == nil || err != nil {
+			return err
+		}
+		if version, _ := schemaOf(b.Data); version < added {
+			return store.ErrKeepTail
+		}
+	}
 }

@@ -122,3 +122,38 @@ func TestBlocksOfDifferentWidthsMerge(t *testing.T) {
 		mergeAll(t, v)
 	}
 }
+
+// Apply must not rewrite the recent rows of a table with columns that were added since: one
+// INSERT could make it do so for thousands of child tables.
+func TestAddedColumnsDoNotInflateTails(t *testing.T) {
+	const narrowRows, rows = 60, 400 // a tail is due after 64 to 320 rows
+	v, _ := leader(t, testConfig(t.TempDir()))
+	wide := widestColumns()[:256]
+	write(t, v, CreateTable{Name: "t", Columns: wide[:2]})
+	for i := range int64(rows) {
+		if i == narrowRows {
+			addColumns(t, v, wide[2:])
+		}
+		write(t, v, Insert{Tables: []TableRows{{Table: "t", Rows: repeated(wide[1], sql.Value{Int: i}, 1, i, 1)}}})
+	}
+	view := v.current.Load().view()
+	defer view.Close()
+	source := view.Reader()
+	defer source.Close()
+	source.Begin(v.Table("t").series, store.Always)
+	first, err := source.Next()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if version, _ := schemaOf(first.Data); version != 1 {
+		t.Errorf("the first row was rewritten with schema version %d", version)
+	}
+	count := 0
+	err = v.Scan(t.Context(), ScanRequest{Table: "t"}, func(_ *Table, rows *sql.Rows) error {
+		count += rows.Len()
+		return nil
+	})
+	if err != nil || count != rows {
+		t.Errorf("Scan returned %d rows and %v, want %d rows", count, err, rows)
+	}
+}

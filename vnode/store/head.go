@@ -1,6 +1,10 @@
 package store
 
-import "bytes"
+import (
+	"bytes"
+	"errors"
+	"math"
+)
 
 // head is the blocks that no file has yet.
 type head map[Series]*recent
@@ -34,6 +38,10 @@ func firstTail(of Series) int32 {
 	const golden = 0x9e3779b97f4a7c15 // 2^64 by the golden ratio: neighbours come far apart
 	return tailRows/4 + int32(uint64(of)*golden>>32%tailRows)
 }
+
+// ErrKeepTail is returned by the Packer of Add, before it has emitted a block, to leave the
+// short blocks of a series as they are until the next flush.
+var ErrKeepTail = errors.New("tail is not packed")
 
 // Add stores a copy of a block. Now and then it has pack join the short ones of the series.
 // The caller holds the lock.
@@ -71,6 +79,10 @@ func (s *Store) packTail(of Series, x *recent, pack Packer) error {
 		s.addDecoded(x.add(b))
 		return nil
 	})
+	if errors.Is(err, ErrKeepTail) {
+		x.due = math.MaxInt32
+		return nil
+	}
 	if x.tail.bytes, x.due = x.tail.bytes[:0], tailRows; x.shared {
 		x.tail.bytes, x.shared = make([]byte, 0, cap(x.tail.bytes)), false
 	}
