@@ -54,6 +54,10 @@ func OpenCertificates(cert, key, clientCA string, log *slog.Logger) (*Certificat
 
 func (f certificateFiles) read() (*certificate, error) {
 	state := f.state()
+	// The group may read the key, as Debian's ssl-cert does. LoadX509KeyPair reports a missing file.
+	if info, err := os.Stat(f.key); err == nil && info.Mode()&0o004 != 0 {
+		return nil, fmt.Errorf("tlsKey %s is world-readable (mode %04o): run chmod o-rwx %[1]s, and replace the key if it may have been read", f.key, info.Mode().Perm())
+	}
 	pair, err := tls.LoadX509KeyPair(f.cert, f.key)
 	if err != nil {
 		return nil, fmt.Errorf("read tlsCert %s with tlsKey %s: %w", f.cert, f.key, err)
@@ -89,7 +93,7 @@ func (f certificateFiles) state() string {
 	state := ""
 	for _, name := range []string{f.cert, f.key, f.clientCA} {
 		if info, err := os.Stat(name); err == nil {
-			state += fmt.Sprint(info.ModTime().UnixNano(), " ", info.Size(), "\n")
+			state += fmt.Sprint(info.ModTime().UnixNano(), " ", info.Size(), " ", info.Mode(), "\n")
 		}
 	}
 	return state

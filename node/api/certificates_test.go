@@ -189,3 +189,37 @@ func TestWhoIsTrusted(t *testing.T) {
 		t.Errorf("plain HTTP is answered with %d %q", resp.StatusCode, b)
 	}
 }
+
+func TestWorldReadableKeyIsRefused(t *testing.T) {
+	dir := t.TempDir()
+	cert, key := certify(t, dir, 1, 90*24*time.Hour)
+	chmod := func(mode os.FileMode) {
+		if err := os.Chmod(key, mode); err != nil {
+			t.Fatal(err)
+		}
+	}
+	chmod(0o644)
+	if _, err := OpenCertificates(cert, key, "", quiet); err == nil || !strings.Contains(err.Error(), "chmod o-rwx "+key) {
+		t.Errorf("mode 0644: got %v, want an error with the chmod command", err)
+	}
+	chmod(0o640)
+	c, err := OpenCertificates(cert, key, "", quiet)
+	if err != nil {
+		t.Fatal(err)
+	}
+	addr := serveTLS(t, c)
+	want := func(step string, number int64, broken bool) {
+		t.Helper()
+		c.look()
+		got, found := serial(t, addr, &tls.Config{InsecureSkipVerify: true}), c.Findings("dnode 1")
+		if got != number || broken != (len(found) == 1 && found[0].Code == alarm.CertificateBroken) {
+			t.Errorf("%s: certificate %d, alarms %v; want %d, broken: %v", step, got, found, number, broken)
+		}
+	}
+	chmod(0o644)
+	want("chmod of the key in use", 1, true)
+	certify(t, dir, 2, 90*24*time.Hour)
+	want("renewal", 1, true)
+	chmod(0o600)
+	want("repair", 2, false)
+}
