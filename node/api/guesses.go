@@ -55,7 +55,8 @@ type TooManyGuessesError struct {
 }
 
 func (e *TooManyGuessesError) Error() string {
-	return fmt.Sprintf("%v: too many wrong passwords from %s, the next one is looked at in %v", ErrAuthFailed, nameOf(e.From), e.Wait.Round(time.Second)+time.Second)
+	wait := (e.Wait + time.Second - 1).Truncate(time.Second) // rounded up
+	return fmt.Sprintf("%v: too many wrong passwords from %s; try again in %v", ErrAuthFailed, nameOf(e.From), wait)
 }
 
 func (e *TooManyGuessesError) Unwrap() error { return ErrAuthFailed }

@@ -172,3 +172,13 @@ func TestPutBounded(t *testing.T) {
 		}
 	}
 }
+
+func TestWaitIsRoundedUp(t *testing.T) {
+	for wait, want := range map[time.Duration]string{
+		time.Millisecond: " 1s", 990 * time.Millisecond: " 1s", time.Second: " 1s", 1001 * time.Millisecond: " 2s", time.Minute: " 1m0s",
+	} {
+		if got := (&TooManyGuessesError{Wait: wait}).Error(); !strings.HasSuffix(got, want) {
+			t.Errorf("%v: got %q, want%s", wait, got, want)
+		}
+	}
+}
