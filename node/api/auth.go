@@ -95,6 +95,7 @@ type Authenticator struct {
 		logins   map[login]bool            // the known clients
 		verified map[fingerprint]time.Time // expiry times
 		refused  map[fingerprint]time.Time // expiry times
+		counted  map[login]time.Time       // until when a refusal is not counted or logged again
 		compared map[fingerprint]*comparison
 		unknown  int // comparisons for unknown clients
 	}
@@ -123,6 +124,7 @@ func NewAuthenticator(users Users, clusterSecret func() []byte, log *slog.Logger
 	a := &Authenticator{users: users, secret: clusterSecret, guesses: guesses{log: log, bursts: map[guesser]*burst{}}}
 	a.mu.verified, a.mu.refused = map[fingerprint]time.Time{}, map[fingerprint]time.Time{}
 	a.mu.compared, a.mu.logins = map[fingerprint]*comparison{}, map[login]bool{}
+	a.mu.counted = map[login]time.Time{}
 	rand.Read(a.key[:]) // never fails (crypto/rand, Go 1.24)
 	a.macs.New = func() any { return &fingerprinter{mac: hmac.New(sha256.New, a.key[:])} }
 	return a
@@ -210,9 +212,22 @@ func (a *Authenticator) compare(ctx context.Context, user, password string) erro
 		return ctx.Err()
 	}
 	if !c.right {
-		return ErrAuthFailed
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		return a.refuseLocked(login{id, from}, user)
 	}
 	return nil
+}
+
+// refuseLocked refuses a credential that is known to be wrong. Another address may have caused
+// the comparison, so it counts and logs the attempt unless that was already done for this address.
+func (a *Authenticator) refuseLocked(l login, user string) error {
+	if !time.Now().Before(a.mu.counted[l]) {
+		putBounded(a.mu.counted, maxRefused, l, a.mu.refused[l.id])
+		a.guesses.count(user, l.from)
+		a.guesses.record(user, l.from, false)
+	}
+	return ErrAuthFailed
 }
 
 // lookup returns the cached result for a credential, or the comparison to wait for.
@@ -235,7 +250,7 @@ func (a *Authenticator) lookup(l login, user string) (c *comparison, mine bool, 
 		a.rememberLocked(l)
 		return nil, false, nil
 	case now.Before(a.mu.refused[l.id]):
-		return nil, false, ErrAuthFailed
+		return nil, false, a.refuseLocked(l, user)
 	case c != nil:
 		return c, false, nil
 	case !known:
@@ -259,6 +274,7 @@ func (a *Authenticator) finish(l login, c *comparison, right bool) {
 		a.rememberLocked(l)
 	} else {
 		putBounded(a.mu.refused, maxRefused, l.id, time.Now().Add(refusedFor))
+		putBounded(a.mu.counted, maxRefused, l, a.mu.refused[l.id])
 	}
 	c.right = right
 	close(c.done)

@@ -5,6 +5,8 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
+	"log/slog"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -208,6 +210,54 @@ func TestTokenEndsWithItsDayAndWithItsPassword(t *testing.T) {
 		b.set("root", "new")
 		if _, err := a.authenticate(t.Context(), "Taosd "+token); !errors.Is(err, ErrAuthFailed) {
 			t.Errorf("token of the old password: %v, want %v", err, ErrAuthFailed)
+		}
+	})
+}
+
+// logged returns an Authenticator and its log.
+func logged(users Users) (*Authenticator, *strings.Builder) {
+	log := &strings.Builder{}
+	return NewAuthenticator(users, secret, slog.New(slog.NewTextHandler(log, nil))), log
+}
+
+// paused is a list of users whose comparisons wait until resume is closed.
+type paused struct {
+	*book
+	resume chan struct{}
+}
+
+func (p paused) VerifyPassword(user, password string) bool {
+	<-p.resume
+	return p.book.VerifyPassword(user, password)
+}
+
+// The second address shares a running comparison, and the third finds all results in the cache.
+func TestWrongPasswordCountsForEachAddress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		users := paused{newBook(), make(chan struct{})}
+		a, log := logged(users)
+		addresses := []string{"10.0.0.7", "10.0.0.8", "10.0.0.9"}
+		for _, from := range addresses[:2] {
+			go a.Check(by(t, from), "root", "0") //nolint:errcheck // the log shows the result
+			synctest.Wait()
+		}
+		close(users.resume)
+		synctest.Wait()
+		if !strings.Contains(log.String(), "from="+addresses[1]) {
+			t.Errorf("the address that shared a comparison is not in the log:\n%s", log)
+		}
+		for _, from := range addresses {
+			var last error
+			for n := range 2 * freeGuesses {
+				last = a.Check(by(t, from), "root", fmt.Sprint(n/2)) // each password twice
+			}
+			lines := strings.Count(log.String(), `msg="login refused" user=root from=`+from)
+			if _, throttled := errors.AsType[*TooManyGuessesError](last); !throttled || lines != freeGuesses {
+				t.Errorf("%s: got %v and %d log lines, want a wait and %d", from, last, lines, freeGuesses)
+			}
+		}
+		if n := users.compared.Load(); n != freeGuesses {
+			t.Errorf("%d comparisons, want %d", n, freeGuesses)
 		}
 	})
 }
