@@ -81,8 +81,8 @@ func (a *auditLog) changed(s Session, statement string, objects []string, idempo
 	}
 }
 
-// refused logs a request that was denied.
-func (a *auditLog) refused(s Session, request string) {
+// refused logs a request that was denied. reason names the missing right.
+func (a *auditLog) refused(s Session, request, reason string) {
 	key := keyOfRequest(s, request)
 	a.mu.Lock()
 	a.advanceLocked()
@@ -96,7 +96,7 @@ func (a *auditLog) refused(s Session, request string) {
 	switch {
 	case repeated:
 	case count < maxRefusals:
-		a.log.Warn(msgRefused, "user", s.User, "from", s.Address, "statement", shorten(request, maxAuditedText), "in_database", s.Database)
+		a.log.Warn(msgRefused, "user", s.User, "from", s.Address, "statement", shorten(request, maxAuditedText), "in_database", s.Database, "reason", reason)
 	case count == maxRefusals:
 		a.log.Warn(msgSuppressed, "user", s.User, "from", s.Address)
 	}
@@ -105,16 +105,19 @@ func (a *auditLog) refused(s Session, request string) {
 // auditRefusal logs err if it is a refusal for lack of a right. An INSERT or SELECT is logged
 // as its table, because its text differs with every row.
 func (e *Engine) auditRefusal(s Session, what fmt.Stringer, needs []sql.Need, err error) {
-	if refusal, ok := errors.AsType[*sql.Error](err); !ok || refusal.Code != CodeDenied {
+	refusal, ok := errors.AsType[*sql.Error](err)
+	if !ok || refusal.Code != CodeDenied {
 		return
 	}
+	// The quoted statement may hold the values of rows.
+	reason := strings.TrimSuffix(strings.TrimPrefix(refusal.Text, "Permission denied: "), quoteRequest(what))
 	switch what.(type) {
 	case *sql.Insert:
-		e.audit.refused(s, "INSERT INTO "+objectName(s, needs[0].On))
+		e.audit.refused(s, "INSERT INTO "+objectName(s, needs[0].On), reason)
 	case *sql.Select:
-		e.audit.refused(s, "SELECT FROM "+objectName(s, needs[0].On))
+		e.audit.refused(s, "SELECT FROM "+objectName(s, needs[0].On), reason)
 	default:
-		e.audit.refused(s, what.String())
+		e.audit.refused(s, what.String(), reason)
 	}
 }
 

@@ -100,3 +100,15 @@ func TestRefusalsAreRateLimited(t *testing.T) {
 		}
 	})
 }
+
+func TestRefusalNamesMissingRight(t *testing.T) {
+	const statement = "SELECT v FROM a WHERE note = 'private'"
+	q, err := sql.Parse(statement)
+	if err != nil {
+		t.Fatal(err)
+	}
+	got := auditor(t)(statement, denied(Session{User: "joe", Database: "plant"}, q, q.Needs()[0]))
+	if want := `reason="user joe has no READ on plant.a (GRANT READ ON plant.a TO joe)"`; !strings.Contains(got, want) {
+		t.Errorf("the log has %q, want %q", got, want)
+	}
+}

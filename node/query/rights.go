@@ -182,5 +182,8 @@ func denied(s Session, what fmt.Stringer, n sql.Need) error {
 	case sql.RightWrite:
 		lacks = fmt.Sprintf("has no WRITE on %s (GRANT WRITE ON %s TO %s)", on, on, s.User)
 	}
-	return &sql.Error{Code: CodeDenied, Text: fmt.Sprintf("Permission denied: user %s %s: %s", s.User, lacks, shorten(what.String(), 100))}
+	return &sql.Error{Code: CodeDenied, Text: fmt.Sprintf("Permission denied: user %s %s%s", s.User, lacks, quoteRequest(what))}
 }
+
+// quoteRequest returns the end of a refusal's text.
+func quoteRequest(what fmt.Stringer) string { return ": " + shorten(what.String(), 100) }
