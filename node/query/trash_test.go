@@ -142,3 +142,21 @@ func TestInterruptedUndropAsSaysSo(t *testing.T) {
 		}
 	}
 }
+
+// fullGateway refuses to restore tables, like a host at its catalog limit.
+type fullGateway struct{ *trashGateway }
+
+func (g fullGateway) Forward(ctx context.Context, to id.Group, method string, body []byte) ([]byte, error) {
+	if method == MethodRestore {
+		return outcome.Decode(to, outcome.Encode(nil, vnode.ErrCatalogFull))
+	}
+	return g.trashGateway.Forward(ctx, to, method, body)
+}
+
+func TestUndropAsAtCatalogLimit(t *testing.T) {
+	g, l := withTrash(t)
+	l.engine.cluster = fullGateway{g}
+	l.script(t, `
+		DROP TABLE tank => 0
+		UNDROP TABLE tank AS back => 0x03B1`)
+}

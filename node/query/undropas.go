@@ -10,6 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -25,8 +26,9 @@ func (e *Engine) undropAs(ctx context.Context, s Session, db mnode.Database, u u
 	for after, begun := (*place)(nil), false; ; {
 		p, err := e.nextBatch(ctx, db.Name, u, after)
 		if err == nil {
-			begun = true
 			_, err = e.Restore(ctx, s, Restored{Database: db.Name, Frame: p.columns[0].Bytes(0)})
+			// At the catalog limit, the first batch creates nothing.
+			begun = begun || err == nil || outcome.Coded(err).Code != mnode.CodeOutOfMemory
 		}
 		if err != nil && begun {
 			return unfinished(inTime(ctx, err), fmt.Sprintf("the copy %s may be incomplete: DROP it and try again. "+
