@@ -3,6 +3,7 @@ package vnode
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -210,7 +211,7 @@ func (v *Vnode) CheckDelete(op Delete) error {
 	for _, t := range tables {
 		// The first series of a table has all of its tombstones.
 		if old := erasuresOf(view.Records, store.Series(t.id)); len(old) >= freeTombstones && len(old.with(newest)) > len(old) {
-			return refusal
+			return fmt.Errorf("%w; or delete one range that covers the earlier ones, because a table already has %d separate deleted ranges", refusal, len(old))
 		}
 	}
 	return nil

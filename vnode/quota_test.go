@@ -161,8 +161,8 @@ func TestDeleteAtCatalogLimit(t *testing.T) {
 		s.must(s.CheckDelete(single(i)))
 		s.run(single(i))
 	}
-	if err := s.CheckDelete(single(freeTombstones)); !errors.Is(err, ErrCatalogFull) {
-		t.Errorf("one more range: got %v, want ErrCatalogFull", err)
+	if err := s.CheckDelete(single(freeTombstones)); !errors.Is(err, ErrCatalogFull) || !strings.Contains(err.Error(), "delete one range that covers the earlier ones") {
+		t.Errorf("one more range: got %v, want ErrCatalogFull with advice", err)
 	}
 	s.must(s.CheckDelete(Delete{Table: "p", Range: Range{math.MinInt64, testNow.UnixMilli() + 1}}))
 }
