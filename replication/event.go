@@ -127,7 +127,7 @@ func FailureOf(err error) *Failure {
 	if f, ok := errors.AsType[*Failure](err); ok {
 		return f
 	}
-	f := &Failure{Cause: Silent, Text: err.Error()}
+	f, code := &Failure{Cause: Silent, Text: err.Error()}, outcome.Coded(err).Code
 	switch conflict, conflicts := errors.AsType[*vnode.ConflictError](err); {
 	case conflicts:
 		f.Cause, f.Table = Refused, conflict.Table
@@ -137,8 +137,10 @@ func FailureOf(err error) *Failure {
 		f.Cause = Undescribed
 	case errors.Is(err, vnode.ErrAhead):
 		f.Cause = Ahead
-	case errors.Is(err, vnode.ErrSuperseded), errors.Is(err, outcome.ErrDropped), outcome.Coded(err).Code == mnode.CodeConflict:
+	case errors.Is(err, vnode.ErrSuperseded), errors.Is(err, outcome.ErrDropped), code == mnode.CodeConflict:
 		f.Cause = Stale
+	case code == mnode.CodeOutOfMemory, code == mnode.CodeOutOfVnodes: // the text names a dnode, and the source shows it
+		f.Cause, f.Text = Refused, "at the sink: "+f.Text
 	case errors.Is(err, vnode.ErrNoRoom), errors.Is(err, consensus.ErrDiskFull), outcome.Of(err) == outcome.Refused:
 		f.Cause = Refused
 	}

@@ -93,3 +93,13 @@ func FuzzHello(f *testing.F) {
 		}
 	})
 }
+
+// The source shows the text, and has dnodes with the same numbers.
+func TestLimitOfSinkNamesSink(t *testing.T) {
+	for _, err := range []error{vnode.ErrCatalogFull, &mnode.Error{Code: mnode.CodeOutOfVnodes, Text: "dnode 1 is full"}} {
+		want := Failure{Cause: Refused, Text: "at the sink: " + err.Error()}
+		if got := FailureOf(FailureOf(err)); *got != want {
+			t.Errorf("got %+v, want %+v", *got, want)
+		}
+	}
+}
