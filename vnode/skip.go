@@ -42,6 +42,9 @@ func savedEntryPath(dir, prefix string, index id.Index) string {
 // that holds the entry. It refuses unless the replica has failed to apply that entry since
 // it was last opened. The replica may be open. SkipEntry is idempotent.
 func SkipEntry(dir string, index id.Index) (path string, err error) {
+	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
+		return "", fmt.Errorf("skip entry %d: this host has no replica of that vgroup (%s does not exist); SHOW ALARMS names the host and the vgroup", index, dir)
+	}
 	path = savedEntryPath(dir, skippedPrefix, index)
 	err = os.Rename(savedEntryPath(dir, failedPrefix, index), path)
 	if errors.Is(err, fs.ErrNotExist) {

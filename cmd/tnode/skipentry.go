@@ -26,7 +26,10 @@ func skipEntryCommand() *cli.Command {
 		},
 		Action: withoutArguments(func(c *cli.Context) error {
 			group, index := c.Uint64("vgroup"), id.Index(c.Uint64("entry"))
-			if group <= uint64(id.Mnode) || group > math.MaxUint32 || index == 0 {
+			if group == uint64(id.Mnode) {
+				return &exitError{exitUsage, errors.New("vgroup 1 holds the metadata, and its entries cannot be skipped")}
+			}
+			if group < uint64(id.Mnode) || group > math.MaxUint32 || index == 0 {
 				return usage(c, errors.New("--vgroup and --entry must be the numbers that SHOW ALARMS gives"), false)
 			}
 			config, _, err := readConfig(c.String("config"))
