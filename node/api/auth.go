@@ -19,6 +19,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/loglimit"
 	"github.com/tarbitrator/tarbitrator/node/query"
 )
 
@@ -69,6 +70,9 @@ const (
 	maxUnknown = 64
 )
 
+// msgLoginRefused is a message of the audit log. See docs/operate/security.md.
+const msgLoginRefused = "login refused"
+
 // Authenticator checks passwords and tokens. It is safe for concurrent use.
 //
 // A password is hashed on its first use, and after a minute without use. In between, its
@@ -83,6 +87,7 @@ const (
 type Authenticator struct {
 	users   Users
 	guesses guesses
+	log     *slog.Logger  // rate limited, for events that the throttle does not bound
 	key     [32]byte      // of this process
 	macs    sync.Pool     // of *fingerprinter, each under key
 	secret  func() []byte // of the cluster, so that a token is good on every host
@@ -121,7 +126,7 @@ type comparison struct {
 // host issued good on all of them; it is asked for each time, as a host may
 // join a cluster later.
 func NewAuthenticator(users Users, clusterSecret func() []byte, log *slog.Logger) *Authenticator {
-	a := &Authenticator{users: users, secret: clusterSecret, guesses: guesses{log: log, bursts: map[guesser]*burst{}}}
+	a := &Authenticator{users: users, secret: clusterSecret, log: loglimit.New(log), guesses: guesses{log: log, bursts: map[guesser]*burst{}}}
 	a.mu.verified, a.mu.refused = map[fingerprint]time.Time{}, map[fingerprint]time.Time{}
 	a.mu.compared, a.mu.logins = map[fingerprint]*comparison{}, map[login]bool{}
 	a.mu.counted = map[login]time.Time{}
@@ -180,6 +185,7 @@ func (a *Authenticator) Check(ctx context.Context, user, password string) error 
 // checkFirstPassword refuses the first password from other machines.
 func (a *Authenticator) checkFirstPassword(ctx context.Context, user string) error {
 	if a.users.FirstPassword(user) && !local(ctx) {
+		a.log.Warn(msgLoginRefused, "user", user, "from", nameOf(origin(ctx)), "reason", "default password from another machine")
 		return fmt.Errorf("%w; there type: tnode sql -s \"ALTER USER %s PASS '...'\"", ErrFirstPassword, user)
 	}
 	return nil
@@ -187,7 +193,7 @@ func (a *Authenticator) checkFirstPassword(ctx context.Context, user string) err
 
 // compare compares a password with the stored one, or remembers that it did.
 func (a *Authenticator) compare(ctx context.Context, user, password string) error {
-	hash, _ := a.users.PasswordHash(user)
+	hash, enabled := a.users.PasswordHash(user)
 	id, from := a.fingerprint(user, password, hash), origin(ctx)
 	c, mine, err := a.lookup(login{id, from}, user)
 	if c == nil {
@@ -201,8 +207,12 @@ func (a *Authenticator) compare(ctx context.Context, user, password string) erro
 		lane.Lock()
 		right := a.users.VerifyPassword(user, password)
 		lane.Unlock()
-		if !c.known { // a known client does not clear the wrong guesses of others at its address
-			a.guesses.record(user, from, right)
+		switch {
+		case c.known: // a known client does not clear the wrong guesses of others at its address
+		case right:
+			a.guesses.succeeded(user, from)
+		default:
+			a.guesses.failed(user, from, enabled)
 		}
 		a.finish(login{id, from}, c, right)
 	}
@@ -223,9 +233,10 @@ func (a *Authenticator) compare(ctx context.Context, user, password string) erro
 // the comparison, so it counts and logs the attempt unless that was already done for this address.
 func (a *Authenticator) refuseLocked(l login, user string) error {
 	if !time.Now().Before(a.mu.counted[l]) {
+		_, enabled := a.users.PasswordHash(user)
 		putBounded(a.mu.counted, maxRefused, l, a.mu.refused[l.id])
 		a.guesses.count(user, l.from)
-		a.guesses.record(user, l.from, false)
+		a.guesses.failed(user, l.from, enabled)
 	}
 	return ErrAuthFailed
 }

@@ -261,3 +261,16 @@ func TestWrongPasswordCountsForEachAddress(t *testing.T) {
 		}
 	})
 }
+
+func TestRefusedLoginGivesReason(t *testing.T) {
+	for pair, want := range map[string]string{
+		"root:wrong":    `user=root from=10.0.0.7 reason="wrong password"`,
+		"joe:right":     `user=joe from=10.0.0.7 reason="account is disabled or does not exist"`,
+		"root:taosdata": `user=root from=10.0.0.7 reason="default password from another machine"`,
+	} {
+		a, log := logged(newBook())
+		if _, err := a.authenticate(by(t, "10.0.0.7"), basic(pair)); err == nil || !strings.Contains(log.String(), `msg="login refused" `+want) {
+			t.Errorf("%s: got %v and the log %q, want %s", pair, err, log, want)
+		}
+	}
+}

@@ -106,18 +106,23 @@ func (g *guesses) countLocked(key guesser, free int) {
 	}
 }
 
-// record takes the result of an attempt that was counted. A correct password undoes that
-// count, and resets the count of the account at that address.
-func (g *guesses) record(user string, from netip.Prefix, right bool) {
+// failed logs that a counted attempt was refused. enabled is whether the account may log in at all.
+func (g *guesses) failed(user string, from netip.Prefix, enabled bool) {
+	reason := "wrong password"
+	if !enabled {
+		reason = "account is disabled or does not exist"
+	}
+	g.log.Warn(msgLoginRefused, "user", guesserOf(user, from).user, "from", nameOf(from), "reason", reason)
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	key := guesserOf(user, from)
-	if !right {
-		g.wrong++
-		g.log.Warn("login refused", "user", key.user, "from", nameOf(from))
-		return
-	}
-	delete(g.bursts, key)
+	g.wrong++
+}
+
+// succeeded undoes the count of a correct password, and resets the count of the account at that address.
+func (g *guesses) succeeded(user string, from netip.Prefix) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	delete(g.bursts, guesserOf(user, from))
 	if b := g.bursts[guesser{from: from}]; b != nil && b.tries > 0 {
 		b.tries--
 	}
