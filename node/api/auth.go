@@ -339,11 +339,12 @@ func (a *Authenticator) fingerprint(user, password, hash string) (id fingerprint
 const tokenOverhead = 8 + 8 + 16
 
 // Token issues a token for a user whose password has just been checked.
-func (a *Authenticator) Token(user string) (string, error) {
+func (a *Authenticator) Token(ctx context.Context, user string) (string, error) {
 	hash, ok := a.users.PasswordHash(user)
 	if !ok {
 		return "", ErrAuthFailed
 	}
+	a.log.Info("token issued", "user", user, "from", nameOf(origin(ctx)))
 	b := binary.BigEndian.AppendUint64(nil, uint64(time.Now().Add(tokenLife).Unix()))
 	var nonce [8]byte
 	rand.Read(nonce[:])
@@ -360,13 +361,18 @@ func (a *Authenticator) tokenMAC(body []byte, hash string) []byte {
 }
 
 func (a *Authenticator) checkToken(ctx context.Context, token string) (s query.Session, err error) {
+	var account string // that the token claims, if it is enabled; other bytes of a token stay out of the log
 	b, err := base64.RawURLEncoding.DecodeString(token)
 	if err == nil && len(b) > tokenOverhead {
 		body, sum := b[:len(b)-16], b[len(b)-16:]
 		user := string(body[16:])
 		hash, ok := a.users.PasswordHash(user)
+		if ok {
+			account = user
+		}
 		if ok && subtle.ConstantTimeCompare(sum, a.tokenMAC(body, hash)) == 1 {
 			if time.Now().Unix() >= int64(binary.BigEndian.Uint64(body)) {
+				a.logRefusedToken(ctx, user, "expired")
 				return s, ErrAuthFailed
 			}
 			return query.Session{User: user, Token: true}, a.checkFirstPassword(ctx, user)
@@ -375,8 +381,13 @@ func (a *Authenticator) checkToken(ctx context.Context, token string) (s query.S
 	if user, password, ok := oldToken(token); ok {
 		return query.Session{User: user}, a.Check(ctx, user, password)
 	}
+	a.logRefusedToken(ctx, account, "invalid or revoked")
 	if err != nil {
 		return s, ErrAuthTaosd
 	}
 	return s, ErrAuthFailed
+}
+
+func (a *Authenticator) logRefusedToken(ctx context.Context, user, reason string) {
+	a.log.Warn("token refused", "user", user, "from", nameOf(origin(ctx)), "reason", reason)
 }

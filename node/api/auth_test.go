@@ -58,7 +58,7 @@ func basic(pair string) string { return "Basic " + base64.StdEncoding.EncodeToSt
 
 func TestAuthenticate(t *testing.T) {
 	a := NewAuthenticator(newBook(), secret, quiet)
-	token, err := a.Token("root")
+	token, err := a.Token(t.Context(), "root")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -195,7 +195,7 @@ func TestTokenEndsWithItsDayAndWithItsPassword(t *testing.T) {
 		b := newBook()
 		a := NewAuthenticator(b, secret, quiet)
 		other := NewAuthenticator(b, secret, quiet)
-		token, err := a.Token("root")
+		token, err := a.Token(t.Context(), "root")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -206,7 +206,7 @@ func TestTokenEndsWithItsDayAndWithItsPassword(t *testing.T) {
 		if _, err := a.authenticate(t.Context(), "Taosd "+token); !errors.Is(err, ErrAuthFailed) {
 			t.Errorf("token of yesterday: %v, want %v", err, ErrAuthFailed)
 		}
-		token, _ = a.Token("root")
+		token, _ = a.Token(t.Context(), "root")
 		b.set("root", "new")
 		if _, err := a.authenticate(t.Context(), "Taosd "+token); !errors.Is(err, ErrAuthFailed) {
 			t.Errorf("token of the old password: %v, want %v", err, ErrAuthFailed)
@@ -273,4 +273,33 @@ func TestRefusedLoginGivesReason(t *testing.T) {
 			t.Errorf("%s: got %v and the log %q, want %s", pair, err, log, want)
 		}
 	}
+}
+
+func TestTokensAreLogged(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, ctx := newBook(), by(t, "10.0.0.7")
+		a, log := logged(b)
+		token, err := a.Token(ctx, "root")
+		if got := log.String(); err != nil || !strings.Contains(got, `msg="token issued" user=root from=10.0.0.7`) || strings.Contains(got, token) {
+			t.Errorf("got %v and the log %q", err, got)
+		}
+		refuse := func(token, want string) {
+			t.Helper()
+			log.Reset()
+			if _, err := a.authenticate(ctx, "Taosd "+token); err == nil || !strings.Contains(log.String(), want) {
+				t.Errorf("got %v and the log %q, want %s", err, log, want)
+			}
+		}
+		time.Sleep(tokenLife)
+		refuse(token, `msg="token refused" user=root from=10.0.0.7 reason=expired`)
+		b.set("root", "new")
+		refuse(token, `msg="token refused" user=root from=10.0.0.7 reason="invalid or revoked"`)
+		refuse("***", `msg="token refused" user="" from=10.0.0.7 reason="invalid or revoked"`)
+		for range 1000 {
+			refuse(token, "")
+		}
+		if log.Len() > 0 {
+			t.Error("the log is not rate limited")
+		}
+	})
 }

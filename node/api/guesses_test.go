@@ -103,7 +103,7 @@ func TestGuessingNames(t *testing.T) {
 func TestFirstPassword(t *testing.T) {
 	b := newBook()
 	a := NewAuthenticator(b, secret, quiet)
-	token, err := a.Token("root")
+	token, err := a.Token(t.Context(), "root")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -119,7 +119,7 @@ func (h *Handler) login(w http.ResponseWriter, r *http.Request) {
 		h.refuse(w, http.StatusUnauthorized, 3, err.Error())
 		return
 	}
-	token, err := h.auth.Token(user)
+	token, err := h.auth.Token(r.Context(), user)
 	if err != nil {
 		h.refuse(w, http.StatusUnauthorized, 3, err.Error())
 		return
