@@ -85,16 +85,16 @@ const msgLoginRefused = "login refused"
 // Invariant: if an unknown client is throttled or its queue is full, the answer does not
 // depend on the password. Otherwise the cache would let it guess at the speed of the network.
 type Authenticator struct {
-	users   Users
-	guesses guesses
-	log     *slog.Logger  // rate limited, for events that the throttle does not bound
-	key     [32]byte      // of this process
-	macs    sync.Pool     // of *fingerprinter, each under key
-	secret  func() []byte // of the cluster, so that a token is good on every host
+	users    Users
+	throttle loginThrottle
+	log      *slog.Logger  // rate limited, for events that the throttle does not bound
+	key      [32]byte      // of this process
+	macs     sync.Pool     // of *fingerprinter, each under key
+	secret   func() []byte // of the cluster, so that a token is good on every host
 
 	known, unknown sync.Mutex // held while a password of such a client is hashed
 
-	// Lock order: mu, then guesses.mu.
+	// Lock order: mu, then throttle.mu.
 	mu struct {
 		sync.Mutex
 		logins   map[login]bool            // the known clients
@@ -126,7 +126,7 @@ type comparison struct {
 // host issued good on all of them; it is asked for each time, as a host may
 // join a cluster later.
 func NewAuthenticator(users Users, clusterSecret func() []byte, log *slog.Logger) *Authenticator {
-	a := &Authenticator{users: users, secret: clusterSecret, log: loglimit.New(log), guesses: guesses{log: log, bursts: map[guesser]*burst{}}}
+	a := &Authenticator{users: users, secret: clusterSecret, log: loglimit.New(log), throttle: loginThrottle{log: log, counts: map[throttleKey]*failureCount{}}}
 	a.mu.verified, a.mu.refused = map[fingerprint]time.Time{}, map[fingerprint]time.Time{}
 	a.mu.compared, a.mu.logins = map[fingerprint]*comparison{}, map[login]bool{}
 	a.mu.counted = map[login]time.Time{}
@@ -172,7 +172,7 @@ func (a *Authenticator) authenticate(ctx context.Context, header string) (s quer
 }
 
 // Collect writes the metrics of those who were not let in.
-func (a *Authenticator) Collect(t *MetricText) { a.guesses.collect(t) }
+func (a *Authenticator) Collect(t *MetricText) { a.throttle.collect(t) }
 
 // Check reports whether a password is right, and good where the request comes from.
 func (a *Authenticator) Check(ctx context.Context, user, password string) error {
@@ -210,9 +210,9 @@ func (a *Authenticator) compare(ctx context.Context, user, password string) erro
 		switch {
 		case c.known: // a known client does not clear the wrong guesses of others at its address
 		case right:
-			a.guesses.succeeded(user, from)
+			a.throttle.succeeded(user, from)
 		default:
-			a.guesses.failed(user, from, enabled)
+			a.throttle.failed(user, from, enabled)
 		}
 		a.finish(login{id, from}, c, right)
 	}
@@ -235,8 +235,8 @@ func (a *Authenticator) refuseLocked(l login, user string) error {
 	if !time.Now().Before(a.mu.counted[l]) {
 		_, enabled := a.users.PasswordHash(user)
 		putBounded(a.mu.counted, maxRefused, l, a.mu.refused[l.id])
-		a.guesses.count(user, l.from)
-		a.guesses.failed(user, l.from, enabled)
+		a.throttle.count(user, l.from)
+		a.throttle.failed(user, l.from, enabled)
 	}
 	return ErrAuthFailed
 }
@@ -249,7 +249,7 @@ func (a *Authenticator) lookup(l login, user string) (c *comparison, mine bool, 
 	now, known := time.Now(), a.mu.logins[l]
 	c = a.mu.compared[l.id]
 	if !known {
-		if err := a.guesses.throttled(user, l.from); err != nil {
+		if err := a.throttle.throttled(user, l.from); err != nil {
 			return nil, false, err
 		}
 		if a.mu.unknown >= maxUnknown {
@@ -265,7 +265,7 @@ func (a *Authenticator) lookup(l login, user string) (c *comparison, mine bool, 
 	case c != nil:
 		return c, false, nil
 	case !known:
-		a.guesses.count(user, l.from)
+		a.throttle.count(user, l.from)
 		a.mu.unknown++
 	}
 	c = &comparison{known: known, done: make(chan struct{})}

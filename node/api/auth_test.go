@@ -248,16 +248,16 @@ func TestWrongPasswordCountsForEachAddress(t *testing.T) {
 		}
 		for _, from := range addresses {
 			var last error
-			for n := range 2 * freeGuesses {
+			for n := range 2 * freeFailuresPerAccount {
 				last = a.Check(by(t, from), "root", fmt.Sprint(n/2)) // each password twice
 			}
 			lines := strings.Count(log.String(), `msg="login refused" user=root from=`+from)
-			if _, throttled := errors.AsType[*TooManyGuessesError](last); !throttled || lines != freeGuesses {
-				t.Errorf("%s: got %v and %d log lines, want a wait and %d", from, last, lines, freeGuesses)
+			if _, throttled := errors.AsType[*TooManyGuessesError](last); !throttled || lines != freeFailuresPerAccount {
+				t.Errorf("%s: got %v and %d log lines, want a wait and %d", from, last, lines, freeFailuresPerAccount)
 			}
 		}
-		if n := users.compared.Load(); n != freeGuesses {
-			t.Errorf("%d comparisons, want %d", n, freeGuesses)
+		if n := users.compared.Load(); n != freeFailuresPerAccount {
+			t.Errorf("%d comparisons, want %d", n, freeFailuresPerAccount)
 		}
 	})
 }

@@ -47,8 +47,8 @@ func TestGuessing(t *testing.T) {
 				t.Fatalf("got %v, want %v", err, ErrAuthFailed)
 			}
 		}
-		if got := b.compared.Load() - looked; got != freeGuesses {
-			t.Errorf("%d of 1000 guesses at one moment were looked at, want %d", got, freeGuesses)
+		if got := b.compared.Load() - looked; got != freeFailuresPerAccount {
+			t.Errorf("%d of 1000 guesses at one moment were looked at, want %d", got, freeFailuresPerAccount)
 		}
 		for range 60 * 60 {
 			time.Sleep(time.Second)
@@ -66,13 +66,13 @@ func TestGuessing(t *testing.T) {
 		if err := a.Check(by(t, "10.0.0.7"), "root", "another"); !errors.As(err, &slowed) || !strings.HasPrefix(err.Error(), "Authentication failure: too many") {
 			t.Errorf("got %v, want a wait", err)
 		}
-		time.Sleep(burstOver)
+		time.Sleep(resetAfter)
 		looked = b.compared.Load()
-		for range freeGuesses {
+		for range freeFailuresPerAccount {
 			_ = guess() // refused, as above
 		}
-		if got := b.compared.Load() - looked; got != freeGuesses {
-			t.Errorf("after a while %d guesses are free again, want %d", got, freeGuesses)
+		if got := b.compared.Load() - looked; got != freeFailuresPerAccount {
+			t.Errorf("after a while %d guesses are free again, want %d", got, freeFailuresPerAccount)
 		}
 	})
 }
@@ -81,7 +81,7 @@ func TestGuessing(t *testing.T) {
 func TestGuessingNames(t *testing.T) {
 	b := newBook()
 	a := NewAuthenticator(b, secret, quiet)
-	for i := range 2 * freeNames {
+	for i := range 2 * freeFailuresPerAddress {
 		name := fmt.Sprint("device", i)
 		b.set(name, "right")
 		if err := a.Check(by(t, "10.0.0.7"), name, "right"); err != nil {
@@ -94,8 +94,8 @@ func TestGuessingNames(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if got := b.compared.Load() - looked; got != freeNames {
-		t.Errorf("%d of 1000 names were tried, want %d", got, freeNames)
+	if got := b.compared.Load() - looked; got != freeFailuresPerAddress {
+		t.Errorf("%d of 1000 names were tried, want %d", got, freeFailuresPerAddress)
 	}
 }
 
@@ -133,7 +133,7 @@ func TestThrottleComesBeforeCache(t *testing.T) {
 			t.Fatal(err)
 		}
 		attacker := by(t, "10.0.0.9")
-		for n := range freeGuesses {
+		for n := range freeFailuresPerAccount {
 			_ = a.Check(attacker, "root", fmt.Sprint("guess ", n)) // TestGuessing checks these
 		}
 		want := a.Check(attacker, "root", "new guess")
