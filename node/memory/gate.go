@@ -9,7 +9,7 @@ import (
 
 // Gate admits work of a known cost, in order of arrival, while the costs fit into its
 // capacity. One account may take half of the capacity, and its further work waits in a
-// queue of its own, so it cannot make the other accounts wait.
+// queue of its own, so one account alone cannot fill the gate.
 //
 // The number of client connections bounds the queues. A Gate is safe for concurrent use.
 type Gate struct {
@@ -23,7 +23,7 @@ type Gate struct {
 // lane is the queue of one account.
 type lane struct {
 	*semaphore.Weighted
-	users int // guarded by Gate.mu
+	refs int // calls of Enter that wait or have not left; guarded by Gate.mu
 }
 
 // NewGate returns a gate with a capacity of at least 2, in any unit.
@@ -36,24 +36,25 @@ func NewGate(capacity int64) *Gate {
 // If ctx ends first, Enter returns its cause.
 func (g *Gate) Enter(ctx context.Context, account string, cost int64) (leave func(), err error) {
 	cost = min(cost, g.perAccount)
-	own := g.join(account)
+	own := g.ref(account)
 	if own.Acquire(ctx, cost) != nil {
-		g.part(account, own)
+		g.unref(account, own)
 		return nil, context.Cause(ctx)
 	}
 	if g.all.Acquire(ctx, cost) != nil {
 		own.Release(cost)
-		g.part(account, own)
+		g.unref(account, own)
 		return nil, context.Cause(ctx)
 	}
 	return func() {
 		g.all.Release(cost)
 		own.Release(cost)
-		g.part(account, own)
+		g.unref(account, own)
 	}, nil
 }
 
-func (g *Gate) join(account string) *lane {
+// ref returns the lane of an account, and creates it if necessary.
+func (g *Gate) ref(account string) *lane {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	own := g.accounts[account]
@@ -61,14 +62,15 @@ func (g *Gate) join(account string) *lane {
 		own = &lane{Weighted: semaphore.NewWeighted(g.perAccount)}
 		g.accounts[account] = own
 	}
-	own.users++
+	own.refs++
 	return own
 }
 
-func (g *Gate) part(account string, own *lane) {
+// unref undoes ref. The last reference removes the lane.
+func (g *Gate) unref(account string, own *lane) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if own.users--; own.users == 0 {
+	if own.refs--; own.refs == 0 {
 		delete(g.accounts, account)
 	}
 }
