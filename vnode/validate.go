@@ -22,6 +22,9 @@ import (
 //   - It decodes to at most maxDecodedBytes (see blocksize.go). An insert may be larger. Its
 //     blocks do not overlap, so no reader holds more than one of them.
 //
+// Blocks of the one-row form are left out of the decoded size. They have no constant columns or
+// dictionaries that could expand, so the limit on encoded bytes already bounds them.
+//
 // Each value is checked once, where it is in decoded form anyway. The inserter calls
 // checkValues before it encodes rows, and a translation calls checkBlock for the blocks of a pipe.
 
@@ -48,7 +51,8 @@ func (v *Vnode) newWaiter(ctx context.Context, kind opKind, id StatementID, body
 	return &waiter{statement: statement, decodedBytes: x.decodedBytes, ctx: ctx, done: make(chan answer, 1)}, nil
 }
 
-// validator checks one statement or delivery.
+// validator checks one statement or delivery. Validators are pooled for their decoder's buffers.
+// The goroutine that calls newValidator owns the result, and must call release when it is done.
 type validator struct {
 	catalog      *catalog
 	split        *splitState
@@ -66,6 +70,7 @@ func (v *Vnode) newValidator() *validator {
 	return x
 }
 
+// release returns x to the pool. The caller must not use x afterwards.
 func (x *validator) release() {
 	x.catalog = nil
 	validators.Put(x)
@@ -190,7 +195,7 @@ func (x *validator) shippedTables(d *decoder) {
 			continue
 		}
 		if visible[o.name] {
-			d.stop(corruptf("table %s stands twice", o.name))
+			d.stop(corruptf("duplicate table %s", o.name))
 		}
 		visible[o.name] = true
 	}
@@ -260,7 +265,7 @@ func checkRows(c *cursor, latest int64) error {
 	times, newest := c.rows.Timestamps, versionOf(&c.Block)
 	for row, ts := range times {
 		if ts > latest || row > 0 && ts <= times[row-1] || c.version(row).above(newest) {
-			return corruptf("row %d is out of order, or newer than its block", ts)
+			return corruptf("row with timestamp %d is out of order, out of range, or newer than its block", ts)
 		}
 	}
 	for _, cells := range c.stamps.cells {
@@ -271,7 +276,7 @@ func checkRows(c *cursor, latest int64) error {
 		}
 	}
 	if times[len(times)-1] != c.head.last {
-		return corruptf("block that ends elsewhere than it says")
+		return corruptf("last timestamp does not match the block header")
 	}
 	return nil
 }
@@ -294,12 +299,12 @@ func valueError(err error) error {
 	if e, ok := errors.AsType[*sql.Error](err); ok && e.Code == sql.CodeValueTooLong {
 		refusal = ErrTooLong
 	}
-	return because(refusal, err)
+	return withDetail(refusal, err)
 }
 
-// because returns refusal with the text of cause, or nil if cause is nil. It does not wrap
+// withDetail returns refusal followed by the text of cause, or nil if cause is nil. It does not wrap
 // cause: a client would be shown only the *sql.Error, without the context around it.
-func because(refusal, cause error) error {
+func withDetail(refusal, cause error) error {
 	if cause == nil {
 		return nil
 	}
@@ -322,13 +327,13 @@ func checkOp(op Op) error {
 	return nil
 }
 
-func checkName(name string) error { return because(ErrBadStatement, sql.CheckTableName(name)) }
+func checkName(name string) error { return withDetail(ErrBadStatement, sql.CheckTableName(name)) }
 
-func checkColumnName(name string) error { return because(ErrBadStatement, sql.CheckColumnName(name)) }
+func checkColumnName(name string) error { return withDetail(ErrBadStatement, sql.CheckColumnName(name)) }
 
 func checkColumn(c sql.Column) error {
 	if err := c.CheckType(); err != nil {
-		return fmt.Errorf("column %s: %w", c.Name, because(ErrWrongType, err))
+		return fmt.Errorf("column %s: %w", c.Name, withDetail(ErrWrongType, err))
 	}
 	return checkColumnName(c.Name)
 }
@@ -343,7 +348,7 @@ func checkColumns(columns, tags []sql.Column) error {
 			return err
 		}
 	}
-	return because(ErrBadStatement, sql.CheckTable(columns, tags))
+	return withDetail(ErrBadStatement, sql.CheckTable(columns, tags))
 }
 
 func checkTag(c sql.Column, v sql.Value) error {
