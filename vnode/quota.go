@@ -11,9 +11,15 @@ import (
 )
 
 // The catalog stays in memory, so a host limits its size. This file estimates that size, and
-// reserves the growth of a statement before the statement is proposed. Apply never checks the
-// limit: replicas with different limits must stay identical, and a replica over its limit must
-// still replay its log.
+// reserves the growth of a statement before the statement is proposed.
+//
+// A Vnode holds no quota state. The host owns the limit and the reservations of all its vgroups
+// (catalogQuota in package node), and a Vnode reaches them through Config.ReserveCatalog. The
+// goroutine that proposes a statement releases its reservation when the proposal returns. By
+// then CatalogBytes includes the growth of a statement that succeeded.
+//
+// Apply never checks the limit: replicas with different limits must stay identical, and a
+// replica over its limit must still replay its log.
 
 // Estimates of heap bytes. TestCatalogBytesMatchHeap compares them with the real heap.
 const (
@@ -101,6 +107,7 @@ func recordMemory(key, value []byte) int64 {
 func (v *Vnode) CatalogBytes() int64 { return v.current.Load().store.RecordMemory() }
 
 // reserve calls Config.ReserveCatalog if bytes is positive. release is never nil.
+// allGroups reserves bytes in every vgroup of the database, because each has a copy of a super table.
 func (v *Vnode) reserve(bytes int64, allGroups bool) (release func(), err error) {
 	if bytes > 0 && v.cfg.ReserveCatalog != nil {
 		if release, err = v.cfg.ReserveCatalog(bytes, allGroups); err == nil {
@@ -193,8 +200,9 @@ func (v *Vnode) answerAtLimit(ctx context.Context, s Statement, refusal error) (
 // DELETE can still free a full disk.
 const freeTombstones = 4
 
-// CheckDelete returns an ErrCatalogFull if the catalog is at its limit and a picked DELETE would
-// add a range tombstone to a table that already has freeTombstones. It reserves nothing.
+// CheckDelete returns an ErrCatalogFull if the catalog is at its limit and op would add a range
+// tombstone to a table that already has freeTombstones. op must be a result of Pick, which fixes
+// the set of tables that it affects. CheckDelete reserves nothing.
 func (v *Vnode) CheckDelete(op Delete) error {
 	s, err := v.enter()
 	if err != nil {
@@ -217,10 +225,11 @@ func (v *Vnode) CheckDelete(op Delete) error {
 	return nil
 }
 
-// growth returns by how much the next steps of a merge grow the catalog.
+// growth returns by how much the catalog grows when the plan merges in, the state of a table
+// that a pipe has delivered, into the local table. stable is nil for a plain table.
 func (p tablePlan) growth(in *tableState, stable *Stable) (bytes int64) {
 	switch {
-	case p.step == stepNone:
+	case p.step == stepNone: // the local table is up to date
 	case p.step == stepUnite:
 		if bytes = int64(len(p.erased)) * tombstoneBytes; p.next != nil {
 			bytes += max(0, p.next.bytes()-p.own.Schema().bytes())
@@ -231,7 +240,7 @@ func (p tablePlan) growth(in *tableState, stable *Stable) (bytes int64) {
 		}
 	case in.def.schema == nil && p.own == nil: // only the record of a drop
 		bytes = recordOverhead + textBytes(len(in.name)+len(in.def.name))
-	case in.def.schema == nil:
+	case in.def.schema == nil: // the drop of a table that is already counted
 	case stable == nil:
 		bytes = tableBytes(in.name) + in.def.schema.bytes() + int64(len(in.erased))*tombstoneBytes
 	default:
@@ -248,7 +257,8 @@ func tagStateBytes(slots int, tags []tagState) int64 {
 	return bytes
 }
 
-// growth returns by how much the next steps of a merge grow the catalog of each vgroup.
+// growth returns by how much the catalog of each vgroup grows when the plan merges in, the
+// definition of a super table that a pipe has delivered, into the local one.
 func (p stablePlan) growth(in *definition) int64 {
 	switch {
 	case p.step == stepUnite:
