@@ -12,12 +12,18 @@ import (
 
 // A statement reserves memory before it allocates it, in two steps:
 //
-//  1. Before it is parsed, it enters Engine.statements with a cost that follows from its length.
-//     It leaves when Run returns.
-//  2. What depends on the data comes from Engine.memory: by width times rows before a batch is
-//     read, and by actual size for what a query accumulates.
+//  1. Before it is parsed, it enters Engine.statements, a gate with a queue for each account and
+//     a capacity of half of statementMemory. The cost follows from the length of the text. The
+//     statement leaves the gate when Run returns.
+//  2. Memory that depends on the data comes from Engine.memory, a budget of statementMemory bytes
+//     for all statements of the host. A statement reserves width times rows before it reads a
+//     batch, and the actual size of what it accumulates.
 //
-// A statement never waits at the first step while it holds memory of the second.
+// A share is the number of bytes that one statement has reserved in either step. A statement
+// never waits at the first step while it holds memory of the second.
+//
+// This file also computes the width of a row for the second step from the declared types of its
+// columns, and limits it to maxRowWidth.
 
 // Bytes of memory for each byte of a statement's text.
 const (
@@ -58,6 +64,8 @@ func (e *Engine) admit(ctx context.Context, s Session, statement []byte) (leave 
 }
 
 // enter is Gate.Enter with the error that a client gets. what names the work of the gate.
+// The text starts with "Sync write stall" even for a query, because that is TDengine's text for
+// memory.CodeBusy. The code tells a client that nothing was run and that it may retry.
 func enter(ctx context.Context, g *memory.Gate, s Session, cost int64, what string) (leave func(), err error) {
 	account := s.User
 	if s.Address == SocketAddress {
@@ -117,7 +125,8 @@ const maxRowWidth = 2 << 20
 // maxJSONBytes is the width that is assumed for a text without a declared length: the limit of a JSON tag.
 const maxJSONBytes = 16 << 10
 
-// widthOf returns the most bytes that a value of a column takes in a part.
+// widthOf returns the most bytes that a value of a column takes in a part, which is the
+// partial result of one vgroup.
 func widthOf(c sql.Column) int {
 	const fixed = 8
 	switch {
