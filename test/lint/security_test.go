@@ -16,7 +16,7 @@ var (
 )
 
 // TestEveryPathIsInTheManual: each path that a data host serves to clients stands in the
-// manual's page on who can do what, so that nobody adds one without a thought.
+// manual's page on access control, so that nobody adds one without a thought.
 func TestEveryPathIsInTheManual(t *testing.T) {
 	page, err := os.ReadFile(securityPage)
 	if err != nil {
