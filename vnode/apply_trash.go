@@ -12,7 +12,7 @@ func (a *applier) trash(op Trash) outcome {
 	case op.Stable && s != nil:
 		a.hide(&Trashed{Name: op.Name, Stable: s, Grace: op.Grace, shared: a.recordDrop(s.identity(), s.Schema().incarnation.since)})
 	case !op.Stable && t != nil:
-		a.hideTable(t, op.Grace, a.recordDrop(t.identity(), t.visibleSince()))
+		a.hideTable(t, op.Grace, a.recordDrop(t.identity(), a.visibleSince(t)))
 	case op.IfExists:
 		return outcome{result: Result{Existed: true}}
 	case op.Stable:
@@ -133,6 +133,9 @@ func (a *applier) undropIncarnation(who identity, under *Stable, old incarnation
 	next := a.newIncarnation(who, under)
 	if shared {
 		next.generation, next.undropped = old.generation, true
+		if under != nil {
+			a.mergeDrop(who, lastDrop{undone: next})
+		}
 	}
 	return next
 }

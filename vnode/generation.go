@@ -1,6 +1,8 @@
 package vnode
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"slices"
@@ -63,12 +65,28 @@ func (d *decoder) incarnation() incarnation {
 type lastDrop struct {
 	of hlc.Stamp // incarnation.since of the dropped table
 	at hlc.Stamp // when it was dropped
+	// undone is the incarnation of the last UNDROP of a child table, or zero. The child itself
+	// is not shipped while its super table is in the trash, so the record has to carry it.
+	undone incarnation
 }
+
+// withUndrop returns the incarnation of a table, updated by the last UNDROP of its generation.
+func (l lastDrop) withUndrop(i incarnation) incarnation {
+	if l.undone.revives(i) {
+		return i.merge(l.undone)
+	}
+	return i
+}
+
+// newest returns the time of the last DROP or UNDROP.
+func (l lastDrop) newest() hlc.Stamp { return max(l.at, l.undone.since) }
 
 // covers reports whether the drop hides a table. It spares a table that got its name
 // after the drop. It also spares one whose creator had already dropped the same table:
 // if both clusters run DROP and CREATE, neither DROP hides the other's new table.
-func (l lastDrop) covers(i incarnation) bool { return i.since < l.at && i.generation < l.of }
+func (l lastDrop) covers(i incarnation) bool {
+	return l.withUndrop(i).since < l.at && i.generation < l.of
+}
 
 // admits reports whether to accept a remote table with the incarnation in. own is that of the
 // local table, or zero. A covered table is accepted if this cluster has undropped it, because
@@ -77,21 +95,36 @@ func (l lastDrop) admits(in, own incarnation) bool {
 	return !l.covers(in) || own.revives(in) && !l.covers(own)
 }
 
-func (l lastDrop) merge(o lastDrop) lastDrop { return lastDrop{max(l.of, o.of), max(l.at, o.at)} }
+func (l lastDrop) merge(o lastDrop) lastDrop {
+	if cmp.Or(cmp.Compare(o.undone.since, l.undone.since), cmp.Compare(o.undone.generation, l.undone.generation)) > 0 {
+		l.undone = o.undone
+	}
+	return lastDrop{max(l.of, o.of), max(l.at, o.at), l.undone}
+}
 
 // next returns the incarnation of a table that is created after the drop.
 func (l lastDrop) next(now hlc.Stamp) incarnation {
-	return incarnation{generation: l.at, since: max(now, l.at+1)}
+	return incarnation{generation: l.at, since: max(now, l.newest()+1)}
 }
 
+// undoneMarker starts the encoding of a lastDrop with an UNDROP. No drop has these two times.
+var undoneMarker = []byte{0, 1}
+
 func (l lastDrop) append(dst []byte) []byte {
+	if l.undone != (incarnation{}) {
+		dst = l.undone.append(append(dst, undoneMarker...))
+	}
 	return binary.AppendUvarint(binary.AppendUvarint(dst, uint64(l.of)), uint64(l.at))
 }
 
-func (d *decoder) lastDrop() lastDrop {
-	l := lastDrop{hlc.Stamp(d.uvarint()), hlc.Stamp(d.uvarint())}
-	if l.of > l.at {
-		d.fail("drop of a table that is newer than the drop")
+func (d *decoder) lastDrop() (l lastDrop) {
+	if rest, ok := bytes.CutPrefix(d.src, undoneMarker); ok {
+		d.src = rest
+		l.undone = d.incarnation()
+	}
+	l.of, l.at = hlc.Stamp(d.uvarint()), hlc.Stamp(d.uvarint())
+	if l.of > l.at || l.of == 0 && l.at != 0 || l.undone.generation > l.undone.since {
+		d.fail("impossible times of a drop")
 	}
 	return l
 }
@@ -207,11 +240,12 @@ func (a *applier) now() Date {
 
 // visibleSince returns when a table last got its name. UNDROP STABLE gives all children their
 // names again, without changing their records.
-func (t *Table) visibleSince() hlc.Stamp {
+func (a *applier) visibleSince(t *Table) hlc.Stamp {
+	since := a.state.lastDropLocked(t.identity()).withUndrop(t.incarnation).since
 	if t.Stable != nil && t.Stable.Schema().incarnation.undropped {
-		return max(t.since, t.Stable.Schema().incarnation.since)
+		return max(since, t.Stable.Schema().incarnation.since)
 	}
-	return t.since
+	return since
 }
 
 // recordDrop records that the current statement drops a table or super table that got its
@@ -221,7 +255,7 @@ func (a *applier) recordDrop(who identity, since hlc.Stamp) hlc.Stamp {
 	if !now.Piped {
 		return 0
 	}
-	l := lastDrop{of: since, at: max(now.Stamp, since+1, a.state.lastDropLocked(who).at+1)}
+	l := lastDrop{of: since, at: max(now.Stamp, since+1, a.state.lastDropLocked(who).newest()+1)}
 	a.mergeDrop(who, l)
 	return l.at
 }

@@ -187,13 +187,13 @@ func (d *decoder) parcel() *parcel {
 func (p *parcel) newest() hlc.Stamp {
 	newest := p.newestRow
 	for _, f := range p.definitions {
-		if newest = max(newest, f.at); f.schema != nil {
+		if newest = max(newest, f.lastDrop.newest()); f.schema != nil {
 			newest = max(newest, f.schema.naming.newest(), f.schema.incarnation.since, f.schema.incarnation.generation)
 		}
 	}
 	for i := range p.tables {
 		t := &p.tables[i]
-		newest = max(newest, t.at, t.since, t.generation, t.created.stamp, t.erased.newest().stamp)
+		newest = max(newest, t.lastDrop.newest(), t.since, t.generation, t.created.stamp, t.erased.newest().stamp)
 		for _, tag := range t.tags {
 			newest = max(newest, tag.set.stamp)
 		}

@@ -156,9 +156,9 @@ func (a *applier) takeDrop(in *tableState, p tablePlan, grace Grace) {
 // createPiped creates a table of another cluster. If that cluster has undropped the table,
 // this cluster's own copy leaves the trash instead.
 func (a *applier) createPiped(in *tableState) {
-	stable := a.stable(in.def.name)
-	if old := a.state.catalog.revivedBy(in.identity(), stable, in.incarnation); old != nil {
-		a.showTable(old.Table, in.incarnation)
+	stable, as := a.stable(in.def.name), a.state.lastDropLocked(in.identity()).withUndrop(in.incarnation)
+	if old := a.state.catalog.revivedBy(in.identity(), stable, as); old != nil {
+		a.showTable(old.Table, as)
 		return
 	}
 	a.pos++

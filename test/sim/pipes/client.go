@@ -222,7 +222,7 @@ func (c *cluster) untrash(name string, n int, purge bool) {
 		if purge {
 			return g.change(o, vnode.Purge(op), change{kind: purged, table: table{name: name}, final: true})
 		}
-		err := g.change(o, op, change{kind: undropped, table: table{name: name}, seen: back, chosen: len(list) > 1})
+		err := g.change(o, op, change{kind: undropped, table: table{name: name}, seen: back, chosen: len(list) > 1 || c.w.model.droppedNamesake(c, name, t.Dropped)})
 		if err == nil {
 			maps.Copy(back, g.values(name, ""))
 		}

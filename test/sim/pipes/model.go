@@ -143,7 +143,7 @@ type change struct {
 	final   bool // it is a PURGE, or a DROP without a grace period
 	binding bool // pipes have left its cluster ever since
 	private bool // its cluster had never been joined
-	chosen  bool // it is an UNDROP, and the trash had several tables of that name
+	chosen  bool // it is an UNDROP, and the cluster has dropped several tables of that name
 }
 
 // draft is the values of a statement that is being made.
@@ -276,6 +276,11 @@ func (m *model) undoes(u, drop *change, x *write) bool {
 		return false
 	}
 	return u.seen[x.value] || drop.binding && u.seen.meets(x.with) && m.revives(u, x.cluster, x, x.event)
+}
+
+// droppedNamesake reports whether a cluster has dropped or purged a table of a name after a moment.
+func (m *model) droppedNamesake(c *cluster, name string, after int64) bool {
+	return m.any(func(o *change) bool { return o.cluster == c && o.name == name && o.final && o.began > uint64(after) })
 }
 
 // merged reports whether two tables of a name may have become one while a copy of either stayed in a
