@@ -190,7 +190,7 @@ func (t *trip) deliver(ctx context.Context, b *vnode.Batch) (differ []vnode.Stre
 func (t *trip) deliverTo(ctx context.Context, vgroup int, b *vnode.Batch) (l leg) {
 	for i, p := range b.Parcels[vgroup] {
 		d := vnode.Delivery{Stream: t.sink.Stream, Receipt: t.receipts[vgroup], Cut: t.cut, Again: t.cut != 0 && t.stream.Repair.Pass > 1, Parcel: p.Bytes}
-		d.SourceLost = t.stream.Phase == Resetting && t.stream.doubt
+		d.SourceLost = t.stream.Phase == Resetting && t.stream.lost
 		if d.Omitted = union(t.stream.Omitted, b.Omitted); i == len(b.Parcels[vgroup])-1 && b.Upto.Index > d.Index {
 			d.Position = b.Upto
 		}

@@ -42,7 +42,8 @@ type Stream struct {
 	began    time.Duration // the last effect
 	greeting Greeted       // the last one
 	why      string        // it is anchored
-	doubt    bool          // see Effect.Doubt; it lasts until the sink has confirmed an anchor
+	doubt    bool          // of the next anchor: see Effect.Doubt
+	lost     bool          // the sink has yet to receive vnode.Delivery.SourceLost
 	halved   int           // how often a batch was, as the link is slow
 	owed     owed
 	due      due
@@ -120,7 +121,7 @@ func (s *Stream) Step(now time.Duration, latest id.Index, event Event) Effect {
 	case Anchored:
 		s.Phase, s.Anchor, s.At, s.Read, s.Omitted = Resetting, e.Hold.Anchor, e.Hold.At, e.Hold.At.Index, nil
 		s.Progress = Progress{Repair: Repair{Pass: 1, Why: s.why}}
-		s.owed.compare = true // drops go first: rows may show a gap until they have come round
+		s.doubt, s.owed.compare = false, true // drops go first: rows may show a gap until they have come round
 	case Shipped:
 		s.shipped(now, e)
 	case Compared:
@@ -130,7 +131,7 @@ func (s *Stream) Step(now time.Duration, latest id.Index, event Event) Effect {
 			s.due.beat = now + beatEvery
 		}
 		s.Phase, s.Sink, s.Resyncs, s.owed.note = Shipping, s.greeting.Sink, s.greeting.Resyncs, true
-		s.doubt = false
+		s.lost = false
 	case Noted:
 		s.owed.confirm, s.owed.note, s.due.confirm = false, false, now+confirmEvery
 	case *Failure:
@@ -150,7 +151,8 @@ func (s *Stream) greeted(now time.Duration, g Greeted) {
 		s.Omitted = union(s.Omitted, r.Omitted)
 	}
 	s.greeting, s.Receipts, s.due.greet = g, g.Receipts, now+greetEvery
-	s.doubt = s.doubt || g.Unknown || g.Hold.Anchor.Index == 0 || s.Sink != "" && s.Sink != g.Sink // no receipt vouches for this log
+	s.lost = s.lost || g.Unknown || s.Sink != "" && s.Sink != g.Sink
+	s.doubt = s.lost || g.Hold.Anchor.Index == 0 // no receipt vouches for this log
 	if s.why = s.lacks(&g); s.why != "" {
 		s.Phase = Anchoring
 		return
