@@ -96,6 +96,13 @@ func New(config Config) (*Client, error) {
 	}}}, nil
 }
 
+// EndPoint returns the one of Config.EndPoints that the client currently uses. After a
+// statement has succeeded, it is the host that answered, unless a secondary cluster did.
+func (c *Client) EndPoint() string {
+	endPoint, _ := c.first.next()
+	return endPoint
+}
+
 // Close closes the connections that are idle.
 func (c *Client) Close() { c.http.CloseIdleConnections() }
 

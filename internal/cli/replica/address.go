@@ -76,11 +76,11 @@ func (c *cluster) resolve(ctx context.Context) error {
 		return err
 	}
 	defer pinger.Close()
-	c.Config.EndPoints = nil
-	for _, a := range addresses {
+	c.Config.EndPoints, c.written = nil, map[string]string{}
+	for i, a := range addresses {
 		var endPoint string
 		if endPoint, err = httpEndPoint(ctx, pinger, a); err == nil {
-			c.Config.EndPoints = append(c.Config.EndPoints, endPoint)
+			c.Config.EndPoints, c.written[endPoint] = append(c.Config.EndPoints, endPoint), c.Hosts[i]
 		} else {
 			c.silent = append(c.silent, a.String())
 		}
@@ -143,7 +143,7 @@ func (c *cluster) explore(ctx context.Context) {
 			named, known = append(named, s.EndPoint), s
 		}
 	}
-	literal := len(c.Hosts) == 0 || strings.Contains(c.name, "://")
+	literal := len(c.Hosts) == 0 || strings.Contains(c.Hosts[0], "://")
 	for _, m := range known.Machines {
 		a, err := parseAddress(m.EndPoint)
 		if err != nil || m.Name == "arbitrator" {

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -38,12 +39,13 @@ var ErrUnreachable = errors.New("does not answer")
 type cluster struct {
 	Access
 	role   string // source or sink, as the command line has it
-	name   string // its first host, as written
+	name   string // the host that answered the login, as written
 	id     string // empty: the account may not know
 	client *client.Client
 	urls   []string // for a pipe to it
 	silent []string // hosts whose HTTP port is not known
 
+	written  map[string]string // the element of Hosts for each end point
 	explored bool
 	aliases  []string // the URLs of its hosts by their own names
 }
@@ -67,6 +69,7 @@ func (t *Tool) open(ctx context.Context, role string, a Access) (*cluster, error
 	}
 	rows, err := c.query(ctx, "SHOW CLUSTER")
 	if len(rows) > 0 {
+		c.name = cmp.Or(c.written[c.client.EndPoint()], c.name)
 		id, _ := strconv.ParseInt(rows[0]["id"], 10, 64) // a BIGINT here, and without a sign in SHOW PIPES
 		c.id = fmt.Sprint(uint64(id))
 	}

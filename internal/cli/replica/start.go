@@ -125,7 +125,7 @@ func (t *Tool) planJoin(ctx context.Context, w Wish) ([]step, error) {
 func (t *Tool) explored(ctx context.Context, c *cluster) *cluster {
 	c.explore(ctx)
 	for _, host := range c.silent {
-		fmt.Fprintf(t.Log, "%s does not answer, and is not added: run this again when it does.\n", host)
+		fmt.Fprintf(t.Log, "%s does not answer, and is left out: run this again when it does.\n", host)
 	}
 	return c
 }
@@ -144,8 +144,10 @@ func (w Wish) join(ctx context.Context, from, to *cluster, have []pipe, word str
 		return w.create(ctx, pipe{at: from, name: cmp.Or(w.ID, word), urls: to.urls}, to)
 	}
 	s := step{pipe: have[i], done: "started"}
-	otherScheme := func(url string) bool { return !strings.HasPrefix(url, to.url("")) }
-	s.urls = united(slices.DeleteFunc(slices.Clone(s.urls), otherScheme), to.urls)
+	// Any other address may belong to another machine by now, which must not get a password.
+	// The remaining ones keep their order, so that a repeated command changes nothing.
+	stale := func(url string) bool { return !slices.Contains(to.urls, url) }
+	s.urls = united(slices.DeleteFunc(slices.Clone(s.urls), stale), to.urls)
 	// Other hosts or another CA need the password again, and the tool does not know the old one.
 	keys, err := w.planAccount(ctx, &s, to, to.CA != "" || !slices.Equal(s.urls, have[i].urls))
 	s.statements = append([]string{modifySink(s.name, to.withCA(append(keys, urlsKey(s.urls)))...)}, w.additions(s.name)...)
