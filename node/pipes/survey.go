@@ -211,7 +211,7 @@ func (x *stream) advice(p mnode.Pipe, database string) string {
 	case x.Failure.Cause == replication.Ahead:
 		return adviseClocks
 	case x.Failure.Cause != replication.Refused:
-		return "it goes on by itself once the sink serves. If that has moved, type " + modify(p, "sink.node-urls", "sink.password")
+		return "it goes on by itself once the sink serves. If that has moved, run " + renewal(p, true)
 	}
 	next := "mend that, then type " + start(p, database) + " or wait a minute"
 	if x.Skip.First != 0 {
@@ -225,6 +225,24 @@ func (x *stream) advice(p mnode.Pipe, database string) string {
 }
 
 const adviseClocks = "look at the time service (NTP) of both clusters: of two writes to one row, that of the faster clock wins"
+
+// renewal returns the command that gives a pipe new credentials and, if its sink has moved,
+// a new address. ALTER PIPE cannot do that: the password of a dedicated account is not known.
+func renewal(p mnode.Pipe, moved bool) string {
+	command, user := "tnode replica start -i "+p.Name, p.Sink.User
+	if moved && p.Sink.Secure() {
+		command += " -t https://HOST:PORT"
+	} else if moved {
+		command += " -t HOST:PORT"
+	}
+	if p.Sink.CA != "" {
+		command += " --sink-ca FILE"
+	}
+	if sql.IsPipeAccount(user) || user == "root" {
+		return command + " --sink-user root --sink-password"
+	}
+	return command + " --sink-user USER --sink-password" // only super users may see the name
+}
 
 // modify is the statement that gives keys of a sink other values.
 func modify(p mnode.Pipe, keys ...string) string {

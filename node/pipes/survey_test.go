@@ -18,7 +18,7 @@ var noon = time.Date(2026, 12, 25, 12, 0, 0, 0, time.UTC)
 
 func twoDatabases() *mnode.View {
 	return &mnode.View{
-		Pipes:     []mnode.Pipe{{Name: "ab", Number: 1, All: true, Sink: mnode.PipeSink{URLs: []string{"http://b1:6041"}}}},
+		Pipes:     []mnode.Pipe{{Name: "ab", Number: 1, All: true, Sink: mnode.PipeSink{URLs: []string{"http://b1:6041"}, User: "pipe_3f9c01d27ab4_85e0"}}},
 		Databases: []mnode.Database{{Name: "d", Groups: []id.Group{2}}, {Name: "e", Groups: []id.Group{3}}},
 	}
 }
@@ -48,6 +48,10 @@ func TestWhatOperatorsAreTold(t *testing.T) {
 		{"sink away", func(_ *mnode.Pipe, x *stream) {
 			x.fails(replication.Silent, "no answer", 0)
 			x.Runway = Runway{25, 100, time.Minute}
+		}},
+		{"encrypted sink away", func(p *mnode.Pipe, x *stream) {
+			p.Sink = mnode.PipeSink{URLs: []string{"https://b1:6041"}, User: "mirror", CA: "PEM"}
+			x.fails(replication.Silent, "no answer", 0)
 		}},
 		{"wrong account", func(_ *mnode.Pipe, x *stream) {
 			x.fails(replication.Refused, "not let in", 29)

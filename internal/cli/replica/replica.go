@@ -41,6 +41,7 @@ type pipe struct {
 	at          *cluster
 	name        string
 	state       string
+	status      string
 	urls        []string
 	sinkCluster string // empty: not known
 	databases   string // as it is shown
@@ -53,7 +54,7 @@ func (c *cluster) pipes(ctx context.Context) ([]pipe, error) {
 	var list []pipe
 	for _, r := range rows {
 		urls := strings.Fields(strings.ReplaceAll(r["sink"], ",", " "))
-		list = append(list, pipe{c, r["name"], r["state"], urls, r["sink_cluster"], r["databases"], r["sink_user"], r["copies_users"] == "1"})
+		list = append(list, pipe{c, r["name"], r["state"], r["status"], urls, r["sink_cluster"], r["databases"], r["sink_user"], r["copies_users"] == "1"})
 	}
 	return list, err
 }

@@ -133,9 +133,10 @@ func (t *Tool) explored(ctx context.Context, c *cluster) *cluster {
 // join is what makes one direction as it is wished, given the pipes that its source has.
 func (w Wish) join(ctx context.Context, from, to *cluster, have []pipe, word string) (step, error) {
 	i := slices.IndexFunc(have, func(p pipe) bool { return p.name == w.ID })
-	if i >= 0 && !have[i].leadsTo(to) {
-		return step{}, fmt.Errorf("replica %s at %s leads to %s: choose another id. If that cluster has moved, type there: %s; then repeat this command with --sink-user root",
-			w.ID, from.name, strings.Join(have[i].urls, ","), modifySink(w.ID, urlsKey(to.urls), key("sink.password", "...")))
+	// A sink that was reinstalled at a new address cannot be told from another cluster.
+	if i >= 0 && !have[i].leadsTo(to) && (!to.Chosen || have[i].status == running || have[i].status == repairing) {
+		return step{}, fmt.Errorf("replica %s at %s leads to %s: choose another id. If this cluster replaces that one, add --sink-user root; the replica must be interrupted or stopped",
+			w.ID, from.name, strings.Join(have[i].urls, ","))
 	}
 	if i < 0 {
 		i = slices.IndexFunc(have, func(p pipe) bool { return p.leadsTo(to) })
