@@ -118,6 +118,7 @@ type Failure struct {
 	Cause Cause
 	Text  string
 	Table string `json:",omitempty"` // whose definitions are in conflict
+	Login bool   `json:",omitzero"`  // the sink did not accept the account or its password
 }
 
 func (f *Failure) Error() string { return f.Text }

@@ -212,14 +212,13 @@ func (x *stream) advice(p mnode.Pipe, database string) string {
 		return adviseClocks
 	case x.Failure.Cause != replication.Refused:
 		return "it goes on by itself once the sink serves. If that has moved, run " + renewal(p, true)
+	case x.Failure.Login:
+		return "if the sink was reinstalled, or the account was dropped or changed there, run " + renewal(p, false)
 	}
 	next := "mend that, then type " + start(p, database) + " or wait a minute"
 	if x.Skip.First != 0 {
 		skip := sql.SkipPipe{Name: p.Name, Vgroup: uint64(x.Group), Index: uint64(x.Skip.First)}
 		return next + ". Only if the sink is to do without these rows: " + skip.String()
-	}
-	if x.Sink == 0 {
-		return next + ". If it is the account: " + modify(p, "sink.user", "sink.password")
 	}
 	return next
 }
@@ -242,11 +241,6 @@ func renewal(p mnode.Pipe, moved bool) string {
 		return command + " --sink-user root --sink-password"
 	}
 	return command + " --sink-user USER --sink-password" // only super users may see the name
-}
-
-// modify is the statement that gives keys of a sink other values.
-func modify(p mnode.Pipe, keys ...string) string {
-	return fmt.Sprintf("%s MODIFY SINK ('%s'='...')", &sql.AlterPipe{Name: p.Name}, strings.Join(keys, "'='...', '"))
 }
 
 // unfinished is the task that a stream is at, if it has one.

@@ -55,7 +55,7 @@ func TestWhatOperatorsAreTold(t *testing.T) {
 		}},
 		{"wrong account", func(_ *mnode.Pipe, x *stream) {
 			x.fails(replication.Refused, "not let in", 29)
-			x.Sink = 0
+			x.Failure.Login, x.Skip.First = true, 938
 		}},
 		{"conflict", func(_ *mnode.Pipe, x *stream) {
 			x.fails(replication.Refused, "two types", 30)

@@ -69,7 +69,7 @@ func (s survey) findings(now time.Time, before []alarm.Finding) (found []alarm.F
 			x.find(now, p, database, add)
 		}
 		if why := s.progress(p).Users; why != "" {
-			add(alarm.StreamInterrupted, "users do not reach the sink: "+why, "if it is the account, give it IMPORTUSERS 1 at the sink, or name another: "+modify(p, "sink.user", "sink.password"))
+			add(alarm.StreamInterrupted, "users do not reach the sink: "+why, "if it is the account, give it IMPORTUSERS 1 at the sink, or run "+renewal(p, false))
 		}
 	}
 	return found

@@ -67,6 +67,10 @@ func TestAdviceForLostSink(t *testing.T) {
 		b.move(t)
 		follow(t, "no answer")
 	})
+	step(t, "reinstalled", func(t *testing.T) {
+		reinstall(t)
+		follow(t, "Authentication failure")
+	})
 	step(t, "reinstalled at another address", func(t *testing.T) {
 		b.move(t)
 		reinstall(t)

@@ -85,7 +85,9 @@ func (h *handler) admit(r *http.Request, run method) (any, error) {
 	s, err := h.auth.Authenticate(r)
 	if err != nil {
 		name, _, _ := r.BasicAuth()
-		return nil, fmt.Errorf("the sink does not let the pipe's account %.32q in: %w", name, err)
+		f := replication.FailureOf(fmt.Errorf("the sink does not let the pipe's account %.32q in: %w", name, err))
+		f.Login = true
+		return nil, f
 	}
 	packed, err := h.server.ReadBodyUpTo(r, s.User, replication.MaxRequestBytes)
 	if err != nil {
