@@ -55,7 +55,7 @@ type Users interface {
 
 const (
 	verifiedFor = 60 * time.Second // a correct credential is cached for this long after its last use
-	refusedFor  = 60 * time.Second // a wrong one is cached for this long, because its client retries
+	refusedFor  = 5 * time.Minute  // likewise a wrong one: a pipe retries once a minute
 	tokenLife   = 24 * time.Hour
 
 	// A full cache evicts a random entry.
@@ -234,10 +234,10 @@ func (a *Authenticator) compare(ctx context.Context, user, password string) erro
 func (a *Authenticator) refuseLocked(l login, user string) error {
 	if !time.Now().Before(a.mu.counted[l]) {
 		_, enabled := a.users.PasswordHash(user)
-		putBounded(a.mu.counted, maxRefused, l, a.mu.refused[l.id])
 		a.throttle.count(user, l.from)
 		a.throttle.failed(user, l.from, enabled)
 	}
+	putBounded(a.mu.counted, maxRefused, l, a.mu.refused[l.id])
 	return ErrAuthFailed
 }
 
@@ -261,6 +261,7 @@ func (a *Authenticator) lookup(l login, user string) (c *comparison, mine bool, 
 		a.rememberLocked(l)
 		return nil, false, nil
 	case now.Before(a.mu.refused[l.id]):
+		a.mu.refused[l.id] = now.Add(refusedFor) // a repetition is not a new guess
 		return nil, false, a.refuseLocked(l, user)
 	case c != nil:
 		return c, false, nil

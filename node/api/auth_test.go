@@ -170,8 +170,8 @@ func TestKnownClientBesideWrongPasswords(t *testing.T) {
 }
 
 // A program that has the wrong password tries it for ever: that costs one
-// comparison a minute, and it is right as soon as the password is.
-func TestWrongPasswordIsComparedOncePerMinute(t *testing.T) {
+// comparison, and it is right as soon as the password is.
+func TestWrongPasswordIsComparedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBook()
 		a := NewAuthenticator(b, secret, quiet)

@@ -182,3 +182,24 @@ func TestWaitIsRoundedUp(t *testing.T) {
 		}
 	}
 }
+
+// Pipes to a reinstalled sink repeat their old credentials once a minute. That is not guessing,
+// and must not lock out the operator who renews them from the same address.
+func TestRepeatedWrongPasswordDoesNotThrottle(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBook()
+		b.set("root", "my own")
+		a := NewAuthenticator(b, secret, quiet)
+		for range 24 * 60 {
+			for _, pipe := range []string{"one", "two"} {
+				time.Sleep(31 * time.Second)
+				if err := a.Check(by(t, "10.0.0.7"), pipe, "old"); !errors.Is(err, ErrAuthFailed) {
+					t.Fatalf("got %v, want %v", err, ErrAuthFailed)
+				}
+			}
+		}
+		if err := a.Check(by(t, "10.0.0.7"), "root", "my own"); err != nil {
+			t.Errorf("root: %v", err)
+		}
+	})
+}
