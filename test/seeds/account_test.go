@@ -1,6 +1,9 @@
 package seeds
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
 
 func TestDedicatedAccount(t *testing.T) {
 	t.Parallel()
@@ -44,4 +47,20 @@ func TestDedicatedAccount(t *testing.T) {
 		a.replica(t, 0, "remove p --force --both")
 		b.show(t, "SHOW USERS").want(t, 0, "name=pipe_.*")
 	})
+}
+
+// The sink takes a grant only once it has the database, so the first offer of users may be too early.
+func TestStartWaitsForGrants(t *testing.T) {
+	t.Parallel()
+	a, b := twoSites(t)
+	a.run(t, "CREATE USER ann PASS 'a long one'")
+	for _, db := range []string{"plant", "ship", "mine", "log"} {
+		a.create(t, db, "VGROUPS 1")
+		a.run(t, "GRANT READ ON "+db+".* TO ann")
+	}
+	out := finish(t, command(t, "sh", "-c", "tnode replica start --users -c "+a.Conf+" -t "+b.Peer+" 2>&1"), 0)
+	b.show(t, "SHOW GRANTS").want(t, 3, "user_name=ann")
+	if strings.Contains(out, "still lacks") {
+		t.Error("it waited for the grant on log, which is not shipped")
+	}
 }

@@ -68,7 +68,6 @@ func TestGuides(t *testing.T) {
 	var join string
 	step(t, "B1 B33 join", func(t *testing.T) {
 		join = g.follow(t, "Join", "replica twin", "copied 100 rows")
-		b.awaitRows(t, "SHOW GRANTS", "user_name=ann")
 		g.follow(t, "Join", "running", "100 rows")
 		g.follow(t, "Does it ship?", a.Peer, b.Peer)
 		g.follow(t, "How far behind is it?", "lag_ms")

@@ -105,7 +105,7 @@ func (c *comparison) users() {
 		for _, g := range slices.SortedFunc(maps.Keys(c.sides[1-side].grants), order) {
 			if !inv.gives(g) {
 				c.add(c.felt(), "user "+g.user, remedy{side: side, statement: "GRANT " + g.right() + " TO " + quoted(g.user)},
-					"lacks %s at %s; no pipe brings back a right that was revoked there, or has ended with a DROP", g.right(), inv.host)
+					"lacks %s at %s; a pipe with --users brings a new right within seconds, but none that was revoked there, or has ended with a DROP", g.right(), inv.host)
 				c.or("REVOKE " + g.right() + " FROM " + quoted(g.user))
 			}
 		}

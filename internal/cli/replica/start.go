@@ -6,9 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"maps"
 	"slices"
 	"strings"
+	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -41,7 +44,41 @@ func (t *Tool) Start(ctx context.Context, w Wish) error {
 	if err := t.carryOut(ctx, steps); err != nil || !w.Wait {
 		return err
 	}
-	return t.await(ctx, pipes, w.Databases)
+	if err := t.await(ctx, pipes, w.Databases); err != nil {
+		return err
+	}
+	for _, p := range pipes {
+		all := w.All || p.takesAll() || p.databases == "" && len(w.Databases) == 0
+		if sink := t.openedSink(p); sink != nil && (w.Users || p.users) && !p.awaitUsers(ctx, sink, all) {
+			fmt.Fprintf(t.Log, "%s still lacks some users or grants, or they could not be compared: tnode replica check lists them.\n", sink.name)
+		}
+	}
+	return nil
+}
+
+// usersWithin covers two offers of users, which a pipe makes every 5 s.
+const usersWithin = 12 * time.Second
+
+// awaitUsers reports whether sink gets the users and grants that p copies within usersWithin.
+// A grant arrives only with the first offer after its database was created at the sink.
+// One that was revoked there never arrives. Grants on *.* are copied only if p ships all databases.
+func (p pipe) awaitUsers(ctx context.Context, sink *cluster, all bool) bool {
+	ctx, cancel := context.WithTimeout(ctx, usersWithin)
+	defer cancel()
+	want, err := p.at.inventory(ctx)
+	maps.DeleteFunc(want.grants, func(g grant, _ bool) bool { return !want.shipped[g.on.Database] && (g.on.Database != "" || !all) })
+	for ; err == nil; err = loop.Pause(ctx, lookEvery) {
+		have, err := sink.inventory(ctx)
+		if err != nil {
+			return false
+		}
+		maps.DeleteFunc(want.users, func(name, _ string) bool { return have.users[name] != "" })
+		maps.DeleteFunc(want.grants, func(g grant, _ bool) bool { return have.gives(g) })
+		if len(want.users)+len(want.grants) == 0 {
+			return true
+		}
+	}
+	return false
 }
 
 // planAddition is for a pipe that is named by its id alone. Its sink may be away, unless its
