@@ -64,3 +64,17 @@ func TestStartWaitsForGrants(t *testing.T) {
 		t.Error("it waited for the grant on log, which is not shipped")
 	}
 }
+
+// The unix socket logs in as root without naming an account.
+func TestAccountsOverSocket(t *testing.T) {
+	t.Parallel()
+	a, b := twoSites(t)
+	a.create(t, "plant", "VGROUPS 1")
+	a.replica(t, 0, "start -i p --both -t "+b.Peer)
+	tnode(t, 0, "replica start -i p --both --users -c "+a.Conf)
+	a.show(t, "SHOW USERS").want(t, 1, "name=pipe_.*", "importusers=1")
+	tnode(t, 0, "replica remove p --both --force -c "+a.Conf)
+	for _, s := range []*site{a, b} {
+		s.show(t, "SHOW USERS").want(t, 0, "name=pipe_.*")
+	}
+}

@@ -63,6 +63,7 @@ func (t *Tool) open(ctx context.Context, role string, a Access) (*cluster, error
 	if c.client, err = client.New(c.Config); err != nil {
 		return nil, fmt.Errorf("the %s %s: %w", role, c.name, err)
 	}
+	c.Config.User = cmp.Or(c.Config.User, superUser) // the unix socket logs in as root without a name
 	t.opened = append(t.opened, c)
 	for _, host := range c.Config.EndPoints {
 		c.urls = append(c.urls, c.url(host))
