@@ -78,3 +78,14 @@ func TestAccountsOverSocket(t *testing.T) {
 		s.show(t, "SHOW USERS").want(t, 0, "name=pipe_.*")
 	}
 }
+
+func TestReplacedAccountIsReported(t *testing.T) {
+	t.Parallel()
+	a, b := twoSites(t)
+	b.run(t, "CREATE USER mirror PASS 'a long one'")
+	mirror := " --sink-user mirror --sink-password-file " + fileWith(t, a.Dir, "password", "a long one")
+	for _, sink := range []string{"", " -t " + b.Peer} {
+		a.replica(t, 0, "start -i p --sink-user root -t "+b.Peer)
+		a.replica(t, 0, "start -i p"+sink+mirror, "DROP USER "+a.show(t, "SHOW PIPES").cell("sink_user"))
+	}
+}

@@ -54,6 +54,7 @@ func (w Wish) planAccount(ctx context.Context, s *step, sink *cluster, renew boo
 	isNew := s.user == ""
 	switch {
 	case sink.Config.User != superUser && (isNew || sink.Chosen):
+		s.abandons = s.user != sink.Config.User
 		return credentials(sink.Config.User, sink.Config.Password), nil
 	case sink.Config.User != superUser, !isNew && !sink.Chosen && s.user != superUser && !sql.IsPipeAccount(s.user):
 		return nil, nil
@@ -103,16 +104,14 @@ func (w Wish) rights(p pipe, account string, existing []string) (statements []st
 }
 
 // planAccountRemoval drops the dedicated accounts of a pipe that is removed, if the command
-// has logged in to its sink. Otherwise it prints the statement: the sink may be gone.
+// has logged in to its sink. Otherwise carryOut prints the statement: the sink may be gone.
 func (t *Tool) planAccountRemoval(ctx context.Context, s *step) error {
 	if sink := t.openedSink(s.pipe); sink != nil && sink.Config.User == superUser {
 		accounts, err := s.accountsAt(ctx, sink)
 		s.sink, s.after = sink, dropUsers(accounts)
 		return err
 	}
-	if sql.IsPipeAccount(s.user) {
-		fmt.Fprintf(t.Log, "The account of replica %s remains at the sink. Remove it there with: %s\n", s.name, &sql.DropUser{Name: s.user})
-	}
+	s.abandons = true
 	return nil
 }
 

@@ -107,6 +107,7 @@ func (t *Tool) planAddition(ctx context.Context, w Wish) (steps []step, _ error)
 // has named an account. It logs in to the sink only if a dedicated account has to change.
 func (t *Tool) additionKeys(ctx context.Context, w Wish, s *step, chosen bool) (keys []string, err error) {
 	if chosen && t.Sink.Config.User != superUser {
+		s.abandons = s.user != t.Sink.Config.User
 		access, err := t.Sink.along(s.pipe)
 		return access.withCA(credentials(access.Config.User, access.Config.Password)), err
 	}

@@ -18,6 +18,7 @@ type step struct {
 	// before and after run at sink, around statements. They manage the pipe's account.
 	sink          *cluster
 	before, after []string
+	abandons      bool // the pipe stops using its account, and the tool cannot drop it
 }
 
 func (s step) run(ctx context.Context) error {
@@ -40,6 +41,9 @@ func (t *Tool) carryOut(ctx context.Context, steps []step) (err error) {
 		sink := strings.Join(s.urls, ",")
 		if done.add(s.name, s.at.name, sink, s.done); !t.JSON {
 			fmt.Fprintf(t.Out, "replica %s from %s to %s: %s\n", s.name, s.at.name, sink, s.done)
+		}
+		if s.abandons && sql.IsPipeAccount(s.user) {
+			fmt.Fprintf(t.Log, "The former account of replica %s remains at %s. Remove it there with: %s\n", s.name, sink, &sql.DropUser{Name: s.user})
 		}
 	}
 	if t.JSON {
