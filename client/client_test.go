@@ -354,3 +354,18 @@ func TestRepeatable(t *testing.T) {
 		}
 	}
 }
+
+func TestTLSErrorIsNoTimeout(t *testing.T) {
+	server := httptest.NewTLSServer(http.HandlerFunc(say(changed)))
+	defer server.Close()
+	config := DefaultConfig()
+	config.EndPoints, config.Unreachable = []string{server.Listener.Addr().String()}, 0
+	c, err := New(config)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	if _, err := c.Query(t.Context(), "SELECT 1"); !errors.Is(err, ErrTLS) || strings.Contains(err.Error(), "in time") {
+		t.Errorf("got %v, want only %v", err, ErrTLS)
+	}
+}

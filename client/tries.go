@@ -136,6 +136,9 @@ func (t *tries) ended(host string, err error) bool {
 
 // giveUp is the error when time is up.
 func (t *tries) giveUp() error {
+	if errors.Is(t.last, ErrTLS) { // the host did answer
+		return t.last
+	}
 	if errors.As(t.last, new(*Error)) {
 		return fmt.Errorf("no host could run it in time: %w", t.last)
 	}
