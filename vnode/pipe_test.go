@@ -445,3 +445,28 @@ func TestCountOfNullsIsBounded(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+// A sender can invent stream ids. Their checkpoints must stay few, and must not slow down Apply.
+func TestInventedStreams(t *testing.T) {
+	_, b := newSites(t)
+	var pipe uint64
+	deliver := func() {
+		pipe++
+		stream := StreamID{testCluster, b.cfg.Cluster, 2, pipe}
+		_, err := b.take(Delivery{Stream: stream, Receipt: Receipt{Count: b.Receipt(stream).Count, Omitted: []id.Cluster{7}}})
+		b.must(err)
+	}
+	first := testing.AllocsPerRun(100, deliver)
+	for range 4000 {
+		deliver()
+	}
+	if n := len(b.Receipts()); n == 0 || n > 4096 {
+		t.Errorf("got %d checkpoints, want 1 to 4096", n)
+	}
+	for range 1000 {
+		deliver()
+	}
+	if later := testing.AllocsPerRun(100, deliver); later > first+100 {
+		t.Errorf("a new stream takes %v allocations, the first ones took %v", later, first)
+	}
+}

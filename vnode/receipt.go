@@ -35,8 +35,9 @@ type Receipt struct {
 
 const (
 	// maxReceipts bounds the streams that a vgroup remembers. Then it forgets all, and those that
-	// still exist compare their rows.
-	maxReceipts = 1 << 14
+	// still exist compare their rows. It allows four sources of 1,024 vgroups, the most that a
+	// database can have, and limits the checkpoints to 10 MB.
+	maxReceipts = 1 << 12
 	// MaxClusters bounds a path, and Receipt.Omitted.
 	MaxClusters = 256
 )
@@ -91,6 +92,11 @@ func readReceipts(records store.Records) (map[StreamID]Receipt, error) {
 		all[stream] = r
 		return d.end()
 	})
+}
+
+func countReceipts(records store.Records) (n int) {
+	_ = records.Walk([]byte{keyReceipt}, func(_, _ []byte) error { n++; return nil }) // only the callback can fail
+	return n
 }
 
 // Receipts is those of all streams that reach this vgroup.
@@ -154,10 +160,8 @@ func (a *applier) deliver(d *decoder) (outcome, error) {
 	if blocks.err != nil {
 		return outcome{}, blocks.err
 	}
-	if last.Index == 0 {
-		if all, _ := readReceipts(a.state.store.Records()); len(all) >= maxReceipts {
-			a.resetReceipts()
-		}
+	if last.Index == 0 && countReceipts(a.state.store.Records()) >= maxReceipts {
+		a.resetReceipts()
 	}
 	a.state.piping.used = true
 	a.state.store.Set(stream.key(), next.append(nil))
