@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"math"
 	"strings"
+	"unicode"
 	"unicode/utf8"
 )
 
@@ -16,12 +17,20 @@ func CheckTableName(name string) error { return checkName(name, maxTableName).or
 // CheckColumnName returns an error if no statement can name a column or tag so.
 func CheckColumnName(name string) error { return checkName(name, maxColumnName).orNil() }
 
+// CheckDatabaseName returns an error if no statement can name a database so.
+func CheckDatabaseName(name string) error { return checkName(name, MaxDatabaseName).orNil() }
+
+// CheckUserName returns an error if no statement can name a user so.
+func CheckUserName(name string) error { return checkName(name, maxUserName).orNil() }
+
 func checkName(name string, limit int) *Error {
 	switch {
 	case name == "" || strings.Contains(name, "."):
 		return errorf(CodeIdentifier, "Invalid identifier name: `%s`: a name is not empty and holds no dot", clip(name))
 	case !utf8.ValidString(name): // names are stored and sent as JSON, which would change it
 		return errorf(CodeIdentifier, "Invalid identifier name: %q is not valid UTF-8: convert the statement to UTF-8", clip(name))
+	case strings.ContainsFunc(name, unicode.IsControl): // names are printed, also one on each line
+		return errorf(CodeIdentifier, "Invalid identifier name: %q has a control character", clip(name))
 	case strings.Contains(name, "`"):
 		return errorf(CodeIdentifier, "Invalid identifier name: %q has a back quote", clip(name))
 	case len(name) > limit:

@@ -54,7 +54,7 @@ var Grammar = []Topic{{
 	Name: "CREATE TABLE",
 	Syntax: "CREATE TABLE [IF NOT EXISTS] [db.]table (column TIMESTAMP, column type, ...)\n" +
 		"CREATE TABLE {[IF NOT EXISTS] [db.]table\n  USING [db.]stable [(tag, ...)] TAGS (value, ...)}...",
-	Text: "The first column is the key: there is no other PRIMARY KEY. Names are turned to lower case unless they stand in back quotes, and must be valid UTF-8. " +
+	Text: "The first column is the key: there is no other PRIMARY KEY. Names are turned to lower case unless they stand in back quotes, and must be valid UTF-8 without control characters. " +
 		"TDengine's column options ENCODE, COMPRESS and LEVEL and its table options COMMENT and SMA are accepted and not stored, also for super tables. " +
 		"A table's TTL or KEEP is refused unless it is 0.",
 	Examples: []string{"CREATE TABLE notes (ts TIMESTAMP, note NCHAR(200))", "CREATE TABLE p1 USING pumps TAGS ('north')"},

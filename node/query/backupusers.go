@@ -32,6 +32,9 @@ func (e *Engine) RestoreUser(ctx context.Context, s Session, saved backup.User) 
 	if err := e.Allow(ctx, s, named("restore of users"), sql.Need{Right: sql.RightSuper}); err != nil {
 		return err
 	}
+	if err := sql.CheckUserName(saved.Name); err != nil {
+		return err
+	}
 	c := mnode.RestoreUser{User: mnode.CreateUser{
 		Name: saved.Name, Hash: saved.Hash, Default: saved.Default,
 		Account: mnode.Account{Enable: &saved.Enabled, Sysinfo: &saved.Sysinfo, CreateDB: &saved.CreateDB, ImportUsers: &saved.ImportUsers},

@@ -226,6 +226,9 @@ func (h *handler) create(ctx context.Context, s query.Session, hello *replicatio
 	if err := h.rights.Allow(ctx, s, into(name), sql.Need{Right: sql.RightCreateDB}); err != nil {
 		return err
 	}
+	if err := sql.CheckDatabaseName(name); err != nil {
+		return err
+	}
 	if view.Arbitrator.EndPoint != "" {
 		o.Replica = max(o.Replica, 2)
 	}

@@ -168,3 +168,17 @@ func TestCheckRestored(t *testing.T) {
 		}
 	}
 }
+
+func (*sink) Exec(context.Context, mnode.Command) error { return nil }
+
+func TestNamesThatSQLRefuses(t *testing.T) {
+	s := newSink()
+	h := &handler{rights: s, host: s, log: quiet, importing: make(chan struct{}, 1)}
+	root := query.Session{User: "root"}
+	if err := h.create(t.Context(), root, &replication.Hello{Database: "a\nb", Options: mnode.DefaultOptions()}); err == nil {
+		t.Error("a database with a newline in its name was created")
+	}
+	if _, err := h.users(t.Context(), root, []byte(`{"Users":[{"Name":"a\nb"}]}`)); err == nil {
+		t.Error("a user with a newline in its name was imported")
+	}
+}

@@ -39,6 +39,9 @@ func (h *handler) users(ctx context.Context, s query.Session, body []byte) (any,
 		if !lacks {
 			continue
 		}
+		if err := sql.CheckUserName(u.Name); err != nil {
+			return nil, err
+		}
 		if err := h.host.Exec(ctx, mnode.AdoptUser{User: u}); err != nil {
 			return nil, fmt.Errorf("take user %s: %w", u.Name, err)
 		}
