@@ -28,6 +28,8 @@ type fakeHost struct {
 	days    atomic.Pointer[[]backup.Day] // of vgroup 1; the others are empty
 	known   atomic.Int32                 // days that the last request for vgroup 1 left out
 	noted   atomic.Value                 // the last list of completely saved databases
+	options atomic.Pointer[string]       // of db1
+	created atomic.Value                 // the last CREATE DATABASE that succeeded; that of db2 fails
 	down    [4]atomic.Bool               // by vgroup
 	asked   [4]atomic.Int32              // by vgroup
 }
@@ -51,6 +53,9 @@ func newFakeHost(t *testing.T) *fakeHost {
 				days = *list
 				h.known.Store(int32(len(known)))
 			}
+			if options := h.options.Load(); g == 1 && options != nil {
+				s.Options = *options
+			}
 			var answer bytes.Buffer
 			writeDays(&answer, s, days, known)
 			w.Write(answer.Bytes())
@@ -63,6 +68,19 @@ func newFakeHost(t *testing.T) *fakeHost {
 		body, _ := io.ReadAll(r.Body)
 		h.noted.Store(string(body))
 		fmt.Fprint(w, `{"code":0}`)
+	})
+	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body)
+		if bytes.HasPrefix(body, []byte("CREATE DATABASE db2")) {
+			fmt.Fprint(w, `{"code":897,"desc":"too many vgroups"}`)
+			return
+		}
+		data := "[]"
+		if bytes.HasPrefix(body, []byte("CREATE")) {
+			h.created.Store(string(body))
+			data = "[[0]]"
+		}
+		fmt.Fprintf(w, `{"code":0,"column_meta":[["affected_rows","INT",4]],"data":%s,"rows":%d}`, data, strings.Count(data, "0"))
 	})
 	server := httptest.NewServer(mux)
 	t.Cleanup(server.Close)
@@ -182,5 +200,21 @@ func TestBackupLeavesRoomOnTheDataDisk(t *testing.T) {
 		if err := h.tool(t).Save(t.Context(), nil, t.TempDir(), ""); err != nil {
 			t.Errorf("with %+v: %v", disk, err)
 		}
+	}
+}
+
+func TestRestoreContinuesAfterADatabaseThatCannotBeCreated(t *testing.T) {
+	t.Parallel()
+	h, dir, options := newFakeHost(t), t.TempDir(), "DURATION -7m"
+	h.options.Store(&options)
+	if err := h.tool(t).Save(t.Context(), nil, dir, ""); err != nil {
+		t.Fatal(err)
+	}
+	got := fmt.Sprint(h.tool(t).Load(t.Context(), dir, Choice{}))
+	if !strings.Contains(got, "options of database db1") || !strings.Contains(got, "too many vgroups") {
+		t.Errorf("got %s, want the errors of db1 and db2", got)
+	}
+	if created := fmt.Sprint(h.created.Load()); !strings.Contains(created, "db3") {
+		t.Errorf("created: got %s, want db3", created)
 	}
 }

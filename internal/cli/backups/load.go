@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"net/url"
 	"slices"
 	"sync/atomic"
@@ -15,8 +16,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// Load restores a backup. If the backup lacks some of the chosen data or has damaged files,
-// Load restores the rest and returns an error that lists what is missing.
+// Load restores a backup. If the backup lacks some of the chosen data or has damaged files, or
+// a database cannot be created, Load restores the rest and returns an error that lists what
+// is missing.
 func (t *Tool) Load(ctx context.Context, from string, c Choice) error {
 	in, err := t.open(from, c)
 	if err != nil {
@@ -25,10 +27,14 @@ func (t *Tool) Load(ctx context.Context, from string, c Choice) error {
 	defer in.close()
 	l := &load{
 		tool: t, choice: c, ready: map[string]bool{}, stables: map[string]backup.Stable{}, found: map[string]bool{},
-		created: map[string]bool{}, defined: map[sql.TableName]*backup.Stable{},
+		created: map[string]bool{}, defined: map[sql.TableName]*backup.Stable{}, failed: map[string]error{},
 	}
 	lacks := func() error {
-		return incomplete(in.lacks, "To fill the gaps, restore another backup with --merge.")
+		err := incomplete(in.lacks, "To fill the gaps, restore another backup with --merge.")
+		for _, name := range slices.Sorted(maps.Keys(l.failed)) {
+			err = errors.Join(err, fmt.Errorf("skipped database %s: %w", name, l.failed[name]))
+		}
+		return err
 	}
 	if in.stream == nil {
 		if err := l.check(ctx, in.parts); err != nil {
@@ -37,7 +43,7 @@ func (t *Tool) Load(ctx context.Context, from string, c Choice) error {
 	}
 	err = errors.Join(l.all(ctx, in), l.wait())
 	stored := l.stored.Load()
-	if err != nil {
+	if err != nil || len(l.failed) > 0 && len(l.ready) == 0 {
 		if len(l.ready) > 0 {
 			err = fmt.Errorf("%w\nThe restore stopped after %s rows, which are kept. Fix the cause, then run it again with --merge to restore the remaining rows", err, grouped(stored))
 		}
@@ -56,7 +62,7 @@ func (t *Tool) Load(ctx context.Context, from string, c Choice) error {
 // all restores the chosen data, and fails if a chosen database or table is not in the backup.
 func (l *load) all(ctx context.Context, in *source) error {
 	err := in.walk(func(f backup.Frame, p backup.Part) error { return l.frame(ctx, f, p) })
-	if err != nil {
+	if err != nil || len(l.failed) > 0 { // a skipped database may have what was chosen
 		return err
 	}
 	if err := l.choice.fits(l.parts); err != nil {
@@ -79,6 +85,7 @@ type load struct {
 	choice  Choice
 	ready   map[string]bool                  // databases that are there
 	created map[string]bool                  // those of them that it has made
+	failed  map[string]error                 // databases that could not be created, by their name in the backup
 	defined map[sql.TableName]*backup.Stable // super tables that are there
 	parts   []backup.Part                    // that were put back
 	found   map[string]bool                  // of Choice.Tables
@@ -202,25 +209,23 @@ func (l *load) wait() error {
 	return err
 }
 
-// begin makes sure that the database of a part is there.
+// begin makes sure that the database of a part is there. If it cannot be created, its parts are skipped.
 func (l *load) begin(ctx context.Context, s backup.Shard) error {
-	if l.skip = !l.choice.takes(s.Database); l.skip {
+	if l.skip = !l.choice.takes(s.Database) || l.failed[s.Database] != nil; l.skip {
 		return nil
 	}
-	if l.choice.As != "" && len(l.parts) > 0 && l.parts[0].Shard.Database != s.Database {
+	if l.choice.As != "" && (len(l.failed) > 0 || len(l.parts) > 0 && l.parts[0].Shard.Database != s.Database) {
 		return errSeveral
 	}
 	q, err := l.choice.target(s)
+	if err == nil && !l.ready[q.Name] {
+		err = l.create(ctx, q)
+	}
 	if err != nil {
-		return err
+		l.skip, l.failed[s.Database] = true, err
+		return ctx.Err()
 	}
-	if l.to = q.Name; !l.ready[l.to] {
-		if err := l.create(ctx, q); err != nil {
-			return err
-		}
-		l.ready[l.to] = true
-	}
-	l.unit = q.Options.Precision
+	l.to, l.ready[q.Name], l.unit = q.Name, true, q.Options.Precision
 	l.path = "/api/v1/restore/" + url.PathEscape(l.to)
 	if l.choice.Overwrite {
 		l.path += "?overwrite"

@@ -108,7 +108,7 @@ func (l *load) check(ctx context.Context, parts []backup.Part) error {
 	for _, p := range parts {
 		q, err := l.choice.target(p.Shard)
 		if err != nil {
-			return err
+			continue // begin skips this database
 		}
 		if _, err := l.exists(ctx, q); err != nil {
 			return err
