@@ -106,9 +106,27 @@ func optionsText(o mnode.Options) string {
 		parts = append(parts, s.String())
 	}
 	for _, x := range o.Others {
-		parts = append(parts, x.String())
+		if x.Name != "quorum" || o.Replica > 1 { // REPLICA may have been lowered below QUORUM
+			parts = append(parts, x.String())
+		}
 	}
 	return strings.Join(parts, " ")
+}
+
+// CheckOptions returns an error unless CREATE DATABASE can give o, whatever its number of
+// replicas. A backup stores options as SQL, so no others could be restored.
+func CheckOptions(o mnode.Options) error {
+	o.Replica, o.ImplicitReplica = mnode.MaxReplica, false
+	parsed, err := sql.Parse("CREATE DATABASE d " + optionsText(o))
+	if err != nil {
+		return fmt.Errorf("options of the database: %w", err)
+	}
+	if q, ok := parsed.(*sql.CreateDatabase); ok {
+		if back := options(q, q.Options); back.String() == o.String() && slices.Equal(back.Others, o.Others) {
+			return nil
+		}
+	}
+	return &sql.Error{Code: sql.CodeDatabaseOpt, Text: "Invalid database option: CREATE DATABASE cannot give these options"}
 }
 
 // Backup writes one group with all that was acknowledged before the call, but for the days

@@ -250,3 +250,12 @@ func TestOptionsOfABackup(t *testing.T) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 }
+
+// ALTER DATABASE and pipes can lower REPLICA below QUORUM, which CREATE DATABASE refuses.
+func TestOptionsOfABackupAfterReplicaWasLowered(t *testing.T) {
+	o := mnode.DefaultOptions()
+	o.Others = []mnode.Option{{Name: "quorum", Value: "2"}}
+	if _, err := sql.Parse("CREATE DATABASE d " + optionsText(o)); err != nil {
+		t.Error(err)
+	}
+}

@@ -3,6 +3,7 @@
 package pipe
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -226,7 +227,7 @@ func (h *handler) create(ctx context.Context, s query.Session, hello *replicatio
 	if err := h.rights.Allow(ctx, s, into(name), sql.Need{Right: sql.RightCreateDB}); err != nil {
 		return err
 	}
-	if err := sql.CheckDatabaseName(name); err != nil {
+	if err := cmp.Or(sql.CheckDatabaseName(name), query.CheckOptions(o)); err != nil {
 		return err
 	}
 	if view.Arbitrator.EndPoint != "" {

@@ -182,3 +182,28 @@ func TestNamesThatSQLRefuses(t *testing.T) {
 		t.Error("a user with a newline in its name was imported")
 	}
 }
+
+// A backup stores options as SQL, so options that SQL refuses could not be restored.
+func TestOptionsThatSQLRefuses(t *testing.T) {
+	others := func(list ...mnode.Option) func(*mnode.Options) { return func(o *mnode.Options) { o.Others = list } }
+	comp := mnode.Option{Name: "comp", Value: "1"}
+	for name, c := range map[string]struct {
+		change func(*mnode.Options)
+		valid  bool
+	}{
+		"valid":               {others(mnode.Option{Name: "comment", Value: "it's \\ a\nb"}, comp, mnode.Option{Name: "quorum", Value: "2"}), true},
+		"negative duration":   {func(o *mnode.Options) { o.DurationMinutes = -7 }, false},
+		"duration above KEEP": {func(o *mnode.Options) { o.KeepMinutes = 1 }, false},
+		"unknown":             {others(mnode.Option{Name: "x", Value: "; DROP DATABASE d"}), false},
+		"twice":               {others(comp, comp), false},
+		"hidden in a value":   {others(mnode.Option{Name: "comp", Value: "1 REPLICATE 0"}), false},
+		"hidden in a name":    {others(mnode.Option{Name: "comp 1 cache", Value: "1"}), false},
+	} {
+		s, hello := newSink(), replication.Hello{Database: "new", Options: mnode.DefaultOptions()}
+		c.change(&hello.Options)
+		err := (&handler{rights: s, host: s}).create(t.Context(), query.Session{User: "root"}, &hello)
+		if (err == nil) != c.valid || (s.created != nil) != c.valid {
+			t.Errorf("%s: got %v and databases %v", name, err, s.created)
+		}
+	}
+}
