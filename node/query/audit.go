@@ -1,17 +1,21 @@
 package query
 
 import (
+	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 )
 
@@ -27,7 +31,16 @@ const (
 	maxAuditKeys   = 4096 // remembered within a window; more only cause repeated lines
 	maxRefusals    = 100  // lines for one account within a window
 	maxAuditedText = 4000 // bytes of a statement in a line
+	maxAuditedName = 300  // bytes of any other field; every valid name fits
 	objectsPerLine = 50
+)
+
+// An account may log auditBurstBytes of changes at once, and then auditBytesPerSecond.
+// Beyond that its changes wait, so that it cannot quickly push older records out of the log.
+const (
+	auditBurstBytes     = 16 << 20
+	auditBytesPerSecond = 32 << 10
+	auditLineBytes      = 200 // of a line, without its statement and objects
 )
 
 // auditLog records changes and refusals with their user and address. It is safe for concurrent use.
@@ -41,6 +54,7 @@ type auditLog struct {
 	began    time.Time // of the current window
 	changes  map[auditKey]bool
 	refusals map[string]map[auditKey]struct{} // by account
+	refilled map[string]time.Time             // by account: when its whole burst is available again
 }
 
 // auditKey is a digest of a client and its request.
@@ -53,6 +67,49 @@ func keyOfRequest(s Session, request string) auditKey {
 func (a *auditLog) advanceLocked() {
 	if a.changes == nil || time.Since(a.began) >= auditWindow {
 		a.began, a.changes, a.refusals = time.Now(), map[auditKey]bool{}, map[string]map[auditKey]struct{}{}
+		maps.DeleteFunc(a.refilled, func(_ string, t time.Time) bool { return t.Before(a.began) })
+	}
+}
+
+// charge counts bytes against an account, or returns them if negative. It reports how long
+// the account must wait to be within its rate.
+func (a *auditLog) charge(user string, bytes int) time.Duration {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	ahead := max(time.Until(a.refilled[user]), 0) + time.Duration(bytes)*time.Second/auditBytesPerSecond
+	a.refilled[user] = time.Now().Add(ahead)
+	return ahead - auditBurstBytes/auditBytesPerSecond*time.Second
+}
+
+// auditBytes returns the size of the lines of a change.
+func auditBytes(statement string, objects []string) int {
+	lines := 1 + len(objects)/objectsPerLine
+	return lines*auditLineBytes + len(strconv.Quote(shorten(statement, maxAuditedText))) + len(strconv.Quote(strings.Join(objects, ",")))
+}
+
+// uniqueNames returns each object once, sorted and with a bounded length.
+func uniqueNames(objects []string) (list []string) {
+	for _, name := range objects {
+		list = append(list, shorten(name, maxAuditedName))
+	}
+	slices.Sort(list)
+	return slices.Compact(list)
+}
+
+// awaitAudit waits until the account of s may log so many bytes. Root never waits. The bytes
+// stay reserved until release is called, so concurrent statements cannot exceed the rate.
+func (e *Engine) awaitAudit(ctx context.Context, s Session, bytes int) (release func(), err error) {
+	release = func() { e.audit.charge(s.User, -bytes) }
+	wait := e.audit.charge(s.User, bytes)
+	if u, _ := e.cluster.View().User(s.User); wait <= 0 || u.Super {
+		return release, nil
+	}
+	select {
+	case <-time.After(wait):
+		return release, nil
+	case <-ctx.Done():
+		release()
+		return nil, &sql.Error{Code: memory.CodeBusy, Text: "Sync write stall: the account makes changes faster than the audit log allows: try again later"}
 	}
 }
 
@@ -71,6 +128,8 @@ func (a *auditLog) changed(s Session, statement string, objects []string, idempo
 	if repeated {
 		return
 	}
+	objects = uniqueNames(objects)
+	a.charge(s.User, auditBytes(statement, objects))
 	log := a.log.With("user", s.User, "from", s.Address, "statement", shorten(statement, maxAuditedText))
 	if len(objects) == 0 {
 		log.Info(msgChanged)
@@ -96,7 +155,8 @@ func (a *auditLog) refused(s Session, request, reason string) {
 	switch {
 	case repeated:
 	case count < maxRefusals:
-		a.log.Warn(msgRefused, "user", s.User, "from", s.Address, "statement", shorten(request, maxAuditedText), "in_database", s.Database, "reason", reason)
+		a.log.Warn(msgRefused, "user", s.User, "from", s.Address, "statement", shorten(request, maxAuditedName),
+			"in_database", shorten(s.Database, sql.MaxDatabaseName), "reason", shorten(reason, maxAuditedName))
 	case count == maxRefusals:
 		a.log.Warn(msgSuppressed, "user", s.User, "from", s.Address)
 	}
@@ -127,14 +187,18 @@ func (e *Engine) AuditChange(s Session, action string, objects ...string) {
 	e.audit.changed(s, action, objects, false)
 }
 
-// auditStatement logs a statement that has ended with err, if it may have changed anything but
-// rows and the child tables that come with them.
-func (e *Engine) auditStatement(s Session, q sql.Statement, err error) {
+// isAudited reports whether q can change anything but rows and the child tables that come with them.
+func isAudited(q sql.Statement) bool {
 	switch q.(type) {
 	case *sql.Select, *sql.Show, *sql.Describe, *sql.Use, *sql.Insert, *sql.CreateChildTables:
-		return
+		return false
 	}
-	if err == nil || mayHaveChanged(q, err) {
+	return true
+}
+
+// auditStatement logs a statement that has ended with err, if it may have changed something.
+func (e *Engine) auditStatement(s Session, q sql.Statement, err error) {
+	if isAudited(q) && (err == nil || mayHaveChanged(q, err)) {
 		e.audit.changed(s, q.String(), objectsOf(s, q), idempotent(q)) // String hides passwords
 	}
 }
@@ -190,7 +254,7 @@ func objectsOf(s Session, q sql.Statement) (objects []string) {
 
 // objectName returns the qualified name of a table, or the database if t names no table.
 func objectName(s Session, t sql.TableName) string {
-	if t.Database = inDatabase(s, t); t.Name == "" {
+	if t.Database = shorten(inDatabase(s, t), sql.MaxDatabaseName); t.Name == "" {
 		return t.Database
 	}
 	return t.String()

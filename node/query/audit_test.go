@@ -2,16 +2,19 @@ package query
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
 // auditor returns a function that audits a statement by joe with a result, and returns what was logged.
@@ -111,4 +114,78 @@ func TestRefusalNamesMissingRight(t *testing.T) {
 	if want := `reason="user joe has no READ on plant.a (GRANT READ ON plant.a TO joe)"`; !strings.Contains(got, want) {
 		t.Errorf("the log has %q, want %q", got, want)
 	}
+}
+
+// audited returns a leader of the database d with the account joe, and its log.
+func audited(t *testing.T) (*Engine, *bytes.Buffer) {
+	l, log := newLaggard(t, nil), &bytes.Buffer{}
+	l.view.Users = []mnode.User{{Name: "joe", Enabled: true, Grants: []mnode.Grant{{Database: "d", Read: true, Write: true, Replicate: true}}}, {Name: "root", Super: true}}
+	l.engine.audit.log = slog.New(slog.NewTextHandler(log, nil))
+	return l.engine, log
+}
+
+func TestAuditLinesAreBounded(t *testing.T) {
+	if got := auditor(t)("DROP TABLE "+strings.Repeat("IF EXISTS a, ", 10000)+"b", nil); strings.Count(got, "plant.a") != 1 {
+		t.Errorf("a table that is named 10,000 times takes %d bytes", len(got))
+	}
+	e, log := audited(t)
+	s := Session{User: "joe", Database: strings.Repeat("\xff", 15000)}
+	for _, statement := range []string{"DROP USER ann", "SELECT 1 FROM a"} {
+		log.Reset()
+		if _, err := e.Run(t.Context(), s, []byte(statement)); err == nil || log.Len() > 2500 {
+			t.Errorf("%s: got %v and %d bytes of log", statement, err, log.Len())
+		}
+	}
+	log.Reset()
+	if e.AuditChange(s, "record a backup", s.Database); log.Len() > 2500 {
+		t.Errorf("one object takes %d bytes", log.Len())
+	}
+}
+
+// idleMnode accepts every command.
+type idleMnode struct{ laggard }
+
+func (*idleMnode) Exec(context.Context, mnode.Command) error { return nil }
+
+func TestAuditBytesOfAnAccountAreLimited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log bytes.Buffer
+		joe := mnode.User{Name: "joe", Enabled: true, CreateDB: true, Grants: []mnode.Grant{{Read: true, Write: true, Replicate: true}}}
+		cluster := &idleMnode{laggard{view: &mnode.View{Users: []mnode.User{joe, {Name: "root", Super: true}}}}}
+		e := New(Config{}, cluster, slog.New(slog.NewTextHandler(&log, nil)))
+		statement := []byte("CREATE DATABASE d COMMENT '" + strings.Repeat("\x01", 1000) + "'")
+		flood := func(user string) (took time.Duration) {
+			log.Reset()
+			began := time.Now()
+			var clients sync.WaitGroup
+			for range 20 {
+				clients.Go(func() {
+					for range 250 {
+						if _, err := e.Run(t.Context(), Session{User: user}, statement); err != nil {
+							t.Error(err)
+							return
+						}
+					}
+				})
+			}
+			clients.Wait()
+			return time.Since(began)
+		}
+		if took := flood("joe"); log.Len() < 20e6 || log.Len() > 16<<20+int(took.Seconds()*(32<<10)) {
+			t.Errorf("joe has logged %d bytes in %v", log.Len(), took)
+		}
+		if took := flood("root"); took > 0 {
+			t.Errorf("root has waited for %v", took)
+		}
+
+		// Other endpoints are counted afterwards, and the next request waits.
+		s := Session{User: "joe"}
+		for range 200 {
+			e.AuditChange(s, string(statement))
+		}
+		began := time.Now()
+		if err := e.NoteBackup(t.Context(), s, []string{"d"}); err != nil || time.Since(began) < 20*time.Second {
+			t.Errorf("got %v after %v, want a delay", err, time.Since(began))
+		}
+	})
 }

@@ -113,7 +113,7 @@ func New(config Config, cluster Cluster, log *slog.Logger) *Engine {
 	}
 	config.Memory = cmp.Or(config.Memory, 1<<30)
 	return &Engine{
-		config: config, cluster: cluster, log: log, audit: auditLog{log: log},
+		config: config, cluster: cluster, log: log, audit: auditLog{log: log, refilled: map[string]time.Time{}},
 		memory: memory.New(config.Memory), statements: memory.NewGate(config.Memory / 2), hashing: memory.NewGate(2), transfers: memory.NewGate(16),
 	}
 }
@@ -141,6 +141,13 @@ func (e *Engine) Run(ctx context.Context, s Session, statement []byte) (*Result,
 		defer cancel()
 	}
 	err = e.routed(waiting, func() error { return e.Allow(waiting, s, parsed, parsed.Needs()...) })
+	if err == nil && isAudited(parsed) {
+		release, err := e.awaitAudit(waiting, s, auditBytes(parsed.String(), uniqueNames(objectsOf(s, parsed))))
+		if err != nil {
+			return nil, err
+		}
+		defer release()
+	}
 	var result *Result
 	if err == nil {
 		result, err = e.runRouted(waiting, s, parsed, text)
