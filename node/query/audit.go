@@ -1,6 +1,7 @@
 package query
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -51,10 +52,17 @@ type auditLog struct {
 	log *slog.Logger
 
 	mu       sync.Mutex
-	began    time.Time // of the current window
-	changes  map[auditKey]bool
+	began    time.Time                        // of the current window
+	changes  map[string]lastChange            // by object
+	keys     int                              // added to changes; at most maxAuditKeys
 	refusals map[string]map[auditKey]struct{} // by account
 	refilled map[string]time.Time             // by account: when its whole burst is available again
+}
+
+// lastChange is the last idempotent statement about an object, and the clients that have sent it.
+type lastChange struct {
+	statement [sha256.Size]byte
+	clients   map[auditKey]struct{}
 }
 
 // auditKey is a digest of a client and its request.
@@ -66,7 +74,8 @@ func keyOfRequest(s Session, request string) auditKey {
 
 func (a *auditLog) advanceLocked() {
 	if a.changes == nil || time.Since(a.began) >= auditWindow {
-		a.began, a.changes, a.refusals = time.Now(), map[auditKey]bool{}, map[string]map[auditKey]struct{}{}
+		a.began, a.changes, a.refusals = time.Now(), map[string]lastChange{}, map[string]map[auditKey]struct{}{}
+		a.keys = 0
 		maps.DeleteFunc(a.refilled, func(_ string, t time.Time) bool { return t.Before(a.began) })
 	}
 }
@@ -114,21 +123,32 @@ func (e *Engine) awaitAudit(ctx context.Context, s Session, bytes int) (release 
 }
 
 // changed logs a change of some objects. If it is idempotent, it is left out when the client
-// has made it in this window, and nothing that could have undone it has been logged since.
+// has made it in this window, and neither another change of these objects nor any change that
+// is not idempotent has been logged since.
 func (a *auditLog) changed(s Session, statement string, objects []string, idempotent bool) {
-	key := keyOfRequest(s, statement)
+	key, digest := keyOfRequest(s, statement), sha256.Sum256([]byte(statement))
+	objects = uniqueNames(objects)
+	object := shorten(cmp.Or(strings.Join(objects, ","), statement), maxAuditedName)
 	a.mu.Lock()
 	a.advanceLocked()
-	repeated := idempotent && a.changes[key]
-	if !idempotent || len(a.changes) >= maxAuditKeys {
+	if !idempotent || a.keys >= maxAuditKeys {
 		clear(a.changes)
+		a.keys = 0
 	}
-	a.changes[key] = true
+	last := a.changes[object]
+	if last.statement != digest {
+		last = lastChange{digest, map[auditKey]struct{}{}}
+		a.changes[object] = last
+	}
+	repeated := includes(last.clients, key)
+	if !repeated {
+		last.clients[key] = struct{}{}
+		a.keys++
+	}
 	a.mu.Unlock()
 	if repeated {
 		return
 	}
-	objects = uniqueNames(objects)
 	a.charge(s.User, auditBytes(statement, objects))
 	log := a.log.With("user", s.User, "from", s.Address, "statement", shorten(statement, maxAuditedText))
 	if len(objects) == 0 {

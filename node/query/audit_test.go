@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/backup"
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
@@ -67,6 +68,13 @@ func TestAudit(t *testing.T) {
 			{"ALTER USER ann PASS 'two secrets'", nil, msgChanged},
 			{"SELECT 1", nil, ""},
 			{"CREATE TABLE a USING b TAGS (1)", nil, ""},
+			{"ALTER TABLE a SET TAG g = 1", nil, msgChanged},
+			{"ALTER TABLE a SET TAG g = 2", nil, msgChanged},
+			{"ALTER TABLE a SET TAG g = 1", nil, msgChanged},
+			{"ALTER TABLE b SET TAG g = 2", nil, msgChanged},
+			{"ALTER TABLE a SET TAG g = 1", nil, ""},
+			{"ALTER TABLE plant.a SET TAG g = 3", nil, msgChanged},
+			{"ALTER TABLE a SET TAG g = 1", nil, msgChanged},
 			{"DELETE FROM a", nil, "objects=plant.a"},
 			{"CREATE DATABASE IF NOT EXISTS ship", nil, msgChanged},
 		} {
@@ -188,4 +196,32 @@ func TestAuditBytesOfAnAccountAreLimited(t *testing.T) {
 			t.Errorf("got %v after %v, want a delay", err, time.Since(began))
 		}
 	})
+}
+
+func TestAuditOfClientsThatRepeatOneStatement(t *testing.T) {
+	e, log := audited(t)
+	for i := range 10 {
+		e.audit.changed(Session{User: "joe", Address: fmt.Sprint(i % 2)}, "CREATE TABLE IF NOT EXISTS a", []string{"d.a"}, true)
+	}
+	if n := strings.Count(log.String(), msgChanged); n != 2 {
+		t.Errorf("got %d lines, want one for each client", n)
+	}
+}
+
+func TestAuditNamesTablesThatARestoreCreates(t *testing.T) {
+	e, log := audited(t)
+	for _, name := range []string{"a", "b", "a"} {
+		table := backup.Table{Name: name, Time: sql.Column{Name: "ts", Type: sql.TypeTimestamp, Length: 8}}
+		table.Rows = sql.NewRows([]sql.Column{{Name: "v", Type: sql.TypeInt, Length: 4}}, 0)
+		frame, err := backup.Pack([]backup.Table{table})
+		if err == nil {
+			_, err = e.Restore(t.Context(), Session{User: "joe"}, Restored{Database: "d", Frame: frame.Append(nil)})
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	if got := log.String(); strings.Count(got, "objects=d.a") != 1 || strings.Count(got, "objects=d.b") != 1 {
+		t.Errorf("want each table once in:\n%s", got)
+	}
 }

@@ -59,13 +59,13 @@ func (e *Engine) Restore(ctx context.Context, s Session, r Restored) (rows int64
 	}
 	defer share.Release()
 	err = e.routed(ctx, func() (err error) {
-		rows, err = e.restoreFrame(ctx, r)
+		rows, err = e.restoreFrame(ctx, s, r)
 		return err
 	})
 	return rows, err
 }
 
-func (e *Engine) restoreFrame(ctx context.Context, r Restored) (rows int64, err error) {
+func (e *Engine) restoreFrame(ctx context.Context, s Session, r Restored) (rows int64, err error) {
 	db, err := e.database(ctx, r.Database)
 	if err != nil {
 		return 0, err
@@ -75,10 +75,19 @@ func (e *Engine) restoreFrame(ctx context.Context, r Restored) (rows int64, err 
 		return 0, err
 	}
 	var groups []id.Group
+	var missing []string // plain tables that this host has no replica of
 	for i := range tables {
-		if g := shardOf(tables[i].Name, db.Groups); !slices.Contains(groups, g) {
+		t := &tables[i]
+		g := shardOf(t.Name, db.Groups)
+		if !slices.Contains(groups, g) {
 			groups = append(groups, g)
 		}
+		if v, ok := e.cluster.Vnode(g); t.Stable == "" && (!ok || v.Table(t.Name) == nil) {
+			missing = append(missing, sql.TableName{Database: db.Name, Name: t.Name}.String())
+		}
+	}
+	if len(missing) > 0 {
+		e.AuditChange(s, "restore: create table if not exists", missing...)
 	}
 	for _, g := range groups {
 		n, err := e.restoreGroup(ctx, g, &r)
