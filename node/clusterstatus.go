@@ -2,7 +2,9 @@ package node
 
 import (
 	"cmp"
+	"context"
 	"fmt"
+	"regexp"
 	"slices"
 	"strconv"
 	"time"
@@ -20,11 +22,80 @@ import (
 type overall struct{ *Node }
 
 // Cluster implements api.Overall.
-func (n overall) Cluster() client.Status {
+func (n overall) Cluster(user string) client.Status {
 	s := describe(n.host.Overview(), n.alarms.outlook(), client.Status{
 		EndPoint: n.config.EndPoint(), Version: version.Build(), At: time.Now(), Started: n.began,
 	})
 	s.Failovers, s.Replication = failovers(n.host.Failovers()), n.streams.Outlook().Replication
+	return restrict(s, n.host.View(), user)
+}
+
+// Safe implements api.Judge.
+func (n overall) Safe(ctx context.Context, user, machine string) (host.Verdict, error) {
+	v, err := n.host.Safe(ctx, machine)
+	v.Reasons = maskAll(v.Reasons, masker(n.host.View(), user))
+	return v, err
+}
+
+// word matches a name of a database in a text, or a part of one that has spaces or punctuation.
+var word = regexp.MustCompile("[^\\s.,:;()'\"`]+")
+
+// masker returns a function that replaces with *** the names of the databases that user may not see.
+func masker(v *mnode.View, user string) func(text string) string {
+	account, _ := v.User(user)
+	names := slices.Clone(v.DroppedNames)
+	for _, g := range v.Groups {
+		names = append(names, g.Database)
+	}
+	masks := map[string]string{}
+	for _, name := range slices.Compact(names) {
+		if !account.MaySee(name, "", "") {
+			for _, w := range word.FindAllString(name, -1) {
+				masks[w] = "***"
+			}
+		}
+	}
+	return func(text string) string {
+		return word.ReplaceAllStringFunc(text, func(w string) string { return cmp.Or(masks[w], w) })
+	}
+}
+
+func maskAll(texts []string, mask func(string) string) (masked []string) {
+	for _, text := range texts {
+		masked = append(masked, mask(text))
+	}
+	return slices.Compact(masked)
+}
+
+// restrict removes from s the rows about databases that user may not see, and masks their names
+// in texts. Alarms stay, so that monitoring sees the same health with every account.
+func restrict(s client.Status, v *mnode.View, user string) client.Status {
+	account, _ := v.User(user)
+	hidden := func(database string) bool { return database != "" && !account.MaySee(database, "", "") }
+	mask := masker(v, user)
+	s.Databases = slices.DeleteFunc(s.Databases, func(d client.Database) bool { return hidden(d.Name) })
+	for i := range s.Machines {
+		m := &s.Machines[i]
+		m.Stops, m.Refuses = maskAll(m.Stops, mask), maskAll(m.Refuses, mask)
+	}
+	for i := range s.Alarms {
+		a := &s.Alarms[i]
+		a.Object, a.What, a.Next = mask(a.Object), mask(a.What), mask(a.Next)
+	}
+	for i := range s.Tasks {
+		t := &s.Tasks[i]
+		t.What, t.Waiting = mask(t.What), mask(t.Waiting)
+	}
+	// All requests share the slices of s.Replication.
+	s.Sources = slices.DeleteFunc(slices.Clone(s.Sources), func(x client.PipeSource) bool { return hidden(x.Database) })
+	s.Pipes = slices.Clone(s.Pipes)
+	for i := range s.Pipes {
+		p := &s.Pipes[i]
+		p.Note = mask(p.Note)
+		p.Databases = slices.DeleteFunc(slices.Clone(p.Databases), func(name string) bool { return name != "*" && hidden(name) })
+		p.Streams = slices.DeleteFunc(slices.Clone(p.Streams), func(x client.PipeStream) bool { return hidden(x.Database) })
+		p.Tasks = slices.DeleteFunc(slices.Clone(p.Tasks), func(x client.PipeTask) bool { return hidden(x.Database) })
+	}
 	return s
 }
 

@@ -2,6 +2,7 @@ package node
 
 import (
 	"encoding/json"
+	"strings"
 	"testing"
 	"time"
 
@@ -153,5 +154,28 @@ func TestDescribe(t *testing.T) {
 }`
 	if string(got) != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
+	}
+}
+
+func TestRestrict(t *testing.T) {
+	v := &mnode.View{
+		Users:  []mnode.User{{Name: "joe", Grants: []mnode.Grant{{Database: "plant", Read: true}}}},
+		Groups: []mnode.Group{{ID: id.Mnode}, {ID: 2, Database: "plant"}, {ID: 3, Database: "secret-1"}}, DroppedNames: []string{"old secret"},
+	}
+	const name, text = "secret-1", "dnode 1 has plant, `secret-1`, old secret"
+	shared := client.Replication{Sources: []client.PipeSource{{Database: name}}, Pipes: []client.Pipe{{
+		PipeHealth: client.PipeHealth{Note: text}, Databases: []string{"*", name},
+		Streams: []client.PipeStream{{Database: name}}, Tasks: []client.PipeTask{{Database: name}},
+	}}}
+	before, _ := json.Marshal(shared)
+	s := restrict(client.Status{
+		Databases: []client.Database{{}, {Name: "plant"}, {Name: name}}, Machines: []client.Machine{{Stops: []string{text}, Refuses: []string{text}}},
+		Alarms: []client.Alarm{{Object: text, What: text, Next: text}}, Tasks: []client.Task{{What: text, Waiting: text}}, Replication: shared,
+	}, v, "joe")
+	if got, _ := json.Marshal(s); strings.Contains(string(got), "secret") || len(s.Databases) != 2 || s.Alarms[0].What != "dnode 1 has plant, `***`, *** ***" {
+		t.Errorf("got %s", got)
+	}
+	if after, _ := json.Marshal(shared); string(after) != string(before) {
+		t.Errorf("the shared state of the pipes was changed to %s", after)
 	}
 }

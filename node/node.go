@@ -356,7 +356,7 @@ func (n *Node) newHTTP() (err error) {
 	metrics.Add(auth.Collect)
 	rest.New(rest.Config{RowLimit: int(c.RestfulRowLimit), StrictStatus: c.HTTPCodeServerError}, n.server, auth, statements)
 	api.Status(n.server, auth, n.engine, metrics, vnodes{n}, overall{n}, func() uint32 { return uint32(n.host.Dnode()) })
-	api.Safe(n.server, auth, n.engine, n.host)
+	api.Safe(n.server, auth, n.engine, overall{n})
 	api.Backups(n.server, auth, archiver{n.engine, n.host.Overview}, n.space.backupDisk)
 	n.servePipes(auth)
 	api.Summaries(n.server, auth, n.engine)

@@ -8,9 +8,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host"
 )
 
-// Judge says whether a machine may be switched off. *host.Host is one.
+// Judge says whether a machine may be switched off. It names only databases that the user may see.
 type Judge interface {
-	Safe(ctx context.Context, machine string) (host.Verdict, error)
+	Safe(ctx context.Context, user, machine string) (host.Verdict, error)
 }
 
 // safeAtOnce is how many questions a host works on; more wait. Each costs every machine
@@ -20,14 +20,14 @@ const safeAtOnce = 2
 // Safe hangs /api/v1/safe?host=NAME on a server.
 func Safe(server *Server, auth *Authenticator, rights Rights, judge Judge) {
 	busy := make(chan struct{}, safeAtOnce)
-	server.Handle("/api/v1/safe", withSysinfo(auth, rights, func(w http.ResponseWriter, r *http.Request, _ string) {
+	server.Handle("/api/v1/safe", withSysinfo(auth, rights, func(w http.ResponseWriter, r *http.Request, user string) {
 		select {
 		case busy <- struct{}{}:
 			defer func() { <-busy }()
 		case <-r.Context().Done():
 			return
 		}
-		v, err := judge.Safe(r.Context(), r.URL.Query().Get("host"))
+		v, err := judge.Safe(r.Context(), user, r.URL.Query().Get("host"))
 		if err != nil {
 			refuse(w, Failure{Code: client.CodeNoMachine, Text: err.Error(), Status: http.StatusBadRequest})
 			return

@@ -23,8 +23,8 @@ type Vnodes interface {
 
 // Overall knows the cluster as this host does. It asks nobody else.
 type Overall interface {
-	// Cluster never waits.
-	Cluster() client.Status
+	// Cluster never waits. It names only databases that the user may see.
+	Cluster(user string) client.Status
 }
 
 // Rights decides what an account may do. *query.Engine is one.
@@ -69,8 +69,8 @@ func Status(server *Server, auth *Authenticator, rights Rights, metrics *Metrics
 		w.WriteHeader(http.StatusOK)
 	}))
 	server.Handle("/metrics", metrics)
-	server.Handle(statusPath, withSysinfo(auth, rights, func(w http.ResponseWriter, _ *http.Request, _ string) {
-		writeJSON(w, overall.Cluster())
+	server.Handle(statusPath, withSysinfo(auth, rights, func(w http.ResponseWriter, _ *http.Request, user string) {
+		writeJSON(w, overall.Cluster(user))
 	}))
 	// Digests read everything, so one at a time.
 	busy := make(chan struct{}, 1)

@@ -312,3 +312,21 @@ func TestTokenCannotKeepAccount(t *testing.T) {
 	withToken("SELECT 1", "Authentication failure")
 	query(t, as(t, h, "joe", "something"), "SELECT 1")
 }
+
+func TestStatusNamesNoHiddenDatabase(t *testing.T) {
+	t.Parallel()
+	h, root := single(t)
+	for _, s := range []string{
+		"CREATE DATABASE plant", "CREATE DATABASE payroll", "CREATE USER tenant PASS 'something'", "GRANT ALL ON plant.* TO tenant",
+	} {
+		query(t, root, s)
+	}
+	for _, path := range []string{"/api/v1/status", "/api/v1/safe?host=1"} {
+		for user, password := range map[string]string{"tenant": "something", "root": "taosdata"} {
+			_, answer, err := ask(h, http.MethodGet, path, user, password, "")
+			if err != nil || !strings.Contains(answer, "plant") || strings.Contains(answer, "payroll") != (user == "root") {
+				t.Errorf("%s, %s: got %s, %v", user, path, answer, err)
+			}
+		}
+	}
+}
