@@ -29,7 +29,7 @@ func FuzzHash(f *testing.F) {
 		if h.String() != s {
 			t.Errorf("%q was read as %q", s, h)
 		}
-		if h.memoryKiB > maxArgonMemoryKiB || h.passes > maxArgonPasses {
+		if h.memoryKiB != argonMemoryKiB || h.passes != argonPasses {
 			t.Errorf("%q was accepted", s)
 		}
 	})

@@ -19,10 +19,7 @@ const (
 	argonThreads   = 1
 	saltBytes      = 16
 	keyBytes       = 32
-	// Bounds of what is believed of a stored hash.
-	maxArgonMemoryKiB = 256 << 10
-	maxArgonPasses    = 16
-	maxHash           = 256
+	maxHash        = 256 // bytes of a stored hash in PHC form
 )
 
 const (
@@ -68,8 +65,9 @@ func parseHash(s string) (hash, error) {
 	if _, err := fmt.Sscanf(parts[3], "m=%d,t=%d,p=%d", &h.memoryKiB, &h.passes, &h.threads); err != nil {
 		return h, fmt.Errorf("password hash: %w", err)
 	}
-	if h.memoryKiB < 8 || h.memoryKiB > maxArgonMemoryKiB || h.passes < 1 || h.passes > maxArgonPasses || h.threads < 1 {
-		return h, fmt.Errorf("password hash: cost m=%d,t=%d,p=%d is out of range", h.memoryKiB, h.passes, h.threads)
+	// Any stranger can make a host compute a stored hash, so an imported one must not choose its cost.
+	if h.memoryKiB != argonMemoryKiB || h.passes != argonPasses || h.threads != argonThreads {
+		return h, fmt.Errorf("password hash: cost is %s, want m=%d,t=%d,p=%d", parts[3], argonMemoryKiB, argonPasses, argonThreads)
 	}
 	var err error
 	if h.salt, err = base64.RawStdEncoding.DecodeString(parts[4]); err != nil {
