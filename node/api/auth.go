@@ -142,6 +142,9 @@ func (a *Authenticator) Authenticate(r *http.Request) (query.Session, error) {
 	if s.Address, _, _ = net.SplitHostPort(r.RemoteAddr); s.Address == "" {
 		s.Address = query.SocketAddress
 	}
+	if err == nil {
+		err = beginRequest(r, s.User)
+	}
 	return s, err
 }
 

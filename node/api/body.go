@@ -20,42 +20,6 @@ var (
 	ErrOverloaded = errors.New("too many requests are being served, try again")
 )
 
-// bodyBudget bounds the memory of request bodies. It is safe for concurrent use.
-//
-// An account may hold no more than remains free. One account therefore gets at most half
-// of the budget, and always leaves as much to the others as it holds itself. This is the
-// dynamic threshold of Choudhury and Hahne (IEEE/ACM Transactions on Networking, 1998).
-type bodyBudget struct {
-	mu   sync.Mutex
-	free int64
-	held map[string]int64 // by account
-}
-
-func newBodyBudget(bytes int64) *bodyBudget {
-	return &bodyBudget{free: bytes, held: map[string]int64{}}
-}
-
-// reserve takes n bytes for an account, and reports whether they were available.
-func (b *bodyBudget) reserve(account string, n int64) bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.held[account]+n > b.free-n {
-		return false
-	}
-	b.held[account] += n
-	b.free -= n
-	return true
-}
-
-func (b *bodyBudget) release(account string, n int64) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.free += n
-	if b.held[account] -= n; b.held[account] == 0 {
-		delete(b.held, account)
-	}
-}
-
 // A body's buffer starts at firstBuffer bytes and doubles whenever it is full. A client must
 // therefore send about as many bytes as it holds, whatever length it has announced.
 const (
@@ -77,7 +41,7 @@ func poolOf(capacity int) *sync.Pool {
 
 // Body is the body of one request in memory. It counts against its account until it is released.
 type Body struct {
-	budget  *bodyBudget
+	budget  *budget
 	account string
 	buffer  *[]byte // nil before the first grow
 }

@@ -2,7 +2,9 @@ package api
 
 import (
 	"context"
+	"fmt"
 	"net"
+	"net/http"
 	"net/netip"
 	"sync/atomic"
 	"time"
@@ -36,6 +38,9 @@ type clientConn struct {
 	*connlimit.Slot
 	from netip.Prefix // as the limiter counts it; not valid: not from a network
 	here bool         // it comes from this machine
+
+	requests *budget // nil: no limit for an account
+	account  string  // for which the current request is counted in requests; used only by its handler
 
 	wish  atomic.Pointer[time.Time] // the server's own limit, such as for a TLS handshake
 	limit atomic.Int64              // that of Conn in Unix nanoseconds; 0: to be set anew
@@ -132,10 +137,36 @@ func waits(ctx context.Context) (over func()) {
 	return c.Busy
 }
 
+var errTooManyRequests = fmt.Errorf("%w: the requests of this account occupy its share of the host's connections", ErrOverloaded)
+
+// beginRequest counts an authenticated request against its account until its handler returns.
+// A busy connection is never evicted, so one account must not make all connections busy.
+func beginRequest(r *http.Request, account string) error {
+	c, _ := r.Context().Value(connKey{}).(*clientConn)
+	if c == nil || c.requests == nil || c.account != "" {
+		return nil
+	}
+	if !c.requests.reserve(account, 1) {
+		defer waits(r.Context())()
+		drain(r)
+		return errTooManyRequests
+	}
+	c.account = account
+	return nil
+}
+
+func (c *clientConn) endRequest() {
+	if c.account != "" {
+		c.requests.release(c.account, 1)
+		c.account = ""
+	}
+}
+
 // limitedListener accepts as many connections as its limiter has room for.
 type limitedListener struct {
 	net.Listener
-	limiter *connlimit.Limiter
+	limiter  *connlimit.Limiter
+	requests *budget
 }
 
 // Accept returns the next connection for which there is room.
@@ -150,7 +181,9 @@ func (l limitedListener) Accept() (net.Conn, error) {
 			evicted.Close()
 		}
 		if slot != nil {
-			return newClientConn(nc, slot), nil
+			c := newClientConn(nc, slot)
+			c.requests = l.requests
+			return c, nil
 		}
 		nc.Close()
 	}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/connlimit"
+	"github.com/tarbitrator/tarbitrator/node/query"
 )
 
 // serving runs a server with few connections and returns where.
@@ -202,4 +203,49 @@ func TestFullOfWork(t *testing.T) {
 		t.Errorf("a third connection got %q", got)
 	}
 	close(finish)
+}
+
+// Requests that wait inside the host keep their connections busy. Those of one account must
+// leave connections to the others.
+func TestOneAccountCannotOccupyAllConnections(t *testing.T) {
+	const limit, share = 16, 14
+	users := newBook()
+	users.set("app", "secret")
+	auth := NewAuthenticator(users, secret, quiet)
+	begun, finish := make(chan struct{}, limit), make(chan struct{})
+	s := open(t, func(c *Config) { c.MaxConnections = limit })
+	s.Handle("/", auth.guard(http.MethodGet, func(_ http.ResponseWriter, r *http.Request, _ query.Session) error {
+		if r.URL.Path == "/slow" {
+			begun <- struct{}{}
+			<-finish
+		}
+		return nil
+	}))
+	addr := run(t, s)
+	send := func(path, credential string) net.Conn {
+		return dialled(t, addr, "GET "+path+" HTTP/1.1\r\nHost: x\r\nAuthorization: "+basic(credential)+"\r\n\r\n")
+	}
+	expect := func(c net.Conn, want int) {
+		t.Helper()
+		resp, err := http.ReadResponse(bufio.NewReader(c), nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer resp.Body.Close()
+		if resp.StatusCode != want {
+			t.Errorf("got status %d, want %d", resp.StatusCode, want)
+		}
+	}
+	var waiting []net.Conn
+	for range share {
+		waiting = append(waiting, send("/slow", "app:secret"))
+		<-begun
+	}
+	expect(send("/fast", "app:secret"), http.StatusServiceUnavailable)
+	expect(send("/fast", "root:taosdata"), http.StatusOK)
+	close(finish)
+	for _, c := range waiting {
+		expect(c, http.StatusOK)
+	}
+	expect(send("/fast", "app:secret"), http.StatusOK)
 }

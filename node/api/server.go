@@ -58,7 +58,8 @@ type Server struct {
 	prefixes []route                     // fixed before Run; first match wins
 
 	limiter                  *connlimit.Limiter
-	portBodies, socketBodies *bodyBudget
+	portBodies, socketBodies *budget // in bytes
+	requests                 *budget // authenticated requests in progress on the port
 }
 
 const (
@@ -79,7 +80,8 @@ func New(config Config, log *slog.Logger) (*Server, error) {
 		return nil, err
 	}
 	s := &Server{config: config, exact: map[string]http.Handler{}, limiter: connlimit.New(config.MaxConnections)}
-	s.portBodies, s.socketBodies = newBodyBudget(config.MaxQueuedBytes), newBodyBudget(socketBodyBytes)
+	s.portBodies, s.socketBodies = newBudget(config.MaxQueuedBytes, bodyRatio), newBudget(socketBodyBytes, bodyRatio)
+	s.requests = newBudget(int64(config.MaxConnections), requestRatio)
 	s.http = &http.Server{
 		Handler:           s,
 		ReadHeaderTimeout: config.HeaderTimeout,
@@ -125,9 +127,9 @@ func (s *Server) Run(ctx context.Context, listeners ...net.Listener) error {
 
 	served := make(chan error, len(listeners))
 	for _, l := range listeners {
-		var in net.Listener = limitedListener{l, s.limiter}
+		var in net.Listener = limitedListener{l, s.limiter, s.requests}
 		if _, own := l.(*Socket); own {
-			in = limitedListener{l, connlimit.New(maxSocketConns)}
+			in = limitedListener{l, connlimit.New(maxSocketConns), nil}
 		} else if s.config.Certificates != nil {
 			in = tls.NewListener(in, s.config.Certificates.config())
 		}
@@ -171,6 +173,7 @@ func (s *Server) Connections() int { return s.limiter.Len() }
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if conn, _ := r.Context().Value(connKey{}).(*clientConn); conn != nil {
 		conn.Busy()
+		defer conn.endRequest()
 		defer conn.Wait(slow) // to read the end of its answer, or to send what nobody wants
 	}
 	if s.ready != nil && r.URL.Path != "/metrics" {
