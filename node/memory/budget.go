@@ -29,11 +29,17 @@ import (
 // holds most. So neither two that wait for each other nor one that nobody reads stop the
 // rest, and who gets on is left alone. An INSERT is never ended for this; it is small and
 // over soon.
+//
+// A sixteenth of the total is headroom, which keeps one account from delaying the others.
+// An account with several statements must leave the headroom free; only a statement that is
+// alone in its account may take everything. An account that holds no more than half of the
+// headroom gets free memory at once, without queueing and without the turn.
 type Budget struct {
-	total int64
+	total, headroom int64
 
 	mu     sync.Mutex
 	free   int64
+	held   map[string]int64    // by account
 	shares map[*Share]struct{} // of those that may be ended
 	ended  time.Time           // when a query was last ended
 	turn   *Share              // who may take of the second half; nil: whoever comes
@@ -43,8 +49,9 @@ type Budget struct {
 
 // Share is what one statement holds.
 type Share struct {
-	budget *Budget
-	end    context.CancelCauseFunc // ends the statement; nil: it must not be
+	budget  *Budget
+	account string
+	end     context.CancelCauseFunc // ends the statement; nil: it must not be
 
 	// ---- guarded by budget.mu ----
 	held  int64
@@ -70,13 +77,13 @@ const (
 
 // New is a budget of so many bytes.
 func New(total int64) *Budget {
-	return &Budget{total: total, free: total, shares: map[*Share]struct{}{}}
+	return &Budget{total: total, headroom: total / 16, free: total, held: map[string]int64{}, shares: map[*Share]struct{}{}}
 }
 
-// Begin gives a statement its first share. end, if not nil, is how to end it when it
-// holds most and others wait.
-func (b *Budget) Begin(ctx context.Context, want int64, end context.CancelCauseFunc) (*Share, error) {
-	s := &Share{budget: b, end: end}
+// Begin gives a statement of an account its first share. end, if not nil, is how to end it
+// when it holds most and others wait.
+func (b *Budget) Begin(ctx context.Context, account string, want int64, end context.CancelCauseFunc) (*Share, error) {
+	s := &Share{budget: b, account: account, end: end}
 	if err := s.Grow(ctx, want); err != nil {
 		return nil, err
 	}
@@ -100,7 +107,7 @@ func (s *Share) Grow(ctx context.Context, want int64) error {
 	case s.held+want > b.total:
 		b.mu.Unlock()
 		return b.refusal(fmt.Sprintf("this one needs more than %d MiB", b.total>>20))
-	case (b.turn == s || b.growing.Len() == 0 && (s.held > 0 || b.beginning.Len() == 0)) && b.mayLocked(s, want):
+	case (b.turn == s || b.lightLocked(s, want) || b.growing.Len() == 0 && (s.held > 0 || b.beginning.Len() == 0)) && b.mayLocked(s, want):
 		b.grantLocked(s, want)
 		b.mu.Unlock()
 		return nil
@@ -185,12 +192,21 @@ func (b *Budget) standingLocked() (most *Share, read bool) {
 	return most, read
 }
 
+// lightLocked reports whether the account of s holds little, even with want more bytes.
+func (b *Budget) lightLocked(s *Share, want int64) bool {
+	return b.held[s.account]+want <= b.headroom/2
+}
+
 // mayLocked reports whether a share can grow now. If that takes a turn it has it then.
 func (b *Budget) mayLocked(s *Share, want int64) bool {
 	switch {
 	case want > b.free:
 		return false
-	case s.end == nil || s.held+want <= FirstShare || b.free-want >= b.total/2 || b.turn == s:
+	case b.lightLocked(s, want):
+		return true
+	case b.free-want < b.headroom && b.held[s.account] > s.held:
+		return false
+	case s.end == nil || s.held+want <= FirstShare || b.free-want >= b.total/2+b.headroom || b.turn == s:
 		return true
 	case b.turn == nil:
 		b.turn = s
@@ -202,6 +218,7 @@ func (b *Budget) mayLocked(s *Share, want int64) bool {
 func (b *Budget) grantLocked(s *Share, n int64) {
 	b.free -= n
 	s.held += n
+	b.held[s.account] += n
 	if s.end != nil {
 		b.shares[s] = struct{}{}
 	}
@@ -261,6 +278,9 @@ func (s *Share) shrinkLocked(n int64) {
 	b := s.budget
 	s.held -= n
 	b.free += n
+	if b.held[s.account] -= n; b.held[s.account] == 0 {
+		delete(b.held, s.account)
+	}
 	if s.held == 0 {
 		delete(b.shares, s)
 		b.passLocked(s)

@@ -3,6 +3,7 @@ package memory
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -23,11 +24,11 @@ func isNoMemory(err error) bool {
 func TestMemoryInTurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := New(100)
-		first, err := b.Begin(t.Context(), 60, nil)
+		first, err := b.Begin(t.Context(), "app", 60, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
-		second, err := b.Begin(t.Context(), 30, nil)
+		second, err := b.Begin(t.Context(), "app", 30, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -44,7 +45,7 @@ func TestMemoryInTurn(t *testing.T) {
 		var running sync.WaitGroup
 		for _, who := range []string{"one more", "another"} {
 			running.Go(func() {
-				s, err := b.Begin(t.Context(), 60, nil)
+				s, err := b.Begin(t.Context(), "app", 60, nil)
 				note(who, err)
 				s.Release()
 			})
@@ -61,7 +62,7 @@ func TestMemoryInTurn(t *testing.T) {
 		if got := strings.Join(order, ", "); got != "who has begun, one more, another" {
 			t.Errorf("memory went to %s", got)
 		}
-		if b.free != b.total || len(b.shares) > 0 {
+		if b.free != b.total || len(b.shares)+len(b.held) > 0 {
 			t.Errorf("%d of %d bytes came back", b.free, b.total)
 		}
 	})
@@ -75,7 +76,7 @@ func TestLargestQueryMakesRoom(t *testing.T) {
 		var ended atomic.Int64
 		begin := func(n int64) (*Share, context.Context) {
 			ctx, end := context.WithCancelCause(t.Context())
-			s, err := b.Begin(ctx, n, func(why error) {
+			s, err := b.Begin(ctx, fmt.Sprint("account ", n), n, func(why error) {
 				ended.Add(1)
 				end(why)
 			})
@@ -104,7 +105,7 @@ func TestLargestQueryMakesRoom(t *testing.T) {
 			})
 		}
 		began := time.Now()
-		s, err := b.Begin(t.Context(), 20, nil) // an INSERT
+		s, err := b.Begin(t.Context(), "app", 20, nil) // an INSERT
 		if err != nil {
 			t.Errorf("an INSERT: %v", err)
 		} else {
@@ -117,7 +118,7 @@ func TestLargestQueryMakesRoom(t *testing.T) {
 		if took := time.Since(began); took > 3*stall {
 			t.Errorf("it took %s", took)
 		}
-		if _, err := b.Begin(t.Context(), 101, nil); !isNoMemory(err) {
+		if _, err := b.Begin(t.Context(), "app", 101, nil); !isNoMemory(err) {
 			t.Errorf("more than there is: %v", err)
 		}
 	})
@@ -129,9 +130,9 @@ func TestNoDeadlockOverMemory(t *testing.T) {
 		b := New(100)
 		var done atomic.Int64
 		var running sync.WaitGroup
-		for _, n := range []int64{50, 50} {
+		for i, n := range []int64{50, 50} {
 			ctx, end := context.WithCancelCause(t.Context())
-			s, err := b.Begin(ctx, n, end)
+			s, err := b.Begin(ctx, fmt.Sprint("account ", i), n, end)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -159,7 +160,7 @@ func TestLargeQueriesTakeTurns(t *testing.T) {
 		for range 10 {
 			running.Go(func() {
 				ctx, end := context.WithCancelCause(t.Context())
-				s, err := b.Begin(ctx, FirstShare, end)
+				s, err := b.Begin(ctx, "app", FirstShare, end)
 				if err != nil {
 					t.Error(err)
 					return
@@ -178,7 +179,7 @@ func TestLargeQueriesTakeTurns(t *testing.T) {
 		}
 		for range 100 { // meanwhile whoever needs little has it at once
 			began := time.Now()
-			s, err := b.Begin(t.Context(), FirstShare, nil)
+			s, err := b.Begin(t.Context(), "app", FirstShare, nil)
 			if err != nil || time.Since(began) > 0 {
 				t.Fatalf("an INSERT waited for %s: %v", time.Since(began), err)
 			}
@@ -196,13 +197,13 @@ func TestLargeQueriesTakeTurns(t *testing.T) {
 func TestInsertsAreNotEnded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := New(100)
-		s, err := b.Begin(t.Context(), 100, nil)
+		s, err := b.Begin(t.Context(), "app", 100, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
 		ctx, cancel := context.WithTimeoutCause(t.Context(), time.Minute, outcome.ErrWaited)
 		defer cancel()
-		if _, err := b.Begin(ctx, 1, nil); err == nil || !strings.Contains(err.Error(), "try again") {
+		if _, err := b.Begin(ctx, "app", 1, nil); err == nil || !strings.Contains(err.Error(), "try again") {
 			t.Errorf("got %v, want that it may try again", err)
 		}
 		s.Release()
@@ -210,4 +211,22 @@ func TestInsertsAreNotEnded(t *testing.T) {
 			t.Error("who has given up still waits")
 		}
 	})
+}
+
+// Shares that cannot be ended, such as those of restores, leave the headroom free too.
+func TestAccountLeavesHeadroom(t *testing.T) {
+	const total = 512 << 20
+	b := New(total)
+	noWait, cancel := context.WithCancel(t.Context())
+	cancel()
+	first, err := b.Begin(noWait, "mirror", total/2, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := b.Begin(noWait, "mirror", total/2, nil); err == nil {
+		t.Error("two statements of one account took everything")
+	}
+	if err := first.Grow(noWait, total/2); err != nil {
+		t.Errorf("the only statement of an account: %v", err)
+	}
 }

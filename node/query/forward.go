@@ -163,12 +163,16 @@ func answering(run func(context.Context, id.Group, []byte) (*part, error)) host.
 	}
 }
 
+// forwardedAccount holds the memory of all parts that run for other hosts, because a request
+// does not name its user. No user's name has a colon.
+const forwardedAccount = ":forwarded"
+
 // partFor is runPart for another host, with memory of its own.
 func (e *Engine) partFor(ctx context.Context, r *request) (*part, error) {
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
 	var err error
-	if r.share, err = e.memory.Begin(ctx, e.firstShare(len(r.text)), end); err != nil {
+	if r.share, err = e.memory.Begin(ctx, forwardedAccount, e.firstShare(len(r.text)), end); err != nil {
 		return nil, err
 	}
 	defer r.share.Release()

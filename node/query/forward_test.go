@@ -151,7 +151,7 @@ func TestDoneInPart(t *testing.T) {
 func TestForwardedQueryIsGivenUp(t *testing.T) {
 	const total = 8 << 20
 	s, e := sides(t, total, 20_000)
-	others, err := e.memory.Begin(t.Context(), total-2*memory.FirstShare, nil)
+	others, err := e.memory.Begin(t.Context(), "another", total-2*memory.FirstShare, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -62,7 +62,7 @@ func (e *Engine) readAll(ctx context.Context, s Session, q *sql.Insert, m sql.Mo
 		if err := e.readTable(ctx, s, q, m, work, n); err != nil {
 			return err
 		}
-		if err := reserve.cover(ctx, e, work, len(q.String())); err != nil {
+		if err := reserve.cover(ctx, e, s, work, len(q.String())); err != nil {
 			return err
 		}
 	}

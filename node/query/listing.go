@@ -16,7 +16,7 @@ var shownAs = map[string]sql.ShowKind{
 }
 
 func (e *Engine) selectList(ctx context.Context, k *compiler, q *sql.Select, text string) (*Result, error) {
-	w, err := e.begin(ctx, len(text))
+	w, err := e.begin(ctx, k.session, len(text))
 	if err != nil {
 		return nil, err
 	}

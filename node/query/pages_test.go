@@ -281,7 +281,7 @@ func TestResultsAndMemory(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel() // it does not wait
-	if _, err := e.memory.Begin(ctx, total, nil); err != nil {
+	if _, err := e.memory.Begin(ctx, "another", total, nil); err != nil {
 		t.Errorf("some memory did not come back: %v", err)
 	}
 }

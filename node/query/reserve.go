@@ -67,11 +67,7 @@ func (e *Engine) admit(ctx context.Context, s Session, statement []byte) (leave 
 // The text starts with "Sync write stall" even for a query, because that is TDengine's text for
 // memory.CodeBusy. The code tells a client that nothing was run and that it may retry.
 func enter(ctx context.Context, g *memory.Gate, s Session, cost int64, what string) (leave func(), err error) {
-	account := s.User
-	if s.Address == SocketAddress {
-		account = "" // an operator does not queue behind applications that log in as root
-	}
-	if leave, err = g.Enter(ctx, account, cost); errors.Is(err, outcome.ErrWaited) {
+	if leave, err = g.Enter(ctx, s.account(), cost); errors.Is(err, outcome.ErrWaited) {
 		err = &sql.Error{Code: memory.CodeBusy, Text: "Sync write stall: the host or the account has too many " + what + " in progress: try again"}
 	}
 	return leave, err
@@ -93,7 +89,7 @@ const (
 )
 
 // cover reserves memory for the tables that a statement of textBytes has named so far.
-func (r *tableReserve) cover(ctx context.Context, e *Engine, in *insertion, textBytes int) (err error) {
+func (r *tableReserve) cover(ctx context.Context, e *Engine, s Session, in *insertion, textBytes int) (err error) {
 	excess := int64(len(in.mentions)*tableBytes+len(in.tags)*tagBytes) - insertShare(textBytes)
 	if excess <= r.account.Held() {
 		return nil
@@ -102,7 +98,7 @@ func (r *tableReserve) cover(ctx context.Context, e *Engine, in *insertion, text
 		return context.Cause(ctx)
 	}
 	if r.work == nil {
-		if r.work, err = e.begin(ctx, 0); err != nil {
+		if r.work, err = e.begin(ctx, s, 0); err != nil {
 			return err
 		}
 		r.account.Share = r.work.share

@@ -53,7 +53,7 @@ func (e *Engine) Restore(ctx context.Context, s Session, r Restored) (rows int64
 	if err != nil {
 		return 0, err
 	}
-	share, err := e.memory.Begin(ctx, min(memory.FirstShare+restoreFactor*int64(frame.UnpackedBytes()), e.config.Memory/2), nil)
+	share, err := e.memory.Begin(ctx, s.account(), min(memory.FirstShare+restoreFactor*int64(frame.UnpackedBytes()), e.config.Memory/2), nil)
 	if err != nil {
 		return 0, err
 	}

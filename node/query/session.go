@@ -15,3 +15,11 @@ type Session struct {
 	Token    bool           // the client has sent a token, and need not know the password
 	Pipe     bool           // the sender is a pipe of another cluster, which may write into a read-only database
 }
+
+// account returns the name under which the session's resources are counted.
+func (s Session) account() string {
+	if s.Address == SocketAddress {
+		return "" // an operator does not queue behind applications that log in as root
+	}
+	return s.User
+}

@@ -164,7 +164,7 @@ func showVariables(list []conf.Variable) *Result {
 
 // showTables lists tables or super tables of a database, those that the user may see.
 func (e *Engine) showTables(ctx context.Context, s Session, q *sql.Show, statement string) (*Result, error) {
-	w, err := e.begin(ctx, len(statement))
+	w, err := e.begin(ctx, s, len(statement))
 	if err != nil {
 		return nil, err
 	}

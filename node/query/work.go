@@ -21,9 +21,9 @@ type work struct {
 }
 
 // begin starts work that holds a parsed statement of textBytes.
-func (e *Engine) begin(ctx context.Context, textBytes int) (*work, error) {
+func (e *Engine) begin(ctx context.Context, s Session, textBytes int) (*work, error) {
 	life, end := context.WithCancelCause(context.WithoutCancel(ctx))
-	share, err := e.memory.Begin(ctx, e.firstShare(textBytes), end)
+	share, err := e.memory.Begin(ctx, s.account(), e.firstShare(textBytes), end)
 	if err != nil {
 		end(nil)
 		return nil, err
@@ -58,7 +58,7 @@ func (w *work) why(err error) error {
 // answer runs a SELECT over the groups of its database. The first is the one that a
 // table of this name would be in; the others hold some of it if it is a super table.
 func (e *Engine) answer(ctx context.Context, k *compiler, q *sql.Select, r *request, groups []id.Group) (*Result, error) {
-	w, err := e.begin(ctx, len(r.text))
+	w, err := e.begin(ctx, k.session, len(r.text))
 	if err != nil {
 		return nil, err
 	}

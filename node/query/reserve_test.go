@@ -1,0 +1,52 @@
+package query
+
+import (
+	"context"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/mnode"
+)
+
+// leaveUnread starts a statement count times, and reads no answer. It returns the number of
+// answers that are ready once all statements have ended or wait. They are closed with the test.
+func leaveUnread(t *testing.T, e *Engine, user, statement string, count int) int {
+	t.Helper()
+	ctx, cancel := context.WithCancel(t.Context())
+	ready := make(chan struct{}, count)
+	var running sync.WaitGroup
+	t.Cleanup(func() { cancel(); running.Wait() })
+	for range count {
+		running.Go(func() {
+			r, err := e.Run(ctx, Session{User: user, Database: "d"}, []byte(statement))
+			if err != nil {
+				return
+			}
+			defer r.Close()
+			ready <- struct{}{}
+			<-ctx.Done()
+		})
+		synctest.Wait()
+	}
+	return len(ready)
+}
+
+func TestUnreadAnswersDoNotDelayOtherAccounts(t *testing.T) {
+	for _, textBytes := range []int{1, 100_000, 1_000_000} {
+		synctest.Test(t, func(t *testing.T) {
+			s, e := sides(t, 128<<20, 1)
+			s.view.Users = append([]mnode.User{{Name: "nobody"}}, s.view.Users...)
+			statement := "SELECT '" + strings.Repeat("x", textBytes) + "' a FROM information_schema.ins_users ORDER BY 1"
+			if leaveUnread(t, e, "nobody", statement, 10+600/(1+textBytes/10_000)) == 0 {
+				t.Fatal("no statement ran")
+			}
+			began := time.Now()
+			if got := run(t, e, "SELECT * FROM st"); len(got) != 2 || time.Since(began) > 0 {
+				t.Errorf("behind statements of %d bytes, root got %d rows after %s", textBytes, len(got), time.Since(began))
+			}
+		})
+	}
+}
