@@ -3,6 +3,7 @@ package query
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"log/slog"
 	"sync/atomic"
 	"time"
@@ -121,6 +122,10 @@ func New(config Config, cluster Cluster, log *slog.Logger) *Engine {
 // Run runs one statement of a client. It waits for masters as long as the
 // configuration allows, and drops the statement when ctx ends.
 func (e *Engine) Run(ctx context.Context, s Session, statement []byte) (*Result, error) {
+	if len(s.Database) > sql.MaxDatabaseName {
+		return nil, &sql.Error{Code: sql.CodeIdentifier, Text: fmt.Sprintf(
+			"Invalid identifier name: the default database has %d bytes, at most %d", len(s.Database), sql.MaxDatabaseName)}
+	}
 	waiting, cancel := context.WithTimeoutCause(ctx, e.config.MaxWait, outcome.ErrWaited)
 	defer cancel()
 	leave, err := e.admit(waiting, s, statement)
@@ -150,7 +155,7 @@ func (e *Engine) Run(ctx context.Context, s Session, statement []byte) (*Result,
 	}
 	var result *Result
 	if err == nil {
-		result, err = e.runRouted(waiting, s, parsed, text)
+		result, err = e.runReserved(waiting, s, parsed, text)
 	}
 	e.auditStatement(s, parsed, err)
 	if err != nil {

@@ -2,12 +2,14 @@ package query
 
 import (
 	"context"
+	"fmt"
 	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
@@ -46,6 +48,42 @@ func TestUnreadAnswersDoNotDelayOtherAccounts(t *testing.T) {
 			began := time.Now()
 			if got := run(t, e, "SELECT * FROM st"); len(got) != 2 || time.Since(began) > 0 {
 				t.Errorf("behind statements of %d bytes, root got %d rows after %s", textBytes, len(got), time.Since(began))
+			}
+		})
+	}
+}
+
+func TestLongDatabaseOfSessionIsRefused(t *testing.T) {
+	_, e := sides(t, 0, 0)
+	for _, length := range []int{sql.MaxDatabaseName, sql.MaxDatabaseName + 1} {
+		_, err := e.Run(t.Context(), Session{User: "root", Database: strings.Repeat("a", length)}, []byte("SELECT DATABASE()"))
+		if (err != nil) != (length > sql.MaxDatabaseName) {
+			t.Errorf("name of %d bytes: got %v", length, err)
+		}
+	}
+}
+
+func TestEveryLargeResultHoldsMemory(t *testing.T) {
+	const total, leastBytes = 16 << 20, 250_000 // each answer below has at least leastBytes
+	var columns strings.Builder
+	for i := range 4000 {
+		fmt.Fprintf(&columns, ", c%060d BIGINT", i)
+	}
+	for _, statement := range []string{
+		"DESCRIBE wide", "SHOW CREATE TABLE wide", "SELECT '" + strings.Repeat("x", leastBytes) + "'", "SELECT 1" + strings.Repeat(",1", 4000),
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			_, e := sides(t, total, 0)
+			run(t, e, "CREATE TABLE wide (ts TIMESTAMP"+columns.String()+")")
+			for range total / leastBytes { // Close returns the memory
+				run(t, e, statement)
+			}
+			if n := leaveUnread(t, e, "root", statement, 80); n == 0 || n > total/leastBytes {
+				t.Errorf("%.30s: %d unread answers, want 1 to %d", statement, n, total/leastBytes)
+			}
+			began := time.Now()
+			if run(t, e, "SHOW USERS"); time.Since(began) > 0 {
+				t.Errorf("%.30s: a small result waited for %s", statement, time.Since(began))
 			}
 		})
 	}

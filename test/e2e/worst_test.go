@@ -66,6 +66,7 @@ func worstInputs(t *testing.T) []attack {
 		{name: "unfinished bodies", connections: 600, user: "nobody", path: rest, body: fill("", " ", ""), silent: true},
 		{name: "new passwords", connections: 100, user: "changer", path: rest, body: "ALTER USER changer PASS 'something'"},
 		{name: "select list", connections: 100, user: "nobody", path: rest, body: fill("SELECT 1", ",1", "")},
+		{name: "long database name", connections: 100, user: "nobody", path: rest + strings.Repeat("d", 15_000), body: "SELECT " + list(4096, "DATABASE()")},
 		{name: "compressed IN list", connections: 200, user: "nobody", path: rest, headers: "Content-Encoding: gzip\r\n", body: zipped.String()},
 		{name: "IN list on a table", connections: 60, user: "app", path: rest, body: fill("SELECT n FROM long WHERE n IN (1", ",2", ")")},
 		{name: "repeated column", connections: 100, user: "app", path: rest, body: "SELECT " + list(30, "s") + " FROM long"},
