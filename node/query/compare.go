@@ -97,6 +97,9 @@ func (k *compiler) alike(e sql.Expr, x operand, other sql.Type) (operand, error)
 	if v.IsNull() {
 		return x, nil
 	}
+	if len(v.Text) > maxRereadBytes {
+		return operand{}, wrongType(e, "too long for a number or a time")
+	}
 	if other == sql.TypeTimestamp {
 		ts, err := sql.ParseTime(v.Text, k.moment.Zone, k.precision)
 		return constant(instant(ts), column("", sql.TypeTimestamp)), err
