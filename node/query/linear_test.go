@@ -111,3 +111,20 @@ func TestTextsThatAreReadRepeatedlyAreShort(t *testing.T) {
 		}
 	}
 }
+
+func TestSortKeyReusesItsItem(t *testing.T) {
+	allocations := func(keys int) float64 {
+		q, err := sql.Parse("SELECT 1 IN (1" + strings.Repeat(",1", 1000) + ") FROM information_schema.ins_users ORDER BY 1" + strings.Repeat(",1", keys-1))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return testing.AllocsPerRun(1, func() {
+			if err := (&listing{compiler: &compiler{}, query: q.(*sql.Select)}).plan(nil); err != nil {
+				t.Fatal(err)
+			}
+		})
+	}
+	if one, many := allocations(1), allocations(100); many > 2*one {
+		t.Errorf("%v allocations with 100 sort keys, and %v with one", many, one)
+	}
+}

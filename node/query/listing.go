@@ -144,25 +144,28 @@ func (l *listing) plan(columns []sql.Column) error {
 	if !plain || aggregates(q) {
 		return unsupported("grouping in information_schema, or another aggregate than one COUNT(*),")
 	}
-	items := expanded(q.Items, columns)
-	var names []string
-	for _, item := range items {
-		names = append(names, item.Name())
-	}
-	for _, o := range q.OrderBy {
-		if at := l.sortsByOutput(o.Expr, names); at >= 0 {
-			o.Expr = items[at].Expr
-		}
-		items = append(items, sql.Item{Expr: o.Expr})
-	}
 	l.found.all = &part{keys: len(q.OrderBy)}
-	for _, item := range items {
+	output := func(o operand) {
+		l.out, l.found.all.columns = append(l.out, o), append(l.found.all.columns, sql.Values{Column: o.column})
+	}
+	var names []string
+	for _, item := range expanded(q.Items, columns) {
 		o, err := l.compile(item.Expr)
 		if err != nil {
 			return err
 		}
 		o.column.Name = item.Name()
-		l.out, l.found.all.columns = append(l.out, o), append(l.found.all.columns, sql.Values{Column: o.column})
+		names = append(names, o.column.Name)
+		output(o)
+	}
+	for _, key := range q.OrderBy {
+		if at := l.sortsByOutput(key.Expr, names); at >= 0 {
+			output(l.out[at])
+		} else if o, err := l.compile(key.Expr); err == nil {
+			output(o)
+		} else {
+			return err
+		}
 	}
 	_, err := rowWidth(l.found.all.columns)
 	return err
