@@ -102,7 +102,7 @@ json_tag->'key', json_tag CONTAINS 'key'
 SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Text: "A time is a text such as '2026-12-22 08:00:00', or a number in the precision of the database. A duration is a number with a unit: " +
 		"b (nanoseconds), u (microseconds), a (milliseconds), s, m, h, d, w, n (months), y. " +
-		"Months and years follow the calendar of the connection's time zone. In a pattern % is any text and _ one character. A pattern in an expression has at most 256 bytes.",
+		"Months and years follow the calendar of the connection's time zone. In a pattern % is any text and _ one character. A quoted text on either side of the operator LIKE has at most 256 bytes.",
 	Examples: []string{"SELECT flow * 60 FROM pumps WHERE site LIKE 'n%' AND flow BETWEEN 1 AND 2"},
 	Later:    []string{"SELECT * FROM pumps WHERE site MATCH '^n' OR site NMATCH 'h$'", "SELECT CAST(flow AS INT) FROM p1"},
 }, {

@@ -8,8 +8,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// maxRereadBytes bounds a constant that an expression reads many times: a pattern at each position
-// of the text, and a quoted number or time for each item of IN. Without the bound, their cost
+// maxRereadBytes bounds a constant that an expression reads many times: either side of LIKE when it
+// backtracks, and a quoted number or time for each item of IN. Without the bound, their cost
 // would be the square of the statement's length.
 const maxRereadBytes = 256
 
@@ -19,9 +19,9 @@ func likeness(e *sql.Binary, x, y operand) (operand, error) {
 		if t := o.column.Type; t != sql.TypeVarchar && t != sql.TypeNChar && t != sql.TypeNull {
 			return operand{}, &sql.Error{Code: sql.CodeOperand, Text: "Invalid operation: " + sql.Brief(e) + ": LIKE is for text, not for " + t.String()}
 		}
-	}
-	if y.fixed && y.column.Length > maxRereadBytes {
-		return operand{}, &sql.Error{Code: sql.CodeOperand, Text: fmt.Sprintf("Invalid operation: the pattern of LIKE has %d bytes, at most %d", y.column.Length, maxRereadBytes)}
+		if o.fixed && o.column.Length > maxRereadBytes {
+			return operand{}, &sql.Error{Code: sql.CodeOperand, Text: fmt.Sprintf("Invalid operation: a constant of LIKE has %d bytes, at most %d", o.column.Length, maxRereadBytes)}
+		}
 	}
 	return boolean(func(c *cursor) (bool, bool) {
 		a, b := x.eval(c), y.eval(c)

@@ -102,7 +102,7 @@ func FuzzExpression(f *testing.F) {
 // A pattern is read again at each position of the text, and the left side of IN is converted
 // again for each item. Both would cost the square of the statement's length.
 func TestTextsThatAreReadRepeatedlyAreShort(t *testing.T) {
-	for _, form := range []string{"'a' LIKE 'X'", "'a' NOT LIKE 'X'", "'X' IN (1, 2)"} {
+	for _, form := range []string{"'a' LIKE 'X'", "'a' NOT LIKE 'X'", "'X' LIKE 'a'", "'X' IN (1, 2)"} {
 		for _, length := range []int{256, 257} {
 			_, err := evaluate(t, strings.Replace(form, "X", strings.Repeat("0", length), 1))
 			if (err != nil) != (length > 256) {
