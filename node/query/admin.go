@@ -193,6 +193,11 @@ func keepMinutes(q *sql.AlterDatabase) int64 {
 
 // describe answers DESCRIBE.
 func (e *Engine) describe(ctx context.Context, s Session, q *sql.Describe) (*Result, error) {
+	leave, err := enter(ctx, e.describing, s, 1, "descriptions of tables")
+	if err != nil {
+		return nil, err
+	}
+	defer leave()
 	db, err := e.database(ctx, inDatabase(s, q.Table))
 	if err != nil {
 		return nil, err

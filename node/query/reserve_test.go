@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
@@ -84,6 +85,34 @@ func TestEveryLargeResultHoldsMemory(t *testing.T) {
 			began := time.Now()
 			if run(t, e, "SHOW USERS"); time.Since(began) > 0 {
 				t.Errorf("%.30s: a small result waited for %s", statement, time.Since(began))
+			}
+		})
+	}
+}
+
+// stalledCluster is a host whose forwarded requests get no answer.
+type stalledCluster struct{ *side }
+
+func (c stalledCluster) Forward(ctx context.Context, _ id.Group, _ string, _ []byte) ([]byte, error) {
+	c.forwards.Add(1)
+	<-ctx.Done()
+	return nil, ctx.Err()
+}
+
+// Statements that wait for a vgroup are woken together, and then all build their results at once.
+func TestFewTablesAreDescribedAtOnce(t *testing.T) {
+	for _, statement := range []string{"DESCRIBE ", "SHOW CREATE TABLE ", "SHOW TAGS FROM "} {
+		synctest.Test(t, func(t *testing.T) {
+			s, e := sides(t, 0, 0)
+			name := "c"
+			for shardOf(name, s.view.Databases[0].Groups) == s.group {
+				name += "c"
+			}
+			e.cluster = stalledCluster{s}
+			before := s.forwards.Load()
+			leaveUnread(t, e, "root", statement+name, 100)
+			if n := s.forwards.Load() - before; n != 32 {
+				t.Errorf("%s: %d are in progress, want 32", statement, n)
 			}
 		})
 	}

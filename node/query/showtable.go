@@ -14,6 +14,11 @@ import (
 
 // showTable asks the vgroup of one table about it.
 func (e *Engine) showTable(ctx context.Context, s Session, q *sql.Show) (*Result, error) {
+	leave, err := enter(ctx, e.describing, s, 1, "descriptions of tables")
+	if err != nil {
+		return nil, err
+	}
+	defer leave()
 	db, err := e.database(ctx, inDatabase(s, q.Table))
 	if err != nil {
 		return nil, err
