@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"runtime"
 	"sync/atomic"
 	"time"
 
@@ -103,6 +104,7 @@ type Engine struct {
 	hashing    *memory.Gate // in passwords, each of which costs a core and 19 MiB
 	transfers  *memory.Gate // in requests of backups, restores and summaries
 	describing *memory.Gate // in statements that build the definition of a table, up to 2 MiB each
+	compiling  *memory.Gate // in cores; see compileInTurn
 	deletions  plannedDeletions
 }
 
@@ -117,7 +119,7 @@ func New(config Config, cluster Cluster, log *slog.Logger) *Engine {
 	return &Engine{
 		config: config, cluster: cluster, log: log, audit: auditLog{log: log, refilled: map[string]time.Time{}},
 		memory: memory.New(config.Memory), statements: memory.NewGate(config.Memory / 2), hashing: memory.NewGate(2), transfers: memory.NewGate(16),
-		describing: memory.NewGate(64),
+		describing: memory.NewGate(64), compiling: memory.NewGate(int64(max(2, runtime.GOMAXPROCS(0)))),
 	}
 }
 

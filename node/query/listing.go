@@ -53,17 +53,21 @@ func (e *Engine) listShown(ctx context.Context, l *listing) error {
 	for i := range r.Columns {
 		columns = append(columns, r.Columns[i].Column)
 	}
-	if err := l.plan(columns); err != nil {
+	if err := e.compileInTurn(ctx, l.session, func() error { return l.plan(columns) }); err != nil {
 		return err
 	}
 	return l.add(ctx, &part{columns: r.Columns, rows: r.Rows}, func([]sql.Value) bool { return true })
 }
 
 func (e *Engine) listCatalog(ctx context.Context, c catalog, r request, l *listing) error {
-	if err := l.plan(c.columns); err != nil {
+	var wanted *listRow
+	if err := e.compileInTurn(ctx, l.session, func() error {
+		err := l.plan(c.columns)
+		wanted = l.sieve(l.query, []sql.Column{databaseName}) // the others need no master
+		return err
+	}); err != nil {
 		return err
 	}
-	wanted := l.sieve(l.query, []sql.Column{databaseName}) // the others need no master
 	for _, db := range e.databasesOf(l.session) {
 		if !db.Ready || !wanted.passes(text(db.Name)) {
 			continue

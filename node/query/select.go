@@ -12,7 +12,8 @@ import (
 func (e *Engine) query(ctx context.Context, s Session, q *sql.Select, m sql.Moment, text string) (*Result, error) {
 	k := &compiler{moment: m, session: s, gone: goneOf(ctx)}
 	if q.From == nil {
-		r, err := k.constants(q)
+		var r *Result
+		err := e.compileInTurn(ctx, s, func() (err error) { r, err = k.constants(q); return err })
 		return r, inTime(ctx, err)
 	}
 	if q.From.Query != nil {
@@ -36,6 +37,17 @@ func (e *Engine) query(ctx context.Context, s Session, q *sql.Select, m sql.Mome
 		r := &request{group: shardOf(q.From.Table.Name, db.Groups), database: name, moment: m, text: text, parsed: q}
 		return e.answer(ctx, k, q, r, db.Groups)
 	})
+}
+
+// compileInTurn runs compile, which evaluates the constants of a query that needs no grant. One
+// account gets half of the cores for that. compile must not wait for anything, so the gate cannot deadlock.
+func (e *Engine) compileInTurn(ctx context.Context, s Session, compile func() error) error {
+	leave, err := enter(ctx, e.compiling, s, 1, "queries")
+	if err != nil {
+		return err
+	}
+	defer leave()
+	return compile()
 }
 
 // inTime is err, unless ctx has ended: then expressions may have been given up.
