@@ -88,6 +88,11 @@ func (s *Sender) ship(ctx context.Context) (e Shipped, _ error) {
 	if err != nil {
 		return e, err
 	}
+	if b.Horizon > b.Upto.Index {
+		if err := t.setHorizon(ctx, b); err != nil {
+			return e, err
+		}
+	}
 	s.batch = Task{Act: Ship, First: after + 1, Upto: b.Upto}
 	if _, err := t.deliver(ctx, b); err != nil {
 		t.fail()
@@ -98,6 +103,21 @@ func (s *Sender) ship(ctx context.Context) (e Shipped, _ error) {
 	}
 	read := entries[len(entries)-1].Index
 	return Shipped{Read: read, Upto: b.Upto, Omitted: b.Omitted, More: read < latest, Receipts: t.receipts}, nil
+}
+
+// setHorizon sends the horizon of a batch to every vgroup of the sink. If the source is later
+// restored to a point between the batch and the DROP, the stream notices that and resyncs.
+func (t *trip) setHorizon(ctx context.Context, b *vnode.Batch) error {
+	entries, err := t.cfg.Committed(ctx, b.Horizon-1, 1)
+	if err != nil {
+		return err
+	}
+	for i := range t.receipts {
+		if t.receipts[i].Horizon = vnode.PositionOf(entries[0]); len(b.Parcels[i]) == 0 {
+			b.Parcels[i] = make([]vnode.Parcel, 1)
+		}
+	}
+	return nil
 }
 
 func (s *Sender) compare(ctx context.Context) (e Compared, _ error) {
@@ -127,7 +147,7 @@ func (s *Sender) confirm(ctx context.Context, vgroups []int) (Confirmed, error) 
 	b := &vnode.Batch{Parcels: make([][]vnode.Parcel, len(t.receipts)), Upto: s.stream.At}
 	for _, i := range vgroups {
 		if b.Parcels[i] = make([]vnode.Parcel, 1); s.stream.Phase == Resetting {
-			t.receipts[i].Position = vnode.Position{} // it may be of another history, and further
+			t.receipts[i].Position, t.receipts[i].Horizon = vnode.Position{}, vnode.Position{} // it may be of another history, and further
 		}
 	}
 	_, err := t.deliver(ctx, b)
@@ -193,6 +213,9 @@ func (t *trip) deliverTo(ctx context.Context, vgroup int, b *vnode.Batch) (l leg
 		d.SourceLost = t.stream.Phase == Resetting && t.stream.lost
 		if d.Omitted = union(t.stream.Omitted, b.Omitted); i == len(b.Parcels[vgroup])-1 && b.Upto.Index > d.Index {
 			d.Position = b.Upto
+		}
+		if d.Horizon.Index <= d.Index {
+			d.Horizon = vnode.Position{}
 		}
 		var done vnode.Delivered
 		if done, l.err = t.cfg.Sink.Deliver(ctx, Request{Database: t.cfg.Hello.Database, Group: t.welcome.Groups[vgroup], Delivery: d}); l.err != nil {

@@ -144,8 +144,8 @@ func (s *Sender) greet(ctx context.Context) (g Greeted, _ error) {
 	}
 	g.Noted = progressOf(g.Hold)
 	for i, r := range w.Receipts {
-		at := cmp.Or(r.Position, r.Former)
-		if known := s.stream.Receipts; i < len(known) && at == known[i].Position && !s.stream.greeting.Unknown || at == s.batch.Upto {
+		at := r.Furthest()
+		if known := s.stream.Receipts; i < len(known) && at == known[i].Furthest() && !s.stream.greeting.Unknown || at == s.batch.Upto {
 			continue // its entry may be gone by now
 		}
 		found, err := s.finds(ctx, at, g.Hold)

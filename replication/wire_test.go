@@ -33,7 +33,7 @@ func bodies(t testing.TB) (list [][]byte) {
 	add(EncodeAnswer(Welcome{Cluster: 12, Origin: 12, Groups: []id.Group{3}, Receipts: []vnode.Receipt{someReceipt}, Direct: []id.Cluster{14}, Oldest: -1, Clock: time.Unix(1, 0).UTC()}, nil))
 	add(someRequest.Encode())
 	add(EncodeAnswer(vnode.Delivered{Receipt: someReceipt, Tally: vnode.Tally{Stored: 1, TooOld: 2, Dropped: 3}, Differ: []int{4}}, nil))
-	add(EncodeAnswer(0, &Failure{Refused, "no", "t"}))
+	add(EncodeAnswer(0, &Failure{Cause: Refused, Text: "no", Table: "t"}))
 	add(json.Marshal(Progress{"11 12 [3]", 1, []uint64{5}, Repair{2, "first copy", vnode.Cursor{Table: 1, Begun: true, Time: 2, Tables: 3}, true, 4}}))
 	return list
 }

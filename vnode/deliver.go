@@ -281,7 +281,7 @@ func (in *intake) rows(ctx context.Context) error {
 	for i, blocks := range x.statements {
 		r := &in.done.Receipt
 		if r.Count, r.Heard = r.Count+1, hlc.At(in.v.now()); i == len(x.statements)-1 {
-			r.Position, r.Former, r.Omitted = in.Position, Position{}, in.Omitted
+			r.Position, r.Horizon, r.Omitted = in.Position, in.Horizon, in.Omitted
 		}
 		if err := in.propose(ctx, opDeliver, append(r.append(in.Stream.key()), blocks...)); err != nil {
 			return err

@@ -38,6 +38,9 @@ type Batch struct {
 	Since   hlc.Stamp
 	Upto    Position
 	Omitted []id.Cluster // those of Sink.Direct that had rows
+	// Horizon is zero unless the rows of a dropped table were left out. It is then an entry at
+	// or after the DROP, which may be later than Upto.
+	Horizon id.Index
 	// Rows are in the parcels. Filtered ones the sink has, or gets from their origin.
 	Rows, Filtered, Skipped int64
 }
@@ -59,6 +62,7 @@ type dispatch struct {
 	// erasedAfter leaves out erasures that earlier batches had.
 	erasedAfter id.Index
 	comparing   bool
+	leftOut     bool // the rows of a dropped table
 
 	open        []*parcelWriter // by vgroup
 	definitions map[*Schema]*definition
@@ -135,6 +139,9 @@ func (x *dispatch) end(after id.Index) (*Batch, error) {
 	defer x.state.store.Unlock()
 	if p := &x.state.piping; after < p.gap || p.holdOf(x.Stream.Pipe) == nil {
 		return nil, ErrGap
+	}
+	if x.leftOut {
+		x.Horizon = x.state.piping.changed
 	}
 	return &x.Batch, nil
 }

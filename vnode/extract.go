@@ -178,6 +178,7 @@ func mayBeLost(path []id.Cluster) []id.Cluster {
 
 func (x *extraction) block(t *Table, b pipedBlock) {
 	if t == nil {
+		x.leftOut = true
 		return
 	}
 	switch vgroup, due := x.due(t.Name); {

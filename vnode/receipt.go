@@ -1,7 +1,6 @@
 package vnode
 
 import (
-	"cmp"
 	"encoding/binary"
 	"slices"
 
@@ -25,12 +24,22 @@ type Receipt struct {
 	Count uint64
 	// Position is up to where it has the source's log; zero: the stream has to compare all rows.
 	Position
-	// Former is the Position that it had before it asked for a comparison. It still shows
-	// whether the source has lost the end of its log.
-	Former Position `json:",omitzero"`
+	// Horizon is an entry after Position that the source must still have, or zero. It is the
+	// end of the source's log when a batch left out the rows of a dropped table, or the
+	// position before this vgroup asked for a comparison.
+	Horizon Position `json:",omitzero"`
 	// Omitted is the origins whose rows the source has left out, as they have pipes of their own.
 	Omitted []id.Cluster `json:",omitempty"`
 	Heard   hlc.Stamp    // when the last delivery came
+}
+
+// Furthest returns the last entry of the source's log that the deliveries depend on. If the
+// source no longer has it, the source has lost the end of its log.
+func (r Receipt) Furthest() Position {
+	if r.Horizon.Index > r.Index {
+		return r.Horizon
+	}
+	return r.Position
 }
 
 const (
@@ -51,7 +60,7 @@ func (s StreamID) key() []byte {
 }
 
 func (r *Receipt) append(dst []byte) []byte {
-	return binary.AppendUvarint(appendClusters(r.Former.append(r.Position.append(binary.AppendUvarint(dst, r.Count))), r.Omitted), uint64(r.Heard))
+	return binary.AppendUvarint(appendClusters(r.Horizon.append(r.Position.append(binary.AppendUvarint(dst, r.Count))), r.Omitted), uint64(r.Heard))
 }
 
 // deliveryHead reads the key of a stream and a receipt: a record, or how opDeliver begins.
@@ -132,7 +141,7 @@ func (a *applier) resetReceipts() {
 			a.state.store.Delete(stream.key())
 			continue
 		}
-		reset := Receipt{Count: a.state.piping.receiptsFrom, Former: cmp.Or(r.Position, r.Former)}
+		reset := Receipt{Count: a.state.piping.receiptsFrom, Horizon: r.Furthest()}
 		a.state.store.Set(stream.key(), reset.append(nil))
 	}
 }

@@ -329,7 +329,9 @@ func checkOp(op Op) error {
 
 func checkName(name string) error { return withDetail(ErrBadStatement, sql.CheckTableName(name)) }
 
-func checkColumnName(name string) error { return withDetail(ErrBadStatement, sql.CheckColumnName(name)) }
+func checkColumnName(name string) error {
+	return withDetail(ErrBadStatement, sql.CheckColumnName(name))
+}
 
 func checkColumn(c sql.Column) error {
 	if err := c.CheckType(); err != nil {
