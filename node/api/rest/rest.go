@@ -216,7 +216,8 @@ func (a *answer) write(w http.ResponseWriter, r *http.Request, result *query.Res
 	// A connection that knows no deadline, as in tests, has no slow client.
 	written := result.OnEnd(func() { _ = control.SetWriteDeadline(time.Unix(1, 0)) })
 	defer written()
-	to, finish := compressed(w, r, result)
+	to, finish, release := compressed(w, r, result)
+	defer release()
 	flush := func(chunk []byte) ([]byte, error) {
 		_, err := to.Write(chunk)
 		return chunk[:0], err
@@ -264,17 +265,28 @@ var zippers = sync.Pool{New: func() any {
 	return z
 }}
 
-// compressed is where the answer goes, and what completes it.
-func compressed(w http.ResponseWriter, r *http.Request, result *query.Result) (to io.Writer, finish func()) {
+// compressing has an element for each answer that is being compressed. A gzip writer takes about
+// 1 MiB until its client has read the answer, so further answers are sent uncompressed.
+var compressing = make(chan struct{}, 32)
+
+// compressed returns the writer for an answer. finish completes the answer. release must be
+// called in any case, once the writer is no longer used.
+func compressed(w http.ResponseWriter, r *http.Request, result *query.Result) (to io.Writer, finish, release func()) {
 	if result.Rows*len(result.Columns) < worthCompressing || !strings.Contains(r.Header.Get("Accept-Encoding"), "gzip") {
-		return w, func() {}
+		return w, func() {}, func() {}
+	}
+	select {
+	case compressing <- struct{}{}:
+	default:
+		return w, func() {}, func() {}
 	}
 	w.Header().Set("Content-Encoding", "gzip")
 	w.Header().Add("Vary", "Accept-Encoding")
 	z := zippers.Get().(*gzip.Writer)
 	z.Reset(w)
-	return z, func() {
-		z.Close() //nolint:errcheck // as above
+	finish = func() { z.Close() } //nolint:errcheck // as above
+	return z, finish, func() {
 		zippers.Put(z)
+		<-compressing
 	}
 }

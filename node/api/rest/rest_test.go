@@ -203,6 +203,20 @@ func TestGzip(t *testing.T) {
 	}
 }
 
+func TestUnreadAnswersHoldFewGzipWriters(t *testing.T) {
+	req, result := httptest.NewRequest(http.MethodPost, "/rest/sql", nil), sample()
+	req.Header.Set("Accept-Encoding", "gzip")
+	result.Rows = worthCompressing
+	for i := range cap(compressing) + 1 {
+		w := httptest.NewRecorder()
+		_, _, release := compressed(w, req, result)
+		defer release()
+		if got, want := w.Header().Get("Content-Encoding") == "gzip", i < cap(compressing); got != want {
+			t.Fatalf("answer %d: compressed is %t, want %t", i, got, want)
+		}
+	}
+}
+
 func TestBodyLimit(t *testing.T) {
 	_, h := open(t, Config{RowLimit: -1})
 	status, body := ask(t, h, exchange{path: "/rest/sql", body: strings.Repeat("x", 2<<20)})
