@@ -42,6 +42,11 @@ func (e *Engine) Restore(ctx context.Context, s Session, r Restored) (rows int64
 		action = "restore --overwrite"
 	}
 	e.audit.changed(s, action+" into "+r.Database, nil, true) // a restore sends thousands of frames
+	return e.restore(ctx, s, r)
+}
+
+// restore is Restore for a caller that has checked the rights.
+func (e *Engine) restore(ctx context.Context, s Session, r Restored) (rows int64, err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, e.config.MaxWait, outcome.ErrWaited)
 	defer cancel()
 	leave, err := enter(ctx, e.transfers, s, 1, "backups and restores")

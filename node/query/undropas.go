@@ -26,7 +26,7 @@ func (e *Engine) undropAs(ctx context.Context, s Session, db mnode.Database, u u
 	for after, begun := (*place)(nil), false; ; {
 		p, err := e.nextBatch(ctx, db.Name, u, after)
 		if err == nil {
-			_, err = e.Restore(ctx, s, Restored{Database: db.Name, Frame: p.columns[0].Bytes(0)})
+			_, err = e.restore(ctx, s, Restored{Database: db.Name, Frame: p.columns[0].Bytes(0)})
 			// At the catalog limit, the first batch creates nothing.
 			begun = begun || err == nil || outcome.Coded(err).Code != mnode.CodeOutOfMemory
 		}

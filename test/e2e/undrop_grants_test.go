@@ -79,3 +79,19 @@ func TestUndropAs(t *testing.T) {
 	refusedWith(t, c, "UNDROP STABLE d.pumps AS old", 0x0100, "docs/operate/undo.md")
 	refusedWith(t, c, "UNDROP TABLE d.p1 AS again", 0x0362, "UNDROP that first")
 }
+
+func TestUndropAsNeedsOnlyReadAndWrite(t *testing.T) {
+	t.Parallel()
+	h, c := single(t)
+	for _, s := range []string{
+		"CREATE DATABASE d", "CREATE TABLE d.t (ts TIMESTAMP, v INT)", "INSERT INTO d.t VALUES (NOW, 1)", "DROP TABLE d.t",
+		"CREATE USER joe PASS 'something'", "GRANT READ ON d.* TO joe", "GRANT WRITE ON d.* TO joe",
+	} {
+		query(t, c, s)
+	}
+	method, path, body := asRequest("UNDROP TABLE d.t AS old")
+	if _, answer, err := ask(h, method, path, "joe", "something", body); err != nil || !strings.HasPrefix(answer, `{"code":0`) {
+		t.Fatalf("got %s, %v", answer, err)
+	}
+	wantCount(t, c, "d.old", 1)
+}
