@@ -159,3 +159,28 @@ func TestRemovalAtVgroupThatMissedCreatePipe(t *testing.T) {
 	removals.Wait()
 	b.await(t, "SELECT * FROM d.meters", "no rows", func(l listing) bool { return len(l) == 0 })
 }
+
+// The vgroups of a database in the trash do not learn of a pipe that is created meanwhile.
+func TestDeleteRightAfterUndropDatabase(t *testing.T) {
+	t.Parallel()
+	a, b := twoSites(t)
+	a.create(t, "d", "VGROUPS 2")
+	a.write(t, "d", 0, 8)
+	create := fmt.Sprintf("CREATE PIPE p WITH SINK ('sink.node-urls'='%s')", b.HTTP)
+	a.run(t, create)
+	converge(t, a, b, "d", 8)
+	for i := range 4 {
+		a.run(t, "DROP PIPE p", "DROP DATABASE d", create)
+		var deletion sync.WaitGroup
+		deletion.Go(func() { // it is refused until the database is back
+			for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); {
+				if _, err := a.client.Query(t.Context(), fmt.Sprint("DELETE FROM d.m", i)); err == nil {
+					return
+				}
+			}
+		})
+		a.run(t, "UNDROP DATABASE d")
+		deletion.Wait()
+		b.awaitCount(t, "d", 7-i)
+	}
+}
