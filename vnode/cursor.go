@@ -232,8 +232,8 @@ func (r *reader) decodeRun(x run, take func(run) error) error {
 	if err == nil && src.width() == len(r.wanted) {
 		return take(x)
 	}
-	for n := 0; x.lo < x.hi && err == nil; x.lo += n {
-		n = min(x.hi-x.lo, 1+foldValues/len(r.wanted))
+	for x.lo < x.hi && err == nil {
+		n := min(x.hi-x.lo, 1+foldValues/len(r.wanted))
 		c := r.scratch(len(r.wanted))
 		c.Block, c.rows.Timestamps = src.Block, append(c.rows.Timestamps, src.rows.Timestamps[x.lo:x.lo+n]...)
 		for i := range n {
@@ -253,6 +253,7 @@ func (r *reader) decodeRun(x run, take func(run) error) error {
 		}
 		err = take(run{block: c, hi: n})
 		r.release(c)
+		x.lo += n
 	}
 	return err
 }

@@ -132,11 +132,6 @@ func byRetirement(a, b retirement) int {
 	return bytes.Compare(a.append(nil), b.append(nil))
 }
 
-func (list retirements) has(r retirement) bool {
-	_, found := slices.BinarySearchFunc(list, r, byRetirement)
-	return found
-}
-
 // with is the union of two lists.
 func (list retirements) with(more retirements) retirements {
 	all := slices.Concat(list, more)

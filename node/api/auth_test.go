@@ -238,7 +238,7 @@ func TestWrongPasswordCountsForEachAddress(t *testing.T) {
 		a, log := logged(users)
 		addresses := []string{"10.0.0.7", "10.0.0.8", "10.0.0.9"}
 		for _, from := range addresses[:2] {
-			go a.Check(by(t, from), "root", "0") //nolint:errcheck // the log shows the result
+			go a.Check(by(t, from), "root", "0") // the log shows the result
 			synctest.Wait()
 		}
 		close(users.resume)
