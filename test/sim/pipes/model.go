@@ -401,7 +401,7 @@ func (m *model) mayBeLost(c *change, x *write) bool {
 	return m.any(func(d *change) bool {
 		return m.overtakes(d, c, x) && m.any(func(o *change) bool {
 			return o.about(x) && (o.createsTable() && m.concurrent(o.event, d.event) ||
-				o.kind == undropped && o.cluster != c.cluster && !m.before(o.event, c.event) && !m.revives(o, c.cluster, x, c.event))
+				o.kind == undropped && (o.cluster != c.cluster || o.lost) && !m.before(o.event, c.event) && !m.revives(o, c.cluster, x, c.event))
 		})
 	})
 }
