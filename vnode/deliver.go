@@ -19,7 +19,7 @@ type Delivery struct {
 	// Cut is set in a comparison: only versions up to this stamp count, and only rows that are
 	// lacking are stored.
 	Cut hlc.Stamp `json:",omitzero"`
-	// Again says that a comparison has been here before, and has counted what is overruled.
+	// Again is set in the later passes of a comparison. The first pass has counted the conflicts.
 	Again bool `json:",omitzero"`
 	// SourceLost reports that the source may have lost rows which it has delivered. In a ring
 	// their origin may have lost them too, and only this vgroup's streams can bring them back.
@@ -27,7 +27,7 @@ type Delivery struct {
 	Parcel     []byte `json:"-"` // empty: the receipt alone changes
 }
 
-// Delivered is what has come of a delivery.
+// Delivered is the result of a delivery.
 type Delivered struct {
 	Receipt Receipt
 	Tally
@@ -49,7 +49,7 @@ func (t *Tally) Add(o Tally) {
 	t.Overruled += o.Overruled
 }
 
-// Reception is what Deliver needs of the cluster around a vgroup.
+// Reception connects Deliver to the cluster of the receiving vgroup.
 type Reception struct {
 	Piped bool                    // a pipe leaves the database
 	Grace Grace                   // of tables that are dropped now
@@ -108,7 +108,7 @@ func (v *Vnode) Deliver(ctx context.Context, d Delivery, r Reception) (Delivered
 	return in.done, nil
 }
 
-// intake carries one Deliver.
+// intake is the state of one call of Deliver.
 type intake struct {
 	v     *Vnode
 	state *state
@@ -160,7 +160,7 @@ func (in *intake) unpack() error {
 	return nil
 }
 
-// stables has the mnode apply what is new about super tables in all vgroups.
+// stables has the mnode apply changed definitions of super tables in all vgroups.
 func (in *intake) stables(ctx context.Context) error {
 	for _, f := range in.definitions {
 		if f.name == "" {

@@ -23,7 +23,7 @@ type naming struct {
 	retired retirements
 }
 
-// role is what a field is to its table.
+// role distinguishes the timestamp, columns and tags.
 type role uint8
 
 const (
@@ -44,7 +44,7 @@ func (f field) like(o field) bool {
 	return f.Name == o.Name && f.role == o.role && f.Type == o.Type && f.Scale == o.Scale && (f.Type != sql.TypeDecimal || f.Length == o.Length)
 }
 
-// retirement says that a field has given up its name.
+// retirement records a shared DROP or RENAME of a field.
 type retirement struct {
 	field             // as it was before
 	to    string      // the new name; empty if it was dropped
@@ -61,7 +61,7 @@ type retirements []retirement
 // maxRetirements bounds the DROPs and RENAMEs of one table while it has pipes.
 const maxRetirements = MaxColumns
 
-// fields is All, and then Tags.
+// fields returns the timestamp, the columns and the tags, in that order.
 func (s *Schema) fields() []field {
 	list := make([]field, 0, len(s.all)+len(s.tags))
 	for i, c := range slices.Concat(s.all, s.tags) {
@@ -132,14 +132,14 @@ func byRetirement(a, b retirement) int {
 	return bytes.Compare(a.append(nil), b.append(nil))
 }
 
-// with is the union of two lists.
+// with returns the union of two lists.
 func (list retirements) with(more retirements) retirements {
 	all := slices.Concat(list, more)
 	slices.SortFunc(all, byRetirement)
 	return slices.Compact(all)
 }
 
-// follow is what has become of a field.
+// follow applies the retirements to a field. The result has no name if the field was dropped.
 func (list retirements) follow(f field) field {
 	for _, r := range list {
 		if r.covers(f) {
@@ -149,8 +149,10 @@ func (list retirements) follow(f field) field {
 	return f
 }
 
-// resolve is what has become of the fields of one table. One that would get the name of another
-// keeps its own. All do if that goes on for more rounds than people can cause.
+// resolve applies the retirements to all fields of one table. If a RENAME would give two fields
+// the same name, it is withheld: the field keeps its name, and counts as named at the time of
+// the RENAME. That can cause further collisions. After maxRounds, which bounds the work for a
+// crafted list, all fields keep their names.
 func (list retirements) resolve(fields []field) []field {
 	const maxRounds = 16
 	fields, next := slices.Clone(fields), slices.Clone(fields)
@@ -184,7 +186,7 @@ func (list retirements) onlyDropsFollow(theirs retirements, kept []field) bool {
 		!slices.ContainsFunc(theirs, isRename) && !slices.ContainsFunc(theirs[len(list):], survives)
 }
 
-// withheld reports whether a field has kept its name in resolve, in whichever cluster.
+// withheld reports whether resolve has withheld a RENAME of a field, here or in another cluster.
 func (list retirements) withheld(f field) bool {
 	return slices.ContainsFunc(list, func(r retirement) bool { return r.to != "" && r.next.since == f.since && r.to != f.Name })
 }

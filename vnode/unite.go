@@ -8,10 +8,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// ConflictError says that two clusters have definitions of one name that can't be united.
+// ConflictError reports that two clusters have definitions of one name that cannot be merged.
 type ConflictError struct {
 	Table        string // or super table
-	Why          string // with what to do about it
+	Why          string // the cause and the remedy
 	Source, Sink string // the definitions
 }
 
@@ -19,7 +19,7 @@ func (e *ConflictError) Error() string {
 	return fmt.Sprintf("%s is %s at the source and %s at the sink: %s", e.Table, e.Source, e.Sink, e.Why)
 }
 
-// text is a schema as CREATE has it.
+// text formats the columns and tags as in a CREATE statement.
 func (s *Schema) text() string {
 	list := func(columns []sql.Column) string {
 		words := make([]string, len(columns))
@@ -34,16 +34,18 @@ func (s *Schema) text() string {
 	return list(s.all) + " TAGS " + list(s.tags)
 }
 
-// union is what comes of two definitions of a table.
+// union is the result of merging two definitions of a table.
 type union struct {
-	next *Schema // nil: nothing changes
+	next *Schema // nil if the local schema does not change
 	// resync is set if clusters may have stored earlier rows under different columns. The
 	// pipes then compare all rows.
 	resync bool
 }
 
-// unite adds to a dated schema what another cluster's says. Invariant: the fields that come of any
-// number of definitions do not depend on their order. Where they stand in the table does.
+// unite merges another cluster's schema into s. It returns a *ConflictError if that is impossible.
+//
+// Invariant: the set of fields does not depend on the order in which schemas are merged. Only
+// their positions in the table do.
 func (s *Schema) unite(table string, theirs *Schema) (union, error) {
 	own, retired := s.fields(), s.naming.retired.with(theirs.naming.retired)
 	kept, brought := retired.resolve(own), retired.resolve(theirs.fields())
@@ -68,7 +70,8 @@ func (s *Schema) unite(table string, theirs *Schema) (union, error) {
 	return union{}, &ConflictError{Table: table, Why: why, Source: theirs.text(), Sink: s.text()}
 }
 
-// uniteFields is own, and behind it what is new. why says why that can't be.
+// uniteFields returns the local fields, followed by the remote ones with new names. If the two
+// lists conflict, it returns own and the reason.
 func uniteFields(own, brought []field) (all []field, why string) {
 	all, places := slices.Clone(own), placesOf(own)
 	for _, f := range brought {
@@ -97,7 +100,8 @@ func placesOf(fields []field) map[string]int {
 	return places
 }
 
-// withFields is a schema in which its fields have become the first of these, and the rest is added.
+// withFields returns a copy of s with other fields. The first of them replace the existing
+// fields, in order, and one without a name drops its field. The rest are added.
 func (s *Schema) withFields(fields []field) *Schema {
 	next := *s
 	next.Time, next.Columns, next.tags, next.vacant = fields[0].Column, slices.Clone(s.Columns), nil, slices.Clone(s.vacant)
@@ -125,7 +129,8 @@ func (s *Schema) withFields(fields []field) *Schema {
 	return next.complete()
 }
 
-// sources says for each field of a schema which one of another cluster's it is; -1: none.
+// sources returns, for each field of s, the index of the same field in another cluster's
+// schema, or -1 if that schema lacks it.
 func (s *Schema) sources(theirs *Schema) []int {
 	brought := s.naming.retired.resolve(theirs.fields())
 	own, places := s.fields(), placesOf(brought)

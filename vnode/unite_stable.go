@@ -7,10 +7,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 )
 
-// A super table is in every vgroup of its database, and has to be the same in all. So what changes
-// one comes from the mnode, in one order and with one stamp, also if another cluster has said it.
+// Every vgroup of a database has a copy of each super table, and all copies must be equal. The
+// mnode therefore orders and timestamps all changes of a super table, including those that a
+// pipe delivers.
 
-// Date is when the mnode has taken a statement about a super table.
+// Date is the time at which the mnode accepted a statement about a super table.
 type Date struct {
 	Stamp hlc.Stamp
 	Piped bool // a pipe left the database then
@@ -42,7 +43,7 @@ func (k opKind) datable() bool {
 	return k == opCreateStable || k == opAlter || k == opTrash || k == opUndrop || k == opUniteStable || k == opAlignStable
 }
 
-// On is a statement about a super table with a date, if it takes one and there is one.
+// On returns op with the date. It returns op unchanged if d is zero or op takes no date.
 func (d Date) On(op Op) Op {
 	if d.Stamp == 0 || !op.kind().datable() {
 		return op
@@ -59,10 +60,10 @@ func (a *applier) followDate() {
 	}
 }
 
-// UniteStable takes in what another cluster has of a super table.
+// UniteStable merges another cluster's state of a super table into the local one.
 type UniteStable struct {
 	Definition []byte // as Reception.Define got it
-	Grace             // if it is dropped; zero: it is not kept
+	Grace             // applies if the merge drops the super table; zero purges it
 	Numbered
 }
 
