@@ -444,7 +444,8 @@ func (r *run) dropAndUndropDatabase() {
 // half a day away from the boundary, so the time that a run takes does not matter.
 //
 // KEEP is not replicated. The pipes catch up first, because a sink skips the rows
-// that are older than its KEEP.
+// that are older than its KEEP. After a longer KEEP they deliver those that were
+// hidden when their table was undropped.
 func (r *run) alterKeep() {
 	keep := pick(r, []int{10, 20, 3650})
 	r.settle()
@@ -457,6 +458,7 @@ func (r *run) alterKeep() {
 			r.db.delete(t, 0, r.db.oldest-1)
 		}
 	}
+	r.settle()
 }
 
 // split changes data while the vgroups are split.
