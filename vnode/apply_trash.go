@@ -125,6 +125,28 @@ func (a *applier) undropStable(t *Trashed, as incarnation) {
 			a.hideTable(child, t.Grace, last.at)
 		}
 	}
+	a.showUndroppedChildren(s)
+}
+
+// showUndroppedChildren applies the UNDROPs of children that arrived while their super table
+// was in the trash.
+func (a *applier) showUndroppedChildren(s *Stable) {
+	for _, r := range a.dropsUnder(s) {
+		a.showUndroppedChild(r.identity, r.lastDrop)
+	}
+}
+
+// showUndroppedChild takes a child out of the trash if its drop record ends with an UNDROP and
+// its name is free. The cluster that undropped the child may never ship the table itself,
+// because the super table may be in the trash there by now.
+func (a *applier) showUndroppedChild(who identity, last lastDrop) {
+	stable := a.stable(who.under)
+	if stable == nil || last.covers(last.undone) || a.taken(who.name) != faultNone {
+		return
+	}
+	if old := a.state.catalog.revivedBy(who, stable, last.undone); old != nil {
+		a.showTable(old.Table, last.undone)
+	}
 }
 
 // undropIncarnation returns the incarnation that UNDROP gives a table. After a local drop no other
@@ -132,7 +154,7 @@ func (a *applier) undropStable(t *Trashed, as incarnation) {
 func (a *applier) undropIncarnation(who identity, under *Stable, old incarnation, shared bool) incarnation {
 	next := a.newIncarnation(who, under)
 	if shared {
-		next.generation, next.undropped = old.generation, true
+		next.generation, next.span, next.undropped = old.generation, old.span, true
 		if under != nil {
 			a.mergeDrop(who, lastDrop{undone: next})
 		}
@@ -144,7 +166,7 @@ func (a *applier) undropIncarnation(who identity, under *Stable, old incarnation
 // compare all rows afterwards.
 func (a *applier) showTable(t *Table, as incarnation) {
 	t = t.clone()
-	t.incarnation = as
+	t.incarnation = t.incarnation.after(as)
 	a.putTable(t)
 	a.doubt()
 }
@@ -159,7 +181,7 @@ func (a *applier) showStable(s *Stable, as incarnation) (displaced []*Table) {
 // setIncarnation gives a super table the incarnation of an UNDROP.
 func (a *applier) setIncarnation(s *Stable, as incarnation) {
 	schema := *s.Schema()
-	schema.incarnation = as
+	schema.incarnation = schema.incarnation.after(as)
 	a.putStable(s, &schema)
 	a.doubt()
 }
@@ -167,10 +189,15 @@ func (a *applier) setIncarnation(s *Stable, as incarnation) {
 // coveredChildren returns the children of a super table that drops have covered while the
 // super table was in the trash.
 func (a *applier) coveredChildren(s *Stable) (list []*Table) {
-	for _, r := range a.state.piping.sharedDrops(a.state.store.Records(), allDrops, func(r dropRecord) bool { return r.under == s.Name }) {
+	for _, r := range a.dropsUnder(s) {
 		if t := a.table(r.name); t != nil && t.Stable == s && r.covers(t.incarnation) {
 			list = append(list, t)
 		}
 	}
 	return list
+}
+
+// dropsUnder returns the records of the shared drops of children of a super table.
+func (a *applier) dropsUnder(s *Stable) []dropRecord {
+	return a.state.piping.sharedDrops(a.state.store.Records(), allDrops, func(r dropRecord) bool { return r.under == s.Name })
 }

@@ -37,27 +37,72 @@ type incarnation struct {
 	generation hlc.Stamp
 	since      hlc.Stamp // when it got the name; always after generation
 	undropped  bool      // it got the name from UNDROP
+	// span is zero unless tables of different generations were merged. generation is then
+	// the newest of them, and generation-span the oldest.
+	span hlc.Stamp
 }
+
+func (i incarnation) oldestGeneration() hlc.Stamp { return i.generation - i.span }
 
 func (i incarnation) merge(o incarnation) incarnation {
 	if o.since > i.since || o.since == i.since && o.undropped {
 		i.since, i.undropped = o.since, o.undropped
 	}
+	oldest := min(i.oldestGeneration(), o.oldestGeneration())
 	i.generation = max(i.generation, o.generation)
+	i.span = i.generation - oldest
 	return i
 }
 
 // revives reports whether i comes from an UNDROP of the table that had the incarnation old.
+// Either may be the result of a merge that the cluster of the other has not received.
 func (i incarnation) revives(old incarnation) bool {
-	return i.undropped && i.generation == old.generation
+	return i.undropped && (old.includes(i.generation) || old.includes(i.oldestGeneration()))
 }
 
+// after returns the incarnation that a table in the trash has after an UNDROP. The table
+// remains of all its generations unless it was dropped locally, and so returns as a new table.
+func (i incarnation) after(undrop incarnation) incarnation {
+	if undrop.revives(i) {
+		return i.merge(undrop)
+	}
+	return undrop
+}
+
+// includes reports whether the table is of a generation, or was merged with a table of it.
+func (i incarnation) includes(generation hlc.Stamp) bool {
+	return generation == i.generation || generation == i.oldestGeneration()
+}
+
+// The flags in the encoding of an incarnation.
+const (
+	flagUndropped = 1 << iota
+	flagSpan      // the span follows
+)
+
 func (i incarnation) append(dst []byte) []byte {
-	return appendBool(binary.AppendUvarint(binary.AppendUvarint(dst, uint64(i.generation)), uint64(i.since)), i.undropped)
+	dst = binary.AppendUvarint(binary.AppendUvarint(dst, uint64(i.generation)), uint64(i.since))
+	var flags byte
+	if i.undropped {
+		flags = flagUndropped
+	}
+	if i.span == 0 {
+		return append(dst, flags)
+	}
+	return binary.AppendUvarint(append(dst, flags|flagSpan), uint64(i.span))
 }
 
 func (d *decoder) incarnation() incarnation {
-	return incarnation{hlc.Stamp(d.uvarint()), hlc.Stamp(d.uvarint()), d.byte() != 0}
+	i := incarnation{generation: hlc.Stamp(d.uvarint()), since: hlc.Stamp(d.uvarint())}
+	flags := d.byte()
+	i.undropped = flags&flagUndropped != 0
+	if flags&flagSpan != 0 {
+		i.span = hlc.Stamp(d.uvarint())
+	}
+	if i.span > i.generation {
+		d.fail("impossible generations of a table")
+	}
+	return i
 }
 
 // lastDrop summarises all shared drops of a name. The zero value covers nothing. After
@@ -96,7 +141,7 @@ func (l lastDrop) admits(in, own incarnation) bool {
 }
 
 func (l lastDrop) merge(o lastDrop) lastDrop {
-	if cmp.Or(cmp.Compare(o.undone.since, l.undone.since), cmp.Compare(o.undone.generation, l.undone.generation)) > 0 {
+	if cmp.Or(cmp.Compare(o.undone.since, l.undone.since), cmp.Compare(o.undone.generation, l.undone.generation), cmp.Compare(o.undone.span, l.undone.span)) > 0 {
 		l.undone = o.undone
 	}
 	return lastDrop{max(l.of, o.of), max(l.at, o.at), l.undone}

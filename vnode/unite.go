@@ -84,7 +84,9 @@ func uniteFields(own, brought []field) (all []field, why string) {
 		case !all[i].like(f):
 			return own, f.Name + " has two types; RENAME it on one side (the schema owner), and both are kept"
 		default:
-			if all[i].incarnation = all[i].merge(f.incarnation); widens(all[i].Column, f.Column) {
+			all[i].incarnation = all[i].merge(f.incarnation)
+			all[i].span = 0 // only UNDROP needs it, and a field cannot be undropped
+			if widens(all[i].Column, f.Column) {
 				all[i].Column = f.Column
 			}
 		}

@@ -186,4 +186,5 @@ func (a *applier) createPipedStable(in *definition, grace Grace) {
 	for _, child := range a.coveredChildren(old.Stable) {
 		a.hideTable(child, cmp.Or(grace, old.Grace), a.state.lastDropLocked(child.identity()).at)
 	}
+	a.showUndroppedChildren(old.Stable)
 }

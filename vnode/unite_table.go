@@ -144,6 +144,7 @@ func (a *applier) takeDrop(in *tableState, p tablePlan, grace Grace) {
 	a.mergeDrop(in.identity(), p.last)
 	switch {
 	case p.own == nil:
+		a.showUndroppedChild(in.identity(), p.last)
 	case !p.last.covers(p.own.incarnation):
 		a.doubt() // the table may have taken in rows that the other cluster has hidden since
 	case a.state.liveLocked(in, p.last, p.own) && in.revives(p.own.incarnation):
