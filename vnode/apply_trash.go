@@ -111,10 +111,15 @@ func (a *applier) undrop(op Undrop) outcome {
 	return outcome{}
 }
 
-// undropStable brings a super table and its children back under an incarnation.
+// undropStable brings a super table and its children back under an incarnation. It drops the
+// children whose names are in use.
 func (a *applier) undropStable(t *Trashed, as incarnation) {
 	s := t.Stable
-	hidden := max(s.Schema().incarnation.since, t.shared)
+	// A child that got its name after this time is not one of the children in the trash.
+	hidden := max(a.state.lastDropLocked(s.identity()).withUndrop(s.Schema().incarnation).since, t.shared)
+	if as.undropped {
+		a.mergeDrop(s.identity(), lastDrop{undone: as})
+	}
 	for _, child := range a.showStable(s, as) {
 		a.hideTable(child, t.Grace, a.recordDrop(child.identity(), child.since))
 	}

@@ -110,8 +110,8 @@ func (d *decoder) incarnation() incarnation {
 type lastDrop struct {
 	of hlc.Stamp // incarnation.since of the dropped table
 	at hlc.Stamp // when it was dropped
-	// undone is the incarnation of the last UNDROP of a child table, or zero. The child itself
-	// is not shipped while its super table is in the trash, so the record has to carry it.
+	// undone is the incarnation of the last UNDROP of a child or a super table, or zero. The record
+	// has to carry it, because neither is shipped once the super table is in the trash again.
 	undone incarnation
 }
 

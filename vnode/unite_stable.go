@@ -173,14 +173,15 @@ func (a *applier) takeStableDrop(in *definition, p stablePlan, grace Grace) {
 
 // createPipedStable is createPiped for a super table.
 func (a *applier) createPipedStable(in *definition, grace Grace) {
-	old := a.state.catalog.revivedBy(in.identity(), nil, in.schema.incarnation)
+	as := a.state.lastDropLocked(in.identity()).withUndrop(in.schema.incarnation)
+	old := a.state.catalog.revivedBy(in.identity(), nil, as)
 	if old == nil {
 		schema := *in.schema
 		schema.changed = a.pos
 		a.newStable(in.name, &schema)
 		return
 	}
-	for _, child := range a.showStable(old.Stable, in.schema.incarnation) {
+	for _, child := range a.showStable(old.Stable, as) {
 		a.hideTable(child, old.Grace, old.shared)
 	}
 	for _, child := range a.coveredChildren(old.Stable) {

@@ -222,7 +222,8 @@ func (c *cluster) untrash(name string, n int, purge bool) {
 		if purge {
 			return g.change(o, vnode.Purge(op), change{kind: purged, table: table{name: name}, final: true})
 		}
-		err := g.change(o, op, change{kind: undropped, table: table{name: name}, seen: back, chosen: len(list) > 1 || c.w.model.droppedNamesake(c, name, t.Dropped)})
+		meaning := change{kind: undropped, table: table{name: name}, seen: back, chosen: len(list) > 1 || c.w.model.droppedNamesake(c, name, t.Dropped)}
+		err := g.change(o, op, append(g.displaced(name), meaning)...)
 		if err == nil {
 			maps.Copy(back, g.values(name, ""))
 		}
@@ -233,6 +234,22 @@ func (c *cluster) untrash(name string, n int, purge bool) {
 	} else {
 		_ = run(c.groupOf(name), order{})
 	}
+}
+
+// displaced returns the DROPs that the UNDROP of a super table implies: those of its children
+// whose names are in use.
+func (g *group) displaced(stable string) (drops []change) {
+	children := map[table]bool{}
+	for _, x := range g.c.w.model.writes {
+		if x.under != stable || children[x.table] || g.c.groupOf(x.name) != g {
+			continue
+		}
+		children[x.table] = true
+		if g.master.Table(x.name) != nil || g.master.Stable(x.name) != nil {
+			drops = append(drops, change{kind: droppedTable, table: x.table})
+		}
+	}
+	return drops
 }
 
 func (c *cluster) alter(name string, action sql.AlterAction, field, newName string) {

@@ -133,10 +133,16 @@ func plant(patch string, from, seeds int) (rule string, found finding, err error
 	}
 	if test := byTest.FindStringSubmatch(string(text)); test != nil {
 		found, err = runTest(dir, test[1], test[2])
-	} else {
-		found, err = simulate(dir, simulationOf(patch), from, seeds)
+		return rule, found, err
 	}
-	return rule, found, err
+	found, err = simulate(dir, simulationOf(patch), from, seeds)
+	if err != nil || found.seed == 0 {
+		return rule, found, err
+	}
+	if err := in(".", "go", "run", "-trimpath", simulationOf(patch), "-seed", fmt.Sprint(found.seed)); err != nil {
+		return rule, found, fmt.Errorf("seed %d also fails without the patch: %w", found.seed, err)
+	}
+	return rule, found, nil
 }
 
 // simulationOf is the command that has to find a patch.
