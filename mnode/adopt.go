@@ -99,8 +99,6 @@ func (v *View) LostReplicate(user, database string) bool {
 // AdoptUser takes what this cluster Lacks of a user. A new one keeps the time of its creation.
 type AdoptUser struct{ User User }
 
-func (AdoptUser) kind() kind { return kindAdoptUser }
-
 func (c AdoptUser) apply(v *View, _ time.Time) Result {
 	u, lacks := v.Lacks(c.User)
 	if !lacks {

@@ -81,15 +81,6 @@ type PipeChange struct {
 	Encrypted []byte `json:",omitempty"` // replaces Password before the command reaches the log
 }
 
-func (CreatePipe) kind() kind   { return kindCreatePipe }
-func (AlterPipe) kind() kind    { return kindAlterPipe }
-func (SwitchPipe) kind() kind   { return kindSwitchPipe }
-func (RepairPipe) kind() kind   { return kindRepairPipe }
-func (DropPipe) kind() kind     { return kindDropPipe }
-func (SkipEntries) kind() kind  { return kindSkipEntries }
-func (SetReplicate) kind() kind { return kindSetReplicate }
-func (SetReadOnly) kind() kind  { return kindSetReadOnly }
-
 // NoPipes is the answer to a question about pipes where there are none.
 const NoPipes = "Replication is not enabled: no pipe leaves this cluster. " +
 	"Make one with tnode replica start, or CREATE PIPE name WITH SINK ('sink.node-urls'='host:6041')"

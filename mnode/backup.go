@@ -9,8 +9,6 @@ import (
 // that no longer exist are ignored.
 type NoteBackup struct{ Databases []string }
 
-func (NoteBackup) kind() kind { return kindNoteBackup }
-
 func (c NoteBackup) apply(v *View, now time.Time) Result {
 	for i := range v.Databases {
 		if db := &v.Databases[i]; slices.Contains(c.Databases, db.Name) {
@@ -25,8 +23,6 @@ type RestoreUser struct {
 	User   CreateUser
 	Grants []Grant `json:",omitempty"`
 }
-
-func (RestoreUser) kind() kind { return kindRestoreUser }
 
 func (c RestoreUser) apply(v *View, now time.Time) Result {
 	next := v.clone()

@@ -92,10 +92,6 @@ type (
 	EndRound struct{ Number uint64 }
 )
 
-func (SetBalance) kind() kind { return kindSetBalance }
-func (BeginRound) kind() kind { return kindBeginRound }
-func (EndRound) kind() kind   { return kindEndRound }
-
 // tooFewHosts is why a pair has no plan (M6).
 const tooFewHosts = "there is nothing to balance with fewer than three data hosts: of two, one leads everything, so that it goes on alone when the cable between them is cut"
 

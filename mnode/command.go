@@ -11,9 +11,8 @@ import (
 // Command is one change of the metadata, as it stands in the log
 // (docs/format/mnode.md). It is checked when it is applied, against the state
 // that all replicas have at that entry: two commands that contradict each
-// other are settled by the order of the log.
+// other are settled by the order of the log. Every command is listed in kinds.
 type Command interface {
-	kind() kind
 	// apply changes v, a copy that nobody else sees, or refuses and leaves it
 	// as it was. It reads no clock: now is what the proposer's clock said.
 	apply(v *View, now time.Time) Result
@@ -242,31 +241,3 @@ type (
 		Replica int
 	}
 )
-
-func (BootstrapCluster) kind() kind { return kindBootstrapCluster }
-func (CreateDnode) kind() kind      { return kindCreateDnode }
-func (AdmitDnode) kind() kind       { return kindAdmitDnode }
-func (MoveDnode) kind() kind        { return kindMoveDnode }
-func (DropDnode) kind() kind        { return kindDropDnode }
-func (RemoveDnode) kind() kind      { return kindRemoveDnode }
-func (CreateUser) kind() kind       { return kindCreateUser }
-func (AlterUser) kind() kind        { return kindAlterUser }
-func (DropUser) kind() kind         { return kindDropUser }
-func (CreateDatabase) kind() kind   { return kindCreateDatabase }
-func (DropDatabase) kind() kind     { return kindDropDatabase }
-func (FormGroup) kind() kind        { return kindFormGroup }
-func (RemoveGroup) kind() kind      { return kindRemoveGroup }
-func (SetArbitrator) kind() kind    { return kindSetArbitrator }
-func (AddMember) kind() kind        { return kindAddMember }
-func (SetVoters) kind() kind        { return kindSetVoters }
-func (ForgetMember) kind() kind     { return kindForgetMember }
-func (RestoreDnode) kind() kind     { return kindRestoreDnode }
-func (KeepDnode) kind() kind        { return kindKeepDnode }
-func (MarkOffline) kind() kind      { return kindMarkOffline }
-func (AlterReplica) kind() kind     { return kindAlterReplica }
-func (GrantRights) kind() kind      { return kindGrantRights }
-func (RevokeRights) kind() kind     { return kindRevokeRights }
-func (ForgetTables) kind() kind     { return kindForgetTables }
-func (PlaceGroup) kind() kind       { return kindPlaceGroup }
-func (Define) kind() kind           { return kindDefine }
-func (EndDefinition) kind() kind    { return kindEndDefinition }

@@ -44,9 +44,6 @@ type (
 	UndrainMachine struct{ Dnode id.Host }
 )
 
-func (DrainMachine) kind() kind   { return kindDrainMachine }
-func (UndrainMachine) kind() kind { return kindUndrainMachine }
-
 func (c DrainMachine) apply(v *View, now time.Time) Result {
 	switch err := v.checkMachine(c.Dnode); {
 	case err != nil:

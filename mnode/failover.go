@@ -36,8 +36,6 @@ const keptFailovers = 100
 // NoteFailover records a change of master, or what has become known of it since.
 type NoteFailover struct{ Failover Failover }
 
-func (NoteFailover) kind() kind { return kindNoteFailover }
-
 func (c NoteFailover) apply(v *View, _ time.Time) Result {
 	if err := c.Failover.check(); err != nil {
 		return refuseWith(err)

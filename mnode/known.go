@@ -43,8 +43,6 @@ type LearnSink struct {
 	Known KnownSink
 }
 
-func (LearnSink) kind() kind { return kindLearnSink }
-
 func (c LearnSink) apply(v *View, _ time.Time) Result {
 	return v.changePipe(c.Name, func(p *Pipe) {
 		if slices.Equal(p.Sink.URLs, c.Given) {

@@ -48,8 +48,6 @@ type SetLabels struct {
 	Labels Labels
 }
 
-func (SetLabels) kind() kind { return kindSetLabels }
-
 func (c SetLabels) apply(v *View, _ time.Time) Result {
 	if d, ok := v.Dnode(c.Dnode); !ok || d.Dropped {
 		return refuse(CodeNoDnode, "Dnode does not exist: %d", c.Dnode)

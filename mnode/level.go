@@ -19,8 +19,6 @@ import (
 // SetLevel says what every member can read from now on.
 type SetLevel struct{ Level level.Level }
 
-func (SetLevel) kind() kind { return kindSetLevel }
-
 func (c SetLevel) apply(v *View, _ time.Time) Result {
 	v.Level = max(v.Level, c.Level)
 	return Result{Number: uint64(v.Level)}
@@ -43,7 +41,7 @@ var since = map[kind]level.Level{}
 
 // needs is the level that a cluster must have before a command is written.
 func needs(c Command) level.Level {
-	return max(since[c.kind()], level.Of(c))
+	return max(since[kindOf(c)], level.Of(c))
 }
 
 // propose puts a command into the log that every member can read.

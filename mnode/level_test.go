@@ -30,10 +30,10 @@ func TestEveryFieldStatesItsLevel(t *testing.T) {
 		}
 	}
 	fields(t, "view", reflect.TypeFor[View](), level.None, see)
-	for k, blank := range kinds {
+	for k, zero := range kinds {
 		name := fmt.Sprintf("command %d", k)
 		see(name, since[k])
-		fields(t, name, reflect.TypeOf(blank()).Elem(), since[k], see)
+		fields(t, name, reflect.TypeOf(zero), since[k], see)
 	}
 	slices.Sort(unleveled)
 	golden.Check(t, "first-level", []byte(strings.Join(unleveled, "\n")+"\n"))
@@ -93,8 +93,8 @@ func TestNothingAboveTheLevel(t *testing.T) {
 	out := &readable{}
 	log := new(bytes.Buffer)
 	s := NewMaster(MasterConfig{Self: uuidA, NumOfMnodes: 1, Interval: time.Second}, m, out, slog.New(slog.NewTextHandler(log, nil)))
-	since[kindDropUser] = level.First
-	defer delete(since, kindDropUser)
+	since[kindOf(DropUser{})] = level.First
+	defer delete(since, kindOf(DropUser{}))
 	exec := func() Result {
 		r, _ := s.Exec(t.Context(), Request{}, DropUser{Name: "u"}) // what a shaky one does with it is not asked
 		return r

@@ -108,7 +108,7 @@ func TestEveryKindIsTestedAndRoundTrips(t *testing.T) {
 		if err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%T: got %+v, %v, want %+v", c, got, err, want)
 		}
-		seen[c.kind()] = true
+		seen[kindOf(c)] = true
 	}
 	for k := range kinds {
 		if !seen[k] {

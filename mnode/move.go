@@ -58,10 +58,6 @@ type (
 	Kill struct{ Number uint64 }
 )
 
-func (MoveGroup) kind() kind { return kindMoveGroup }
-func (EndMove) kind() kind   { return kindEndMove }
-func (Kill) kind() kind      { return kindKill }
-
 // steady reports whether a group has the members that it should have, and no others.
 func (v *View) steady(g Group) bool {
 	return g.State == Formed && (g.ID == id.Mnode || len(g.Data()) == v.wanted(g)) &&

@@ -27,8 +27,6 @@ type Renumbered struct {
 	To    id.Replica
 }
 
-func (Recover) kind() kind { return kindRecover }
-
 func (c Recover) apply(v *View, now time.Time) Result {
 	if d, ok := v.Dnode(c.Survivor); !ok || d.Dropped {
 		return refuse(CodeNoDnode, "Dnode does not exist: %d", c.Survivor)

@@ -39,8 +39,6 @@ type AlterRetention struct {
 	KiB  int64 // 0: the default; -1: no bound
 }
 
-func (AlterRetention) kind() kind { return kindAlterRetention }
-
 func (c AlterRetention) apply(v *View, _ time.Time) Result {
 	i := slices.IndexFunc(v.Databases, func(d Database) bool { return d.Name == c.Name })
 	if i < 0 {

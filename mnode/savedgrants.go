@@ -71,8 +71,6 @@ type ReleaseGrants struct {
 	Except   []string `json:",omitempty"` // tables that did not come back; their grants stay saved
 }
 
-func (ReleaseGrants) kind() kind { return kindReleaseGrants }
-
 func (c ReleaseGrants) apply(v *View, now time.Time) Result {
 	db, _ := v.Database(c.Database)
 	v.SavedGrants = slices.DeleteFunc(v.SavedGrants, func(s SavedGrant) bool {

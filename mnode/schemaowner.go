@@ -70,8 +70,6 @@ type SetSchemaOwner struct {
 	Owner    SchemaOwner `json:",omitzero"`
 }
 
-func (SetSchemaOwner) kind() kind { return kindSetSchemaOwner }
-
 func (c SetSchemaOwner) apply(v *View, _ time.Time) Result {
 	return v.changeDatabase(c.Database, func(db *Database) {
 		switch old := v.SchemaOwner(db.Name); {

@@ -26,9 +26,6 @@ type ChangeSecret struct{ Secret peer.Secret }
 // not valid any more.
 type EndSecret struct{ Number uint32 }
 
-func (ChangeSecret) kind() kind { return kindChangeSecret }
-func (EndSecret) kind() kind    { return kindEndSecret }
-
 func (c ChangeSecret) apply(v *View, _ time.Time) Result {
 	switch now := &v.Cluster; {
 	case c.Secret == peer.Secret{}:

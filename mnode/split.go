@@ -88,9 +88,6 @@ type (
 	}
 )
 
-func (SplitDatabase) kind() kind { return kindSplitDatabase }
-func (StepSplit) kind() kind     { return kindStepSplit }
-
 // check reports why the split can't begin, or that it is not needed, wherever its vgroups go.
 func (c SplitDatabase) check(v *View) (needed bool, err *Error) {
 	db, ok := v.Database(c.Name)

@@ -55,9 +55,6 @@ type (
 	}
 )
 
-func (UndropDatabase) kind() kind { return kindUndropDatabase }
-func (PurgeDatabase) kind() kind  { return kindPurgeDatabase }
-
 // trash keeps a database that is being dropped. It returns g, with an id that is unique for the name.
 func (v *View) trash(db Database, g Grace) Grace {
 	for v.trashed(db.Name, g.Dropped) >= 0 { // the clocks of hosts differ
