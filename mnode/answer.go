@@ -93,7 +93,7 @@ func (s *Master) hear(d Dnode, h Heard) (refit bool) {
 	was, known := s.mu.facts.Hosts[d.ID]
 	s.mu.facts.Hosts[d.ID] = h
 	if !known || was.Hearsay || !sameGroups(was.Report, h.Report) || !h.Report.History.Empty() {
-		s.heardLocked()
+		s.heard.Notify()
 	}
 	return was.Reason != h.Reason
 }

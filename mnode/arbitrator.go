@@ -79,7 +79,7 @@ func (s *Master) asked(endPoint string, u id.UUID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.facts.Asked = map[string]Answered{endPoint: {EndPoint: endPoint, UUID: u, At: time.Now()}} // nobody asks for two
-	s.heardLocked()
+	s.heard.Notify()
 }
 
 func (s *Master) enrolled(a Enroll) {
@@ -93,7 +93,7 @@ func (s *Master) enrolled(a Enroll) {
 	next := maps.Clone(*which)
 	next[a.Enrolment] = true
 	*which = next
-	s.heardLocked()
+	s.heard.Notify()
 }
 
 // noteRoom notes whether the arbitrator had room for a record.
@@ -111,5 +111,5 @@ func (s *Master) noteRoom(e Enrolment, room bool) {
 		next[e] = true
 	}
 	s.mu.facts.NoRoom = next
-	s.heardLocked()
+	s.heard.Notify()
 }

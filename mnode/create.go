@@ -58,9 +58,7 @@ func (s *Master) proposeDatabase(ctx context.Context, request Request, c CreateD
 // a host that has only not spoken yet gets its replicas now.
 func (s *Master) awaitReports(ctx context.Context) ([]id.Host, error) {
 	for {
-		s.mu.Lock()
-		heard := s.mu.heard
-		s.mu.Unlock()
+		heard := s.heard.Watch()
 		if err := s.leading(); err != nil {
 			return nil, err
 		}
@@ -124,9 +122,7 @@ func (v *View) absent() []string {
 // waits with the next one.
 func (s *Master) awaitService(ctx context.Context, database string) error {
 	for {
-		s.mu.Lock()
-		heard := s.mu.heard
-		s.mu.Unlock()
+		heard := s.heard.Watch()
 		changed := s.mnode.Watch()
 		if err := s.leadsOn(); err != nil {
 			return err

@@ -337,5 +337,5 @@ func (s *Master) defined(step Step, refusal *Error) {
 	}
 	next[step] = refusal
 	s.mu.facts.Defined = next
-	s.heardLocked()
+	s.heard.Notify()
 }

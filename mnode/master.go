@@ -70,13 +70,13 @@ const (
 // Master carries out what Plan says while this host leads the mnode's group,
 // and keeps what hosts report. It starts anew with every leadership.
 //
-// Lock order: Master.mu alone; nothing is called with it held.
+// Lock order: Master.mu alone; only heard.Notify is called with it held.
 type Master struct {
 	cfg      MasterConfig
 	mnode    *Mnode
 	executor Executor
 	log      *slog.Logger
-	wake     loop.Bell     // something has changed, look again
+	heard    loop.Signal   // the facts have changed
 	placing  chan struct{} // capacity 1: full while a database is placed and proposed
 
 	mu struct {
@@ -84,7 +84,6 @@ type Master struct {
 		facts Facts
 		tasks []Task
 		began map[string]time.Time // since when tasks are under way, as the last master said
-		heard chan struct{}        // closed at the next change of facts
 		older map[string]bool      // end points of dnodes whose program is too old
 	}
 
@@ -102,8 +101,8 @@ type Master struct {
 
 // NewMaster makes the master of m's host. Call Run.
 func NewMaster(cfg MasterConfig, m *Mnode, executor Executor, log *slog.Logger) *Master {
-	s := &Master{cfg: cfg, mnode: m, executor: executor, log: log, wake: loop.NewBell(), placing: make(chan struct{}, 1)}
-	s.mu.heard, s.mu.older = make(chan struct{}), map[string]bool{}
+	s := &Master{cfg: cfg, mnode: m, executor: executor, log: log, placing: make(chan struct{}, 1)}
+	s.mu.older = map[string]bool{}
 	s.mu.facts = s.blankFacts()
 	return s
 }
@@ -145,7 +144,7 @@ func (s *Master) lead(ctx context.Context, term id.Term) {
 	again := time.NewTimer(s.cfg.Interval)
 	defer again.Stop()
 	for {
-		changed := s.mnode.Watch()
+		changed, heard := s.mnode.Watch(), s.heard.Watch()
 		if now, leads := s.mnode.Leads(); !leads || now != term {
 			return
 		}
@@ -154,7 +153,7 @@ func (s *Master) lead(ctx context.Context, term id.Term) {
 		case <-ctx.Done():
 			return
 		case <-changed:
-		case <-s.wake:
+		case <-heard:
 		case <-again.C:
 		case o := <-s.done:
 			s.finish(o)
@@ -176,7 +175,7 @@ func (s *Master) begin(term id.Term) {
 		h.Hearsay = true
 		s.mu.facts.Hosts[n] = h
 	}
-	s.heardLocked()
+	s.heard.Notify()
 }
 
 // look plans and starts what is not under way yet. It returns when to look again
@@ -242,10 +241,4 @@ func (s *Master) Facts() Facts {
 	f.Transferred = maps.Clone(f.Transferred)
 	f.Linked = map[id.UUID]bool{}
 	return f
-}
-
-func (s *Master) heardLocked() {
-	close(s.mu.heard)
-	s.mu.heard = make(chan struct{})
-	s.wake.Ring()
 }

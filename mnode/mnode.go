@@ -14,22 +14,23 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
 // Mnode is this host's replica of the metadata: a consensus.StateMachine that
 // publishes each state as a View. Apply and Install are called by one goroutine
 // at a time; everything else may be called by any.
 type Mnode struct {
-	dir   string
-	view  atomic.Pointer[View]
-	saved atomic.Uint64 // index of the View in the file
+	dir     string
+	view    atomic.Pointer[View]
+	saved   atomic.Uint64 // index of the View in the file
+	changed loop.Signal   // the View or the leadership
 
 	mu struct {
 		sync.Mutex
-		changed chan struct{} // closed at the next change of View or leadership
-		leads   bool
-		term    id.Term
-		leader  id.UUID
+		leads  bool
+		term   id.Term
+		leader id.UUID
 	}
 }
 
@@ -57,7 +58,6 @@ func Open(dir string, checkpointed id.Index) (*Mnode, error) {
 			return nil, err
 		}
 	}
-	m.mu.changed = make(chan struct{})
 	m.view.Store(v)
 	m.saved.Store(uint64(v.Index))
 	return m, nil
@@ -71,23 +71,13 @@ func (m *Mnode) View() *View { return m.view.Load() }
 
 // Watch returns a channel that is closed at the next change of the View or of
 // leadership. Ask for it before looking.
-func (m *Mnode) Watch() <-chan struct{} {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.mu.changed
-}
+func (m *Mnode) Watch() <-chan struct{} { return m.changed.Watch() }
 
 // Leads reports whether this host is the mnode master, and in which term.
 func (m *Mnode) Leads() (id.Term, bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.mu.term, m.mu.leads
-}
-
-// changeLocked wakes everyone who watches.
-func (m *Mnode) changeLocked() {
-	close(m.mu.changed)
-	m.mu.changed = make(chan struct{})
 }
 
 // Apply implements consensus.StateMachine. An entry that can't be read stops
@@ -114,9 +104,7 @@ func (m *Mnode) Apply(entries []consensus.Entry) ([]any, error) {
 
 func (m *Mnode) publish(v *View) {
 	m.view.Store(v)
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.changeLocked()
+	m.changed.Notify()
 }
 
 // Checkpoint implements consensus.StateMachine: the whole state is one small
@@ -140,9 +128,9 @@ func (m *Mnode) Checkpoint(context.Context) (id.Index, error) {
 // LeaderChanged implements consensus.StateMachine.
 func (m *Mnode) LeaderChanged(term id.Term, leader id.UUID, self bool) {
 	m.mu.Lock()
-	defer m.mu.Unlock()
 	m.mu.term, m.mu.leader, m.mu.leads = term, leader, self
-	m.changeLocked()
+	m.mu.Unlock()
+	m.changed.Notify()
 }
 
 // Close implements consensus.StateMachine.

@@ -39,7 +39,6 @@ func alone(v *mnode.View) (*Host, nobody) {
 	h, net := hostWith(Config{EndPoint: "a:1"}, v), nobody{calls: map[string]peer.OpenHandler{}}
 	h.net, h.log, h.wakeReconcile = net, slog.New(slog.DiscardHandler), loop.NewBell()
 	h.groups = consensus.New(consensus.DefaultConfig(), id.UUID{1}, consensus.Log{}, nil, h.log)
-	h.mu.changed = make(chan struct{})
 	h.handlers.init()
 	h.registerCalls()
 	return h, net

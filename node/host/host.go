@@ -178,10 +178,8 @@ type Host struct {
 	wakeReport    loop.Bell
 	started       chan struct{} // closed once this host is a member and its replicas run
 
-	mu struct {
-		sync.Mutex
-		changed chan struct{} // closed at the next newer View
-	}
+	adopting    sync.Mutex // held to compare and replace view
+	viewChanged loop.Signal
 }
 
 // told is what the mnode master last said, and when.
@@ -203,7 +201,6 @@ func New(cfg Config, record *Record, net Net, groups Groups, open func(Spec) (Sh
 		cfg: cfg, record: record, net: net, groups: groups, open: open, log: log,
 		starts: make(chan worker), wakeReconcile: loop.NewBell(), wakeReport: loop.NewBell(), started: make(chan struct{}),
 	}
-	h.mu.changed = make(chan struct{})
 	h.view.Store(v)
 	h.meters.Store(new(map[id.Group]meter))
 	h.readiness.step(func(Readiness) Readiness { return h.firstReadiness() })
@@ -302,26 +299,21 @@ func (h *Host) View() *mnode.View { return h.view.Load() }
 
 // adopt takes a View if it is newer than the one at hand.
 func (h *Host) adopt(v *mnode.View) {
-	h.mu.Lock()
+	h.adopting.Lock()
 	newer := v != nil && v.After(h.view.Load())
 	if newer {
 		h.view.Store(v)
-		close(h.mu.changed)
-		h.mu.changed = make(chan struct{})
 	}
-	h.mu.Unlock()
+	h.adopting.Unlock()
 	if newer {
+		h.viewChanged.Notify()
 		h.readiness.step(func(r Readiness) Readiness { return r.recorded(v) })
 		h.wakeReconcile.Ring()
 	}
 }
 
 // Watch returns a channel that is closed at the next newer View.
-func (h *Host) Watch() <-chan struct{} {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return h.mu.changed
-}
+func (h *Host) Watch() <-chan struct{} { return h.viewChanged.Watch() }
 
 // Started is closed once this host is a member of a cluster and its replicas
 // run.

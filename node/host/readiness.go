@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 )
@@ -122,12 +123,9 @@ func (r Readiness) outdated(what, next string) Readiness {
 
 // readiness is the Readiness of this host, for all who have news of it and who ask.
 type readiness struct {
-	now atomic.Pointer[Readiness] // replaced with mu held; nil: the zero one
-
-	mu struct {
-		sync.Mutex
-		changed chan struct{} // closed at the next step; nil: nobody waits
-	}
+	mu      sync.Mutex
+	now     atomic.Pointer[Readiness] // replaced with mu held; nil: the zero one
+	changed loop.Signal
 }
 
 func (x *readiness) get() Readiness {
@@ -143,20 +141,7 @@ func (x *readiness) step(news func(Readiness) Readiness) {
 	defer x.mu.Unlock()
 	next := news(x.get())
 	x.now.Store(&next)
-	if x.mu.changed != nil {
-		close(x.mu.changed)
-		x.mu.changed = nil
-	}
-}
-
-// watch returns a channel that is closed at the next step.
-func (x *readiness) watch() <-chan struct{} {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	if x.mu.changed == nil {
-		x.mu.changed = make(chan struct{})
-	}
-	return x.mu.changed
+	x.changed.Notify()
 }
 
 // Readiness says whether this host may serve clients now. It costs nothing.
@@ -171,7 +156,7 @@ func (h *Host) AwaitReady(ctx context.Context, patience time.Duration) error {
 	late := time.NewTimer(patience)
 	defer late.Stop()
 	for {
-		changed := h.readiness.watch()
+		changed := h.readiness.changed.Watch()
 		r := h.Readiness()
 		if !r.passes() {
 			return r.Err()
