@@ -57,8 +57,7 @@ func (s *Master) proposeDatabase(ctx context.Context, request Request, c CreateD
 // awaitReports returns the hosts that answer. A new master waits for the first reports:
 // a host that has only not spoken yet gets its replicas now.
 func (s *Master) awaitReports(ctx context.Context) ([]id.Host, error) {
-	for {
-		heard := s.heard.Watch()
+	for range s.changes(ctx) {
 		if err := s.leading(); err != nil {
 			return nil, err
 		}
@@ -66,16 +65,8 @@ func (s *Master) awaitReports(ctx context.Context) ([]id.Host, error) {
 		if hosts, known := f.answering(time.Now(), s.mnode.View()); known && len(hosts) > 0 {
 			return hosts, nil
 		}
-		again := time.NewTimer(s.cfg.Interval)
-		select {
-		case <-heard:
-		case <-again.C:
-		case <-ctx.Done():
-			again.Stop()
-			return nil, fmt.Errorf("find hosts for a database: %w", ctx.Err())
-		}
-		again.Stop()
 	}
+	return nil, fmt.Errorf("find hosts for a database: %w", ctx.Err())
 }
 
 // awaitDnodes waits while a database needs a dnode that was created and has not
@@ -83,27 +74,23 @@ func (s *Master) awaitReports(ctx context.Context) ([]id.Host, error) {
 // CREATE DNODE and CREATE DATABASE. Whatever else is wrong with the command is
 // said at once, by the command itself.
 func (s *Master) awaitDnodes(ctx context.Context, c CreateDatabase) error {
-	for {
-		changed := s.mnode.Watch()
+	var absent []string
+	for range s.changes(ctx) {
 		if err := s.leading(); err != nil {
 			return err
 		}
 		v := s.mnode.View()
-		absent := v.absent()
+		absent = v.absent()
 		missing := c.Options.Replica - len(v.holders())
 		if !errors.Is(c.check(v), &Error{Code: CodeOutOfDnodes}) || len(absent) < missing {
 			return nil
 		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-				return fail(CodeOutOfDnodes, "more dnodes are needed: %d for REPLICA %d; not reported yet: %s; is tnode running there?",
-					c.Options.Replica, c.Options.Replica, strings.Join(absent, ", "))
-			}
-			return fmt.Errorf("create database %s: %w", c.Name, ctx.Err())
-		}
 	}
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		return fail(CodeOutOfDnodes, "more dnodes are needed: %d for REPLICA %d; not reported yet: %s; is tnode running there?",
+			c.Options.Replica, c.Options.Replica, strings.Join(absent, ", "))
+	}
+	return fmt.Errorf("create database %s: %w", c.Name, ctx.Err())
 }
 
 // absent names the dnodes that were created and whose hosts have never come.
@@ -121,9 +108,7 @@ func (v *View) absent() []string {
 // answer. A master that leads no more hears nothing of that: the same request
 // waits with the next one.
 func (s *Master) awaitService(ctx context.Context, database string) error {
-	for {
-		heard := s.heard.Watch()
-		changed := s.mnode.Watch()
+	for range s.changes(ctx) {
 		if err := s.leadsOn(); err != nil {
 			return err
 		}
@@ -131,16 +116,11 @@ func (s *Master) awaitService(ctx context.Context, database string) error {
 		if _, ok := v.Database(database); !ok || inService(time.Now(), v, &f, database) {
 			return nil // dropped again while it was being made: that is its end, too
 		}
-		select {
-		case <-heard:
-		case <-changed:
-		case <-ctx.Done():
-			if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-				return fail(CodeCreating, "Database in creating status: %s is creating, see SHOW CLUSTER DATABASES%s", database, s.obstacle(v, database))
-			}
-			return fmt.Errorf("create database %s: %w", database, ctx.Err())
-		}
 	}
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		return fail(CodeCreating, "Database in creating status: %s is creating, see SHOW CLUSTER DATABASES%s", database, s.obstacle(s.mnode.View(), database))
+	}
+	return fmt.Errorf("create database %s: %w", database, ctx.Err())
 }
 
 // obstacle says what the creation of a database waits for, if it is known.

@@ -295,10 +295,9 @@ func (s *Master) define(ctx context.Context, request Request, c Define) (Result,
 	if err != nil || result.Err != nil {
 		return result, err
 	}
-	late := time.NewTimer(defineWait)
-	defer late.Stop()
-	for {
-		changed := s.mnode.Watch()
+	waiting, cancel := context.WithTimeout(ctx, defineWait)
+	defer cancel()
+	for range s.changes(waiting) {
 		if err := s.leadsOn(); err != nil {
 			return Result{}, err
 		}
@@ -306,15 +305,12 @@ func (s *Master) define(ctx context.Context, request Request, c Define) (Result,
 		if !unfinished {
 			return Result{Number: result.Number, Err: refusal}, nil
 		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return Result{}, fmt.Errorf("define super table %s: %w", c.Table, ctx.Err())
-		case <-late.C:
-			return result, fail(CodeConflict, "Conflict transaction not completed: the statement about %s is accepted and goes on by itself%s; see SHOW TRANSACTIONS",
-				strings.TrimSuffix(c.Database+"."+c.Table, "."), s.hindrance(c))
-		}
 	}
+	if ctx.Err() != nil {
+		return Result{}, fmt.Errorf("define super table %s: %w", c.Table, ctx.Err())
+	}
+	return result, fail(CodeConflict, "Conflict transaction not completed: the statement about %s is accepted and goes on by itself%s; see SHOW TRANSACTIONS",
+		strings.TrimSuffix(c.Database+"."+c.Table, "."), s.hindrance(c))
 }
 
 // hindrance says what a definition waits for, if it is known.

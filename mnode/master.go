@@ -119,15 +119,31 @@ func (s *Master) blankFacts() Facts {
 
 // Run leads whenever this host leads the mnode's group, until ctx ends.
 func (s *Master) Run(ctx context.Context) error {
-	for {
-		changed := s.mnode.Watch()
+	for range s.changes(ctx) {
 		if term, leads := s.mnode.Leads(); leads {
 			s.lead(ctx, term)
 		}
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-changed:
+	}
+	return nil
+}
+
+// changes returns an iterator for a loop that waits for a condition. It yields once at the
+// start, and then whenever the View, the leadership or the facts change, until ctx ends.
+// It also yields after each status interval, because reports expire with time.
+func (s *Master) changes(ctx context.Context) func(yield func() bool) {
+	return func(yield func() bool) {
+		for {
+			changed, heard := s.mnode.Watch(), s.heard.Watch()
+			if !yield() || ctx.Err() != nil {
+				return
+			}
+			select {
+			case <-ctx.Done():
+				return
+			case <-changed:
+			case <-heard:
+			case <-time.After(s.cfg.Interval):
+			}
 		}
 	}
 }
