@@ -143,23 +143,17 @@ func (s *Master) act(ctx context.Context, a Action) (after func(), err error) {
 			a.Retire, err = true, nil // the answer to another question
 		}
 		if full := errors.Is(err, consensus.ErrWitnessFull); full || err == nil {
-			s.noteRoom(a.Enrolment, !full)
+			s.updateFacts(func(f *Facts) { f.NoRoom[a.Enrolment] = full })
 		}
 		return func() { s.enrolled(a) }, err
 	case Change:
-		s.mu.Lock()
-		s.mu.facts.Changing[a.Group] = time.Now()
-		s.mu.Unlock()
+		s.updateFacts(func(f *Facts) { f.Changing[a.Group] = time.Now() })
 		return nil, s.executor.ChangeMembers(ctx, a.Leader, a.Group, a.Change)
 	case Transfer:
-		s.mu.Lock()
-		s.mu.facts.Transferred[a.Group] = time.Now()
-		s.mu.Unlock()
+		s.updateFacts(func(f *Facts) { f.Transferred[a.Group] = time.Now() })
 		return nil, s.executor.Transfer(ctx, a.Leader, a.Group, a.To)
 	case Shift:
-		s.mu.Lock()
-		s.mu.facts.Balance.shift(time.Now(), a)
-		s.mu.Unlock()
+		s.updateFacts(func(f *Facts) { f.Balance.shift(time.Now(), a) })
 		return s.act(ctx, a.Transfer)
 	case Spread:
 		refusal, err := s.executor.Define(ctx, a.Group, a.Order)

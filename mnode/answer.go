@@ -49,7 +49,7 @@ func (s *Master) Report(r Report) (Answer, error) {
 	d, ok := v.DnodeOf(r.UUID)
 	if !ok || d.Dropped || d.ID != r.Dnode {
 		if next, waits := v.DnodeAt(r.EndPoint); waits && next.UUID.IsZero() && !next.Restoring && d.Dropped {
-			s.noteRefusedJoin(next.ID)
+			s.updateFacts(func(f *Facts) { f.RefusedJoins[next.ID] = now })
 		}
 		return Answer{}, fail(CodeRefused, "dnode %d with directory %s is no member: it was %s", r.Dnode, r.UUID.Short(), v.whyNoMember(r))
 	}

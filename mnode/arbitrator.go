@@ -2,7 +2,6 @@ package mnode
 
 import (
 	"context"
-	"maps"
 	"slices"
 	"time"
 
@@ -46,9 +45,7 @@ func (s *Master) findArbitrator(ctx context.Context, now time.Time, v *View) {
 }
 
 func (s *Master) noteArbitrator(from string, u id.UUID, at time.Time) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.mu.facts.Arbitrator = Answered{EndPoint: from, UUID: u, At: at}
+	s.updateFacts(func(f *Facts) { f.Arbitrator = Answered{EndPoint: from, UUID: u, At: at} })
 }
 
 // setArbitrator puts another arbitrator into force once it has answered; an
@@ -74,42 +71,20 @@ func (s *Master) setArbitrator(ctx context.Context, request Request, endPoint st
 	return result, err
 }
 
-// asked notes who has answered at an end point that is no arbitrator's yet.
+// asked records the directory that answered at the end point of a future arbitrator. Only
+// one end point is asked at a time, so the answer replaces all earlier ones.
 func (s *Master) asked(endPoint string, u id.UUID) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.mu.facts.Asked = map[string]Answered{endPoint: {EndPoint: endPoint, UUID: u, At: time.Now()}} // nobody asks for two
-	s.heard.Notify()
+	answer := Answered{EndPoint: endPoint, UUID: u, At: time.Now()}
+	s.updateFacts(func(f *Facts) { f.Asked = map[string]Answered{endPoint: answer} })
 }
 
+// enrolled records that the arbitrator has confirmed an Enroll.
 func (s *Master) enrolled(a Enroll) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	// Facts hands out the maps, so they are replaced, never changed.
-	which := &s.mu.facts.Enrolled
-	if a.Retire {
-		which = &s.mu.facts.Retired
-	}
-	next := maps.Clone(*which)
-	next[a.Enrolment] = true
-	*which = next
-	s.heard.Notify()
-}
-
-// noteRoom notes whether the arbitrator had room for a record.
-func (s *Master) noteRoom(e Enrolment, room bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.mu.facts.NoRoom[e] == !room {
-		return
-	}
-	next := maps.Clone(s.mu.facts.NoRoom) // as in enrolled
-	if next == nil {
-		next = map[Enrolment]bool{}
-	}
-	if delete(next, e); !room {
-		next[e] = true
-	}
-	s.mu.facts.NoRoom = next
-	s.heard.Notify()
+	s.updateFacts(func(f *Facts) {
+		if a.Retire {
+			f.Retired[a.Enrolment] = true
+		} else {
+			f.Enrolled[a.Enrolment] = true
+		}
+	})
 }

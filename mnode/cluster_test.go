@@ -329,7 +329,7 @@ func (w *testCluster) act(a Action) {
 			fmt.Fprintf(w.log, "enroll group %d replica %d: it was retired\n", a.Group, a.Replica)
 			return
 		}
-		if !a.Retire { // as Master.noteRoom
+		if !a.Retire { // as Master.act
 			w.facts.NoRoom = map[Enrolment]bool{a.Enrolment: arb.full}
 			if arb.full {
 				fmt.Fprintf(w.log, "enroll group %d replica %d: no room\n", a.Group, a.Replica)

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -323,15 +322,7 @@ func (s *Master) hindrance(c Define) string {
 	return ""
 }
 
-// defined notes what a vgroup has done.
+// defined records that a vgroup has carried out or refused a definition.
 func (s *Master) defined(step Step, refusal *Error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	next := maps.Clone(s.mu.facts.Defined)
-	if next == nil {
-		next = map[Step]*Error{}
-	}
-	next[step] = refusal
-	s.mu.facts.Defined = next
-	s.heard.Notify()
+	s.updateFacts(func(f *Facts) { f.Defined[step] = refusal })
 }

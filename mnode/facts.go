@@ -56,10 +56,12 @@ type Facts struct {
 	Balance BalanceFacts
 }
 
-// notice keeps Known, and forgets what is about groups and dnodes that are no
-// more. Maps are made anew, as the old ones may be looked at.
+// notice updates Known, and deletes the facts about groups, dnodes and definitions that
+// no longer exist. It replaces Known, because snapshots of the facts share that map.
 func (f *Facts) notice(now time.Time, v *View) {
-	f.Enrolled, f.Retired, f.NoRoom = v.ofGroups(f.Enrolled), v.ofGroups(f.Retired), v.ofGroups(f.NoRoom)
+	for _, records := range []map[Enrolment]bool{f.Enrolled, f.Retired, f.NoRoom} {
+		maps.DeleteFunc(records, func(e Enrolment, _ bool) bool { return v.group(e.Group) == nil })
+	}
 	maps.DeleteFunc(f.Changing, func(n id.Group, _ time.Time) bool { return v.group(n) == nil })
 	maps.DeleteFunc(f.Transferred, func(n id.Group, _ time.Time) bool { return v.group(n) == nil })
 	gone := func(n id.Host) bool { d, ok := v.Dnode(n); return !ok || d.Dropped }
@@ -75,21 +77,7 @@ func (f *Facts) notice(now time.Time, v *View) {
 	}
 	f.Known = known
 	unfinished := func(s Step) bool { is, _ := v.definition(s.Number); return is }
-	f.Defined = maps.Clone(f.Defined)
 	maps.DeleteFunc(f.Defined, func(s Step, _ *Error) bool { return !unfinished(s) })
-}
-
-// ofGroups is what is about groups that exist.
-func (v *View) ofGroups(known map[Enrolment]bool) map[Enrolment]bool {
-	lost := func(e Enrolment, _ bool) bool { return v.group(e.Group) == nil }
-	for e := range known {
-		if lost(e, true) {
-			known = maps.Clone(known)
-			maps.DeleteFunc(known, lost)
-			break
-		}
-	}
-	return known
 }
 
 // silent is for how long this master has waited for a word of a dnode.

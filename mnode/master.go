@@ -70,13 +70,13 @@ const (
 // Master carries out what Plan says while this host leads the mnode's group,
 // and keeps what hosts report. It starts anew with every leadership.
 //
-// Lock order: Master.mu alone; only heard.Notify is called with it held.
+// Lock order: Master.mu alone; only methods of Facts and heard.Notify are called with it held.
 type Master struct {
 	cfg      MasterConfig
 	mnode    *Mnode
 	executor Executor
 	log      *slog.Logger
-	heard    loop.Signal   // the facts have changed
+	heard    loop.Signal   // a host has reported something new
 	placing  chan struct{} // capacity 1: full while a database is placed and proposed
 
 	mu struct {
@@ -113,7 +113,7 @@ func (s *Master) blankFacts() Facts {
 		Hosts: map[id.Host]Heard{}, Enrolled: map[Enrolment]bool{}, Retired: map[Enrolment]bool{},
 		RefusedJoins: map[id.Host]time.Time{}, Asked: map[string]Answered{}, Linked: map[id.UUID]bool{},
 		Changing: map[id.Group]time.Time{}, Balance: BalanceFacts{Interval: s.cfg.BalanceInterval},
-		Transferred: map[id.Group]time.Time{},
+		Transferred: map[id.Group]time.Time{}, NoRoom: map[Enrolment]bool{}, Defined: map[Step]*Error{},
 	}
 }
 
@@ -128,7 +128,7 @@ func (s *Master) Run(ctx context.Context) error {
 }
 
 // changes returns an iterator for a loop that waits for a condition. It yields once at the
-// start, and then whenever the View, the leadership or the facts change, until ctx ends.
+// start, and then whenever the View, the leadership or a host's report changes, until ctx ends.
 // It also yields after each status interval, because reports expire with time.
 func (s *Master) changes(ctx context.Context) func(yield func() bool) {
 	return func(yield func() bool) {
@@ -201,9 +201,7 @@ func (s *Master) look(ctx context.Context) time.Duration {
 	s.again = now.Add(s.cfg.Interval)
 	v := s.mnode.View()
 	s.findArbitrator(ctx, now, v)
-	s.mu.Lock()
-	s.mu.facts.notice(now, v)
-	s.mu.Unlock()
+	s.updateFacts(func(f *Facts) { f.notice(now, v) })
 	facts := s.Facts()
 	for _, a := range v.Former {
 		facts.Linked[a.UUID] = s.executor.Linked(a.UUID)
@@ -247,14 +245,23 @@ func (s *Master) push(ctx context.Context, now time.Time, v *View, f *Facts) {
 	}
 }
 
-// Facts returns what this master knows, for Plan and for the SHOW statements.
-// The maps in it are not changed any more.
+// Facts returns a snapshot of the facts, for Plan and for the SHOW statements. It copies
+// every map that the master changes in place.
 func (s *Master) Facts() Facts {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	f := s.mu.facts
 	f.Hosts, f.RefusedJoins, f.Changing = maps.Clone(f.Hosts), maps.Clone(f.RefusedJoins), maps.Clone(f.Changing)
-	f.Transferred = maps.Clone(f.Transferred)
+	f.Transferred, f.Defined = maps.Clone(f.Transferred), maps.Clone(f.Defined)
+	f.Enrolled, f.Retired, f.NoRoom = maps.Clone(f.Enrolled), maps.Clone(f.Retired), maps.Clone(f.NoRoom)
 	f.Linked = map[id.UUID]bool{}
 	return f
+}
+
+// updateFacts changes the facts under their lock. It does not wake the master's loop, which
+// plans again after every action anyway.
+func (s *Master) updateFacts(change func(f *Facts)) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	change(&s.mu.facts)
 }

@@ -49,10 +49,3 @@ func (s *Master) Remarks() []Remark {
 	}
 	return list
 }
-
-// noteRefusedJoin notes that a dropped dnode reports from the end point of dnode n.
-func (s *Master) noteRefusedJoin(n id.Host) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.mu.facts.RefusedJoins[n] = time.Now()
-}
