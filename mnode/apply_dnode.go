@@ -208,8 +208,3 @@ func (v *View) groupOn(n id.Host) (id.Group, bool) {
 	}
 	return 0, false
 }
-
-func (v *View) dnode(n id.Host) *Dnode {
-	i := slices.IndexFunc(v.Dnodes, func(d Dnode) bool { return d.ID == n })
-	return &v.Dnodes[i]
-}

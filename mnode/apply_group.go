@@ -98,11 +98,11 @@ func (v *View) newGroup(database string, hosts []id.Host, arbitrated bool, now t
 }
 
 func (c AlterReplica) apply(v *View, _ time.Time) Result {
-	i := slices.IndexFunc(v.Databases, func(d Database) bool { return d.Name == c.Name })
-	if i < 0 {
+	db := v.databaseNamed(c.Name)
+	if db == nil {
 		return refuse(CodeNoDatabase, "Database not exist: %s", c.Name)
 	}
-	options := v.Databases[i].Options
+	options := db.Options
 	options.Replica, options.ImplicitReplica = c.Replica, false
 	if err := options.Check(); err != nil {
 		return refuseWith(err)
@@ -110,7 +110,7 @@ func (c AlterReplica) apply(v *View, _ time.Time) Result {
 	if err := v.enough(c.Replica); err != nil {
 		return refuseWith(err)
 	}
-	v.Databases[i].Options = options
+	db.Options = options
 	return Result{}
 }
 
@@ -234,13 +234,4 @@ func (c ForgetMember) apply(v *View, _ time.Time) Result {
 	g.Members = slices.Delete(g.Members, i, i+1)
 	v.forgetArbitrators()
 	return Result{}
-}
-
-// group returns the group inside v, nil if there is none.
-func (v *View) group(n id.Group) *Group {
-	i, ok := slices.BinarySearchFunc(v.Groups, n, func(x Group, n id.Group) int { return cmp.Compare(x.ID, n) })
-	if !ok {
-		return nil
-	}
-	return &v.Groups[i]
 }

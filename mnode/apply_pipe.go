@@ -297,10 +297,10 @@ func (c SetReadOnly) apply(v *View, _ time.Time) Result {
 }
 
 func (v *View) changeDatabase(name string, change func(*Database)) Result {
-	i := slices.IndexFunc(v.Databases, func(db Database) bool { return db.Name == name })
-	if i < 0 {
+	db := v.databaseNamed(name)
+	if db == nil {
 		return refuse(CodeNoDatabase, "Database not exist: %s", name)
 	}
-	change(&v.Databases[i])
+	change(db)
 	return Result{}
 }

@@ -3,7 +3,6 @@ package mnode
 import (
 	"cmp"
 	"math"
-	"slices"
 	"time"
 )
 
@@ -21,7 +20,7 @@ func KeepOf(minutes int64) time.Duration {
 
 // alterKeep notes another KEEP of a database that exists.
 func (v *View) alterKeep(database string, minutes int64) error {
-	db := &v.Databases[slices.IndexFunc(v.Databases, func(d Database) bool { return d.Name == database })]
+	db := v.databaseNamed(database)
 	o := db.Options
 	if minutes < minutesPerDay && o.KeepMinutes >= minutesPerDay { // "6m" for half a year would remove everything
 		return fail(CodeOptions, "Invalid database options: KEEP of %d minutes would remove nearly all rows of %s: give days, at least 1", minutes, database)

@@ -2,7 +2,6 @@ package mnode
 
 import (
 	"cmp"
-	"sort"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
@@ -92,11 +91,7 @@ type Usage struct {
 
 // Group returns the report's line about a group.
 func (r *Report) Group(g id.Group) (GroupReport, bool) {
-	i, ok := sort.Find(len(r.Groups), func(i int) int { return cmp.Compare(g, r.Groups[i].Group) })
-	if !ok {
-		return GroupReport{}, false
-	}
-	return r.Groups[i], true
+	return deref(search(r.Groups, func(i int) int { return cmp.Compare(g, r.Groups[i].Group) }))
 }
 
 // voters returns the replicas that vote in the configuration that the replica

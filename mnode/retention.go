@@ -40,16 +40,16 @@ type AlterRetention struct {
 }
 
 func (c AlterRetention) apply(v *View, _ time.Time) Result {
-	i := slices.IndexFunc(v.Databases, func(d Database) bool { return d.Name == c.Name })
-	if i < 0 {
+	db := v.databaseNamed(c.Name)
+	if db == nil {
 		return refuse(CodeNoDatabase, "Database not exist: %s", c.Name)
 	}
-	o := v.Databases[i].Options
+	o := db.Options
 	o.Others = slices.DeleteFunc(slices.Clone(o.Others), func(x Option) bool { return x.Name == optionRetention })
 	o.Others = append(o.Others, Option{optionRetention, strconv.FormatInt(c.KiB, 10)})
 	if err := o.Check(); err != nil {
 		return refuseWith(err)
 	}
-	v.Databases[i].Options = o.normal()
+	db.Options = o.normal()
 	return Result{}
 }

@@ -210,12 +210,3 @@ func (v *View) Granted(database string, tables []string) bool {
 		})
 	})
 }
-
-// user returns the account inside v, nil if there is none.
-func (v *View) user(name string) *User {
-	i, ok := slices.BinarySearchFunc(v.Users, name, func(u User, n string) int { return cmp.Compare(u.Name, n) })
-	if !ok {
-		return nil
-	}
-	return &v.Users[i]
-}

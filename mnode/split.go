@@ -183,11 +183,3 @@ func (v *View) killSplit(epoch uint64) bool {
 func (v *View) defines(database string) bool {
 	return slices.ContainsFunc(v.Definitions, func(d Definition) bool { return d.Database == database })
 }
-
-// databaseNamed returns the database inside v, nil if there is none.
-func (v *View) databaseNamed(name string) *Database {
-	if i := slices.IndexFunc(v.Databases, func(d Database) bool { return d.Name == name }); i >= 0 {
-		return &v.Databases[i]
-	}
-	return nil
-}

@@ -146,12 +146,11 @@ type Recent struct {
 }
 
 // Dnode returns the data host with this number, tombstones included.
-func (v *View) Dnode(n id.Host) (Dnode, bool) {
-	i, ok := slices.BinarySearchFunc(v.Dnodes, n, func(d Dnode, n id.Host) int { return cmp.Compare(d.ID, n) })
-	if !ok {
-		return Dnode{}, false
-	}
-	return v.Dnodes[i], true
+func (v *View) Dnode(n id.Host) (Dnode, bool) { return deref(v.dnode(n)) }
+
+// dnode returns the data host inside v, or nil if there is none.
+func (v *View) dnode(n id.Host) *Dnode {
+	return search(v.Dnodes, func(i int) int { return cmp.Compare(n, v.Dnodes[i].ID) })
 }
 
 // DnodeAt returns the member with this end point.
@@ -175,28 +174,27 @@ func (v *View) DataHosts() int {
 }
 
 // User returns the user of this name.
-func (v *View) User(name string) (User, bool) {
-	if u := v.user(name); u != nil {
-		return *u, true
-	}
-	return User{}, false
+func (v *View) User(name string) (User, bool) { return deref(v.user(name)) }
+
+// user returns the account inside v, or nil if there is none.
+func (v *View) user(name string) *User {
+	return search(v.Users, func(i int) int { return cmp.Compare(name, v.Users[i].Name) })
 }
 
 // Database returns the database of this name.
-func (v *View) Database(name string) (Database, bool) {
-	i, ok := sort.Find(len(v.Databases), func(i int) int { return cmp.Compare(name, v.Databases[i].Name) })
-	if !ok {
-		return Database{}, false
-	}
-	return v.Databases[i], true
+func (v *View) Database(name string) (Database, bool) { return deref(v.databaseNamed(name)) }
+
+// databaseNamed returns the database inside v, or nil if there is none.
+func (v *View) databaseNamed(name string) *Database {
+	return search(v.Databases, func(i int) int { return cmp.Compare(name, v.Databases[i].Name) })
 }
 
 // Group returns the group with this number.
-func (v *View) Group(g id.Group) (Group, bool) {
-	if found := v.group(g); found != nil {
-		return *found, true
-	}
-	return Group{}, false
+func (v *View) Group(g id.Group) (Group, bool) { return deref(v.group(g)) }
+
+// group returns the group inside v, or nil if there is none.
+func (v *View) group(g id.Group) *Group {
+	return search(v.Groups, func(i int) int { return cmp.Compare(g, v.Groups[i].ID) })
 }
 
 // Vgroups returns the vgroups of one database, or of all with an empty name,
@@ -252,4 +250,21 @@ func find[T any](list []T, match func(T) bool) (found T, ok bool) {
 		return list[i], true
 	}
 	return found, false
+}
+
+// search returns a pointer to an element of a sorted list, or nil if it is missing.
+// As in [sort.Find], compare compares the wanted key with that of element i.
+func search[T any](list []T, compare func(i int) int) *T {
+	if i, ok := sort.Find(len(list), compare); ok {
+		return &list[i]
+	}
+	return nil
+}
+
+// deref returns a copy of *p, or false if p is nil.
+func deref[T any](p *T) (value T, ok bool) {
+	if p == nil {
+		return value, false
+	}
+	return *p, true
 }
