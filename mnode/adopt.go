@@ -111,9 +111,14 @@ func (c AdoptUser) apply(v *View, _ time.Time) Result {
 	for _, g := range u.Grants {
 		steps = append(steps, GrantRights{u.Name, g})
 	}
+	return v.applyToUsers(steps, u.Created.UTC())
+}
+
+// applyToUsers applies commands that change only v.Users. If one is refused, none has any effect.
+func (v *View) applyToUsers(steps []Command, now time.Time) Result {
 	next := v.clone()
 	for _, step := range steps {
-		if r := step.apply(next, u.Created.UTC()); r.Err != nil {
+		if r := step.apply(next, now); r.Err != nil {
 			return r
 		}
 	}

@@ -42,9 +42,7 @@ func (c CreateDatabase) apply(v *View, now time.Time) Result {
 		return Result{Err: errStale}
 	}
 	for _, hosts := range c.Hosts {
-		g := v.newGroup(c.Name, hosts, v.Arbitrator.EndPoint != "", now)
-		db.Groups = append(db.Groups, g.ID)
-		v.Groups = append(v.Groups, g)
+		db.Groups = append(db.Groups, v.addGroup(c.Name, hosts, true, now))
 	}
 	v.addDatabase(db)
 	if c.Owner != "" {
@@ -72,16 +70,15 @@ func (c PlaceGroup) apply(v *View, now time.Time) Result {
 		return Result{Err: errStale}
 	}
 	old.State, old.Doomed = Dropping, uint64(v.Index)
-	g := v.newGroup(db.Name, c.Hosts, v.Arbitrator.EndPoint != "" && !c.Unarbitrated, now)
+	n := v.addGroup(db.Name, c.Hosts, !c.Unarbitrated, now)
 	places := db.Siblings(c.Group)
-	places[slices.Index(places, c.Group)] = g.ID // tables are dealt over the places
-	v.Groups = append(v.Groups, g)
-	return Result{Number: uint64(g.ID)}
+	places[slices.Index(places, c.Group)] = n // tables are dealt over the places
+	return Result{Number: uint64(n)}
 }
 
-// newGroup makes the initial record of a vgroup (R40). An even number of data
-// replicas gets the arbitrator as a further voter if there is one (R7).
-func (v *View) newGroup(database string, hosts []id.Host, arbitrated bool, now time.Time) Group {
+// addGroup adds the initial record of a vgroup to v (R40). If arbitrated is set and the
+// cluster has an arbitrator, an even number of data replicas gets it as a further voter (R7).
+func (v *View) addGroup(database string, hosts []id.Host, arbitrated bool, now time.Time) id.Group {
 	g := Group{ID: v.NextGroup, Database: database, State: Creating, Epoch: uint64(v.Index), NextReplica: 1}
 	v.NextGroup++
 	for _, n := range hosts {
@@ -89,12 +86,13 @@ func (v *View) newGroup(database string, hosts []id.Host, arbitrated bool, now t
 		g.Members = append(g.Members, Member{Replica: g.NextReplica, Dnode: n, UUID: d.UUID, Created: now})
 		g.NextReplica++
 	}
-	if len(hosts)%2 == 0 && arbitrated {
+	if len(hosts)%2 == 0 && arbitrated && v.Arbitrator.EndPoint != "" {
 		g.Members = append(g.Members, Member{Replica: g.NextReplica, UUID: v.Arbitrator.UUID, Witness: true, Created: now})
 		g.NextReplica++
 	}
 	g.Founders = slices.Clone(g.Members)
-	return g
+	v.Groups = append(v.Groups, g)
+	return g.ID
 }
 
 func (c AlterReplica) apply(v *View, _ time.Time) Result {

@@ -25,13 +25,9 @@ type RestoreUser struct {
 }
 
 func (c RestoreUser) apply(v *View, now time.Time) Result {
-	next := v.clone()
-	r := c.User.apply(next, now)
-	for i := 0; r.Err == nil && i < len(c.Grants); i++ {
-		r = GrantRights{c.User.Name, c.Grants[i]}.apply(next, now)
+	steps := []Command{c.User}
+	for _, g := range c.Grants {
+		steps = append(steps, GrantRights{c.User.Name, g})
 	}
-	if r.Err == nil {
-		v.Users = next.Users
-	}
-	return r
+	return v.applyToUsers(steps, now)
 }

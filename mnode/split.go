@@ -124,9 +124,7 @@ func (c SplitDatabase) apply(v *View, now time.Time) Result {
 	}
 	db.Split = Split{Epoch: uint64(v.Index)}
 	for _, hosts := range c.Hosts {
-		g := v.newGroup(c.Name, hosts, v.Arbitrator.EndPoint != "", now)
-		db.Split.Groups = append(db.Split.Groups, g.ID)
-		v.Groups = append(v.Groups, g)
+		db.Split.Groups = append(db.Split.Groups, v.addGroup(c.Name, hosts, true, now))
 	}
 	v.nextRound(db, Shipping, now)
 	return Result{}
