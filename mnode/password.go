@@ -85,11 +85,6 @@ func parseHash(s string) (hash, error) {
 	return h, nil
 }
 
-func checkHash(s string) error {
-	_, err := parseHash(s)
-	return err
-}
-
 // Verify checks a password. It takes some 20 ms of CPU also when the user does
 // not exist, so that the time tells nobody which names do.
 func (v *View) Verify(user, password string) (User, error) {

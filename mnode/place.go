@@ -15,15 +15,6 @@ import (
 // anew, in the name of the same request; no client sees it.
 var errStale = fail(1, "a host that was to hold a vgroup can't any more")
 
-// place chooses the hosts of so many new vgroups, and counts them in l.
-func place(hosts []id.Host, l *balance.Layout, groups, replicas int) [][]id.Host {
-	places := make([][]id.Host, groups)
-	for i := range places {
-		places[i] = l.Place(balance.Group{}, replicas, candidates(hosts))
-	}
-	return places
-}
-
 func candidates(hosts []id.Host) []balance.Candidate {
 	list := make([]balance.Candidate, len(hosts))
 	for i, n := range hosts {

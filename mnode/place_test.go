@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/balance"
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
@@ -152,4 +153,13 @@ func TestDatabasesAtOnce(t *testing.T) {
 			t.Errorf("replicas by dnode: got %v, want one on each", load)
 		}
 	})
+}
+
+// place chooses the hosts of several new vgroups, and counts them in l.
+func place(hosts []id.Host, l *balance.Layout, groups, replicas int) [][]id.Host {
+	places := make([][]id.Host, groups)
+	for i := range places {
+		places[i] = l.Place(balance.Group{}, replicas, candidates(hosts))
+	}
+	return places
 }

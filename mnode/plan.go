@@ -102,7 +102,7 @@ func (p *planner) create(g Group) {
 // placeAgain makes a group that was never formed on other hosts.
 func (p *planner) placeAgain(g Group, hosts []id.Host) {
 	p.layout().Remove(p.f.weigh(p.v, g))
-	hosts = place(hosts, p.layout(), 1, p.v.wanted(g))[0]
+	hosts = p.layout().Place(balance.Group{}, p.v.wanted(g), candidates(hosts))
 	p.do(Decide{PlaceGroup{Group: g.ID, Epoch: g.Epoch, Hosts: hosts, Unarbitrated: p.unarbitrated(g)}})
 }
 

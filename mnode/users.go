@@ -28,7 +28,7 @@ func (c CreateUser) apply(v *View, now time.Time) Result {
 	if c.Name == "" || len(c.Name) > maxUser || strings.ContainsAny(c.Name, ":\x00") {
 		return refuse(CodeInvalidUser, "Invalid user: %q, want 1 to %d bytes without a colon", c.Name, maxUser)
 	}
-	if err := checkHash(c.Hash); err != nil {
+	if _, err := parseHash(c.Hash); err != nil {
 		return refuse(CodeInvalidPass, "%v", err)
 	}
 	i, taken := slices.BinarySearchFunc(v.Users, c.Name, func(u User, n string) int { return cmp.Compare(u.Name, n) })
@@ -53,7 +53,7 @@ func (c AlterUser) apply(v *View, _ time.Time) Result {
 		return refuse(CodeInvalidUser, "Invalid user: %s is a super user, who may always do everything", c.Name)
 	}
 	if c.Hash != "" {
-		if err := checkHash(c.Hash); err != nil {
+		if _, err := parseHash(c.Hash); err != nil {
 			return refuse(CodeInvalidPass, "%v", err)
 		}
 		u.Hash, u.Default = c.Hash, c.Default

@@ -127,10 +127,6 @@ const (
 	doNote           // note that it is made, and start it
 )
 
-func (a action) String() string {
-	return [...]string{"nothing", "remove", "form", "wait to be replaced", "create", "note"}[a]
-}
-
 // next compares a replica of the host self with the cluster's record.
 func (r replica) next(v *mnode.View, self id.UUID) action {
 	g, known := v.Group(r.Group)

@@ -66,3 +66,7 @@ func groupOf(t *testing.T, d *datadriven.TestData, self id.UUID) mnode.Group {
 	}
 	return g
 }
+
+func (a action) String() string {
+	return [...]string{"nothing", "remove", "form", "wait to be replaced", "create", "note"}[a]
+}
