@@ -173,7 +173,7 @@ type Host struct {
 	handlers handlers
 	flights  flights
 
-	starts        chan worker // to Run, which runs them
+	workers       *errgroup.Group // set by Run, which waits for them
 	wakeReconcile loop.Bell
 	wakeReport    loop.Bell
 	started       chan struct{} // closed once this host is a member and its replicas run
@@ -199,7 +199,7 @@ func New(cfg Config, record *Record, net Net, groups Groups, open func(Spec) (Sh
 	}
 	h := &Host{
 		cfg: cfg, record: record, net: net, groups: groups, open: open, log: log,
-		starts: make(chan worker), wakeReconcile: loop.NewBell(), wakeReport: loop.NewBell(), started: make(chan struct{}),
+		wakeReconcile: loop.NewBell(), wakeReport: loop.NewBell(), started: make(chan struct{}),
 	}
 	h.view.Store(v)
 	h.meters.Store(new(map[id.Group]meter))
@@ -225,19 +225,9 @@ func (h *Host) Run(ctx context.Context) error {
 		}
 		return err
 	}
-	work, ctx := errgroup.WithContext(ctx)
-	work.Go(func() error {
-		for {
-			select {
-			case <-ctx.Done():
-				return nil
-			case run := <-h.starts:
-				work.Go(func() error { return run(ctx) })
-			}
-		}
-	})
-	work.Go(func() error { return h.serve(ctx) })
-	return work.Wait()
+	h.workers, ctx = errgroup.WithContext(ctx)
+	h.begin(ctx, h.serve)
+	return h.workers.Wait()
 }
 
 // serve starts what this host holds and then follows the cluster's record.
@@ -261,23 +251,17 @@ func (h *Host) serve(ctx context.Context) error {
 		workers = append(workers, h.fetchView)
 	}
 	for _, w := range workers {
-		if !h.begin(ctx, w) {
-			return nil
-		}
+		h.begin(ctx, w)
 	}
 	h.readiness.step(func(r Readiness) Readiness { return r.runs().recorded(h.View()) })
 	close(h.started)
 	return nil
 }
 
-// begin hands a worker to Run, unless the host stops.
-func (h *Host) begin(ctx context.Context, w worker) bool {
-	select {
-	case h.starts <- w:
-		return true
-	case <-ctx.Done():
-		return false
-	}
+// begin starts a worker. The caller must be Run or another worker, so that Run cannot
+// have returned, and ctx must be the context of the workers.
+func (h *Host) begin(ctx context.Context, w worker) {
+	h.workers.Go(func() error { return w(ctx) })
 }
 
 // follow adopts what this host's own replica of the metadata applies.

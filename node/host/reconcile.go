@@ -71,7 +71,8 @@ func (h *Host) advance(ctx context.Context, r replica) {
 		return
 	}
 	if meta := r.open.meta; meta != nil {
-		_ = h.begin(ctx, meta.Run) && h.begin(ctx, func(ctx context.Context) error { return h.follow(ctx, meta.mnode) })
+		h.begin(ctx, meta.Run)
+		h.begin(ctx, func(ctx context.Context) error { return h.follow(ctx, meta.mnode) })
 		return
 	}
 	h.begin(ctx, func(ctx context.Context) error {
