@@ -73,11 +73,9 @@ func (h *Host) reported(now time.Time) map[id.Host]known {
 			out[x.Report.Dnode] = known{report: x.Report, has: true, why: x.Unready, seen: now.Sub(t.at) + x.Ago}
 		}
 	}
-	if m := h.metadata(); m != nil {
-		if _, leads := m.mnode.Leads(); leads {
-			for n, x := range m.Facts().Hosts {
-				out[n] = known{report: x.Report, has: true, why: x.Unready, seen: now.Sub(x.At)}
-			}
+	if m := h.leadingMetadata(); m != nil {
+		for n, x := range m.Facts().Hosts {
+			out[n] = known{report: x.Report, has: true, why: x.Unready, seen: now.Sub(x.At)}
 		}
 	}
 	return out
@@ -120,12 +118,7 @@ func (h *Host) known(now time.Time, v *mnode.View) map[id.Host]known {
 func (h *Host) remarks() (map[id.Host]mnode.Remark, []mnode.Task) {
 	var list []mnode.Remark
 	var tasks []mnode.Task
-	m := h.metadata()
-	leads := false
-	if m != nil {
-		_, leads = m.mnode.Leads()
-	}
-	if leads {
+	if m := h.leadingMetadata(); m != nil {
 		list, tasks = m.Remarks(), m.Tasks()
 	} else if t := h.told.Load(); t != nil && !h.noMaster(time.Now()) {
 		list, tasks = t.answer.Remarks, t.answer.Tasks
@@ -184,11 +177,9 @@ func (h *Host) arbitratorRow(now time.Time, v *mnode.View, hosts map[id.Host]kno
 	if t := h.told.Load(); t != nil && t.answer.AnswersAgo >= 0 {
 		row.Seen = now.Sub(t.at) + t.answer.AnswersAgo
 	}
-	if m := h.metadata(); m != nil {
-		if _, leads := m.mnode.Leads(); leads {
-			if at := m.Facts().Arbitrator.At; !at.IsZero() {
-				row.Seen = now.Sub(at)
-			}
+	if m := h.leadingMetadata(); m != nil {
+		if at := m.Facts().Arbitrator.At; !at.IsZero() {
+			row.Seen = now.Sub(at)
 		}
 	}
 	var there reach

@@ -33,6 +33,16 @@ func (h *Host) metadata() *metadata {
 	return nil
 }
 
+// leadingMetadata returns this host's replica of the mnode if it is the leader, or nil.
+func (h *Host) leadingMetadata() *metadata {
+	if m := h.metadata(); m != nil {
+		if _, leads := m.mnode.Leads(); leads {
+			return m
+		}
+	}
+	return nil
+}
+
 // reaches checks that a state machine holds what it made durable once. Without
 // that its directory was lost or is another one, and as the log goes on after
 // checkpoint, nobody would ever see what is missing.

@@ -2,11 +2,11 @@ package host
 
 import (
 	"slices"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
 // ReportSoon has this host report without waiting for its interval. It never waits.
@@ -31,18 +31,12 @@ func (h *Host) FullMembers() map[id.Group]id.Host {
 
 // heardOfFull reports whether the last report of any host says that it refuses rows.
 func (h *Host) heardOfFull() bool {
-	if m := h.metadata(); m != nil {
-		if _, leads := m.mnode.Leads(); leads {
-			for _, heard := range m.Facts().Hosts {
-				if heard.Report.RefusesRows {
-					return true
-				}
-			}
-			return false
+	for _, k := range h.reported(time.Now()) {
+		if k.report.RefusesRows {
+			return true
 		}
 	}
-	t := h.told.Load()
-	return t != nil && slices.ContainsFunc(t.answer.Others, func(r mnode.Relayed) bool { return r.Report.RefusesRows })
+	return false
 }
 
 // stopsRows reports whether a vgroup takes no rows because of this host's disk. A member
