@@ -95,8 +95,9 @@ func (o Overview) findUnknownHosts(add finder) {
 func (o Overview) findArbitrator(add finder) {
 	const object = "arbitrator"
 	if o.View.Arbitrator.EndPoint == "" {
-		if even := o.even(); even != "" {
-			add(alarm.NoArbitrator, "cluster", "no arbitrator is configured and "+even+" has an even number of replicas: one lost host stops it",
+		even := o.objects(func(g GroupRow) bool { return len(g.Members) > 0 && len(g.Members)%2 == 0 })
+		if len(even) > 0 {
+			add(alarm.NoArbitrator, "cluster", "no arbitrator is configured and "+even[0]+" has an even number of replicas: one lost host stops it",
 				"run tarbitrator on a third machine, type ALTER CLUSTER ARBITRATOR 'HOST:6042', and set arbitrator in the configuration of all hosts")
 		}
 		return
@@ -160,16 +161,6 @@ func (o Overview) mute() bool {
 	return slices.ContainsFunc(o.all(), func(g GroupRow) bool { return g.Unanswered >= muteAfter })
 }
 
-// even names something with an even number of replicas, empty if nothing has.
-func (o Overview) even() string {
-	for _, g := range o.all() {
-		if n := len(g.Members); n > 0 && n%2 == 0 {
-			return objectOf(g)
-		}
-	}
-	return ""
-}
-
 // refused names the groups for which the arbitrator gives one of these refusals.
 func (o Overview) refused(why ...peer.Refusal) string {
 	var groups []string
@@ -183,21 +174,9 @@ func (o Overview) refused(why ...peer.Refusal) string {
 
 // findMasters looks for groups that nobody leads.
 func (o Overview) findMasters(add finder) {
-	lost := map[string]bool{}
-	var objects []string // in the order of groups
-	groups := o.all()
-	n := 0
-	for _, g := range groups {
-		if g.Status != mnode.Formed || g.led() {
-			continue
-		}
-		n++
-		if object := objectOf(g); !lost[object] {
-			lost[object] = true
-			objects = append(objects, object)
-		}
-	}
-	if n == 0 {
+	masterless := func(g GroupRow) bool { return g.Status == mnode.Formed && !g.led() }
+	objects := o.objects(masterless)
+	if len(objects) == 0 {
 		return
 	}
 	away := append(o.missedLeavers(), o.away()...)
@@ -213,7 +192,7 @@ func (o Overview) findMasters(add finder) {
 	case len(away) == 0:
 		next = "wait for an election; if there is none, look at the network between the hosts and to the arbitrator"
 	}
-	if n == len(groups) {
+	if !slices.ContainsFunc(o.all(), func(g GroupRow) bool { return !masterless(g) }) {
 		objects = []string{"cluster"}
 	}
 	for _, object := range objects {
@@ -347,6 +326,19 @@ func (o Overview) all() []GroupRow {
 		return o.Groups
 	}
 	return append([]GroupRow{o.Metadata}, o.Groups...)
+}
+
+// objects names the databases, and the metadata, that have a matching group. Each is named
+// once, in the order of the groups.
+func (o Overview) objects(match func(GroupRow) bool) (names []string) {
+	named := map[string]bool{}
+	for _, g := range o.all() {
+		if name := objectOf(g); !named[name] && match(g) {
+			named[name] = true
+			names = append(names, name)
+		}
+	}
+	return names
 }
 
 // objectOf names what a group belongs to.

@@ -91,15 +91,8 @@ func (o Overview) votes() bool {
 }
 
 func (o Overview) loss(lost id.Host) Loss {
-	l := Loss{Dnode: lost}
-	said := map[string]bool{}
-	for _, g := range o.all() {
-		if object := objectOf(g); g.led() && !o.survives(g, lost) && !said[object] {
-			said[object] = true
-			l.Stops = append(l.Stops, object)
-		}
-	}
-	return l
+	stops := func(g GroupRow) bool { return g.led() && !o.survives(g, lost) }
+	return Loss{Dnode: lost, Stops: o.objects(stops)}
 }
 
 // survives reports whether a group that is led now will have a master after the
@@ -161,11 +154,12 @@ func (o Overview) Refusals() map[id.Host][]string {
 		if !slices.ContainsFunc(d.Findings, func(f alarm.Finding) bool { return f.Code == alarm.DiskFull || f.Code == alarm.DiskHung }) {
 			continue
 		}
-		for _, g := range o.all() {
+		refusing := o.objects(func(g GroupRow) bool {
 			leads := slices.ContainsFunc(g.Members, func(m MemberRow) bool { return m.Dnode == d.ID && m.Role == consensus.RoleMaster })
-			if object := objectOf(g); (d.stopsRows(g) || leads && !d.RefusesRows) && !slices.Contains(out[d.ID], object) {
-				out[d.ID] = append(out[d.ID], object)
-			}
+			return d.stopsRows(g) || leads && !d.RefusesRows
+		})
+		if len(refusing) > 0 {
+			out[d.ID] = refusing
 		}
 	}
 	return out
@@ -175,12 +169,11 @@ func (o Overview) Refusals() map[id.Host][]string {
 func alive(o Overview) int {
 	masters, full := 0, len(o.Refusals()) == 0
 	for _, g := range o.Groups {
-		led := slices.ContainsFunc(g.Members, func(m MemberRow) bool { return m.Role == consensus.RoleMaster })
-		if led {
+		if g.led() {
 			masters++
 		}
 		extra := max(g.Joining-g.Missing, 0) // being made for a move: nobody misses them
-		if !led || g.Onlines < len(g.Members)-extra {
+		if !g.led() || g.Onlines < len(g.Members)-extra {
 			full = false
 		}
 	}
