@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/netip"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -165,8 +166,8 @@ type Host struct {
 	others       atomic.Pointer[[]string]                      // where the arbitrator has seen other members
 	seeds        atomic.Pointer[[]peer.Peer]                   // the members at firstEp and secondEp; dialled while there is no View
 	probed       atomic.Pointer[map[probeTarget]mnode.Unready] // why nobody reports from an end point
-	unknownHosts unknownHosts
-	claims       claims
+	unknownHosts recent[string, UnknownHost]                   // answers from firstEp and secondEp that named another cluster
+	claims       recent[netip.Addr, netip.Addr]                // addresses of callers that claimed to be in another cluster
 
 	// What it carries to masters, and does for others.
 	sequence atomic.Uint64 // of this host's requests to the mnode

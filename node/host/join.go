@@ -223,7 +223,7 @@ func (h *Host) answerLookup(_ context.Context, from peer.Remote, body []byte) ([
 		return nil, fmt.Errorf("read lookup: %w", err)
 	}
 	if own := h.record.Identity().Cluster; q.Cluster != 0 && own != 0 && q.Cluster != own {
-		h.claims.add(from.Source)
+		h.claims.put(from.Source, from.Source) // unauthenticated: keep nothing that it has sent
 	}
 	v := h.View()
 	a := lookupAnswer{Cluster: h.record.Identity().Cluster, First: h.cfg.FirstEP, Host: h.Self().String()}

@@ -2,6 +2,7 @@ package host
 
 import (
 	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
@@ -112,7 +113,8 @@ type Copy struct{ Done, Bytes uint64 }
 // Overview collects what this host knows.
 func (h *Host) Overview() Overview {
 	now, v := time.Now(), h.View()
-	o := Overview{View: v, Self: h.Dnode(), UnknownHosts: h.unknownHosts.list(), Claims: h.claims.sources()}
+	o := Overview{View: v, Self: h.Dnode(), UnknownHosts: h.unknownHosts.values(), Claims: h.claims.values()}
+	slices.SortFunc(o.Claims, netip.Addr.Compare)
 	hosts := h.known(now, v)
 	o.Master = h.masterOf(now, v)
 	for _, d := range v.Live() {

@@ -4,8 +4,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"net/netip"
-	"slices"
 	"sync"
 	"time"
 
@@ -38,69 +36,43 @@ type UnknownHost struct {
 	Cluster  id.Cluster
 }
 
-// unknownHosts holds the last answer from each of firstEp and secondEp that named
-// another cluster.
-type unknownHosts struct {
-	sync.Mutex
-	met map[string]foreignAnswer // by end point
+// recent holds the last value of each key for unknownHostsLast. It ignores new keys while it
+// has maxClaims. The zero value is empty, and it is safe for concurrent use.
+type recent[K comparable, V any] struct {
+	mu      sync.Mutex
+	entries map[K]recentEntry[V]
 }
 
-type foreignAnswer struct {
-	cluster id.Cluster
-	at      time.Time
+type recentEntry[V any] struct {
+	value V
+	at    time.Time
 }
 
-func (s *unknownHosts) meet(x UnknownHost) {
-	s.Lock()
-	defer s.Unlock()
-	if s.met == nil {
-		s.met = map[string]foreignAnswer{}
+func (r *recent[K, V]) put(key K, value V) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.expireLocked()
+	if r.entries == nil {
+		r.entries = map[K]recentEntry[V]{}
 	}
-	s.met[x.EndPoint] = foreignAnswer{x.Cluster, time.Now()}
+	if _, known := r.entries[key]; known || len(r.entries) < maxClaims {
+		r.entries[key] = recentEntry[V]{value, time.Now()}
+	}
 }
 
-// list returns the hosts that have answered within unknownHostsLast.
-func (s *unknownHosts) list() (list []UnknownHost) {
-	s.Lock()
-	defer s.Unlock()
-	for endPoint, a := range s.met {
-		if time.Since(a.at) <= unknownHostsLast {
-			list = append(list, UnknownHost{endPoint, a.cluster})
-		}
+// values returns the values that have not expired, in no particular order.
+func (r *recent[K, V]) values() (list []V) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.expireLocked()
+	for _, e := range r.entries {
+		list = append(list, e.value)
 	}
 	return list
 }
 
-// claims holds the source addresses of unauthenticated peers that claim to be in another
-// cluster. It keeps nothing that they have sent. An address stays for unknownHostsLast, and new
-// ones are ignored while there are maxClaims.
-type claims struct {
-	mu   sync.Mutex
-	last map[netip.Addr]time.Time
-}
-
-func (c *claims) add(source netip.Addr) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.expireLocked()
-	if c.last == nil {
-		c.last = map[netip.Addr]time.Time{}
-	}
-	if _, known := c.last[source]; known || len(c.last) < maxClaims {
-		c.last[source] = time.Now()
-	}
-}
-
-// sources returns the addresses in ascending order.
-func (c *claims) sources() []netip.Addr {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.expireLocked()
-	return slices.SortedFunc(maps.Keys(c.last), netip.Addr.Compare)
-}
-
-func (c *claims) expireLocked() {
-	maps.DeleteFunc(c.last, func(_ netip.Addr, at time.Time) bool { return time.Since(at) > unknownHostsLast })
+func (r *recent[K, V]) expireLocked() {
+	maps.DeleteFunc(r.entries, func(_ K, e recentEntry[V]) bool { return time.Since(e.at) > unknownHostsLast })
 }
 
 // watchUnknownHosts asks the hosts that the configuration names, but for members that are
@@ -118,7 +90,7 @@ func (h *Host) watchUnknownHosts(ctx context.Context) error {
 				continue
 			}
 			if a.Cluster != h.record.Identity().Cluster {
-				h.unknownHosts.meet(UnknownHost{addr, a.Cluster})
+				h.unknownHosts.put(addr, UnknownHost{addr, a.Cluster})
 			} else if u, err := id.ParseUUID(a.Host); err == nil {
 				seeds = append(seeds, peer.Peer{UUID: u, Addrs: []string{addr}})
 			}
