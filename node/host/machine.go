@@ -61,7 +61,7 @@ func (h *Host) openMachine(x replicaRecord, checkpoint id.Index) (machine, error
 		if err != nil {
 			return machine{}, err
 		}
-		return machine{StateMachine: m, meta: &metadata{mnode.NewMaster(h.masterConfig(), m, masterCalls{h}, h.log), m}}, nil
+		return machine{StateMachine: m, meta: &metadata{mnode.NewMaster(h.masterConfig(), m, masterCalls{h, h.groups}, h.log), m}}, nil
 	}
 	s, err := h.open(Spec{
 		Dir: h.dirOf(x.Group), Group: x.Group, Cluster: h.record.Identity().Cluster,

@@ -13,8 +13,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 )
 
-// masterCalls is what this host's mnode master acts through.
-type masterCalls struct{ *Host }
+// masterCalls is the mnode.Executor of this host's master. Propose, Read, Enroll and Retire
+// are those of Groups.
+type masterCalls struct {
+	*Host
+	Groups
+}
 
 var _ mnode.Executor = masterCalls{}
 
@@ -26,26 +30,9 @@ func (h *Host) masterConfig() mnode.MasterConfig {
 	}
 }
 
-func (m masterCalls) Propose(ctx context.Context, g id.Group, data []byte) (any, error) {
-	return m.groups.Propose(ctx, g, data)
-}
-
-func (m masterCalls) Read(ctx context.Context, g id.Group) error { return m.groups.Read(ctx, g) }
-
-func (m masterCalls) Enroll(ctx context.Context, g id.Group, r id.Replica, witness id.UUID) error {
-	return m.groups.Enroll(ctx, g, r, witness)
-}
-
-func (m masterCalls) Retire(ctx context.Context, g id.Group, r id.Replica, witness id.UUID) error {
-	return m.groups.Retire(ctx, g, r, witness)
-}
-
 // ChangeMembers goes straight to the host that the master saw leading; if that
 // has changed, the master's next look names another.
 func (m masterCalls) ChangeMembers(ctx context.Context, leader id.UUID, g id.Group, c consensus.Change) error {
-	if leader == m.Self() {
-		return m.groups.ChangeMembers(ctx, g, c)
-	}
 	body, err := json.Marshal(c)
 	if err != nil {
 		return fmt.Errorf("change members of group %d: %w", g, err)
@@ -64,9 +51,6 @@ func (h *Host) serveChange(ctx context.Context, _ id.UUID, g id.Group, body []by
 
 // Transfer goes the same way.
 func (m masterCalls) Transfer(ctx context.Context, leader id.UUID, g id.Group, to id.Replica) error {
-	if leader == m.Self() {
-		return m.groups.Transfer(ctx, g, to)
-	}
 	_, err := m.try(ctx, leader, g, methodTransfer, binary.LittleEndian.AppendUint64(nil, uint64(to)))
 	return err
 }
