@@ -69,12 +69,8 @@ func (h *Host) exec(ctx context.Context, c mnode.Command) (mnode.Result, error) 
 	if err := json.Unmarshal(reply, &a); err != nil {
 		return mnode.Result{}, fmt.Errorf("read the mnode's answer: %w: %w", consensus.ErrUnknownOutcome, err)
 	}
-	if len(a.View) > 0 {
-		v, err := mnode.DecodeView(a.View)
-		if err != nil {
-			return mnode.Result{}, err
-		}
-		h.adopt(v)
+	if err := h.adoptEncoded(a.View); err != nil {
+		return mnode.Result{}, err
 	}
 	if a.Creating != nil {
 		return a.Result, a.Creating
@@ -119,14 +115,23 @@ func (h *Host) Refresh(ctx context.Context) (*mnode.View, error) {
 	if err != nil {
 		return nil, err
 	}
-	if len(reply) > 0 {
-		v, err := mnode.DecodeView(reply)
-		if err != nil {
-			return nil, err
-		}
-		h.adopt(v)
+	if err := h.adoptEncoded(reply); err != nil {
+		return nil, err
 	}
 	return h.View(), nil
+}
+
+// adoptEncoded adopts the View in an answer of the mnode master. The answer has none if
+// this host's View is up to date.
+func (h *Host) adoptEncoded(view []byte) error {
+	if len(view) == 0 {
+		return nil
+	}
+	v, err := mnode.DecodeView(view)
+	if err == nil {
+		h.adopt(v)
+	}
+	return err
 }
 
 func (h *Host) serveView(ctx context.Context, _ id.UUID, _ id.Group, body []byte) ([]byte, error) {
@@ -173,8 +178,7 @@ func (h *Host) CreateDnode(ctx context.Context, endPoint, proof string) (id.Host
 
 // DropDnode starts to remove a dnode.
 func (h *Host) DropDnode(ctx context.Context, n id.Host) error {
-	_, err := h.exec(ctx, mnode.DropDnode{Dnode: n})
-	return err
+	return h.Exec(ctx, mnode.DropDnode{Dnode: n})
 }
 
 // RestoreDnode lets the next empty directory that reports from a dnode's end
@@ -185,8 +189,7 @@ func (h *Host) RestoreDnode(ctx context.Context, n id.Host, proof string) error 
 			return err
 		}
 	}
-	_, err := h.exec(ctx, mnode.RestoreDnode{Dnode: n, Proof: proof})
-	return err
+	return h.Exec(ctx, mnode.RestoreDnode{Dnode: n, Proof: proof})
 }
 
 // proved refuses to let in the first process that knocks: it would be given the cluster's secret. On
@@ -203,16 +206,14 @@ func (h *Host) proved(endPoint, proof string) error {
 // mnode.CodeCreating if that takes more than 20 s: it goes on all the same.
 // Its owner, if there is one, gets READ, WRITE and REPLICATE on it.
 func (h *Host) CreateDatabase(ctx context.Context, name string, o mnode.Options, owner string) error {
-	_, err := h.exec(ctx, mnode.CreateDatabase{Name: name, Options: o, Owner: owner})
-	return err
+	return h.Exec(ctx, mnode.CreateDatabase{Name: name, Options: o, Owner: owner})
 }
 
 // Define has all vgroups of a database carry out a statement about a super table. It
 // returns once they have, or with mnode.CodeConflict if one has no master: the
 // statement goes on all the same.
 func (h *Host) Define(ctx context.Context, d mnode.Define) error {
-	_, err := h.exec(ctx, d)
-	return err
+	return h.Exec(ctx, d)
 }
 
 // Exec runs a command that needs nothing of this host but the way to the mnode master.
@@ -228,8 +229,7 @@ func (h *Host) CreateUser(ctx context.Context, name, password string, a mnode.Ac
 	if err != nil {
 		return err
 	}
-	_, err = h.exec(ctx, mnode.CreateUser{Name: name, Hash: hash, Default: password == mnode.DefaultPassword, Account: a})
-	return err
+	return h.Exec(ctx, mnode.CreateUser{Name: name, Hash: hash, Default: password == mnode.DefaultPassword, Account: a})
 }
 
 // AlterUser gives an account another password, other settings or both.
@@ -241,6 +241,5 @@ func (h *Host) AlterUser(ctx context.Context, name, password string, a mnode.Acc
 			return err
 		}
 	}
-	_, err := h.exec(ctx, c)
-	return err
+	return h.Exec(ctx, c)
 }

@@ -112,15 +112,10 @@ func (h *Host) report(ctx context.Context) error {
 
 // hear takes the master's answer.
 func (h *Host) hear(a mnode.Answer, at time.Time) {
-	if len(a.View) > 0 {
-		v, err := mnode.DecodeView(a.View)
-		if err != nil {
-			h.log.Error("mnode master sent a view that can't be read", "err", err)
-		} else {
-			h.adopt(v)
-		}
-		a.View = nil
+	if err := h.adoptEncoded(a.View); err != nil {
+		h.log.Error("mnode master sent a view that can't be read", "err", err)
 	}
+	a.View = nil
 	if was := h.told.Load(); a.Reason != "" && (was == nil || was.answer.Reason != a.Reason) {
 		h.log.Error("this host does not fit the cluster", "reason", a.Reason)
 	}

@@ -14,8 +14,7 @@ import (
 func (h *Host) ChangeSecret(ctx context.Context) error {
 	var secret peer.Secret
 	rand.Read(secret[:]) // never fails (crypto/rand, Go 1.24)
-	_, err := h.exec(ctx, mnode.ChangeSecret{Secret: secret})
-	return err
+	return h.Exec(ctx, mnode.ChangeSecret{Secret: secret})
 }
 
 // takeSecrets takes over the cluster's secrets.
