@@ -292,13 +292,20 @@ func (n *Node) newHost() (err error) {
 		NumOfMnodes: c.NumOfMnodes, Interval: c.StatusInterval, OfflineThreshold: c.OfflineThreshold, NewCluster: c.NewCluster,
 		JoinKey: n.config.Secrets.Join, EnrolKey: n.config.Secrets.Enrol, Version: version.Build(),
 		Cores: runtime.NumCPU(), Settings: shared, Copy: n.lineages.Copy, Hints: n.gossip, Now: n.guard.Now,
-		Findings: n.ownFindings, Disk: n.space.disk, Room: n.space.report, Scrub: n.scrubbed, Told: n.teller.Told,
-		Balance: mnode.BalanceConfig{On: c.Balance, Interval: c.BalanceInterval}, Quota: n.quotaReport,
+		FillReport: n.fillReport, Told: n.teller.Told,
+		Balance: mnode.BalanceConfig{On: c.Balance, Interval: c.BalanceInterval},
 	}, n.record, n.net, n.groups, n.openShard, n.log)
 	n.net.Handle(callGossip, n.gossip.answer)
 	cluster := func() id.Cluster { return n.record.Identity().Cluster }
 	n.net.HandleAll(probe.Method, probe.Host{Config: c.Config, Cluster: cluster, Now: time.Now}.Answer)
 	return err
+}
+
+// fillReport implements host.Config.FillReport.
+func (n *Node) fillReport(r *mnode.Report) {
+	disk := n.space.disk()
+	r.DiskBytes, r.FreeBytes, r.Room = disk.DiskBytes, disk.FreeBytes, n.space.report()
+	r.Quota, r.Scrub, r.Findings = n.quotaReport(), n.scrubbed(), n.ownFindings()
 }
 
 func (n *Node) newHTTP() (err error) {

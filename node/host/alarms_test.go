@@ -257,11 +257,10 @@ func TestWhatReportsTell(t *testing.T) {
 		full := alarm.Finding{Code: alarm.DiskFull, Object: "dnode 2", What: "its disk is full", Next: "free space"}
 		var isFull atomic.Bool
 		b.edit = func(c *Config) {
-			c.Findings = func() []alarm.Finding {
+			c.FillReport = func(r *mnode.Report) {
 				if isFull.Load() {
-					return []alarm.Finding{full}
+					r.Findings = []alarm.Finding{full}
 				}
-				return nil
 			}
 		}
 		b.start()

@@ -12,7 +12,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/tarbitrator/tarbitrator/balance"
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/consensus/core"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
@@ -43,17 +42,9 @@ type Config struct {
 	// Copy says why a directory is refused as an old copy (R42); nil: it is not.
 	// Lineages.Copy is one. Nil: nobody is.
 	Copy func(u id.UUID) error
-	// Findings is what this host finds wrong with itself, for its reports; nil:
-	// nothing ever. It must not wait.
-	Findings func() []alarm.Finding
-	// Disk is the room on the disk of DataDir; nil: not known. It must not wait.
-	Disk func() balance.Disk
-	// Room is what follows from that; nil: nothing. It must not wait.
-	Room func() mnode.Room
-	// Quota is this host's limits and the size of its catalog; nil: no limits. It must not wait.
-	Quota func() mnode.Quota
-	// Scrub is how far this host has checked its files; nil: not at all. It must not wait.
-	Scrub func() mnode.Scrub
+	// FillReport sets the fields of a report that describe the machine: its disk, Room,
+	// Quota, Scrub and Findings. It must not block. If it is nil, they stay zero.
+	FillReport func(r *mnode.Report)
 	// Balance is what this host's configuration says of balancing.
 	Balance mnode.BalanceConfig
 	// Told is which alarms this host has told people of as the mnode master; nil: nobody

@@ -140,21 +140,8 @@ func (h *Host) Report() mnode.Report {
 		History: h.View().News(self.Dnode, h.groups.History()), Done: id.Index(h.done.Load()), Seen: h.View().Index, Clock: time.Now(),
 		Balance: h.cfg.Balance.On, URL: h.cfg.URL,
 	}
-	if h.cfg.Disk != nil {
-		disk := h.cfg.Disk()
-		r.DiskBytes, r.FreeBytes = disk.DiskBytes, disk.FreeBytes
-	}
-	if h.cfg.Room != nil {
-		r.Room = h.cfg.Room()
-	}
-	if h.cfg.Quota != nil {
-		r.Quota = h.cfg.Quota()
-	}
-	if h.cfg.Scrub != nil {
-		r.Scrub = h.cfg.Scrub()
-	}
-	if h.cfg.Findings != nil {
-		r.Findings = h.cfg.Findings()
+	if h.cfg.FillReport != nil {
+		h.cfg.FillReport(&r)
 	}
 	if arb := h.View().Arbitrator.UUID; h.linked().to(arb) {
 		r.Arbitrator, r.ArbitratorSecret = arb, h.secretOf(arb)
