@@ -157,20 +157,18 @@ func (s *Master) lead(ctx context.Context, term id.Term) {
 		s.wait.Wait()
 		s.log.Info("mnode master no more", "term", term)
 	}()
-	again := time.NewTimer(s.cfg.Interval)
-	defer again.Stop()
 	for {
 		changed, heard := s.mnode.Watch(), s.heard.Watch()
 		if now, leads := s.mnode.Leads(); !leads || now != term {
 			return
 		}
-		again.Reset(s.look(ctx))
+		wait := s.look(ctx)
 		select {
 		case <-ctx.Done():
 			return
 		case <-changed:
 		case <-heard:
-		case <-again.C:
+		case <-time.After(wait):
 		case o := <-s.done:
 			s.finish(o)
 		}

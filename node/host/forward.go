@@ -182,15 +182,12 @@ func (h *Host) Forward(ctx context.Context, g id.Group, method string, body []by
 				return nil, s.refusal(method, err)
 			}
 		}
-		timer := time.NewTimer(wait)
 		select {
 		case <-ctx.Done():
-			timer.Stop()
 			return nil, s.noMaster(ctx)
 		case <-changed:
-		case <-timer.C:
+		case <-time.After(wait):
 		}
-		timer.Stop()
 		wait = min(2*wait, lastPause)
 	}
 }

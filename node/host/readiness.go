@@ -153,8 +153,8 @@ func (h *Host) AwaitReady(ctx context.Context, patience time.Duration) error {
 	if r := h.Readiness(); !r.passes() {
 		return r.Err()
 	}
-	late := time.NewTimer(patience)
-	defer late.Stop()
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
 	for {
 		changed := h.readiness.changed.Watch()
 		r := h.Readiness()
@@ -163,8 +163,6 @@ func (h *Host) AwaitReady(ctx context.Context, patience time.Duration) error {
 		}
 		select {
 		case <-changed:
-		case <-late.C:
-			return r.Err()
 		case <-ctx.Done():
 			return r.Err()
 		}

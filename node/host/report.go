@@ -26,31 +26,27 @@ const gather = 5 * time.Millisecond
 // reportLoop tells the mnode master about this host every interval, and at once
 // when something about its replicas changes.
 func (h *Host) reportLoop(ctx context.Context) error {
-	tick := time.NewTimer(h.cfg.Interval)
-	defer tick.Stop()
-	said := ""
+	failing := false
 	for {
 		changed := h.groups.Changed()
 		err := h.report(ctx)
 		h.noteRemoval(err)
-		if text := fmt.Sprint(err); ctx.Err() == nil && (err != nil) != (said != "") {
-			said = ""
-			if err != nil {
-				said = text
+		if ctx.Err() == nil && failing != (err != nil) {
+			failing = err != nil
+			if failing {
 				h.log.Warn("mnode master does not take this host's report", "err", err)
 			} else {
 				h.log.Info("mnode master takes this host's report again")
 			}
 		}
-		if every := h.cfg.Interval; unfinished(h.View()) {
-			tick.Reset(min(every, busyInterval))
-		} else {
-			tick.Reset(every)
+		interval := h.cfg.Interval
+		if unfinished(h.View()) {
+			interval = min(interval, busyInterval)
 		}
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-tick.C:
+		case <-time.After(interval):
 		case <-changed:
 			_ = loop.Pause(ctx, gather) // ctx is looked at above
 		case <-h.wakeReport:
