@@ -213,5 +213,5 @@ func (e *Engine) describe(ctx context.Context, s Session, q *sql.Describe) (*Res
 	for _, c := range sh.tags {
 		t.add(text(c.Name), text(c.Type.String()), integer(int64(c.DisplayLength())), text("TAG"))
 	}
-	return t.result(sql.Millisecond), nil
+	return t.result(), nil
 }

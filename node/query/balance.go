@@ -60,7 +60,7 @@ func (e *Engine) showBalancePlan(ctx context.Context, s Session) (*Result, error
 		t.add(text(r.Kind), numberOf(r.Group), database, numberOf(r.From), numberOf(r.To), integer(int64(r.Bytes)),
 			text(r.FromLoad), text(r.ToLoad), text(r.Reason), text(r.Status))
 	}
-	return t.result(sql.Millisecond), nil
+	return t.result(), nil
 }
 
 // numberOf is the number of something; NULL for zero, which names nothing.

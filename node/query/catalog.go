@@ -112,7 +112,6 @@ func catalogPart(ctx context.Context, v *vnode.Vnode, r *request, q *sql.Select)
 	}
 	k := &compiler{moment: r.moment, gone: goneOf(ctx)}
 	row, found := k.sieve(q, c.columns), newTable(append(slices.Clone(c.columns), stableName)...)
-	p := &part{columns: found.columns}
 	for _, src := range sourcesAfter(v, cmp.Or(r.after, &place{}).table) {
 		t := listed{&src, r.database, v.Group()}
 		c.rows(t, func(values ...sql.Value) {
@@ -120,12 +119,12 @@ func catalogPart(ctx context.Context, v *vnode.Vnode, r *request, q *sql.Select)
 				found.add(append(values, of)...)
 			}
 		})
-		if p.rows = found.rows; p.bytes() >= pageBytes {
-			p.more = &place{table: t.name}
+		if found.bytes() >= pageBytes {
+			found.more = &place{table: t.name}
 			break
 		}
 	}
-	return p, inTime(ctx, nil)
+	return found, inTime(ctx, nil)
 }
 
 // readCatalog adds the rows of one database that an account may see to a list.

@@ -113,7 +113,7 @@ func (e *Engine) showGrants(s Session) *Result {
 			}
 		}
 	}
-	return t.result(sql.Millisecond)
+	return t.result()
 }
 
 // visibleUsers are all accounts to a super user, only itself to any other account.

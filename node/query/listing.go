@@ -217,9 +217,8 @@ func (l *listing) add(ctx context.Context, p *part, visible func([]sql.Value) bo
 
 func (l *listing) finish() *part {
 	if l.out == nil {
-		t := newTable(column(l.query.Items[0].Name(), sql.TypeBigInt))
-		t.add(integer(l.count))
-		l.found.all = &part{columns: t.columns, rows: 1}
+		l.found.all = newTable(column(l.query.Items[0].Name(), sql.TypeBigInt))
+		l.found.all.add(integer(l.count))
 	}
 	return l.found.finish()
 }

@@ -65,7 +65,7 @@ func (e *Engine) madeOfHere(ctx context.Context, g id.Group, table []byte) (*par
 	if of, exists := parentIn(v, string(table)); exists {
 		t.add(text(of))
 	}
-	return &part{columns: t.columns, rows: t.rows}, nil
+	return t, nil
 }
 
 func parentIn(v *vnode.Vnode, table string) (of string, exists bool) {

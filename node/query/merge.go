@@ -86,11 +86,11 @@ func (k *compiler) finishAggregates(q *sql.Select, parts []*part, reserve func(b
 	if err != nil {
 		return nil, err
 	}
-	t := newTable(columns...)
-	if err := cmp.Or(k.evalGroups(t, out, groups, reserve), scope.err); err != nil {
+	p := newTable(columns...)
+	p.precision = k.precision
+	if err := cmp.Or(k.evalGroups(p, out, groups, reserve), scope.err); err != nil {
 		return nil, err
 	}
-	p := &part{columns: t.columns, rows: t.rows}
 	if len(order) > 0 {
 		sortPart(p, order)
 	}
@@ -101,11 +101,11 @@ func (k *compiler) finishAggregates(q *sql.Select, parts []*part, reserve func(b
 	if !limitsEach(q) {
 		limitPart(p, q.Limit)
 	}
-	return &Result{Columns: p.columns, Rows: p.rows, Precision: k.precision}, nil
+	return p.result(), nil
 }
 
 // evalGroups adds a row to t for each group.
-func (k *compiler) evalGroups(t *table, out []operand, groups []*group, reserve func(bytes int64) error) error {
+func (k *compiler) evalGroups(t *part, out []operand, groups []*group, reserve func(bytes int64) error) error {
 	if _, err := rowWidth(t.columns); err != nil {
 		return err
 	}

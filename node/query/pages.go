@@ -199,6 +199,5 @@ func (s *pages) collect(ctx context.Context, q *sql.Select) (*Result, error) {
 			return nil, err
 		}
 	}
-	all := c.finish()
-	return &Result{Columns: all.columns, Rows: all.rows, Precision: all.precision}, nil
+	return c.finish().result(), nil
 }

@@ -67,35 +67,31 @@ func (r *Result) Close() {
 // answers with a count instead of rows.
 func (r *Result) Changed() bool { return r.Columns == nil }
 
-// table builds a result row by row. It is for answers made of a few values of
-// many kinds, such as SHOW; scans append whole columns.
-type table struct {
-	columns []sql.Values
-	rows    int
-}
-
-func newTable(columns ...sql.Column) *table {
-	t := &table{columns: make([]sql.Values, len(columns))}
+// newTable returns a part with these columns and no rows.
+func newTable(columns ...sql.Column) *part {
+	p := &part{columns: make([]sql.Values, len(columns))}
 	for i, c := range columns {
-		t.columns[i].Column = c
+		p.columns[i].Column = c
 	}
-	return t
+	return p
 }
 
-// add appends one row. A missing value at the end of the row is NULL.
-func (t *table) add(row ...sql.Value) {
-	for i := range t.columns {
+// add appends one row. A missing value at the end of the row is NULL. It is meant
+// for small results, such as those of SHOW; scans append whole columns.
+func (p *part) add(row ...sql.Value) {
+	for i := range p.columns {
 		if i < len(row) {
-			t.columns[i].AppendValue(row[i])
+			p.columns[i].AppendValue(row[i])
 		} else {
-			t.columns[i].AppendNull()
+			p.columns[i].AppendNull()
 		}
 	}
-	t.rows++
+	p.rows++
 }
 
-func (t *table) result(p sql.Precision) *Result {
-	return &Result{Columns: t.columns, Rows: t.rows, Precision: p}
+// result returns a Result with the rows of p.
+func (p *part) result() *Result {
+	return &Result{Columns: p.columns, Rows: p.rows, Precision: p.precision}
 }
 
 // The values and columns that the answers of SHOW are made of.

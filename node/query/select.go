@@ -149,11 +149,10 @@ func (k *compiler) constants(q *sql.Select) (*Result, error) {
 		c.Name = item.Name()
 		columns, row = append(columns, c), append(row, o.eval(&cursor{}))
 	}
-	t := newTable(columns...)
-	t.add(row...)
-	p := &part{columns: t.columns, rows: 1}
+	p := newTable(columns...)
+	p.add(row...)
 	limitPart(p, q.Limit)
-	return &Result{Columns: p.columns, Rows: p.rows, Precision: k.precision}, nil
+	return p.result(), nil
 }
 
 // nowhere is the scope of expressions without a table.

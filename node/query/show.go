@@ -85,7 +85,7 @@ func (e *Engine) showDatabases(s Session) *Result {
 	for _, db := range e.databasesOf(s) {
 		t.add(text(db.Name))
 	}
-	return t.result(sql.Millisecond)
+	return t.result()
 }
 
 // showClusterDatabases is for operators.
@@ -108,7 +108,7 @@ func (e *Engine) showClusterDatabases(s Session) *Result {
 			text(onOff(o.Strict)), text(mnode.Span(o.DurationMinutes)), text(strings.Join([]string{keep, keep, keep}, ",")),
 			text(o.Precision), text(status), zeroOrOne(!db.Unpiped))
 	}
-	return t.result(sql.Millisecond)
+	return t.result()
 }
 
 func onOff(b bool) string {
@@ -125,7 +125,7 @@ func (e *Engine) showCreateDatabase(ctx context.Context, q *sql.Show) (*Result, 
 	}
 	t := newTable(varchar("Database", 64), varchar("Create Database", 4096))
 	t.add(text(db.Name), text(fmt.Sprintf("CREATE DATABASE `%s` %s", db.Name, db.Options)))
-	return t.result(sql.Millisecond), nil
+	return t.result(), nil
 }
 
 func (e *Engine) showUsers(s Session) *Result {
@@ -134,7 +134,7 @@ func (e *Engine) showUsers(s Session) *Result {
 	for _, u := range e.visibleUsers(s) {
 		t.add(text(u.Name), zeroOrOne(u.Super), zeroOrOne(u.Enabled), zeroOrOne(u.Sysinfo), zeroOrOne(u.CreateDB), milliseconds(u.Created), zeroOrOne(u.ImportUsers))
 	}
-	return t.result(sql.Millisecond)
+	return t.result()
 }
 
 func zeroOrOne(b bool) sql.Value {
@@ -151,7 +151,7 @@ func (e *Engine) showCluster() *Result {
 		column("create_time", sql.TypeTimestamp), varchar("version", 10), column("level", sql.TypeInt))
 	t.add(integer(int64(c.ID)), text(c.Name), integer(int64(time.Since(c.Created).Seconds())), milliseconds(c.Created),
 		text(strings.SplitN(Version, "-", 2)[0]), integer(int64(v.Level)))
-	return t.result(sql.Millisecond)
+	return t.result()
 }
 
 func showVariables(list []conf.Variable) *Result {
@@ -159,7 +159,7 @@ func showVariables(list []conf.Variable) *Result {
 	for _, v := range list {
 		t.add(text(v.Name), text(v.Value), text(v.Scope), text(v.Info))
 	}
-	return t.result(sql.Millisecond)
+	return t.result()
 }
 
 // showTables lists tables or super tables of a database, those that the user may see.
@@ -213,9 +213,8 @@ func (e *Engine) listTables(ctx context.Context, s Session, q *sql.Show, stateme
 			}
 		}
 	}
-	sorted := &part{columns: all.columns, rows: all.rows}
-	sortPart(sorted, []sortKey{{}})
-	return &Result{Columns: sorted.columns, Rows: sorted.rows}, nil
+	sortPart(all, []sortKey{{}})
+	return all.result(), nil
 }
 
 // showPart lists what one group has, and of which super table each table is made.
@@ -259,8 +258,7 @@ func (e *Engine) showPart(ctx context.Context, v *vnode.Vnode, q *sql.Show, shar
 			}
 		}
 	}
-	p := &part{columns: t.columns, rows: t.rows}
-	return p, inTime(ctx, keep(ctx, &taken, p))
+	return t, inTime(ctx, keep(ctx, &taken, t))
 }
 
 // largest is the most of something over a list, at least least.

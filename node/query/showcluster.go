@@ -50,7 +50,7 @@ func (e *Engine) showDnodes() *Result {
 		row.Reason = cmp.Or(row.Reason, "-")
 		add(&row)
 	}
-	return t.result(sql.Millisecond)
+	return t.result()
 }
 
 func (e *Engine) showMnodes() *Result {
@@ -59,7 +59,7 @@ func (e *Engine) showMnodes() *Result {
 	for _, m := range e.cluster.Overview().Mnodes {
 		t.add(integer(int64(m.ID)), text(m.EndPoint), text(m.Role.String()), milliseconds(m.Created), seen(m.Seen))
 	}
-	return t.result(sql.Millisecond)
+	return t.result()
 }
 
 // showVgroups lists the groups of a database, or of all.
@@ -96,7 +96,7 @@ func (e *Engine) showVgroups(ctx context.Context, s Session, q *sql.Show) (*Resu
 		}
 		t.add(append(row, mode(g.Safety()), text(g.Feed.String()), text(g.Database), text(g.Waits), text(copied(g)), seen(g.Seen))...)
 	}
-	return t.result(sql.Millisecond), nil
+	return t.result(), nil
 }
 
 // copied says how far the copies are that replicas of a group are getting.
@@ -139,13 +139,13 @@ func (e *Engine) showTransactions(s Session) *Result {
 		t.add(numberOf(task.ID), milliseconds(task.Since), text(stage), text(task.What), database, stable, sql.Value{}, sql.Value{},
 			text(task.Waiting), numberOf(task.Group), numberOf(task.Dnode))
 	}
-	return t.result(sql.Millisecond)
+	return t.result()
 }
 
 func (e *Engine) showAlive() *Result {
 	t := newTable(column("status", sql.TypeInt))
 	t.add(integer(int64(e.cluster.Overview().Alive)))
-	return t.result(sql.Millisecond)
+	return t.result()
 }
 
 // tableCounts is how many tables each group holds.
@@ -164,5 +164,5 @@ func (e *Engine) showAlarms() *Result {
 	for _, a := range e.cluster.Alarms() {
 		t.add(text(string(a.Code)), text(a.Level.String()), text(a.Object), milliseconds(a.Since), text(a.What), text(a.Next))
 	}
-	return t.result(sql.Millisecond)
+	return t.result()
 }

@@ -18,7 +18,7 @@ func (e *Engine) showFailovers() *Result {
 			integer(int64(f.Groups)), milliseconds(well), integer(detection.Milliseconds()), integer(f.Vote.Milliseconds()),
 			firstWrite(write), mode(f.Mode), text(f.Info()))
 	}
-	return t.result(sql.Millisecond)
+	return t.result()
 }
 
 // firstWrite is NULL while nobody has written.

@@ -56,7 +56,7 @@ func (e *Engine) showReplication(ctx context.Context, s Session, q *sql.Show) (*
 		window, _ := q.Last.Fixed()
 		return e.config.Pipes.Survey(ctx, window, q.Kind == sql.ShowReplicationTasks)
 	}
-	var t *table
+	var t *part
 	switch q.Kind {
 	case sql.ShowReplicationDatabases:
 		t = listReplicated(view, e.databasesOf(s))
@@ -73,11 +73,11 @@ func (e *Engine) showReplication(ctx context.Context, s Session, q *sql.Show) (*
 	default:
 		t = listPipes(survey().Pipes, view, u.Super)
 	}
-	return t.result(sql.Millisecond), nil
+	return t.result(), nil
 }
 
 // listPipes shows the account at the sink only to a super user.
-func listPipes(pipes []client.Pipe, view *mnode.View, super bool) *table {
+func listPipes(pipes []client.Pipe, view *mnode.View, super bool) *part {
 	t := newTable(varchar("name", sql.MaxPipeName), stateColumn, statusColumn, sinkColumn, varchar("sink_cluster", 20), varchar("databases", 4096),
 		refusalsColumn, bigint("runway_seconds"), noteColumn, createTime, varchar("sink_user", 24), column("copies_users", sql.TypeTinyInt))
 	for _, p := range pipes {
@@ -92,7 +92,7 @@ func listPipes(pipes []client.Pipe, view *mnode.View, super bool) *table {
 	return t
 }
 
-func listStreams(pipes []client.Pipe, sees func(string) bool) *table {
+func listStreams(pipes []client.Pipe, sees func(string) bool) *part {
 	t := newTable(pipeColumn, databaseName, vgroupColumn, taskColumn, stateColumn, statusColumn, varchar("source", 134), sinkColumn,
 		bigint("current"), bigint("latest"), bigint("diff"), refusalsColumn, column("repair_percent", sql.TypeInt), bigint("mended_rows"),
 		bigint("runway_seconds"), noteColumn)
@@ -112,7 +112,7 @@ func listStreams(pipes []client.Pipe, sees func(string) bool) *table {
 	return t
 }
 
-func listTasks(pipes []client.Pipe, sees func(string) bool) *table {
+func listTasks(pipes []client.Pipe, sees func(string) bool) *part {
 	t := newTable(pipeColumn, databaseName, vgroupColumn, taskColumn, varchar("kind", 8), stateColumn, bigint("last_entry"), bigint("rows"),
 		column("end_time", sql.TypeTimestamp), column("took_ms", sql.TypeDouble), varchar("details", 4096))
 	for _, p := range pipes {
@@ -130,7 +130,7 @@ func listTasks(pipes []client.Pipe, sees func(string) bool) *table {
 	return t
 }
 
-func listMetrics(pipes []client.Pipe) *table {
+func listMetrics(pipes []client.Pipe) *part {
 	t := newTable(pipeColumn, bigint("tasks"), column("mean_ms", sql.TypeDouble), column("lag_ms", sql.TypeDouble), bigint("bytes"), bigint("sent_rows"),
 		bigint("stored_rows"), bigint("filtered_rows"), bigint("mended_rows"), bigint("too_old_rows"), bigint("dropped_rows"), bigint("skipped_rows"),
 		bigint("overruled_rows"))
@@ -142,7 +142,7 @@ func listMetrics(pipes []client.Pipe) *table {
 	return t
 }
 
-func listSources(sources []client.PipeSource, sees func(string) bool) *table {
+func listSources(sources []client.PipeSource, sees func(string) bool) *part {
 	t := newTable(pipeColumn, varchar("source_cluster", 20), varchar("source", 134), databaseName, vgroupColumn, bigint("current"),
 		column("last_delivery", sql.TypeTimestamp), column("connected", sql.TypeTinyInt))
 	for _, x := range sources {
@@ -155,7 +155,7 @@ func listSources(sources []client.PipeSource, sees func(string) bool) *table {
 }
 
 // listReplicated calls a database enabled if a pipe takes it. Its own switch is the column replicate.
-func listReplicated(view *mnode.View, databases []mnode.Database) *table {
+func listReplicated(view *mnode.View, databases []mnode.Database) *part {
 	t := newTable(databaseName, column("enabled", sql.TypeTinyInt), varchar("pipes", 4096), replicateColumn, varchar("schema_owner", 300), column("readonly", sql.TypeTinyInt))
 	for _, db := range databases {
 		var names []string
@@ -173,7 +173,7 @@ func listReplicated(view *mnode.View, databases []mnode.Database) *table {
 
 var replicateColumn = column("replicate", sql.TypeTinyInt)
 
-func listSkips(skips []mnode.Skip, sees func(string) bool) *table {
+func listSkips(skips []mnode.Skip, sees func(string) bool) *part {
 	t := newTable(pipeColumn, databaseName, vgroupColumn, taskColumn, stateColumn, bigint("last_entry"), tableName, varchar("user", 24),
 		column("skip_time", sql.TypeTimestamp), varchar("reason", 512), varchar("export", 512))
 	for _, k := range skips {

@@ -28,12 +28,12 @@ func (e *Engine) showTable(ctx context.Context, s Session, q *sql.Show) (*Result
 	if err != nil {
 		return nil, err
 	}
-	return &Result{Columns: p.columns, Rows: p.rows}, nil
+	return p.result(), nil
 }
 
 func showTablePart(v *vnode.Vnode, q *sql.Show) (*part, error) {
 	src, err := sourceOf(v, &sql.Source{Table: q.Table})
-	var t *table
+	var t *part
 	switch {
 	case err != nil:
 		return nil, err
@@ -49,7 +49,7 @@ func showTablePart(v *vnode.Vnode, q *sql.Show) (*part, error) {
 		t = newTable(catalogs["ins_tags"].columns...)
 		listTags(listed{source: src, database: q.Table.Database}, t.add)
 	}
-	return &part{columns: t.columns, rows: t.rows}, nil
+	return t, nil
 }
 
 // creation is the statement that makes a table, spelt as tools of this dialect expect it.

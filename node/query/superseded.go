@@ -101,7 +101,7 @@ func (e *Engine) handOver(ctx context.Context, d *ddl) (*part, error) {
 			found.add(p.columns[0].Value(i), p.columns[1].Value(i))
 		}
 	}
-	return &part{columns: found.columns, rows: found.rows}, nil
+	return found, nil
 }
 
 // tablesWhere is a statement about tables with some of them only; nil if its only one goes.

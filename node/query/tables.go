@@ -237,10 +237,10 @@ func (d *ddl) drop(ctx context.Context, q *sql.DropTable) (*part, error) {
 			}
 		}
 	}
-	return &part{columns: found.columns, rows: found.rows}, nil
+	return found, nil
 }
 
-func foundTable() *table {
+func foundTable() *part {
 	return newTable(varchar("name", vnode.MaxNameBytes), column("super", sql.TypeBool))
 }
 

@@ -186,7 +186,7 @@ func (e *Engine) showDroppedDatabases() *Result {
 	for _, t := range e.cluster.View().Trash {
 		list.add(droppedRow(t.Name, "database", t.Grace)...)
 	}
-	return list.result(sql.Millisecond)
+	return list.result()
 }
 
 // showDroppedTables lists the trash of a database by name.
@@ -214,9 +214,8 @@ func (e *Engine) showDroppedTables(ctx context.Context, s Session, q *sql.Show) 
 			}
 		}
 	}
-	sorted := &part{columns: all.columns, rows: all.rows}
-	sortPart(sorted, []sortKey{{}})
-	return &Result{Columns: sorted.columns, Rows: sorted.rows}, nil
+	sortPart(all, []sortKey{{}})
+	return all.result(), nil
 }
 
 // droppedPart lists the trash of one group.
@@ -229,7 +228,7 @@ func droppedPart(v *vnode.Vnode) *part {
 		}
 		list.add(droppedRow(t.Name, kind, mnode.Grace(t.Grace))...)
 	}
-	return &part{columns: list.columns, rows: list.rows}
+	return list
 }
 
 // Purge removes something from the trash for good, as PURGE does, without a client.

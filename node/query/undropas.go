@@ -93,9 +93,8 @@ func batchPart(ctx context.Context, v *vnode.Vnode, u untrash, after *place) (*p
 	if err != nil {
 		return nil, err
 	}
-	answer := newTable(varchar("frame", 0))
-	answer.add(text(string(frame.Append(nil))))
-	p := &part{columns: answer.columns, rows: answer.rows}
+	p := newTable(varchar("frame", 0))
+	p.add(text(string(frame.Append(nil))))
 	if batch.More {
 		p.more = &place{time: batch.Rows.Timestamps[n-1]}
 	}
