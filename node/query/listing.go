@@ -15,26 +15,20 @@ var shownAs = map[string]sql.ShowKind{
 	"ins_databases": sql.ShowClusterDatabases, "ins_users": sql.ShowUsers, "ins_user_privileges": sql.ShowGrants,
 }
 
+// selectList runs a SELECT from information_schema.
 func (e *Engine) selectList(ctx context.Context, k *compiler, q *sql.Select, text string) (*Result, error) {
-	w, err := e.begin(ctx, k.session, len(text))
-	if err != nil {
-		return nil, err
-	}
-	ctx, done := w.during(ctx)
-	defer done()
-	l := &listing{compiler: k, query: q, found: collection{query: q, memory: memory.Account{Share: w.share}}}
-	if c, ok := catalogs[q.From.Table.Name]; ok {
-		err = e.listCatalog(ctx, c, request{moment: k.moment, text: text, parsed: q}, l)
-	} else {
-		err = e.listShown(ctx, l)
-	}
-	if err = w.why(inTime(ctx, err)); err != nil {
-		w.close()
-		return nil, err
-	}
-	all := l.finish()
-	w.share.Progress()
-	return (&Result{Columns: all.columns, Rows: all.rows, work: w}).paged(ctx), nil
+	return e.withWork(ctx, k.session, len(text), func(ctx context.Context, w *work) (_ *Result, err error) {
+		l := &listing{compiler: k, query: q, found: collection{query: q, memory: memory.Account{Share: w.share}}}
+		if c, ok := catalogs[q.From.Table.Name]; ok {
+			err = e.listCatalog(ctx, c, request{moment: k.moment, text: text, parsed: q}, l)
+		} else {
+			err = e.listShown(ctx, l)
+		}
+		if err := inTime(ctx, err); err != nil {
+			return nil, err
+		}
+		return l.finish().result(), nil
+	})
 }
 
 func (e *Engine) listShown(ctx context.Context, l *listing) error {

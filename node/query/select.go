@@ -33,10 +33,16 @@ func (e *Engine) query(ctx context.Context, s Session, q *sql.Select, m sql.Mome
 	if err != nil {
 		return nil, err
 	}
-	return agreed(ctx, func() (*Result, error) {
-		r := &request{group: shardOf(q.From.Table.Name, db.Groups), database: name, moment: m, text: text, parsed: q}
-		return e.answer(ctx, k, q, r, db.Groups)
-	})
+	run := func(ctx context.Context, w *work) (*Result, error) {
+		// The first group is the one that would hold a table of this name. If it is a
+		// super table, the other groups are asked too.
+		r := &request{group: shardOf(q.From.Table.Name, db.Groups), database: name, moment: m, text: text, parsed: q, share: w.share}
+		if aggregates(q) {
+			return e.aggregate(ctx, k, q, r, db.Groups)
+		}
+		return e.rows(ctx, w, q, r, db.Groups)
+	}
+	return agreed(ctx, func() (*Result, error) { return e.withWork(ctx, s, len(text), run) })
 }
 
 // compileInTurn runs compile, which evaluates the constants of a query that needs no grant. One

@@ -24,7 +24,9 @@ func (e *Engine) show(ctx context.Context, s Session, q *sql.Show, text string) 
 	case sql.ShowClusterDatabases:
 		return e.showClusterDatabases(s), nil
 	case sql.ShowTables, sql.ShowStables:
-		return e.showTables(ctx, s, q, text)
+		return e.withWork(ctx, s, len(text), func(ctx context.Context, w *work) (*Result, error) {
+			return e.showTables(ctx, s, q, text, w.share)
+		})
 	case sql.ShowDroppedDatabases:
 		return e.showDroppedDatabases(), nil
 	case sql.ShowDroppedTables:
@@ -162,26 +164,8 @@ func showVariables(list []conf.Variable) *Result {
 	return t.result()
 }
 
-// showTables lists tables or super tables of a database, those that the user may see.
-func (e *Engine) showTables(ctx context.Context, s Session, q *sql.Show, statement string) (*Result, error) {
-	w, err := e.begin(ctx, s, len(statement))
-	if err != nil {
-		return nil, err
-	}
-	ctx, done := w.during(ctx)
-	defer done()
-	result, err := e.listTables(ctx, s, q, statement, w.share)
-	if err != nil {
-		err = w.why(err)
-		w.close()
-		return nil, err
-	}
-	result.work = w
-	w.share.Progress()
-	return result.paged(ctx), nil
-}
-
-func (e *Engine) listTables(ctx context.Context, s Session, q *sql.Show, statement string, share *memory.Share) (*Result, error) {
+// showTables lists the tables or super tables of a database that the user may see.
+func (e *Engine) showTables(ctx context.Context, s Session, q *sql.Show, statement string, share *memory.Share) (*Result, error) {
 	name := cmp.Or(q.Database, s.Database)
 	db, err := e.database(ctx, name)
 	if err != nil {

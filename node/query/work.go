@@ -4,7 +4,6 @@ import (
 	"context"
 	"sync"
 
-	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 )
@@ -93,22 +92,16 @@ func (w *work) why(err error) error {
 	return err
 }
 
-// answer runs a SELECT over the groups of its database. The first is the one that a
-// table of this name would be in; the others hold some of it if it is a super table.
-func (e *Engine) answer(ctx context.Context, k *compiler, q *sql.Select, r *request, groups []id.Group) (*Result, error) {
-	w, err := e.begin(ctx, k.session, len(r.text))
+// withWork runs a statement of textBytes whose result holds memory until it is closed.
+// The context of run also ends if the statement is aborted to free memory for others.
+func (e *Engine) withWork(ctx context.Context, s Session, textBytes int, run func(context.Context, *work) (*Result, error)) (*Result, error) {
+	w, err := e.begin(ctx, s, textBytes)
 	if err != nil {
 		return nil, err
 	}
-	r.share = w.share
 	ctx, done := w.during(ctx)
 	defer done()
-	var result *Result
-	if aggregates(q) {
-		result, err = e.aggregate(ctx, k, q, r, groups)
-	} else {
-		result, err = e.rows(ctx, w, q, r, groups)
-	}
+	result, err := run(ctx, w)
 	if err != nil {
 		err = w.why(err)
 		w.close()
