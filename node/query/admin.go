@@ -14,58 +14,116 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// administer runs what changes the cluster's metadata.
-func (e *Engine) administer(ctx context.Context, s Session, parsed sql.Statement) (*Result, error) {
-	var err error
+// administer runs a statement that changes the cluster's metadata. Statements about
+// balancing and pipes return once the change is recorded, before it has taken effect.
+func (e *Engine) administer(ctx context.Context, s Session, parsed sql.Statement) error {
 	switch q := parsed.(type) {
+	// Hosts and the cluster.
 	case *sql.CreateDnode:
-		_, err = e.cluster.CreateDnode(ctx, endPoint(q.EndPoint, conf.DefaultPort), q.Proof)
+		_, err := e.cluster.CreateDnode(ctx, endPoint(q.EndPoint, conf.DefaultPort), q.Proof)
+		return err
 	case *sql.DropDnode:
-		err = e.dropDnode(ctx, q)
+		return e.dropDnode(ctx, q)
 	case *sql.RestoreDnode:
-		err = e.cluster.RestoreDnode(ctx, id.Host(q.ID), q.Proof)
-	case *sql.Balance, *sql.Redistribute, *sql.KillTransaction, *sql.AlterLabels, *sql.AlterBalance:
-		err = e.balance(ctx, q)
-	case *sql.CreatePipe, *sql.AlterPipe, *sql.SwitchPipe, *sql.RepairPipe, *sql.DropPipe, *sql.SkipPipe, *sql.Replicate, *sql.ReadOnly, *sql.TakeSchema:
-		err = e.pipe(ctx, s, q)
+		return e.cluster.RestoreDnode(ctx, id.Host(q.ID), q.Proof)
 	case *sql.Drain:
-		err = e.drain(ctx, q)
+		if q.Undo {
+			return e.cluster.Exec(ctx, mnode.UndrainMachine{Dnode: id.Host(q.Dnode)})
+		}
+		return e.cluster.Exec(ctx, mnode.DrainMachine{Dnode: id.Host(q.Dnode)})
 	case *sql.AlterSecret:
-		err = e.cluster.ChangeSecret(ctx)
+		return e.cluster.ChangeSecret(ctx)
 	case *sql.TrustClock:
 		e.config.TrustClock()
+		return nil
 	case *sql.AlterArbitrator:
 		at := ""
 		if q.EndPoint != (sql.EndPoint{}) {
 			at = endPoint(q.EndPoint, conf.DefaultArbitratorPort)
 		}
-		err = e.cluster.Exec(ctx, mnode.SetArbitrator{EndPoint: at})
+		return e.cluster.Exec(ctx, mnode.SetArbitrator{EndPoint: at})
+
+	// Databases.
 	case *sql.CreateDatabase:
-		err = e.createDatabase(ctx, s, q)
+		return e.createDatabase(ctx, s, q)
 	case *sql.DropDatabase:
-		err = e.cluster.Exec(ctx, mnode.DropDatabase{Name: q.Name, Grace: e.Grace()})
+		err := e.cluster.Exec(ctx, mnode.DropDatabase{Name: q.Name, Grace: e.Grace()})
 		if q.IfExists && errors.Is(err, &mnode.Error{Code: mnode.CodeNoDatabase}) {
-			err = nil
+			return nil
 		}
+		return err
 	case *sql.AlterDatabase:
-		err = e.alterDatabase(ctx, q)
+		return e.alterDatabase(ctx, q)
+
+	// Users and grants.
 	case *sql.CreateUser:
-		err = e.hashed(ctx, s, func() error { return e.cluster.CreateUser(ctx, q.Name, q.Password, mnode.Account(q.Account)) })
+		return e.hashed(ctx, s, func() error { return e.cluster.CreateUser(ctx, q.Name, q.Password, mnode.Account(q.Account)) })
 	case *sql.AlterUser:
-		err = e.hashed(ctx, s, func() error { return e.cluster.AlterUser(ctx, q.Name, q.Password, mnode.Account(q.Account)) })
+		return e.hashed(ctx, s, func() error { return e.cluster.AlterUser(ctx, q.Name, q.Password, mnode.Account(q.Account)) })
 	case *sql.DropUser:
-		err = e.cluster.Exec(ctx, mnode.DropUser{Name: q.Name})
+		return e.cluster.Exec(ctx, mnode.DropUser{Name: q.Name})
 	case *sql.Grant:
-		err = e.grant(ctx, q)
+		return e.grant(ctx, q)
 	case *sql.Revoke:
-		err = e.revoke(ctx, q)
-	default:
-		err = unsupported(parsed.String())
+		return e.revoke(ctx, q)
+
+	// Placement of replicas and leaders.
+	case *sql.Balance:
+		return e.cluster.Exec(ctx, mnode.BeginRound{Scope: mnode.Scope{Leaders: q.Leader, Database: q.Database, Group: id.Group(q.Vgroup)}})
+	case *sql.Redistribute:
+		c := mnode.MoveGroup{Group: id.Group(q.Vgroup), Reason: "REDISTRIBUTE VGROUP"}
+		for _, n := range q.Dnodes {
+			c.Hosts = append(c.Hosts, id.Host(n))
+		}
+		return e.cluster.Exec(ctx, c)
+	case *sql.KillTransaction:
+		return e.cluster.Exec(ctx, mnode.Kill{Number: q.ID})
+	case *sql.AlterLabels:
+		labels, err := mnode.ParseLabels(q.Labels)
+		if err != nil {
+			return err
+		}
+		return e.cluster.Exec(ctx, mnode.SetLabels{Dnode: id.Host(q.Dnode), Labels: labels})
+	case *sql.AlterBalance:
+		c := mnode.SetBalance{Switch: mnode.BalanceOff}
+		if q.Default {
+			c.Switch = mnode.BalanceAsConfigured
+		} else if q.On {
+			c.Switch = mnode.BalanceOn
+		}
+		return e.cluster.Exec(ctx, c)
+
+	// Pipes.
+	case *sql.CreatePipe:
+		c, err := pipeChange(q.Source, q.Sink)
+		if err != nil {
+			return err
+		}
+		c.All = len(c.Databases) == 0
+		return e.execEverywhere(ctx, mnode.CreatePipe{Name: q.Name, Lenient: q.IfNotExists, Change: c})
+	case *sql.AlterPipe:
+		c, err := pipeChange(q.Source, q.Sink)
+		if err != nil {
+			return err
+		}
+		c.All, c.Databases = q.AddAll, q.Add
+		return e.execEverywhere(ctx, mnode.AlterPipe{Name: q.Name, Change: c})
+	case *sql.SwitchPipe:
+		return e.execEverywhere(ctx, mnode.SwitchPipe(*q))
+	case *sql.RepairPipe:
+		return e.cluster.Exec(ctx, mnode.RepairPipe(*q))
+	case *sql.SkipPipe:
+		return e.skip(ctx, s, q)
+	case *sql.DropPipe:
+		return e.execEverywhere(ctx, mnode.DropPipe{Name: q.Name, Lenient: q.IfExists})
+	case *sql.Replicate:
+		return e.execEverywhere(ctx, mnode.SetReplicate(*q))
+	case *sql.ReadOnly:
+		return e.execEverywhere(ctx, mnode.SetReadOnly(*q))
+	case *sql.TakeSchema:
+		return e.cluster.Exec(ctx, mnode.SetSchemaOwner{Database: q.Database})
 	}
-	if err != nil {
-		return nil, err
-	}
-	return &Result{}, nil
+	return unsupported(parsed.String())
 }
 
 // hashed runs a statement that may hash a password. An account runs one at a time.
@@ -101,13 +159,6 @@ func (e *Engine) dropDnode(ctx context.Context, q *sql.DropDnode) error {
 		return &mnode.Error{Code: mnode.CodeNoDnode, Text: "Dnode does not exist: " + at}
 	}
 	return e.cluster.DropDnode(ctx, d.ID)
-}
-
-func (e *Engine) drain(ctx context.Context, q *sql.Drain) error {
-	if q.Undo {
-		return e.cluster.Exec(ctx, mnode.UndrainMachine{Dnode: id.Host(q.Dnode)})
-	}
-	return e.cluster.Exec(ctx, mnode.DrainMachine{Dnode: id.Host(q.Dnode)})
 }
 
 // createDatabase waits until the database can be used, also with IF NOT EXISTS

@@ -10,38 +10,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// balance runs the statements that say where replicas and leaders are to be. They answer once
-// that is recorded; SHOW TRANSACTIONS says how far it is.
-func (e *Engine) balance(ctx context.Context, parsed sql.Statement) error {
-	switch q := parsed.(type) {
-	case *sql.Balance:
-		return e.cluster.Exec(ctx, mnode.BeginRound{Scope: mnode.Scope{Leaders: q.Leader, Database: q.Database, Group: id.Group(q.Vgroup)}})
-	case *sql.Redistribute:
-		c := mnode.MoveGroup{Group: id.Group(q.Vgroup), Reason: "REDISTRIBUTE VGROUP"}
-		for _, n := range q.Dnodes {
-			c.Hosts = append(c.Hosts, id.Host(n))
-		}
-		return e.cluster.Exec(ctx, c)
-	case *sql.KillTransaction:
-		return e.cluster.Exec(ctx, mnode.Kill{Number: q.ID})
-	case *sql.AlterLabels:
-		labels, err := mnode.ParseLabels(q.Labels)
-		if err != nil {
-			return err
-		}
-		return e.cluster.Exec(ctx, mnode.SetLabels{Dnode: id.Host(q.Dnode), Labels: labels})
-	case *sql.AlterBalance:
-		c := mnode.SetBalance{Switch: mnode.BalanceOff}
-		if q.Default {
-			c.Switch = mnode.BalanceAsConfigured
-		} else if q.On {
-			c.Switch = mnode.BalanceOn
-		}
-		return e.cluster.Exec(ctx, c)
-	}
-	return unsupported(parsed.String())
-}
-
 // showBalancePlan asks the mnode master: nobody else knows the plan.
 func (e *Engine) showBalancePlan(ctx context.Context, s Session) (*Result, error) {
 	rows, err := e.cluster.BalancePlan(ctx)

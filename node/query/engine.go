@@ -211,7 +211,7 @@ func (e *Engine) run(ctx context.Context, s Session, parsed sql.Statement, text 
 	case sql.Change:
 		return e.change(ctx, s, q.Changes(), &request{moment: moment, text: text, parsed: q})
 	}
-	return e.administer(ctx, s, parsed)
+	return &Result{}, e.administer(ctx, s, parsed)
 }
 
 // next draws n numbers for statements and returns the first.

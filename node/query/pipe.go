@@ -11,41 +11,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// pipe runs the statements that change pipes. They answer once that is recorded, and wait for no sink.
-func (e *Engine) pipe(ctx context.Context, s Session, parsed sql.Statement) error {
-	switch q := parsed.(type) {
-	case *sql.CreatePipe:
-		c, err := pipeChange(q.Source, q.Sink)
-		if err != nil {
-			return err
-		}
-		c.All = len(c.Databases) == 0
-		return e.execEverywhere(ctx, mnode.CreatePipe{Name: q.Name, Lenient: q.IfNotExists, Change: c})
-	case *sql.AlterPipe:
-		c, err := pipeChange(q.Source, q.Sink)
-		if err != nil {
-			return err
-		}
-		c.All, c.Databases = q.AddAll, q.Add
-		return e.execEverywhere(ctx, mnode.AlterPipe{Name: q.Name, Change: c})
-	case *sql.SwitchPipe:
-		return e.execEverywhere(ctx, mnode.SwitchPipe(*q))
-	case *sql.RepairPipe:
-		return e.cluster.Exec(ctx, mnode.RepairPipe(*q))
-	case *sql.SkipPipe:
-		return e.skip(ctx, s, q)
-	case *sql.DropPipe:
-		return e.execEverywhere(ctx, mnode.DropPipe{Name: q.Name, Lenient: q.IfExists})
-	case *sql.Replicate:
-		return e.execEverywhere(ctx, mnode.SetReplicate(*q))
-	case *sql.ReadOnly:
-		return e.execEverywhere(ctx, mnode.SetReadOnly(*q))
-	case *sql.TakeSchema:
-		return e.cluster.Exec(ctx, mnode.SetSchemaOwner{Database: q.Database})
-	}
-	return unsupported(parsed.String())
-}
-
 // execEverywhere runs a command that changes what is shipped or may be written. It returns once all reachable hosts follow it.
 func (e *Engine) execEverywhere(ctx context.Context, c mnode.Command) error {
 	if err := e.cluster.Exec(ctx, c); err != nil {
