@@ -5,8 +5,9 @@ import (
 	"encoding/binary"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
@@ -227,23 +228,29 @@ func (e *Engine) forward(ctx context.Context, g id.Group, method string, body []
 // maxFanOut bounds how many groups one statement talks to at a time.
 const maxFanOut = 16
 
+// fanOut calls run for 0 to n-1, at most maxFanOut at a time, and waits for all calls.
+func fanOut(n int, run func(i int)) {
+	var all errgroup.Group
+	all.SetLimit(maxFanOut)
+	for i := range n {
+		all.Go(func() error {
+			run(i)
+			return nil
+		})
+	}
+	_ = all.Wait() // no call returns an error
+}
+
 // parts runs the same statement on several groups and returns their answers in
 // order, or the first error.
 func (e *Engine) parts(ctx context.Context, r *request, groups []id.Group) ([]*part, error) {
 	answers := make([]*part, len(groups))
 	errs := make([]error, len(groups))
-	var all sync.WaitGroup
-	slots := make(chan struct{}, maxFanOut)
-	for i, g := range groups {
-		slots <- struct{}{}
-		all.Go(func() {
-			defer func() { <-slots }()
-			one := *r
-			one.group = g
-			answers[i], errs[i] = e.part(ctx, &one)
-		})
-	}
-	all.Wait()
+	fanOut(len(groups), func(i int) {
+		one := *r
+		one.group = groups[i]
+		answers[i], errs[i] = e.part(ctx, &one)
+	})
 	if err := firstError(errs); err != nil {
 		return nil, partly(r, answers, err)
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"strings"
-	"sync"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -135,17 +134,10 @@ func (e *Engine) writeAll(ctx context.Context, work *insertion) error {
 		b := &work.batches[0]
 		b.stored, b.err = e.write(ctx, b)
 	} else {
-		var all sync.WaitGroup
-		slots := make(chan struct{}, maxFanOut)
-		for i := range work.batches {
+		fanOut(len(work.batches), func(i int) {
 			b := &work.batches[i]
-			slots <- struct{}{}
-			all.Go(func() {
-				defer func() { <-slots }()
-				b.stored, b.err = e.write(ctx, b)
-			})
-		}
-		all.Wait()
+			b.stored, b.err = e.write(ctx, b)
+		})
 	}
 	curable := true
 	for i := range work.batches {
