@@ -82,7 +82,8 @@ func TestForgottenRelayEndsAlone(t *testing.T) {
 		if _, err := forgotten.piece(0); err == nil {
 			t.Error("an export that nobody reads goes on")
 		}
-		if _, err := e.relayHere(t.Context(), id.UUID{}, s.group, binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(nil, 7), 0)); err != nil || e.relays.open[7] != read {
+		_, err = e.relayHere(t.Context(), id.UUID{}, s.group, binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(nil, 7), 0))
+		if open, _ := e.relays.Load(uint64(7)); err != nil || open != read {
 			t.Errorf("the other one has ended: %v", err)
 		}
 	})

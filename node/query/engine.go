@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"runtime"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -97,7 +98,7 @@ type Engine struct {
 	audit   auditLog
 	asked   atomic.Int64 // when a refusal last asked for the newest rights
 	memory  *memory.Budget
-	relays  relays
+	relays  sync.Map // exports that other hosts read: the reader's random key to *relayed
 	shapes  shapeCache
 
 	statements *memory.Gate // in bytes; see reserve.go

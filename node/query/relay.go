@@ -30,12 +30,6 @@ const (
 	relayIdle = time.Minute
 )
 
-// relays is the exports that other hosts read here.
-type relays struct {
-	mu   sync.Mutex
-	open map[uint64]*relayed // by the number that the reader has drawn
-}
-
 // relayed is one export that another host reads.
 type relayed struct {
 	from *io.PipeReader
@@ -85,10 +79,9 @@ func (e *Engine) relayHere(ctx context.Context, _ id.UUID, g id.Group, body []by
 	if err != nil {
 		return nil, err
 	}
-	e.relays.mu.Lock()
-	x := e.relays.open[key]
-	e.relays.mu.Unlock()
-	if x == nil {
+	open, _ := e.relays.Load(key)
+	x, ok := open.(*relayed)
+	if !ok {
 		if number > 0 {
 			return nil, e.noRelay(ctx, g)
 		}
@@ -136,18 +129,9 @@ func (e *Engine) openRelay(ctx context.Context, g id.Group, key uint64, known ba
 	x := &relayed{from: from}
 	x.idle = time.AfterFunc(relayIdle, func() {
 		from.CloseWithError(errRelay)
-		e.relays.mu.Lock()
-		defer e.relays.mu.Unlock()
-		if e.relays.open[key] == x { // else the first piece was asked for again
-			delete(e.relays.open, key)
-		}
+		e.relays.CompareAndDelete(key, x) // a repeated request for the first piece may have replaced x
 	})
-	e.relays.mu.Lock()
-	if e.relays.open == nil {
-		e.relays.open = map[uint64]*relayed{}
-	}
-	e.relays.open[key] = x
-	e.relays.mu.Unlock()
+	e.relays.Store(key, x)
 	out := &exporter{shard: e.shard(db, g), known: known, to: to, pace: e.config.Pace, cut: func(why error) { to.CloseWithError(why) }}
 	go func() { to.CloseWithError(v.Export(context.WithoutCancel(ctx), out.write)) }()
 	return x, nil
