@@ -13,7 +13,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/memory"
@@ -86,10 +85,7 @@ func appendText(b []byte, s string) []byte {
 func (r *reader) id() vnode.StatementID { return vnode.StatementID{Boot: r.Uint64(), Seq: r.Uint64()} }
 
 func decodeRequest(b []byte) (*request, error) {
-	r := &reader{unpack.From(b)}
-	if v := r.Byte(); v != requestVersion {
-		r.fail(fmt.Sprintf("version %d", v))
-	}
+	r := newReader(b, requestVersion)
 	q := &request{id: r.id(), database: r.Text(maxNameBytes)}
 	q.moment.Now = time.Unix(0, int64(r.Uint64()))
 	zone := r.Text(maxNameBytes)

@@ -2,13 +2,11 @@ package query
 
 import (
 	"encoding/binary"
-	"fmt"
 	"math"
 	"slices"
 	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -81,10 +79,7 @@ type insertReader struct {
 }
 
 func decodeInsert(body []byte) (vnode.StatementID, *batch, error) {
-	r := &insertReader{reader: reader{unpack.From(body)}}
-	if v := r.Byte(); v != requestVersion {
-		r.fail(fmt.Sprintf("version %d", v))
-	}
+	r := &insertReader{reader: newReader(body, requestVersion)}
 	who := r.id()
 	n := r.Count(maxTables, leastTableBytes)
 	b := &batch{tables: make([]vnode.TableRows, 0, n)}
@@ -146,9 +141,5 @@ func (r *insertReader) rowsInto(rows *sql.Rows) {
 }
 
 func sameColumns(a, b *sql.Rows) bool {
-	same := len(a.Columns) == len(b.Columns)
-	for i := 0; same && i < len(a.Columns); i++ {
-		same = a.Columns[i].Column == b.Columns[i].Column
-	}
-	return same
+	return slices.EqualFunc(a.Columns, b.Columns, func(a, b sql.Values) bool { return a.Column == b.Column })
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/vnode"
@@ -119,18 +118,13 @@ func (e *Engine) restoreGroup(ctx context.Context, g id.Group, r *Restored) (int
 
 // encode: version:1 database overwrite:1 frame
 func (r *Restored) encode() []byte {
-	var overwrite byte
-	if r.Overwrite {
-		overwrite = 1
-	}
-	return append(append(appendText([]byte{requestVersion}, r.Database), overwrite), r.Frame...)
+	b := appendText([]byte{requestVersion}, r.Database)
+	b = append(b, flag(r.Overwrite, 1))
+	return append(b, r.Frame...)
 }
 
 func decodeRestored(body []byte) (Restored, []backup.Table, error) {
-	b := &reader{unpack.From(body)}
-	if v := b.Byte(); v != requestVersion {
-		b.fail(fmt.Sprintf("version %d", v))
-	}
+	b := newReader(body, requestVersion)
 	r := Restored{Database: b.Text(maxNameBytes), Overwrite: b.Byte() != 0}
 	frame := b.Bytes(uint64(len(b.Rest())))
 	if err := b.end(); err != nil {

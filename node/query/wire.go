@@ -117,8 +117,7 @@ func (p *part) bytes() int {
 }
 
 func appendColumn(b []byte, v *sql.Values) []byte {
-	b = binary.AppendUvarint(b, uint64(len(v.Name)))
-	b = append(b, v.Name...)
+	b = appendText(b, v.Name)
 	b = append(b, byte(v.Type))
 	b = binary.AppendUvarint(b, uint64(v.Length))
 	b = binary.AppendUvarint(b, uint64(v.Scale))
@@ -141,6 +140,15 @@ func appendColumn(b []byte, v *sql.Values) []byte {
 // reader takes apart what another host has sent.
 type reader struct{ unpack.Reader }
 
+// newReader returns a reader for a message whose first byte must be version.
+func newReader(b []byte, version byte) reader {
+	r := reader{unpack.From(b)}
+	if v := r.Byte(); v != version {
+		r.Fail(fmt.Errorf("version %d", v))
+	}
+	return r
+}
+
 func (r *reader) fail(what string) { r.Fail(errors.New(what)) }
 
 // end returns the first error, which may be that something is left.
@@ -158,14 +166,8 @@ const (
 )
 
 func decodePart(b []byte) (*part, error) {
-	r := &reader{unpack.From(b)}
-	if v := r.Byte(); v != partVersion {
-		r.fail(fmt.Sprintf("version %d", v))
-	}
-	flags := r.Byte()
-	if flags >= 2*flagCut {
-		r.fail("flags")
-	}
+	r := newReader(b, partVersion)
+	flags := r.Flags(3)
 	p := &part{super: flags&flagSuper != 0}
 	p.affected = int64(r.UpTo(math.MaxInt64))
 	p.made = vnode.Shape(r.UpTo(math.MaxUint64))
@@ -191,14 +193,11 @@ func decodePart(b []byte) (*part, error) {
 		if r.Err() != nil {
 			break
 		}
-		p.columns = append(p.columns, r.column(p.rows))
+		var v sql.Values
+		r.columnInto(&v, p.rows)
+		p.columns = append(p.columns, v)
 	}
 	return p, r.end()
-}
-
-func (r *reader) column(rows int) (v sql.Values) {
-	r.columnInto(&v, rows)
-	return v
 }
 
 // columnInto reads a column into the memory that v has.
