@@ -43,10 +43,7 @@ func (e *Engine) listShown(ctx context.Context, l *listing) error {
 	if err != nil {
 		return err
 	}
-	var columns []sql.Column
-	for i := range r.Columns {
-		columns = append(columns, r.Columns[i].Column)
-	}
+	columns := declarations(r.Columns)
 	if err := e.compileInTurn(ctx, l.session, func() error { return l.plan(columns) }); err != nil {
 		return err
 	}
@@ -186,10 +183,9 @@ func expanded(items []sql.Item, columns []sql.Column) (all []sql.Item) {
 // add takes the visible rows of a page that the query wants: one by one, as a select list may
 // make much of each.
 func (l *listing) add(ctx context.Context, p *part, visible func([]sql.Value) bool) error {
-	values := make([]sql.Value, len(p.columns))
-	for i := 0; i < p.rows && ctx.Err() == nil; i++ {
-		for c := range values {
-			values[c] = p.columns[c].Value(i)
+	for _, values := range p.values() {
+		if ctx.Err() != nil {
+			break
 		}
 		if !visible(values) || !l.row.passes(values...) {
 			continue

@@ -20,24 +20,16 @@ func distinct(p *part) { distinctFrom(p, make(map[string]bool, p.rows)) }
 func distinctFrom(p *part, seen map[string]bool) (added int64) {
 	const entry = 48 // of a map, without its key
 	var kept []int
-	row := make([]sql.Value, len(p.columns))
-	for i := range p.rows {
-		for c := range p.columns {
-			row[c] = p.columns[c].Value(i)
-		}
+	for i, row := range p.values() {
 		if key := keyOf(row); !seen[key] {
 			seen[key] = true
 			added += int64(len(key)) + entry
 			kept = append(kept, i)
 		}
 	}
-	if len(kept) == p.rows {
-		return added
+	if len(kept) < p.rows {
+		p.pick(kept)
 	}
-	for c := range p.columns {
-		p.columns[c] = permuted(&p.columns[c], kept)
-	}
-	p.rows = len(kept)
 	return added
 }
 

@@ -87,7 +87,7 @@ func cutPartitions(p *part, from, keys int, rows, partitions *sql.Limit) {
 	sortPart(p, by)
 	var starts []int
 	for i := range p.rows {
-		if i == 0 || differ(p, by, i-1, i) {
+		if i == 0 || p.compareRows(by, i-1, i) != 0 {
 			starts = append(starts, i)
 		}
 	}
@@ -100,22 +100,7 @@ func cutPartitions(p *part, from, keys int, rows, partitions *sql.Limit) {
 			kept = append(kept, row)
 		}
 	}
-	if len(kept) == p.rows {
-		return
+	if len(kept) < p.rows {
+		p.pick(kept)
 	}
-	for i := range p.columns {
-		p.columns[i] = permuted(&p.columns[i], kept)
-	}
-	p.rows = len(kept)
-}
-
-// differ reports whether two rows differ in a key.
-func differ(p *part, keys []sortKey, a, b int) bool {
-	for _, k := range keys {
-		v := &p.columns[k.column]
-		if compareOrdered(v.Value(a), v.Value(b), k.order) != 0 {
-			return true
-		}
-	}
-	return false
 }

@@ -257,11 +257,7 @@ func keptRows(t *backup.Table, v *vnode.Vnode) vnode.TableRows {
 	oldest := v.Oldest(time.Minute)
 	first, _ := slices.BinarySearch(rows.Timestamps, oldest)
 	if first > 0 {
-		columns := make([]sql.Column, len(rows.Columns))
-		for i := range columns {
-			columns[i] = rows.Columns[i].Column
-		}
-		rows = sql.NewRows(columns, rows.Len()-first)
+		rows = sql.NewRows(declarations(rows.Columns), rows.Len()-first)
 		rows.Append(t.Rows, first, t.Rows.Len())
 	}
 	out := vnode.TableRows{Table: t.Name, Rows: rows}

@@ -2,6 +2,7 @@ package query
 
 import (
 	"context"
+	"iter"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
@@ -87,6 +88,30 @@ func (p *part) add(row ...sql.Value) {
 		}
 	}
 	p.rows++
+}
+
+// values iterates over the rows of p. It reuses the slice for each row.
+func (p *part) values() iter.Seq2[int, []sql.Value] {
+	return func(yield func(int, []sql.Value) bool) {
+		row := make([]sql.Value, len(p.columns))
+		for i := range p.rows {
+			for c := range row {
+				row[c] = p.columns[c].Value(i)
+			}
+			if !yield(i, row) {
+				return
+			}
+		}
+	}
+}
+
+// declarations returns the names and types of columns.
+func declarations(columns []sql.Values) []sql.Column {
+	list := make([]sql.Column, len(columns))
+	for i := range columns {
+		list[i] = columns[i].Column
+	}
+	return list
 }
 
 // result returns a Result with the rows of p.

@@ -335,18 +335,19 @@ func sortPart(r *part, keys []sortKey) {
 	for i := range order {
 		order[i] = i
 	}
-	slices.SortStableFunc(order, func(a, b int) int {
-		for _, k := range keys {
-			v := &r.columns[k.column]
-			if c := compareOrdered(v.Value(a), v.Value(b), k.order); c != 0 {
-				return c
-			}
+	slices.SortStableFunc(order, func(a, b int) int { return r.compareRows(keys, a, b) })
+	r.pick(order)
+}
+
+// compareRows compares rows a and b by keys.
+func (p *part) compareRows(keys []sortKey, a, b int) int {
+	for _, k := range keys {
+		v := &p.columns[k.column]
+		if c := compareOrdered(v.Value(a), v.Value(b), k.order); c != 0 {
+			return c
 		}
-		return 0
-	})
-	for i := range r.columns {
-		r.columns[i] = permuted(&r.columns[i], order)
 	}
+	return 0
 }
 
 // compareOrdered compares for ORDER BY. Without NULLS FIRST or LAST a NULL
@@ -369,12 +370,16 @@ func compareOrdered(a, b sql.Value, o sql.Order) int {
 	return c
 }
 
-func permuted(v *sql.Values, order []int) sql.Values {
-	out := sql.Values{Column: v.Column}
-	for _, i := range order {
-		out.Append(v, i, i+1)
+// pick keeps the given rows, in that order.
+func (p *part) pick(rows []int) {
+	for c := range p.columns {
+		picked := sql.Values{Column: p.columns[c].Column}
+		for _, i := range rows {
+			picked.Append(&p.columns[c], i, i+1)
+		}
+		p.columns[c] = picked
 	}
-	return out
+	p.rows = len(rows)
 }
 
 // cutPart keeps rows [from, to).

@@ -83,15 +83,8 @@ func shapeOf(p *part) (shape, error) {
 	if p.affected > int64(len(p.columns)) {
 		return shape{}, errPart
 	}
-	s := shape{id: p.made}
-	for i := range p.columns {
-		if i < len(p.columns)-int(p.affected) {
-			s.columns = append(s.columns, p.columns[i].Column)
-		} else {
-			s.tags = append(s.tags, p.columns[i].Column)
-		}
-	}
-	return s, nil
+	firstTag := len(p.columns) - int(p.affected)
+	return shape{id: p.made, columns: declarations(p.columns[:firstTag]), tags: declarations(p.columns[firstTag:])}, nil
 }
 
 // describePart answers with the columns of a table and no rows; affected is how

@@ -200,15 +200,11 @@ func (e *Engine) showDroppedTables(ctx context.Context, s Session, q *sql.Show) 
 	if err != nil {
 		return nil, err
 	}
-	row := make([]sql.Value, len(droppedColumns))
 	for g, p := range answers {
-		if len(p.columns) != len(row) {
+		if len(p.columns) != len(droppedColumns) {
 			return nil, errPart
 		}
-		for i := range p.rows {
-			for c := range row {
-				row[c] = p.columns[c].Value(i)
-			}
+		for _, row := range p.values() {
 			if shardOf(row[0].Text, db.Groups) == db.Groups[g] { // every group has the super tables
 				all.add(row...)
 			}
