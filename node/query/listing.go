@@ -139,30 +139,18 @@ func (l *listing) plan(columns []sql.Column) error {
 	if !plain || aggregates(q) {
 		return unsupported("grouping in information_schema, or another aggregate than one COUNT(*),")
 	}
-	l.found.all = &part{keys: len(q.OrderBy)}
-	output := func(o operand) {
-		l.out, l.found.all.columns = append(l.out, o), append(l.found.all.columns, sql.Values{Column: o.column})
+	items := expanded(q.Items, columns)
+	out, order, err := l.outputs(items, q.OrderBy)
+	if err != nil {
+		return err
 	}
-	var names []string
-	for _, item := range expanded(q.Items, columns) {
-		o, err := l.compile(item.Expr)
-		if err != nil {
-			return err
-		}
-		o.column.Name = item.Name()
-		names = append(names, o.column.Name)
-		output(o)
+	l.out = slices.Clone(out[:len(items)])
+	for _, key := range order { // a collection expects every key in a column of its own
+		l.out = append(l.out, out[key.column])
 	}
-	for _, key := range q.OrderBy {
-		if at := l.sortsByOutput(key.Expr, names); at >= 0 {
-			output(l.out[at])
-		} else if o, err := l.compile(key.Expr); err == nil {
-			output(o)
-		} else {
-			return err
-		}
-	}
-	_, err := rowWidth(l.found.all.columns)
+	l.found.all = tableFor(l.out)
+	l.found.all.keys = len(order)
+	_, err = rowWidth(l.found.all.columns)
 	return err
 }
 

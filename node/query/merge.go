@@ -74,11 +74,11 @@ func (k *compiler) finishAggregates(q *sql.Select, parts []*part, reserve func(b
 	}
 	groups = limitGroups(groups, q)
 
-	out, columns, order, err := k.groupOutput(q)
+	out, order, err := k.outputs(q.Items, q.OrderBy)
 	if err != nil {
 		return nil, err
 	}
-	p := newTable(columns...)
+	p := tableFor(out)
 	p.precision = k.precision
 	if err := cmp.Or(k.evalGroups(p, out, groups, reserve), scope.err); err != nil {
 		return nil, err
@@ -121,32 +121,40 @@ func (k *compiler) evalGroups(t *part, out []operand, groups []*group, reserve f
 	return nil
 }
 
-// groupOutput prepares the select list over groups, and what they are sorted by:
-// keys that are not selected are columns behind those that are.
-func (k *compiler) groupOutput(q *sql.Select) (out []operand, columns []sql.Column, order []sortKey, err error) {
-	names := make([]string, 0, len(q.Items))
-	for _, item := range q.Items {
+// outputs compiles a select list and its sort keys. A key that is not selected becomes
+// an extra column after the selected ones.
+func (k *compiler) outputs(items []sql.Item, orderBy []sql.Order) (out []operand, order []sortKey, err error) {
+	names := make([]string, 0, len(items))
+	for _, item := range items {
 		o, err := k.compile(item.Expr)
 		if err != nil {
-			return nil, nil, nil, err
+			return nil, nil, err
 		}
-		c := o.column
-		c.Name = item.Name()
-		out, columns, names = append(out, o), append(columns, c), append(names, c.Name)
+		o.column.Name = item.Name()
+		out, names = append(out, o), append(names, o.column.Name)
 	}
-	for _, o := range q.OrderBy {
+	for _, o := range orderBy {
 		at := k.sortsByOutput(o.Expr, names)
 		if at < 0 {
 			key, err := k.compile(o.Expr)
 			if err != nil {
-				return nil, nil, nil, err
+				return nil, nil, err
 			}
-			out, columns = append(out, key), append(columns, key.column)
+			out = append(out, key)
 			at = len(out) - 1
 		}
 		order = append(order, sortKey{column: at, order: o})
 	}
-	return out, columns, order, nil
+	return out, order, nil
+}
+
+// tableFor returns an empty part with a column for each operand.
+func tableFor(out []operand) *part {
+	p := &part{columns: make([]sql.Values, len(out))}
+	for i, o := range out {
+		p.columns[i].Column = o.column
+	}
+	return p
 }
 
 // fitting is v for a column of type t: evaluation knows wide types only.

@@ -140,30 +140,20 @@ func noTable(name string) error {
 
 // constants answers a SELECT without FROM: one row.
 func (k *compiler) constants(q *sql.Select) (*Result, error) {
-	k.scope = nowhere{}
+	k.scope = &listRow{} // a row without columns
 	if q.Where != nil || q.Window != nil || len(q.GroupBy)+len(q.PartitionBy)+len(q.OrderBy) > 0 {
 		return nil, &sql.Error{Code: sql.CodeSyntax, Text: "syntax error near \"SELECT\": FROM is missing"}
 	}
-	var columns []sql.Column
-	var row []sql.Value
-	for _, item := range q.Items {
-		o, err := k.compile(item.Expr)
-		if err != nil {
-			return nil, err
-		}
-		c := o.column
-		c.Name = item.Name()
-		columns, row = append(columns, c), append(row, o.eval(&cursor{}))
+	out, _, err := k.outputs(q.Items, nil)
+	if err != nil {
+		return nil, err
 	}
-	p := newTable(columns...)
+	var row []sql.Value
+	for _, o := range out {
+		row = append(row, o.eval(&cursor{}))
+	}
+	p := tableFor(out)
 	p.add(row...)
 	limitPart(p, q.Limit)
 	return p.result(), nil
 }
-
-// nowhere is the scope of expressions without a table.
-type nowhere struct{}
-
-func (nowhere) ref(r *sql.Ref) (operand, error) { return operand{}, noColumn(r) }
-
-func (nowhere) call(*sql.Call) (operand, bool, error) { return operand{}, false, nil }
