@@ -192,10 +192,8 @@ func (k *compiler) binary(e *sql.Binary) (operand, error) {
 	switch e.Op {
 	case sql.OpKey, sql.OpContains:
 		return jsonKey(e, x, y)
-	case sql.OpAnd:
-		return boolean(func(c *cursor) (bool, bool) { return and(x, y, c) }, fixed), nil
-	case sql.OpOr:
-		return boolean(func(c *cursor) (bool, bool) { return or(x, y, c) }, fixed), nil
+	case sql.OpAnd, sql.OpOr:
+		return boolean(func(c *cursor) (bool, bool) { return logical(e.Op == sql.OpOr, x, y, c) }, fixed), nil
 	case sql.OpEq, sql.OpNe, sql.OpLt, sql.OpLe, sql.OpGt, sql.OpGe:
 		return k.comparison(e, x, y)
 	case sql.OpLike, sql.OpNotLike:
@@ -282,26 +280,16 @@ func truth(v sql.Value) (is, known bool) {
 	return n != 0, ok
 }
 
-func and(x, y operand, c *cursor) (is, known bool) {
+// logical evaluates AND or OR in three-valued logic. decisive is the value of an operand
+// that settles the result: false for AND, true for OR.
+func logical(decisive bool, x, y operand, c *cursor) (is, known bool) {
 	a, knownA := truth(x.eval(c))
-	if knownA && !a {
-		return false, true
+	if knownA && a == decisive {
+		return decisive, true
 	}
 	b, knownB := truth(y.eval(c))
-	if knownB && !b {
-		return false, true
+	if knownB && b == decisive {
+		return decisive, true
 	}
-	return true, knownA && knownB
-}
-
-func or(x, y operand, c *cursor) (is, known bool) {
-	a, knownA := truth(x.eval(c))
-	if knownA && a {
-		return true, true
-	}
-	b, knownB := truth(y.eval(c))
-	if knownB && b {
-		return true, true
-	}
-	return false, knownA && knownB
+	return !decisive, knownA && knownB
 }
