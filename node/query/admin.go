@@ -200,18 +200,12 @@ func options(q *sql.CreateDatabase, all sql.DatabaseOptions) mnode.Options {
 	return o
 }
 
+// settingText returns the value of an option other than KEEP, which may have several.
 func settingText(s sql.Setting) string {
 	if len(s.Ints) == 0 {
 		return s.Text
 	}
-	text := ""
-	for i, n := range s.Ints {
-		if i > 0 {
-			text += ","
-		}
-		text += strconv.FormatInt(n, 10)
-	}
-	return text
+	return strconv.FormatInt(s.Ints[0], 10)
 }
 
 func (e *Engine) alterDatabase(ctx context.Context, q *sql.AlterDatabase) error {

@@ -52,17 +52,17 @@ type auditLog struct {
 	log *slog.Logger
 
 	mu       sync.Mutex
-	began    time.Time                        // of the current window
-	changes  map[string]lastChange            // by object
-	keys     int                              // added to changes; at most maxAuditKeys
-	refusals map[string]map[auditKey]struct{} // by account
-	refilled map[string]time.Time             // by account: when its whole burst is available again
+	began    time.Time                    // of the current window
+	changes  map[string]lastChange        // by object
+	keys     int                          // added to changes; at most maxAuditKeys
+	refusals map[string]map[auditKey]bool // by account
+	refilled map[string]time.Time         // by account: when its whole burst is available again
 }
 
 // lastChange is the last idempotent statement about an object, and the clients that have sent it.
 type lastChange struct {
 	statement [sha256.Size]byte
-	clients   map[auditKey]struct{}
+	clients   map[auditKey]bool
 }
 
 // auditKey is a digest of a client and its request.
@@ -74,7 +74,7 @@ func keyOfRequest(s Session, request string) auditKey {
 
 func (a *auditLog) advanceLocked() {
 	if a.changes == nil || time.Since(a.began) >= auditWindow {
-		a.began, a.changes, a.refusals = time.Now(), map[string]lastChange{}, map[string]map[auditKey]struct{}{}
+		a.began, a.changes, a.refusals = time.Now(), map[string]lastChange{}, map[string]map[auditKey]bool{}
 		a.keys = 0
 		maps.DeleteFunc(a.refilled, func(_ string, t time.Time) bool { return t.Before(a.began) })
 	}
@@ -137,12 +137,12 @@ func (a *auditLog) changed(s Session, statement string, objects []string, idempo
 	}
 	last := a.changes[object]
 	if last.statement != digest {
-		last = lastChange{digest, map[auditKey]struct{}{}}
+		last = lastChange{digest, map[auditKey]bool{}}
 		a.changes[object] = last
 	}
-	repeated := includes(last.clients, key)
+	repeated := last.clients[key]
 	if !repeated {
-		last.clients[key] = struct{}{}
+		last.clients[key] = true
 		a.keys++
 	}
 	a.mu.Unlock()
@@ -165,11 +165,13 @@ func (a *auditLog) refused(s Session, request, reason string) {
 	key := keyOfRequest(s, request)
 	a.mu.Lock()
 	a.advanceLocked()
+	if a.refusals[s.User] == nil {
+		a.refusals[s.User] = map[auditKey]bool{}
+	}
 	seen := a.refusals[s.User]
-	count, repeated := len(seen), includes(seen, key)
+	count, repeated := len(seen), seen[key]
 	if count <= maxRefusals {
-		include(&seen, key)
-		a.refusals[s.User] = seen
+		seen[key] = true
 	}
 	a.mu.Unlock()
 	switch {

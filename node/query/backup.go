@@ -11,6 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/backup"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/version"
 	"github.com/tarbitrator/tarbitrator/mnode"
@@ -189,12 +190,8 @@ func (e *Engine) catchUp(ctx context.Context, v *vnode.Vnode) error {
 	if err != nil {
 		return err
 	}
-	look := time.NewTicker(10 * time.Millisecond)
-	defer look.Stop()
 	for v.Newest() < hlc.Stamp(p.affected) {
-		select {
-		case <-look.C:
-		case <-ctx.Done():
+		if loop.Pause(ctx, 10*time.Millisecond) != nil {
 			return context.Cause(ctx)
 		}
 	}

@@ -1,6 +1,7 @@
 package query
 
 import (
+	"cmp"
 	"math"
 	"strconv"
 	"strings"
@@ -164,15 +165,10 @@ func compareValues(a, b sql.Value) int {
 func compareInts(a, b sql.Value) int {
 	largeA, largeB := a.Type == sql.TypeUBigInt && a.Int < 0, b.Type == sql.TypeUBigInt && b.Int < 0
 	switch {
-	case largeA != largeB:
-		if largeA {
-			return 1
-		}
-		return -1
-	case a.Int < b.Int:
-		return -1
-	case a.Int > b.Int:
+	case largeA == largeB:
+		return cmp.Compare(a.Int, b.Int)
+	case largeA:
 		return 1
 	}
-	return 0
+	return -1
 }

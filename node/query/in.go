@@ -13,7 +13,7 @@ func (k *compiler) in(e *sql.In) (operand, error) {
 	if x.member {
 		return operand{}, unsupported("IN with a key of a JSON tag")
 	}
-	var set valueSet
+	set := newValueSet()
 	var rest []test // X = item, for items that are no constants of X's kind
 	fixed := x.fixed
 	for _, item := range e.List {
@@ -57,10 +57,14 @@ func sameKind(a, b sql.Type) bool {
 // of them.
 type valueSet struct {
 	null    bool // NULL is among them: what is not found is not known
-	texts   map[string]struct{}
-	ints    map[wholeNumber]struct{}
-	floats  map[float64]struct{}
-	rounded map[float64]struct{} // ints, as a float meets them
+	texts   map[string]bool
+	ints    map[wholeNumber]bool
+	floats  map[float64]bool
+	rounded map[float64]bool // ints, as a float meets them
+}
+
+func newValueSet() *valueSet {
+	return &valueSet{texts: map[string]bool{}, ints: map[wholeNumber]bool{}, floats: map[float64]bool{}, rounded: map[float64]bool{}}
 }
 
 // wholeNumber is any integer: bits of a BIGINT, or, if large, of a BIGINT
@@ -77,13 +81,13 @@ func wholeOf(v sql.Value) wholeNumber {
 func (s *valueSet) add(v sql.Value) {
 	switch v.Type.Storage() {
 	case sql.StoreBytes:
-		include(&s.texts, v.Text)
+		s.texts[v.Text] = true
 	case sql.StoreInts:
 		f, _ := number(v)
-		include(&s.ints, wholeOf(v))
-		include(&s.rounded, f)
+		s.ints[wholeOf(v)] = true
+		s.rounded[f] = true
 	case sql.StoreFloats:
-		include(&s.floats, v.Float)
+		s.floats[v.Float] = true
 	default:
 		s.null = true
 	}
@@ -93,22 +97,10 @@ func (s *valueSet) add(v sql.Value) {
 func (s *valueSet) has(v sql.Value) bool {
 	switch v.Type.Storage() {
 	case sql.StoreBytes:
-		return includes(s.texts, v.Text)
+		return s.texts[v.Text]
 	case sql.StoreInts:
 		f, _ := number(v)
-		return includes(s.ints, wholeOf(v)) || includes(s.floats, f)
+		return s.ints[wholeOf(v)] || s.floats[f]
 	}
-	return includes(s.floats, v.Float) || includes(s.rounded, v.Float)
-}
-
-func include[K comparable](m *map[K]struct{}, k K) {
-	if *m == nil {
-		*m = map[K]struct{}{}
-	}
-	(*m)[k] = struct{}{}
-}
-
-func includes[K comparable](m map[K]struct{}, k K) bool {
-	_, ok := m[k]
-	return ok
+	return s.floats[v.Float] || s.rounded[v.Float]
 }

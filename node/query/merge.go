@@ -70,7 +70,9 @@ func (k *compiler) finishAggregates(q *sql.Select, parts []*part, reserve func(b
 		if err != nil {
 			return nil, err
 		}
-		groups = k.filterGroups(groups, having)
+		groups = slices.DeleteFunc(groups, func(g *group) bool {
+			return k.left() || !holdsAll([]operand{having}, &cursor{group: g, gone: k.gone})
+		})
 	}
 	groups = limitGroups(groups, q)
 
@@ -173,19 +175,6 @@ func fitting(v sql.Value, t sql.Type) sql.Value {
 		return sql.Value{Type: t, Int: int64(f)}
 	}
 	return v
-}
-
-func (k *compiler) filterGroups(groups []*group, having operand) []*group {
-	var kept []*group
-	for _, g := range groups {
-		if k.left() {
-			break
-		}
-		if is, known := truth(having.eval(&cursor{group: g, gone: k.gone})); is && known {
-			kept = append(kept, g)
-		}
-	}
-	return kept
 }
 
 // limitGroups applies the limits that count by partition. The groups are ordered

@@ -244,11 +244,3 @@ func (e *Engine) showPart(ctx context.Context, v *vnode.Vnode, q *sql.Show, shar
 	}
 	return t, inTime(ctx, keep(ctx, &taken, t))
 }
-
-// largest is the most of something over a list, at least least.
-func largest[T any](list []T, least int, of func(T) int) int {
-	if len(list) == 0 {
-		return least
-	}
-	return max(least, of(slices.MaxFunc(list, func(a, b T) int { return cmp.Compare(of(a), of(b)) })))
-}

@@ -73,13 +73,14 @@ func (e *Engine) showVgroups(ctx context.Context, s Session, q *sql.Show) (*Resu
 		}
 	}
 	var rows []host.GroupRow
+	replicas := 1
 	u := e.userOf(s)
 	for _, g := range e.cluster.Overview().Groups {
 		if (name == "" || g.Database == name) && u.MaySee(g.Database, "", "") {
 			rows = append(rows, g)
+			replicas = max(replicas, len(g.Members))
 		}
 	}
-	replicas := largest(rows, 1, func(g host.GroupRow) int { return len(g.Members) })
 	columns := []sql.Column{column("vgId", sql.TypeInt), column("tables", sql.TypeInt), varchar("status", 10), column("onlines", sql.TypeInt)}
 	for i := range replicas {
 		columns = append(columns, column(fmt.Sprintf("v%d_dnode", i+1), sql.TypeSmallInt), varchar(fmt.Sprintf("v%d_status", i+1), 9))
