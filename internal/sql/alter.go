@@ -137,13 +137,6 @@ func (s *SetTags) Needs() []Need { return []Need{s.Table.whole(RightWrite)} }
 // table can't empty it.
 func (s *Delete) Needs() []Need { return []Need{s.Table.whole(RightWrite)} }
 
-// CheckTable says why CREATE would refuse a table with these columns and tags.
-func CheckTable(columns, tags []Column) error {
-	var p parser
-	p.checkTable(&CreateTable{Columns: columns, Tags: tags})
-	return p.err.orNil()
-}
-
 // Change is a statement that changes one table or super table that exists: AlterTable,
 // SetTags or Delete.
 type Change interface {

@@ -33,7 +33,7 @@ func (s *Batches) Reset() {
 }
 
 // batchFor finds or begins the batch for these columns of a table.
-func (s *Batches) batchFor(table []Column, names []string) (*batch, *Error) {
+func (s *Batches) batchFor(table []Column, names []string) (*batch, error) {
 	for _, b := range s.all[max(0, s.used-fewBatches):s.used] {
 		if &b.table[0] == &table[0] && len(b.table) == len(table) && slices.Equal(b.names, names) {
 			return b, nil
@@ -67,7 +67,7 @@ type slot struct {
 }
 
 // makePlan finds the column of every value of a group.
-func (b *batch) makePlan() *Error {
+func (b *batch) makePlan() error {
 	table, rows := b.table, &b.rows
 	b.plan = slices.Grow(b.plan[:0], max(len(b.names), 1))
 	if len(b.names) == 0 {
@@ -86,7 +86,7 @@ func (b *batch) makePlan() *Error {
 	return nil
 }
 
-func (b *batch) planNamed() *Error {
+func (b *batch) planNamed() error {
 	table, rows := b.table, &b.rows
 	places, err := placesOf(table, b.names)
 	if err != nil {
@@ -117,7 +117,7 @@ const fewNames = 16
 
 // placesOf is where the columns of these names stand in a table. Each is there once,
 // the timestamp among them.
-func placesOf(table []Column, names []string) ([]int, *Error) {
+func placesOf(table []Column, names []string) ([]int, error) {
 	find := func(name string) int {
 		return slices.IndexFunc(table, func(c Column) bool { return c.Name == name })
 	}

@@ -12,18 +12,18 @@ import (
 // statements. Package vnode applies them to data that arrives in any other form.
 
 // CheckTableName returns an error if no statement can name a table so.
-func CheckTableName(name string) error { return checkName(name, maxTableName).orNil() }
+func CheckTableName(name string) error { return checkName(name, maxTableName) }
 
 // CheckColumnName returns an error if no statement can name a column or tag so.
-func CheckColumnName(name string) error { return checkName(name, maxColumnName).orNil() }
+func CheckColumnName(name string) error { return checkName(name, maxColumnName) }
 
 // CheckDatabaseName returns an error if no statement can name a database so.
-func CheckDatabaseName(name string) error { return checkName(name, MaxDatabaseName).orNil() }
+func CheckDatabaseName(name string) error { return checkName(name, MaxDatabaseName) }
 
 // CheckUserName returns an error if no statement can name a user so.
-func CheckUserName(name string) error { return checkName(name, maxUserName).orNil() }
+func CheckUserName(name string) error { return checkName(name, maxUserName) }
 
-func checkName(name string, limit int) *Error {
+func checkName(name string, limit int) error {
 	switch {
 	case name == "" || strings.Contains(name, "."):
 		return errorf(CodeIdentifier, "Invalid identifier name: `%s`: a name is not empty and holds no dot", clip(name))
@@ -77,9 +77,7 @@ func (t Type) HoldsFloat(x float64) bool {
 }
 
 // CheckText returns an error if INSERT cannot store text in c, a column of StoreBytes.
-func (c *Column) CheckText(text []byte) error { return c.checkText(text).orNil() }
-
-func (c *Column) checkText(text []byte) *Error {
+func (c *Column) CheckText(text []byte) error {
 	length := len(text)
 	switch c.Type {
 	case TypeVarchar, TypeVarBinary:
@@ -124,7 +122,7 @@ func (c *Column) CheckValues(v *Values, from, to int) (row int, err error) {
 			if v.Nulls.Get(row) {
 				continue
 			}
-			if err := c.checkText(v.Bytes(row)); err != nil {
+			if err := c.CheckText(v.Bytes(row)); err != nil {
 				return row, err
 			}
 		}

@@ -13,7 +13,7 @@ func (m Moment) Scalar(e Expr, c Column, p Precision) (Value, error) {
 	if l, ok := e.(*Literal); ok {
 		v, err := m.coerce(given{l.Value, l.written}, &c, p)
 		if err != nil {
-			return Value{}, errorf(valueCode(err.Code), "%s (%s)", err.Text, c.Name)
+			return Value{}, errorf(valueCode(codeOf(err)), "%s (%s)", err, c.Name)
 		}
 		return v, nil
 	}
@@ -87,14 +87,14 @@ func valueCode(c Code) Code {
 
 // coerce is constant v as a value of column c. It allocates only for what it
 // refuses and for text that changes.
-func (m Moment) coerce(v given, c *Column, p Precision) (Value, *Error) {
+func (m Moment) coerce(v given, c *Column, p Precision) (Value, error) {
 	text := c.Type.Storage() == StoreBytes
 	if v.IsNull() || !text && v.Type == TypeVarchar && len(v.Text) == len("null") && strings.EqualFold(v.Text, "null") {
 		return Value{}, nil
 	}
 	switch {
 	case c.Type == TypeTimestamp && v.Type == TypeVarchar:
-		ts, err := timeText(v.Text, m.Zone, p)
+		ts, err := ParseTime(v.Text, m.Zone, p)
 		return Value{Type: TypeTimestamp, Int: ts}, err
 	case c.Type == TypeTimestamp:
 		return coerceTime(v)
@@ -124,16 +124,16 @@ func boolBit(b bool) uint8 {
 }
 
 // mismatch says that v can't be a value of c.
-func mismatch(v given, c *Column) *Error {
+func mismatch(v given, c *Column) error {
 	return errorf(CodeValueType, "Invalid value type: %s is not a %s", v, c.Declaration())
 }
 
-func outOfRange(v given, c *Column) *Error {
+func outOfRange(v given, c *Column) error {
 	return errorf(CodeOutOfRange, "Value out of range: %s does not fit into %s", v, c.Declaration())
 }
 
 // coerceTime takes numbers, NOW and TODAY.
-func coerceTime(v given) (Value, *Error) {
+func coerceTime(v given) (Value, error) {
 	out := Value{Type: TypeTimestamp, Int: v.Int}
 	switch v.Type {
 	case TypeBigInt, TypeTimestamp:
@@ -146,7 +146,7 @@ func coerceTime(v given) (Value, *Error) {
 
 // numeric is v as a number for column c: a quoted number is one as well. Words
 // are for BOOL only.
-func numeric(v given, c *Column) (Value, *Error) {
+func numeric(v given, c *Column) (Value, error) {
 	if v.Type == TypeBool && c.Type == TypeBool || v.Type.Numeric() {
 		return v.Value, nil
 	}
@@ -170,7 +170,7 @@ func numeric(v given, c *Column) (Value, *Error) {
 
 // coerceInt makes an integer of number n, which was given as v. Decimals are
 // rounded.
-func coerceInt(n Value, v given, c *Column) (Value, *Error) {
+func coerceInt(n Value, v given, c *Column) (Value, error) {
 	out := Value{Type: c.Type, Int: n.Int}
 	large := n.Type == TypeUBigInt // above BIGINT
 	if n.Type == TypeDouble {
@@ -194,7 +194,7 @@ func coerceInt(n Value, v given, c *Column) (Value, *Error) {
 	return out, nil
 }
 
-func coerceFloat(n Value, v given, c *Column) (Value, *Error) {
+func coerceFloat(n Value, v given, c *Column) (Value, error) {
 	out := Value{Type: c.Type, Float: n.Float}
 	switch n.Type {
 	case TypeBigInt:
@@ -213,7 +213,7 @@ func coerceFloat(n Value, v given, c *Column) (Value, *Error) {
 
 // coerceText makes values of varying length. A number is stored as it was written,
 // a boolean as true or false.
-func coerceText(v given, c *Column) (Value, *Error) {
+func coerceText(v given, c *Column) (Value, error) {
 	out := Value{Type: c.Type, Text: v.Text}
 	switch {
 	case v.Type.Numeric():
@@ -228,8 +228,8 @@ func coerceText(v given, c *Column) (Value, *Error) {
 		}
 		out.Text = string(b)
 	}
-	err := c.checkText([]byte(out.Text))
-	if err != nil && err.Code == CodeValueType && c.Type == TypeJSON {
+	err := c.CheckText([]byte(out.Text))
+	if codeOf(err) == CodeValueType && c.Type == TypeJSON {
 		err = mismatch(v, c) // quote it as it was written
 	}
 	return out, err

@@ -1,6 +1,7 @@
 package sql
 
 import (
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -196,9 +197,7 @@ func (p *parser) endPoint() EndPoint {
 		p.advance()
 	}
 	ep, err := parseEndPoint(written)
-	if err != nil {
-		p.fail(err)
-	}
+	p.check(err)
 	if ep.Port == 0 && p.accept("port") {
 		n := p.uint(1<<16 - 1)
 		if n == 0 {
@@ -224,7 +223,7 @@ const maxHost = 128
 
 // parseEndPoint reads host:port, or a host alone: a name, an IPv4 address, or an
 // IPv6 address in brackets.
-func parseEndPoint(s string) (EndPoint, *Error) {
+func parseEndPoint(s string) (EndPoint, error) {
 	host, port := strings.TrimSpace(s), ""
 	if i := strings.LastIndexByte(host, ':'); i > strings.LastIndexByte(host, ']') {
 		host, port = host[:i], host[i+1:]
@@ -272,7 +271,7 @@ func (p *parser) createTable(stable bool) Statement {
 		p.unexpected()
 	}
 	if p.skipTableOptions(); p.err == nil {
-		p.checkTable(s)
+		p.check(CheckTable(s.Columns, s.Tags))
 	}
 	return s
 }
@@ -402,35 +401,35 @@ func (c Column) bytes() int {
 	return c.Length
 }
 
-// checkTable refuses what no table can be.
-func (p *parser) checkTable(s *CreateTable) {
-	if s.Columns[0].Type != TypeTimestamp {
-		p.fail(errorf(CodeFirstColumn, "Illegal first column: it must be a TIMESTAMP, not %s", s.Columns[0]))
-		return
+// CheckTable returns an error if CREATE would refuse a table with these columns and tags.
+func CheckTable(columns, tags []Column) error {
+	if columns[0].Type != TypeTimestamp {
+		return errorf(CodeFirstColumn, "Illegal first column: it must be a TIMESTAMP, not %s", columns[0])
 	}
-	seen := make(map[string]bool, len(s.Columns)+len(s.Tags))
-	row, tags := 0, 0
-	for i, c := range append(s.Columns[:len(s.Columns):len(s.Columns)], s.Tags...) {
-		tag := i >= len(s.Columns)
+	seen := make(map[string]bool, len(columns)+len(tags))
+	rowBytes, tagBytes := 0, 0
+	for i, c := range slices.Concat(columns, tags) {
+		tag := i >= len(columns)
 		switch {
 		case seen[c.Name]:
-			p.fail(errorf(CodeColumnName, "Invalid column name: %s stands twice", c.Name))
-		case c.Type == TypeJSON && (!tag || len(s.Tags) > 1):
-			p.fail(errorf(CodeInvalid, "Invalid parameters: %s: JSON is for a single tag only", c.Name))
+			return errorf(CodeColumnName, "Invalid column name: %s stands twice", c.Name)
+		case c.Type == TypeJSON && (!tag || len(tags) > 1):
+			return errorf(CodeInvalid, "Invalid parameters: %s: JSON is for a single tag only", c.Name)
 		}
 		seen[c.Name] = true
 		if tag {
-			tags += c.bytes()
+			tagBytes += c.bytes()
 		} else {
-			row += c.bytes()
+			rowBytes += c.bytes()
 		}
 	}
-	if row > maxRowBytes {
-		p.fail(errorf(CodeInvalid, "Invalid parameters: a row takes %d bytes, at most %d", row, maxRowBytes))
+	if rowBytes > maxRowBytes {
+		return errorf(CodeInvalid, "Invalid parameters: a row takes %d bytes, at most %d", rowBytes, maxRowBytes)
 	}
-	if tags > maxTagBytes {
-		p.fail(errorf(CodeInvalid, "Invalid parameters: the tags take %d bytes, at most %d", tags, maxTagBytes))
+	if tagBytes > maxTagBytes {
+		return errorf(CodeInvalid, "Invalid parameters: the tags take %d bytes, at most %d", tagBytes, maxTagBytes)
 	}
+	return nil
 }
 
 // dropTable reads what follows DROP TABLE or DROP STABLE.

@@ -1,6 +1,7 @@
 package sql
 
 import (
+	"errors"
 	"fmt"
 	"unicode/utf8"
 )
@@ -54,16 +55,16 @@ func (e *Error) Error() string { return e.Text }
 // SQLCode is the number of the error for whoever knows no Code.
 func (e *Error) SQLCode() uint16 { return uint16(e.Code) }
 
-// orNil is e as an error: a nil *Error is no error.
-func (e *Error) orNil() error {
-	if e == nil {
-		return nil
+// codeOf returns the code of an error of this package, or zero if err is nil.
+func codeOf(err error) Code {
+	if e, ok := errors.AsType[*Error](err); ok {
+		return e.Code
 	}
-	return e
+	return 0
 }
 
 // errorf makes an Error.
-func errorf(code Code, format string, args ...any) *Error {
+func errorf(code Code, format string, args ...any) error {
 	return &Error{Code: code, Text: fmt.Sprintf(format, args...)}
 }
 
@@ -71,7 +72,7 @@ func errorf(code Code, format string, args ...any) *Error {
 const nearBytes = 100
 
 // syntaxError says that the statement can't go on with rest.
-func syntaxError(rest string) *Error {
+func syntaxError(rest string) error {
 	if rest == "" {
 		return errorf(CodeIncomplete, "Incomplete SQL statement")
 	}

@@ -36,7 +36,7 @@ type Target struct {
 func (s *Insert) String() string { return s.p.src }
 
 // Err is what is wrong with the statement, as far as it was read.
-func (s *Insert) Err() error { return s.p.err.orNil() }
+func (s *Insert) Err() error { return s.p.err }
 
 // Target is the table that Next found. It is valid until Next; of a copy, all but the values
 // of its tags stay so.
@@ -194,7 +194,7 @@ func (r *reader) value(c *slot, i int) int {
 	first := p.tok
 	v := r.constant()
 	if p.err != nil {
-		if p.err.Code != CodeSyntax && p.err.Code != CodeIncomplete {
+		if code := codeOf(p.err); code != CodeSyntax && code != CodeIncomplete {
 			p.err = r.where(p.err, c)
 		}
 		return -1
@@ -206,7 +206,7 @@ func (r *reader) value(c *slot, i int) int {
 	for err == nil && v.Type == TypeTimestamp && (p.isSymbol("+") || p.isSymbol("-")) {
 		minus := p.isSymbol("-")
 		p.advance()
-		v.Int, err = r.moment.shift(v.Int, p.duration(), minus, r.precision)
+		v.Int, err = r.moment.Move(v.Int, p.duration(), minus, r.precision)
 		if p.err != nil {
 			return -1
 		}
@@ -233,8 +233,8 @@ func isNull(s string, stop byte) bool {
 }
 
 // where is err with the place of the value.
-func (r *reader) where(err *Error, c *slot) *Error {
-	return errorf(valueCode(err.Code), "%s (row %d, column %s)", err.Text, r.row(), c.column.Name)
+func (r *reader) where(err error, c *slot) error {
+	return errorf(valueCode(codeOf(err)), "%s (row %d, column %s)", err, r.row(), c.column.Name)
 }
 
 // row counts the groups from 1: the one that is being read.
@@ -297,10 +297,8 @@ func (r *reader) wordConstant() Value {
 	case p.accept("false"):
 		return Value{Type: TypeBool}
 	case p.accept("timestamp"):
-		ts, err := timeText(p.stringLit(), r.moment.Zone, r.precision)
-		if err != nil {
-			p.fail(err)
-		}
+		ts, err := ParseTime(p.stringLit(), r.moment.Zone, r.precision)
+		p.check(err)
 		return Value{Type: TypeTimestamp, Int: ts}
 	case p.is("now"), p.is("today"):
 		at := r.moment.Now
@@ -312,9 +310,7 @@ func (r *reader) wordConstant() Value {
 			p.expectSymbol(")")
 		}
 		ts, err := stepsOf(at, r.precision)
-		if err != nil {
-			p.fail(err)
-		}
+		p.check(err)
 		return Value{Type: TypeTimestamp, Int: ts}
 	}
 	p.unexpected()

@@ -90,7 +90,7 @@ func fastFloat(s string, i int) (f float64, stop int) {
 
 // parseNumber is the value of a number token, with a minus before it or not:
 // BIGINT, BIGINT UNSIGNED or DOUBLE, the first of them that holds it.
-func parseNumber(t token, minus bool) (Value, *Error) {
+func parseNumber(t token, minus bool) (Value, error) {
 	if t.kind == integer {
 		base, digits := 10, t.text
 		if len(digits) > 2 && digits[0] == '0' {

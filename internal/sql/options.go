@@ -262,21 +262,14 @@ func minutesText(n int64) string {
 
 // applied is Apply for the parser.
 func (p *parser) applied(base DatabaseOptions, given []Setting) DatabaseOptions {
-	o, err := apply(base, given)
-	if err != nil {
-		p.fail(err)
-	}
+	o, err := Apply(base, given)
+	p.check(err)
 	return o
 }
 
 // Apply is base with what a statement gives put into it, or what does not fit
 // together.
 func Apply(base DatabaseOptions, given []Setting) (DatabaseOptions, error) {
-	o, err := apply(base, given)
-	return o, err.orNil()
-}
-
-func apply(base DatabaseOptions, given []Setting) (DatabaseOptions, *Error) {
 	for _, s := range given {
 		o := optionsByName[s.Option]
 		switch {

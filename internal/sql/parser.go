@@ -56,7 +56,7 @@ type parser struct {
 	lexer
 	tok  token
 	last int // end of the token before tok
-	err  *Error
+	err  error
 	// secret: a password stands in the statement, so errors quote nothing that is in
 	// quotes.
 	secret bool
@@ -71,12 +71,19 @@ func newParser(statement string) parser {
 	return p
 }
 
-func (p *parser) fail(e *Error) {
+func (p *parser) fail(e error) {
 	if p.err == nil {
 		p.err = e
 	}
 	p.tok = token{kind: end, pos: len(p.src)}
 	p.pos = len(p.src)
+}
+
+// check fails unless err is nil.
+func (p *parser) check(err error) {
+	if err != nil {
+		p.fail(err)
+	}
 }
 
 // unexpected says that the statement can't go on with the current token.

@@ -19,14 +19,6 @@ type Moment struct {
 // precision are cut. A number of at least minEpochDigits digits is a timestamp in
 // precision p.
 func ParseTime(s string, zone *time.Location, p Precision) (int64, error) {
-	ts, err := timeText(s, zone, p)
-	return ts, err.orNil()
-}
-
-// minEpochDigits keeps '2026' and '20260301' from being read as times in January 1970.
-const minEpochDigits = 10
-
-func timeText(s string, zone *time.Location, p Precision) (int64, *Error) {
 	t, ok := parseTime(s, zone)
 	if !ok {
 		if ts, err := strconv.ParseInt(s, 10, 64); err == nil && len(s) >= minEpochDigits {
@@ -37,8 +29,11 @@ func timeText(s string, zone *time.Location, p Precision) (int64, *Error) {
 	return stepsOf(t, p)
 }
 
+// minEpochDigits keeps '2026' and '20260301' from being read as times in January 1970.
+const minEpochDigits = 10
+
 // stepsOf is t in precision p, unless 64 bits don't hold it.
-func stepsOf(t time.Time, p Precision) (int64, *Error) {
+func stepsOf(t time.Time, p Precision) (int64, error) {
 	if p == Nanosecond && (t.Before(firstNano) || t.After(lastNano)) {
 		return 0, errorf(CodeOutOfRange, "Value out of range: %s is beyond 64 bits of nanoseconds", t.Format(time.RFC3339))
 	}
@@ -219,18 +214,13 @@ func (m Moment) today() time.Time {
 // Time is the timestamp that a constant expression stands for in precision p: an
 // integer, a quoted time, NOW or TODAY, and any of them plus or minus durations.
 func (m Moment) Time(e Expr, p Precision) (int64, error) {
-	ts, err := m.constantTime(e, p)
-	return ts, err.orNil()
-}
-
-func (m Moment) constantTime(e Expr, p Precision) (int64, *Error) {
 	switch e := e.(type) {
 	case *Literal:
 		switch e.Value.Type {
 		case TypeBigInt:
 			return e.Value.Int, nil
 		case TypeVarchar:
-			return timeText(e.Value.Text, m.Zone, p)
+			return ParseTime(e.Value.Text, m.Zone, p)
 		}
 	case *Call:
 		if len(e.Args) == 0 && e.Name == "now" {
@@ -244,24 +234,18 @@ func (m Moment) constantTime(e Expr, p Precision) (int64, *Error) {
 		if !ok || e.Op != OpAdd && e.Op != OpSub {
 			break
 		}
-		base, err := m.constantTime(e.X, p)
+		base, err := m.Time(e.X, p)
 		if err != nil {
 			return 0, err
 		}
-		return m.shift(base, d, e.Op == OpSub, p)
+		return m.Move(base, d, e.Op == OpSub, p)
 	}
 	return 0, errorf(CodeValueType, "Invalid value type: %s is not a time", clip(e.String()))
 }
 
 // Move returns a timestamp of precision p plus or minus d. Months and years follow the
 // calendar of m's zone.
-func (m Moment) Move(ts int64, d Duration, minus bool, p Precision) (int64, error) {
-	moved, err := m.shift(ts, d, minus, p)
-	return moved, err.orNil()
-}
-
-// shift is base plus or minus a duration.
-func (m Moment) shift(base int64, d Duration, minus bool, p Precision) (int64, *Error) {
+func (m Moment) Move(base int64, d Duration, minus bool, p Precision) (int64, error) {
 	signed := d
 	if minus {
 		signed.N = -d.N
