@@ -10,10 +10,8 @@ import (
 
 func optionTable() [][]string {
 	rows := [][]string{{"option", "values", "default"}}
-	for _, s := range DefaultOptions().Settings() {
-		o := optionsByName[s.Option]
-		s.Ints = s.Ints[:min(1, len(s.Ints))] // KEEP has the same three times
-		_, preset, _ := strings.Cut(s.String(), " ")
+	for _, o := range options {
+		_, preset, _ := strings.Cut(o.defaultSetting().String(), " ")
 		rows = append(rows, []string{strings.ToUpper(strings.ReplaceAll(o.names, " ", ", ")), o.values(), preset})
 	}
 	return rows

@@ -8,39 +8,38 @@ import (
 	"strings"
 )
 
-// DatabaseOptions is how a database is kept. Replica, VGroups, Keep and
-// Precision have an effect; the others are kept and shown because scripts set
-// them.
+// DatabaseOptions holds the options that have an effect, or that are checked against
+// each other. The other options exist only as a Setting.
 type DatabaseOptions struct {
-	Replica            int64     // default 1
-	Quorum             int64     // default 1
-	Strict             string    // default on
-	DurationMinutes    int64     // of one data file; default 10 days
-	KeepMinutes        [3]int64  // default 3650 days each
-	Precision          Precision // default ms
-	WALLevel           int64     // default 1
-	WALFsyncPeriod     int64     // milliseconds; default 3000
-	WALRetentionPeriod int64     // seconds, -1 for ever; default 3600
-	WALRetentionSize   int64     // KB, -1 and 0 without limit; default 0
-	VGroups            int64     // default 2
-	Cache              int64     // MB; default 16
-	Blocks             int64     // default 6
-	Buffer             int64     // MB; default 256
-	Pages              int64     // default 256
-	PageSize           int64     // KB; default 4
-	CacheModel         string    // default none
-	CacheSize          int64     // MB; default 1
-	CacheLast          int64     // default 0
-	Comp               int64     // default 2
-	MinRows            int64     // default 100
-	MaxRows            int64     // default 4096
-	STTTrigger         int64     // default 2
-	SingleStable       int64     // default 0
-	TablePrefix        int64     // default 0
-	TableSuffix        int64     // default 0
-	TSDBPageSize       int64     // KB; default 4
-	Schemaless         int64     // default 0
-	Comment            string
+	Replica         int64     // default 1
+	Quorum          int64     // default 1
+	Strict          string    // default on
+	DurationMinutes int64     // of one data file; default 10 days
+	KeepMinutes     [3]int64  // default 3650 days each
+	Precision       Precision // default ms
+	VGroups         int64     // default 2
+}
+
+// set stores the value of s, if d has a field for it.
+func (d *DatabaseOptions) set(s Setting) {
+	switch s.Option {
+	case "replica":
+		d.Replica = s.Ints[0]
+	case "quorum":
+		d.Quorum = s.Ints[0]
+	case "strict":
+		d.Strict = s.Text
+	case "duration":
+		d.DurationMinutes = s.Ints[0]
+	case "keep":
+		for i := range d.KeepMinutes {
+			d.KeepMinutes[i] = s.Ints[min(i, len(s.Ints)-1)]
+		}
+	case "precision":
+		d.Precision = Precision(strings.Index("ms us ns", s.Text) / 3)
+	case "vgroups":
+		d.VGroups = s.Ints[0]
+	}
 }
 
 // MaxReplica is the largest number of copies of a database.
@@ -64,8 +63,7 @@ const (
 	formSpan           // a number of days, or with a unit m, h or d
 )
 
-// option is a row of the table of options: its names, how its value is written,
-// what is allowed, and where it is kept.
+// option describes a database option: its names, its syntax, its range and its default.
 type option struct {
 	names    string // first the one that we show, then the others
 	form     valueForm
@@ -74,44 +72,41 @@ type option struct {
 	choices  string
 	word     string // default of a text
 	fixed    bool   // at creation
-	number   func(*DatabaseOptions) *int64
-	text     func(*DatabaseOptions) *string
 }
 
 const anyInt = math.MaxInt32
 
 // options is all that CREATE DATABASE takes, in the order in which it is shown.
-// KEEP and PRECISION have values of their own kind; apply knows them by name.
 var options = []option{
-	{names: "replica", min: 1, max: MaxReplica, preset: 1, number: func(o *DatabaseOptions) *int64 { return &o.Replica }},
-	{names: "quorum", min: 1, max: 2, preset: 1, number: func(o *DatabaseOptions) *int64 { return &o.Quorum }},
-	{names: "strict", form: formText, choices: "on off", word: "on", text: func(o *DatabaseOptions) *string { return &o.Strict }},
-	{names: "duration days", form: formSpan, fixed: true, min: 1, max: 3650 * day, preset: 10 * day, number: func(o *DatabaseOptions) *int64 { return &o.DurationMinutes }},
-	{names: "keep", form: formSpan, min: 1, max: 365_000 * day},
-	{names: "precision", form: formText, fixed: true, choices: "ms us ns"},
-	{names: "wal_level wal", max: 2, preset: 1, number: func(o *DatabaseOptions) *int64 { return &o.WALLevel }},
-	{names: "wal_fsync_period fsync", max: 180_000, preset: 3000, number: func(o *DatabaseOptions) *int64 { return &o.WALFsyncPeriod }},
-	{names: "wal_retention_period", min: -1, max: anyInt, preset: 3600, number: func(o *DatabaseOptions) *int64 { return &o.WALRetentionPeriod }},
-	{names: "wal_retention_size", min: -1, max: math.MaxInt64, number: func(o *DatabaseOptions) *int64 { return &o.WALRetentionSize }},
-	{names: "vgroups", min: 1, max: 1024, preset: 2, number: func(o *DatabaseOptions) *int64 { return &o.VGroups }},
-	{names: "cache", max: anyInt, preset: 16, number: func(o *DatabaseOptions) *int64 { return &o.Cache }},
-	{names: "blocks", max: anyInt, preset: 6, number: func(o *DatabaseOptions) *int64 { return &o.Blocks }},
-	{names: "buffer", max: anyInt, preset: 256, number: func(o *DatabaseOptions) *int64 { return &o.Buffer }},
-	{names: "pages", max: anyInt, preset: 256, number: func(o *DatabaseOptions) *int64 { return &o.Pages }},
-	{names: "pagesize", max: anyInt, preset: 4, number: func(o *DatabaseOptions) *int64 { return &o.PageSize }},
-	{names: "cachemodel", form: formText, choices: "none last_row last_value both", word: "none", text: func(o *DatabaseOptions) *string { return &o.CacheModel }},
-	{names: "cachesize", max: anyInt, preset: 1, number: func(o *DatabaseOptions) *int64 { return &o.CacheSize }},
-	{names: "cachelast", max: 3, number: func(o *DatabaseOptions) *int64 { return &o.CacheLast }},
-	{names: "comp", max: 2, preset: 2, number: func(o *DatabaseOptions) *int64 { return &o.Comp }},
-	{names: "minrows", max: anyInt, preset: 100, number: func(o *DatabaseOptions) *int64 { return &o.MinRows }},
-	{names: "maxrows", max: anyInt, preset: 4096, number: func(o *DatabaseOptions) *int64 { return &o.MaxRows }},
-	{names: "stt_trigger", max: anyInt, preset: 2, number: func(o *DatabaseOptions) *int64 { return &o.STTTrigger }},
-	{names: "single_stable", max: 1, number: func(o *DatabaseOptions) *int64 { return &o.SingleStable }},
-	{names: "table_prefix", min: -191, max: 191, number: func(o *DatabaseOptions) *int64 { return &o.TablePrefix }},
-	{names: "table_suffix", min: -191, max: 191, number: func(o *DatabaseOptions) *int64 { return &o.TableSuffix }},
-	{names: "tsdb_pagesize", max: anyInt, preset: 4, number: func(o *DatabaseOptions) *int64 { return &o.TSDBPageSize }},
-	{names: "schemaless", max: 1, number: func(o *DatabaseOptions) *int64 { return &o.Schemaless }},
-	{names: "comment", form: formText, text: func(o *DatabaseOptions) *string { return &o.Comment }},
+	{names: "replica", min: 1, max: MaxReplica, preset: 1},
+	{names: "quorum", min: 1, max: 2, preset: 1},
+	{names: "strict", form: formText, choices: "on off", word: "on"},
+	{names: "duration days", form: formSpan, fixed: true, min: 1, max: 3650 * day, preset: 10 * day},
+	{names: "keep", form: formSpan, min: 1, max: 365_000 * day, preset: 3650 * day},
+	{names: "precision", form: formText, fixed: true, choices: "ms us ns", word: "ms"},
+	{names: "wal_level wal", max: 2, preset: 1},
+	{names: "wal_fsync_period fsync", max: 180_000, preset: 3000},
+	{names: "wal_retention_period", min: -1, max: anyInt, preset: 3600},
+	{names: "wal_retention_size", min: -1, max: math.MaxInt64},
+	{names: "vgroups", min: 1, max: 1024, preset: 2},
+	{names: "cache", max: anyInt, preset: 16},
+	{names: "blocks", max: anyInt, preset: 6},
+	{names: "buffer", max: anyInt, preset: 256},
+	{names: "pages", max: anyInt, preset: 256},
+	{names: "pagesize", max: anyInt, preset: 4},
+	{names: "cachemodel", form: formText, choices: "none last_row last_value both", word: "none"},
+	{names: "cachesize", max: anyInt, preset: 1},
+	{names: "cachelast", max: 3},
+	{names: "comp", max: 2, preset: 2},
+	{names: "minrows", max: anyInt, preset: 100},
+	{names: "maxrows", max: anyInt, preset: 4096},
+	{names: "stt_trigger", max: anyInt, preset: 2},
+	{names: "single_stable", max: 1},
+	{names: "table_prefix", min: -191, max: 191},
+	{names: "table_suffix", min: -191, max: 191},
+	{names: "tsdb_pagesize", max: anyInt, preset: 4},
+	{names: "schemaless", max: 1},
+	{names: "comment", form: formText},
 }
 
 // optionsByName holds every spelling.
@@ -131,16 +126,15 @@ func (o *option) name() string {
 	return first
 }
 
-// DefaultOptions is what CREATE DATABASE without options means.
-func DefaultOptions() DatabaseOptions {
-	d := DatabaseOptions{KeepMinutes: [3]int64{3650 * day, 3650 * day, 3650 * day}}
+// defaultSetting returns the value that o has unless a statement gives another.
+func (o *option) defaultSetting() Setting {
+	return Setting{Option: o.name(), Ints: []int64{o.preset}, Text: o.word}
+}
+
+// DefaultOptions returns the options of a CREATE DATABASE that gives none.
+func DefaultOptions() (d DatabaseOptions) {
 	for _, o := range options {
-		if o.number != nil {
-			*o.number(&d) = o.preset
-		}
-		if o.text != nil {
-			*o.text(&d) = o.word
-		}
+		d.set(o.defaultSetting())
 	}
 	return d
 }
@@ -272,20 +266,10 @@ func (p *parser) applied(base DatabaseOptions, given []Setting) DatabaseOptions 
 func Apply(base DatabaseOptions, given []Setting) (DatabaseOptions, error) {
 	for _, s := range given {
 		o := optionsByName[s.Option]
-		switch {
-		case o == nil, o.form != formText && len(s.Ints) == 0:
+		if o == nil || o.form != formText && len(s.Ints) == 0 {
 			return base, errorf(CodeDatabaseOpt, "Invalid database option: %s", clip(s.Option))
-		case s.Option == "keep":
-			for i := range base.KeepMinutes {
-				base.KeepMinutes[i] = s.Ints[min(i, len(s.Ints)-1)]
-			}
-		case s.Option == "precision":
-			base.Precision = Precision(strings.Index("ms us ns", s.Text) / 3)
-		case o.number != nil:
-			*o.number(&base) = s.Ints[0]
-		default:
-			*o.text(&base) = s.Text
 		}
+		base.set(s)
 	}
 	keep := base.KeepMinutes
 	if keep[1] < keep[0] || keep[2] < keep[1] {
@@ -330,25 +314,4 @@ func (s Setting) String() string {
 		return name + " " + strings.Join(parts, ",")
 	}
 	return fmt.Sprintf("%s %d", name, s.Ints[0])
-}
-
-// Settings is every option, in the order in which SHOW CREATE DATABASE has them.
-func (d DatabaseOptions) Settings() []Setting {
-	list := make([]Setting, 0, len(options))
-	for i := range options {
-		o := &options[i]
-		s := Setting{Option: o.name()}
-		switch {
-		case s.Option == "keep":
-			s.Ints = d.KeepMinutes[:]
-		case s.Option == "precision":
-			s.Text = d.Precision.String()
-		case o.number != nil:
-			s.Ints = []int64{*o.number(&d)}
-		default:
-			s.Text = *o.text(&d)
-		}
-		list = append(list, s)
-	}
-	return list
 }

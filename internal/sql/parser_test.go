@@ -227,9 +227,6 @@ func TestApplyAltersOptions(t *testing.T) {
 	if got != want {
 		t.Errorf("got %+v\nwant %+v", got, want)
 	}
-	if again, err := Apply(DefaultOptions(), got.Settings()); err != nil || again != got {
-		t.Errorf("its settings give %+v, error %v; want %+v", again, err, got)
-	}
 }
 
 func TestWalk(t *testing.T) {
