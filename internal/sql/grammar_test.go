@@ -51,8 +51,8 @@ func TestGrammarHasEveryStatement(t *testing.T) {
 		}
 	}
 	for _, s := range shows {
-		if showTexts[s.kind].lists == "" && !kinds[s.kind] {
-			t.Errorf("SHOW %v is neither in showTexts nor among what comes later", s.words)
+		if s.lists == "" && !kinds[s.kind] {
+			t.Errorf("SHOW %v has no text in shows and is not among what comes later", s.words)
 		}
 	}
 }

@@ -69,46 +69,12 @@ func typeTable() [][]string {
 	return rows
 }
 
-// showTexts say what follows the words of each SHOW that this version runs, and what it lists.
-var showTexts = map[ShowKind]struct{ rest, lists string }{
-	ShowDatabases:            {"", "the names of the databases"},
-	ShowTables:               {" [LIKE 'pattern']", "tables"},
-	ShowStables:              {" [LIKE 'pattern']", "super tables"},
-	ShowDroppedDatabases:     {"", "databases that UNDROP can bring back"},
-	ShowDroppedTables:        {"", "tables that UNDROP can bring back"},
-	ShowDnodes:               {"", "the data hosts and the arbitrator"},
-	ShowMnodes:               {"", "the replicas of the metadata"},
-	ShowVgroups:              {"", "shards, and how safe their rows are"},
-	ShowClusterAlive:         {"", "whether the cluster serves"},
-	ShowClusterDatabases:     {"", "databases with options and state"},
-	ShowClusterVariables:     {"", "settings that all hosts must share"},
-	ShowCluster:              {"", "the cluster's identity and level"},
-	ShowVariables:            {"", "the settings of the host that answers"},
-	ShowUsers:                {"", "accounts"},
-	ShowGrants:               {"", "who may read and write what"},
-	ShowFailovers:            {"", "changes of master, with their causes"},
-	ShowAlarms:               {"", "what is wrong now"},
-	ShowTransactions:         {"", "changes of the cluster under way"},
-	ShowBalancePlan:          {"", "what balancing moves next, why and when"},
-	ShowPipes:                {"", "pipes to other clusters, and how they do"},
-	ShowReplicationStreams:   {"", "how far each pipe is at each vgroup"},
-	ShowReplicationTasks:     {"", "pending, failed and recent batches"},
-	ShowReplicationMetrics:   {" [LAST 30s]", "batches, lag and rows of each pipe"},
-	ShowReplicationSkips:     {"", "all that SKIP PIPE has passed over"},
-	ShowReplicationDatabases: {"", "pipes, schema owner and READONLY of each"},
-	ShowReplicationSources:   {"", "who ships to this cluster, and how far"},
-	ShowCreateDatabase:       {" db", "the options of a database"},
-	ShowCreateStable:         {" stable", "the statement that makes it as it is now"},
-	ShowCreateTable:          {" table", "the same for any table"},
-	ShowTags:                 {" table", "its tags, with their values"},
-}
-
 func showTable() [][]string {
 	rows := [][]string{{"statement", "lists"}}
 	for _, s := range shows {
-		if text, ok := showTexts[s.kind]; ok {
-			words := strings.ToUpper(strings.Join(s.words, " "))
-			rows = append(rows, []string{"SHOW " + when(s.kind.inDatabase(), "[db.]") + words + text.rest, text.lists})
+		if s.lists != "" {
+			syntax := "SHOW " + when(s.kind.inDatabase(), "[db.]") + strings.ToUpper(s.words) + s.args
+			rows = append(rows, []string{syntax, s.lists})
 		}
 	}
 	return rows

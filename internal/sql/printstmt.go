@@ -110,7 +110,7 @@ func (s *Show) String() string {
 	var words string
 	for _, k := range shows {
 		if k.kind == s.Kind {
-			words = strings.ToUpper(strings.Join(k.words, " "))
+			words = strings.ToUpper(k.words)
 		}
 	}
 	switch {

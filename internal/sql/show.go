@@ -1,48 +1,52 @@
 package sql
 
-// shows maps the words after SHOW to what is listed, and to what it takes to see
-// it: nothing where an answer holds only what its reader may know. The longer of
-// two that begin alike comes first, and the spelling that is printed last.
+import "strings"
+
+// shows lists the SHOW statements for the parser and the manual. If one entry's words
+// are a prefix of another's, the longer comes first. If a kind has several spellings,
+// the last one is printed.
 var shows = []struct {
-	words []string
+	words string // after SHOW
 	kind  ShowKind
-	right Right
+	right Right  // RightNone if the answer holds only what the account may know
+	args  string // for the manual: the syntax after words
+	lists string // for the manual; empty if this version does not run the statement
 }{
-	{[]string{"databases"}, ShowDatabases, RightNone},
-	{[]string{"tables"}, ShowTables, RightSee},
-	{[]string{"stables"}, ShowStables, RightSee},
-	{[]string{"dropped", "databases"}, ShowDroppedDatabases, RightSuper},
-	{[]string{"dropped", "tables"}, ShowDroppedTables, RightWrite},
-	{[]string{"dnodes"}, ShowDnodes, RightSysinfo},
-	{[]string{"mnodes"}, ShowMnodes, RightSysinfo},
-	{[]string{"vgroups"}, ShowVgroups, RightSysinfo},
-	{[]string{"vnodes"}, ShowVnodes, RightSysinfo},
-	{[]string{"cluster", "alive"}, ShowClusterAlive, RightNone},
-	{[]string{"cluster", "databases"}, ShowClusterDatabases, RightSysinfo},
-	{[]string{"cluster", "variables"}, ShowClusterVariables, RightSysinfo},
-	{[]string{"cluster"}, ShowCluster, RightSysinfo},
-	{[]string{"variables"}, ShowVariables, RightSysinfo},
-	{[]string{"dnode"}, ShowDnodeVariables, RightSysinfo},
-	{[]string{"users"}, ShowUsers, RightNone},
-	{[]string{"user", "privileges"}, ShowGrants, RightNone},
-	{[]string{"grants"}, ShowGrants, RightNone},
-	{[]string{"failovers"}, ShowFailovers, RightSysinfo},
-	{[]string{"alarms"}, ShowAlarms, RightSysinfo},
-	{[]string{"transactions"}, ShowTransactions, RightSysinfo},
-	{[]string{"balance", "plan"}, ShowBalancePlan, RightSysinfo},
-	{[]string{"replications"}, ShowPipes, RightSysinfo},
-	{[]string{"pipes"}, ShowPipes, RightSysinfo},
-	{[]string{"replication", "streams"}, ShowReplicationStreams, RightSysinfo},
-	{[]string{"replication", "tasks"}, ShowReplicationTasks, RightSysinfo},
-	{[]string{"replication", "metrics"}, ShowReplicationMetrics, RightSysinfo},
-	{[]string{"replication", "skips"}, ShowReplicationSkips, RightSysinfo},
-	{[]string{"replication", "databases"}, ShowReplicationDatabases, RightSysinfo},
-	{[]string{"replication", "sources"}, ShowReplicationSources, RightSysinfo},
-	{[]string{"arbgroups"}, ShowArbgroups, RightSysinfo},
-	{[]string{"create", "database"}, ShowCreateDatabase, RightSee},
-	{[]string{"create", "stable"}, ShowCreateStable, RightSee},
-	{[]string{"create", "table"}, ShowCreateTable, RightRead}, // it has the values of tags
-	{[]string{"tags", "from"}, ShowTags, RightRead},
+	{"databases", ShowDatabases, RightNone, "", "the names of the databases"},
+	{"tables", ShowTables, RightSee, " [LIKE 'pattern']", "tables"},
+	{"stables", ShowStables, RightSee, " [LIKE 'pattern']", "super tables"},
+	{"dropped databases", ShowDroppedDatabases, RightSuper, "", "databases that UNDROP can bring back"},
+	{"dropped tables", ShowDroppedTables, RightWrite, "", "tables that UNDROP can bring back"},
+	{"dnodes", ShowDnodes, RightSysinfo, "", "the data hosts and the arbitrator"},
+	{"mnodes", ShowMnodes, RightSysinfo, "", "the replicas of the metadata"},
+	{"vgroups", ShowVgroups, RightSysinfo, "", "shards, and how safe their rows are"},
+	{"vnodes", ShowVnodes, RightSysinfo, "", ""},
+	{"cluster alive", ShowClusterAlive, RightNone, "", "whether the cluster serves"},
+	{"cluster databases", ShowClusterDatabases, RightSysinfo, "", "databases with options and state"},
+	{"cluster variables", ShowClusterVariables, RightSysinfo, "", "settings that all hosts must share"},
+	{"cluster", ShowCluster, RightSysinfo, "", "the cluster's identity and level"},
+	{"variables", ShowVariables, RightSysinfo, "", "the settings of the host that answers"},
+	{"dnode", ShowDnodeVariables, RightSysinfo, "", ""},
+	{"users", ShowUsers, RightNone, "", "accounts"},
+	{"user privileges", ShowGrants, RightNone, "", "who may read and write what"},
+	{"grants", ShowGrants, RightNone, "", "who may read and write what"},
+	{"failovers", ShowFailovers, RightSysinfo, "", "changes of master, with their causes"},
+	{"alarms", ShowAlarms, RightSysinfo, "", "what is wrong now"},
+	{"transactions", ShowTransactions, RightSysinfo, "", "changes of the cluster under way"},
+	{"balance plan", ShowBalancePlan, RightSysinfo, "", "what balancing moves next, why and when"},
+	{"replications", ShowPipes, RightSysinfo, "", "pipes to other clusters, and how they do"},
+	{"pipes", ShowPipes, RightSysinfo, "", "pipes to other clusters, and how they do"},
+	{"replication streams", ShowReplicationStreams, RightSysinfo, "", "how far each pipe is at each vgroup"},
+	{"replication tasks", ShowReplicationTasks, RightSysinfo, "", "pending, failed and recent batches"},
+	{"replication metrics", ShowReplicationMetrics, RightSysinfo, " [LAST 30s]", "batches, lag and rows of each pipe"},
+	{"replication skips", ShowReplicationSkips, RightSysinfo, "", "all that SKIP PIPE has passed over"},
+	{"replication databases", ShowReplicationDatabases, RightSysinfo, "", "pipes, schema owner and READONLY of each"},
+	{"replication sources", ShowReplicationSources, RightSysinfo, "", "who ships to this cluster, and how far"},
+	{"arbgroups", ShowArbgroups, RightSysinfo, "", ""},
+	{"create database", ShowCreateDatabase, RightSee, " db", "the options of a database"},
+	{"create stable", ShowCreateStable, RightSee, " stable", "the statement that makes it as it is now"},
+	{"create table", ShowCreateTable, RightRead, " table", "the same for any table"}, // it has the values of tags
+	{"tags from", ShowTags, RightRead, " table", "its tags, with their values"},
 }
 
 // inDatabase reports whether k lists what is in one database, so that SHOW
@@ -108,7 +112,7 @@ func (p *parser) beforeDot() bool {
 // showKind reads the words that say what is listed, zero if there are none.
 func (p *parser) showKind() ShowKind {
 	for _, s := range shows {
-		if p.accept(s.words...) {
+		if p.accept(strings.Fields(s.words)...) {
 			return s.kind
 		}
 	}
