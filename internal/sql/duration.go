@@ -2,6 +2,7 @@ package sql
 
 import (
 	"math"
+	"strconv"
 	"strings"
 	"time"
 )
@@ -14,27 +15,16 @@ type Duration struct {
 	Unit byte // b u a s m h d w n y: from nanosecond to year
 }
 
-// units holds the length of the units in nanoseconds, from fine to coarse;
-// months and years have none.
-var units = []struct {
-	letter byte
-	length time.Duration
-}{
-	{'b', time.Nanosecond}, {'u', time.Microsecond}, {'a', time.Millisecond}, {'s', time.Second},
-	{'m', time.Minute}, {'h', time.Hour}, {'d', 24 * time.Hour}, {'w', 7 * 24 * time.Hour},
+// fixedUnits lists the units of fixed length, from fine to coarse.
+const fixedUnits = "buasmhdw"
+
+// unitLengths holds the length of each unit. It is zero for months and years.
+var unitLengths = [256]time.Duration{
+	'b': time.Nanosecond, 'u': time.Microsecond, 'a': time.Millisecond, 's': time.Second,
+	'm': time.Minute, 'h': time.Hour, 'd': 24 * time.Hour, 'w': 7 * 24 * time.Hour,
 }
 
 func isUnit(b byte) bool { return strings.IndexByte("buasmhdwny", b|0x20) >= 0 }
-
-// unitLength is the length of a unit, or zero if that depends on the calendar.
-func unitLength(letter byte) time.Duration {
-	for _, u := range units {
-		if u.letter == letter {
-			return u.length
-		}
-	}
-	return 0
-}
 
 // IsZero reports whether d was not given.
 func (d Duration) IsZero() bool { return d.Unit == 0 }
@@ -42,7 +32,7 @@ func (d Duration) IsZero() bool { return d.Unit == 0 }
 // Fixed is the length of d with days of 24 hours, and false for months and
 // years.
 func (d Duration) Fixed() (time.Duration, bool) {
-	length := unitLength(d.Unit)
+	length := unitLengths[d.Unit]
 	return time.Duration(d.N) * length, length != 0
 }
 
@@ -86,18 +76,12 @@ func parseDuration(s string) (Duration, bool) {
 	last := len(s) - 1
 	unit := s[last] | 0x20
 	whole, fraction, _ := strings.Cut(s[:last], ".")
-	d := Duration{Unit: unit}
-	digits := whole + fraction
-	if digits == "" {
-		return d, false
+	n, err := strconv.ParseUint(whole+fraction, 10, 63)
+	if err != nil {
+		return Duration{}, false
 	}
-	for i := range len(digits) {
-		if !isDigit(digits[i]) || d.N > (math.MaxInt64-int64(digits[i]-'0'))/10 {
-			return d, false
-		}
-		d.N = d.N*10 + int64(digits[i]-'0')
-	}
-	length := unitLength(unit)
+	d := Duration{N: int64(n), Unit: unit}
+	length := unitLengths[unit]
 	if length == 0 {
 		months, _ := d.Months()
 		return d, fraction == "" && d.N <= 12*292 && months <= 12*292
@@ -116,19 +100,9 @@ func parseDuration(s string) (Duration, bool) {
 		return d, false
 	}
 	nanos /= divisor
-	for nanos%int64(unitLength(d.Unit)) != 0 {
-		d.Unit = finer(d.Unit)
+	for nanos%int64(unitLengths[d.Unit]) != 0 {
+		d.Unit = fixedUnits[strings.IndexByte(fixedUnits, d.Unit)-1] // the next finer unit
 	}
-	d.N = nanos / int64(unitLength(d.Unit))
+	d.N = nanos / int64(unitLengths[d.Unit])
 	return d, true
-}
-
-// finer is the next unit below one of fixed length that is not the finest.
-func finer(letter byte) byte {
-	for i, u := range units {
-		if u.letter == letter {
-			return units[i-1].letter
-		}
-	}
-	return letter
 }
