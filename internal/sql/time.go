@@ -46,14 +46,14 @@ var firstNano, lastNano = time.Unix(0, math.MinInt64), time.Unix(0, math.MaxInt6
 func parseTime(s string, zone *time.Location) (time.Time, bool) {
 	var f fields
 	f.s = s
-	year, month, day := f.digits(4, '-'), f.upTo99('-'), f.upTo99(0)
+	year, month, day := f.number(4, 4, '-'), f.number(1, 2, '-'), f.number(1, 2, 0)
 	var hour, minute, second, nanos int
 	if !f.bad && len(f.s) > 0 {
 		if f.s[0] != 'T' && f.s[0] != 't' && f.s[0] != ' ' {
 			return time.Time{}, false
 		}
 		f.s = f.s[1:]
-		hour, minute, second = f.upTo99(':'), f.upTo99(':'), f.upTo99(0)
+		hour, minute, second = f.number(1, 2, ':'), f.number(1, 2, ':'), f.number(1, 2, 0)
 		nanos = f.fraction()
 		zone = f.zone(zone)
 	}
@@ -99,14 +99,14 @@ type fields struct {
 	bad bool
 }
 
-// upTo99 takes one digit or two and, unless it is zero, the byte after them.
-func (f *fields) upTo99(after byte) int {
+// number consumes from least to most digits, and then the byte after unless that is zero.
+func (f *fields) number(least, most int, after byte) int {
 	v, n := 0, 0
-	for n < 2 && n < len(f.s) && isDigit(f.s[n]) {
+	for n < most && n < len(f.s) && isDigit(f.s[n]) {
 		v = v*10 + int(f.s[n]-'0')
 		n++
 	}
-	if f.bad || n == 0 || after != 0 && (n == len(f.s) || f.s[n] != after) {
+	if f.bad || n < least || after != 0 && (n == len(f.s) || f.s[n] != after) {
 		f.bad = true
 		return 0
 	}
@@ -117,48 +117,17 @@ func (f *fields) upTo99(after byte) int {
 	return v
 }
 
-// digits takes n digits and, unless it is zero, the byte after them.
-func (f *fields) digits(n int, after byte) int {
-	take := n
-	if after != 0 {
-		take++
-	}
-	if f.bad || len(f.s) < take || after != 0 && f.s[n] != after {
-		f.bad = true
-		return 0
-	}
-	v := 0
-	for i := range n {
-		if !isDigit(f.s[i]) {
-			f.bad = true
-			return 0
-		}
-		v = v*10 + int(f.s[i]-'0')
-	}
-	f.s = f.s[take:]
-	return v
-}
-
 // fraction takes a point and up to nine decimals, if there is a point.
 func (f *fields) fraction() (nanos int) {
 	if f.bad || len(f.s) == 0 || f.s[0] != '.' {
 		return 0
 	}
-	i := 1
-	for i < len(f.s) && isDigit(f.s[i]) {
-		i++
-	}
-	if i == 1 || i > 10 {
-		f.bad = true
-		return 0
-	}
-	for j := 1; j < 10; j++ {
+	f.s = f.s[1:]
+	before := len(f.s)
+	nanos = f.number(1, 9, 0)
+	for decimals := before - len(f.s); decimals < 9; decimals++ {
 		nanos *= 10
-		if j < i {
-			nanos += int(f.s[j] - '0')
-		}
 	}
-	f.s = f.s[i:]
 	return nanos
 }
 
@@ -172,11 +141,11 @@ func (f *fields) zone(local *time.Location) *time.Location {
 	if sign == 'Z' || sign == 'z' {
 		return time.UTC
 	}
-	hours := f.digits(2, 0)
+	hours := f.number(2, 2, 0)
 	if len(f.s) > 0 && f.s[0] == ':' {
 		f.s = f.s[1:]
 	}
-	minutes := f.digits(2, 0)
+	minutes := f.number(2, 2, 0)
 	if sign != '+' && sign != '-' || hours > 14 || minutes > 59 {
 		f.bad = true
 		return local
