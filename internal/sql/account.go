@@ -46,7 +46,8 @@ func (p *parser) account(a *Account) {
 }
 
 // privilege reads READ | WRITE | ALL | REPLICATE ON db.table TO | FROM user.
-func (p *parser) privilege(preposition string) (what Privilege, on Scope, user string) {
+func (p *parser) privilege(preposition string) *Grant {
+	var what Privilege
 	for {
 		switch {
 		case p.accept("read"):
@@ -65,11 +66,12 @@ func (p *parser) privilege(preposition string) (what Privilege, on Scope, user s
 		}
 	}
 	p.expect("on")
-	if on = p.scope(); what&Replication != 0 && on.Table != "" {
+	on := p.scope()
+	if what&Replication != 0 && on.Table != "" {
 		p.fail(errorf(CodeInvalid, "Invalid parameters: REPLICATE applies to whole databases: use ON %s", Scope{Database: on.Database}))
 	}
 	p.expect(preposition)
-	return what, on, p.userName()
+	return &Grant{Privilege: what, On: on, User: p.userName()}
 }
 
 // scope reads *.*, db.* or db.table.

@@ -228,11 +228,7 @@ type Grant struct {
 }
 
 // Revoke is REVOKE privilege ON db.table FROM user.
-type Revoke struct {
-	Privilege Privilege
-	On        Scope
-	User      string
-}
+type Revoke Grant
 
 // Scope is what a grant is about: one table, a database, or with no name at all
 // every database.

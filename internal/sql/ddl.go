@@ -306,7 +306,7 @@ func (p *parser) usingAt() (u Using, values int) {
 	p.expect("tags")
 	p.expectSymbol("(")
 	values = p.last
-	u.Values = p.exprs()
+	u.Values = commaList(p, p.expr)
 	p.expectSymbol(")")
 	if len(u.Tags) > 0 && len(u.Tags) != len(u.Values) && p.err == nil {
 		p.fail(errorf(CodeTagCount, "Tags number not matched: %d values for %d tags", len(u.Values), len(u.Tags)))
@@ -434,13 +434,8 @@ func CheckTable(columns, tags []Column) error {
 
 // dropTable reads what follows DROP TABLE or DROP STABLE.
 func (p *parser) dropTable(stable bool) Statement {
-	s := &DropTable{Stable: stable}
-	for {
-		t := DroppedTable{IfExists: p.accept("if", "exists")}
-		t.Table = p.tableName()
-		s.Tables = append(s.Tables, t)
-		if !p.acceptSymbol(",") {
-			return s
-		}
-	}
+	tables := commaList(p, func() DroppedTable {
+		return DroppedTable{IfExists: p.accept("if", "exists"), Table: p.tableName()}
+	})
+	return &DropTable{Stable: stable, Tables: tables}
 }

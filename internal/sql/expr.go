@@ -194,7 +194,7 @@ func (p *parser) condition() Expr {
 		return p.counted(&Between{X: e, Low: low, High: p.sum(), Not: not})
 	case p.accept("in"):
 		p.expectSymbol("(")
-		list := p.exprs()
+		list := commaList(p, p.expr)
 		p.expectSymbol(")")
 		for _, item := range list {
 			if _, constant := item.(*Literal); !constant && p.err == nil {
@@ -220,34 +220,25 @@ func (p *parser) condition() Expr {
 	return e
 }
 
-func (p *parser) sum() Expr {
-	e := p.product()
-	for {
-		switch {
-		case p.acceptSymbol("+"):
-			e = p.binary(OpAdd, e, p.product())
-		case p.acceptSymbol("-"):
-			e = p.binary(OpSub, e, p.product())
-		default:
-			return e
-		}
-	}
-}
+// The arithmetic operators, by precedence.
+var (
+	additive       = map[string]Op{"+": OpAdd, "-": OpSub}
+	multiplicative = map[string]Op{"*": OpMul, "/": OpDiv, "%": OpMod}
+)
 
-func (p *parser) product() Expr {
-	e := p.signed()
-	for {
-		switch {
-		case p.acceptSymbol("*"):
-			e = p.binary(OpMul, e, p.signed())
-		case p.acceptSymbol("/"):
-			e = p.binary(OpDiv, e, p.signed())
-		case p.acceptSymbol("%"):
-			e = p.binary(OpMod, e, p.signed())
-		default:
-			return e
-		}
+func (p *parser) sum() Expr { return p.chain(additive, p.product) }
+
+func (p *parser) product() Expr { return p.chain(multiplicative, p.signed) }
+
+// chain reads operands joined by left-associative operators of one precedence.
+func (p *parser) chain(operators map[string]Op, operand func() Expr) Expr {
+	e := operand()
+	for p.tok.kind == symbol && operators[p.tok.text] != 0 {
+		op := operators[p.tok.text]
+		p.advance()
+		e = p.binary(op, e, operand())
 	}
+	return e
 }
 
 // signed reads signs and what they stand before. The sign of a number is part of
@@ -332,10 +323,7 @@ func (p *parser) wordExpr() Expr {
 	p.advance()
 	c := &Call{Name: name}
 	if !p.isSymbol(")") {
-		c.Args = append(c.Args, p.argument())
-		for p.acceptSymbol(",") {
-			c.Args = append(c.Args, p.argument())
-		}
+		c.Args = commaList(p, p.argument)
 	}
 	if name == "cast" && p.accept("as") {
 		c.Type = p.columnType("")
@@ -372,18 +360,9 @@ func (p *parser) keyOf(r *Ref) Expr {
 	return p.binary(OpKey, r, &Literal{Value: Value{Type: TypeVarchar, Text: p.stringLit()}})
 }
 
-// exprs reads one or more expressions with commas between them.
-func (p *parser) exprs() []Expr {
-	list := []Expr{p.expr()}
-	for p.acceptSymbol(",") {
-		list = append(list, p.expr())
-	}
-	return list
-}
-
 // keys reads what rows are grouped by.
 func (p *parser) keys() []Expr {
-	list := p.exprs()
+	list := commaList(p, p.expr)
 	p.countKeys(len(list))
 	return list
 }

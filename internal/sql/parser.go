@@ -200,13 +200,9 @@ func (p *parser) statement() Statement {
 	case p.accept("delete"):
 		return p.delete()
 	case p.accept("grant"):
-		s := &Grant{}
-		s.Privilege, s.On, s.User = p.privilege("to")
-		return s
+		return p.privilege("to")
 	case p.accept("revoke"):
-		s := &Revoke{}
-		s.Privilege, s.On, s.User = p.privilege("from")
-		return s
+		return (*Revoke)(p.privilege("from"))
 	case p.accept("restore", "dnode"):
 		return p.restoreDnode()
 	case p.accept("balance"):
@@ -326,13 +322,19 @@ func (p *parser) tableName() TableName {
 	return TableName{Database: name, Name: p.ident(maxTableName)}
 }
 
+// commaList reads one or more items separated by commas.
+func commaList[T any](p *parser, item func() T) []T {
+	list := []T{item()}
+	for p.acceptSymbol(",") {
+		list = append(list, item())
+	}
+	return list
+}
+
 // idents reads (name, ...).
 func (p *parser) idents(limit int) []string {
 	p.expectSymbol("(")
-	list := []string{p.ident(limit)}
-	for p.acceptSymbol(",") {
-		list = append(list, p.ident(limit))
-	}
+	list := commaList(p, func() string { return p.ident(limit) })
 	p.expectSymbol(")")
 	return list
 }

@@ -141,11 +141,7 @@ func (p *parser) lastSpan() Duration {
 
 // databases reads db, ...
 func (p *parser) databases() []string {
-	list := []string{p.ident(MaxDatabaseName)}
-	for p.acceptSymbol(",") {
-		list = append(list, p.ident(MaxDatabaseName))
-	}
-	return list
+	return commaList(p, func() string { return p.ident(MaxDatabaseName) })
 }
 
 func (s *CreatePipe) String() string {

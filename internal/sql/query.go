@@ -149,7 +149,7 @@ func (p *parser) fill(w *Window) {
 			w.Fill = Fill(mode)
 			if w.Fill == FillValue {
 				p.expectSymbol(",")
-				w.Values = p.exprs()
+				w.Values = commaList(p, p.expr)
 			}
 			return
 		}
