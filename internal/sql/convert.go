@@ -109,18 +109,11 @@ func (m Moment) coerce(v given, c *Column, p Precision) (Value, error) {
 	}
 	switch {
 	case c.Type == TypeBool:
-		return Value{Type: TypeBool, Int: int64(boolBit(n.Int != 0 || n.Float != 0))}, nil
+		return Bool(n.Int != 0 || n.Float != 0), nil
 	case c.Type.Integer():
 		return coerceInt(n, v, c)
 	}
 	return coerceFloat(n, v, c)
-}
-
-func boolBit(b bool) uint8 {
-	if b {
-		return 1
-	}
-	return 0
 }
 
 // mismatch says that v can't be a value of c.
@@ -154,7 +147,7 @@ func numeric(v given, c *Column) (Value, error) {
 		return Value{}, mismatch(v, c)
 	}
 	if c.Type == TypeBool && (strings.EqualFold(v.Text, "true") || strings.EqualFold(v.Text, "false")) {
-		return Value{Type: TypeBool, Int: int64(boolBit(len(v.Text) == len("true")))}, nil
+		return Bool(len(v.Text) == len("true")), nil
 	}
 	l := lexer{src: v.Text}
 	t := l.next()

@@ -296,9 +296,9 @@ func (p *parser) wordExpr() Expr {
 	case p.accept("null"):
 		return &Literal{}
 	case p.accept("true"):
-		return &Literal{Value: Value{Type: TypeBool, Int: 1}}
+		return &Literal{Value: Bool(true)}
 	case p.accept("false"):
-		return &Literal{Value: Value{Type: TypeBool}}
+		return &Literal{Value: Bool(false)}
 	}
 	before := p.mark()
 	name := fold(p.tok.text)

@@ -293,9 +293,9 @@ func (r *reader) wordConstant() Value {
 	case p.accept("null"):
 		return Value{}
 	case p.accept("true"):
-		return Value{Type: TypeBool, Int: 1}
+		return Bool(true)
 	case p.accept("false"):
-		return Value{Type: TypeBool}
+		return Bool(false)
 	case p.accept("timestamp"):
 		ts, err := ParseTime(p.stringLit(), r.moment.Zone, r.precision)
 		p.check(err)

@@ -163,5 +163,13 @@ type Value struct {
 	Text  string  // StoreBytes
 }
 
+// Bool returns b as a BOOL.
+func Bool(b bool) Value {
+	if b {
+		return Value{Type: TypeBool, Int: 1}
+	}
+	return Value{Type: TypeBool}
+}
+
 // IsNull reports whether v is NULL.
 func (v Value) IsNull() bool { return v.Type == TypeNull }

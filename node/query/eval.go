@@ -73,13 +73,10 @@ func constant(v sql.Value, c sql.Column) operand {
 func boolean(f func(*cursor) (is, known bool), fixed bool) operand {
 	return operand{column: column("", sql.TypeBool), fixed: fixed, eval: func(c *cursor) sql.Value {
 		is, known := f(c)
-		switch {
-		case !known:
+		if !known {
 			return sql.Value{}
-		case is:
-			return sql.Value{Type: sql.TypeBool, Int: 1}
 		}
-		return sql.Value{Type: sql.TypeBool}
+		return sql.Bool(is)
 	}}
 }
 

@@ -68,7 +68,7 @@ func jsonScalar(raw string) sql.Value {
 	case float64:
 		return sql.Value{Type: sql.TypeDouble, Float: v}
 	case bool:
-		return sql.Value{Type: sql.TypeBool, Int: zeroOrOne(v).Int}
+		return sql.Bool(v)
 	}
 	return sql.Value{}
 }

@@ -139,12 +139,7 @@ func (e *Engine) showUsers(s Session) *Result {
 	return t.result()
 }
 
-func zeroOrOne(b bool) sql.Value {
-	if b {
-		return integer(1)
-	}
-	return integer(0)
-}
+func zeroOrOne(b bool) sql.Value { return integer(sql.Bool(b).Int) }
 
 func (e *Engine) showCluster() *Result {
 	v := e.cluster.View()

@@ -85,7 +85,7 @@ func (e *Engine) handOver(ctx context.Context, d *ddl) (*part, error) {
 			groups = append(groups, g)
 		}
 		if done && !first.Existed {
-			found.add(text(t.Name), sql.Value{Type: sql.TypeBool})
+			found.add(text(t.Name), sql.Bool(false))
 		}
 		return !done
 	})

@@ -217,23 +217,22 @@ func (d *ddl) drop(ctx context.Context, q *sql.DropTable) (*part, error) {
 		return nil, err
 	}
 	found := foundTable()
-	add := func(name string, super int64) { found.add(text(name), sql.Value{Type: sql.TypeBool, Int: super}) }
 	for i, t := range q.Tables {
 		name := t.Table.Name
 		switch {
 		case !d.mine(t.Table):
 		case d.v.Stable(name) != nil:
-			add(name, 1)
+			found.add(text(name), sql.Bool(true))
 		case d.v.Table(name) != nil:
 			op := vnode.Trash{Name: name, IfExists: true, Grace: vnode.Grace(d.r.grace)}
 			if err := d.write(ctx, op, i); err != nil {
 				return nil, err
 			}
-			add(name, 0)
+			found.add(text(name), sql.Bool(false))
 		default:
 			// It may be a repetition of a drop whose answer was lost.
 			if first, ok := d.v.Outcome(d.id(i)); ok && !first.Existed {
-				add(name, 0)
+				found.add(text(name), sql.Bool(false))
 			}
 		}
 	}
