@@ -194,7 +194,7 @@ func (p *parser) statement() Statement {
 	case p.accept("undrop"):
 		return p.undrop()
 	case p.accept("purge"):
-		return &Purge{p.dropped()}
+		return &Untrash{Dropped: p.dropped(), Purge: true}
 	case p.accept("alter"):
 		return p.alter()
 	case p.accept("delete"):

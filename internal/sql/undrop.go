@@ -13,18 +13,17 @@ type Dropped struct {
 	Stable bool // the statement says STABLE; either keyword finds either kind of table
 }
 
-// Undrop is UNDROP DATABASE d [ID n] [AS name] or UNDROP TABLE t [ID n] [AS name].
-type Undrop struct {
+// Untrash takes a database or table out of the trash. It is
+// UNDROP {DATABASE | TABLE} name [ID n] [AS name] or PURGE {DATABASE | TABLE} name [ID n].
+type Untrash struct {
 	Dropped
-	As string // empty: the name that it had; a table stays in its database
+	Purge bool
+	As    string // the new name, for UNDROP; empty keeps the old one. A table stays in its database.
 }
-
-// Purge is PURGE DATABASE d [ID n] or PURGE TABLE t [ID n].
-type Purge struct{ Dropped }
 
 // undrop reads what follows UNDROP.
 func (p *parser) undrop() Statement {
-	s := &Undrop{Dropped: p.dropped()}
+	s := &Untrash{Dropped: p.dropped()}
 	switch {
 	case !p.accept("as"):
 	case s.Of.Name == "":
@@ -63,23 +62,21 @@ func (d Dropped) String() string {
 	return when(d.Stable, "S") + "TABLE " + d.Of.String() + id
 }
 
-func (s *Undrop) String() string {
+func (s *Untrash) String() string {
+	if s.Purge {
+		return "PURGE " + s.Dropped.String()
+	}
 	if s.As != "" {
 		return "UNDROP " + s.Dropped.String() + " AS " + quoteName(s.As)
 	}
 	return "UNDROP " + s.Dropped.String()
 }
 
-func (s *Purge) String() string { return "PURGE " + s.Dropped.String() }
-
-// Needs implements Statement: an account may bring back what it may drop and read.
-// A grant on a namesake would open the old rows otherwise.
-func (s *Undrop) Needs() []Need {
-	if s.Of.Name == "" {
+// Needs implements Statement. Only a super user may purge. UNDROP of a table also needs
+// READ on the database, or a grant on a new table of that name would expose the old rows.
+func (s *Untrash) Needs() []Need {
+	if s.Purge || s.Of.Name == "" {
 		return super
 	}
 	return []Need{s.Of.whole(RightWrite), s.Of.whole(RightRead)}
 }
-
-// Needs implements Statement: only a super user makes a drop final.
-func (*Purge) Needs() []Need { return super }

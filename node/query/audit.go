@@ -237,7 +237,7 @@ func mayHaveChanged(q sql.Statement, err error) bool {
 // continuesLater reports whether the mnode may accept a statement, and finish it once all vgroups are available.
 func continuesLater(q sql.Statement) bool {
 	switch q := q.(type) {
-	case *sql.AlterTable, *sql.Delete, *sql.CreateTable, *sql.DropTable, *sql.Undrop, *sql.Purge:
+	case *sql.AlterTable, *sql.Delete, *sql.CreateTable, *sql.DropTable, *sql.Untrash:
 		return true
 	case *sql.AlterDatabase:
 		return keepMinutes(q) > 0
@@ -265,8 +265,8 @@ func objectsOf(s Session, q sql.Statement) (objects []string) {
 	switch q := q.(type) {
 	case sql.Change:
 		tables = append(tables, q.Changes())
-	case *sql.Undrop, *sql.Purge:
-		tables = append(tables, untrashOf(q).Of)
+	case *sql.Untrash:
+		tables = append(tables, q.Of)
 	}
 	for _, t := range tables {
 		objects = append(objects, objectName(s, t))

@@ -141,9 +141,9 @@ func ordered(o mnode.Order, parsed sql.Statement) (vnode.Op, error) {
 		return vnode.Trash{Name: q.Tables[0].Table.Name, Stable: true, IfExists: o.Lenient, Grace: vnode.Grace(o.Grace), Numbered: n}, nil
 	case *sql.AlterTable:
 		return vnode.Alter{Name: q.Table.Name, Stable: true, Alteration: q.Alteration, Numbered: n}, nil
-	case *sql.Undrop, *sql.Purge:
-		if u := untrashOf(q); u.Of.Name != "" {
-			return u.op(n), nil
+	case *sql.Untrash:
+		if q.Of.Name != "" {
+			return untrashOp(*q, n), nil
 		}
 	}
 	return nil, unsupported("order " + string(o.Text))

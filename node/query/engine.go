@@ -146,7 +146,7 @@ func (e *Engine) Run(ctx context.Context, s Session, statement []byte) (*Result,
 	s.Database = fold(s.Database)
 	s.Zone = cmp.Or(s.Zone, e.config.Zone)
 	switch parsed.(type) {
-	case *sql.CreateDatabase, *sql.CreateTable, *sql.DropTable, *sql.Undrop, *sql.Purge, sql.Change:
+	case *sql.CreateDatabase, *sql.CreateTable, *sql.DropTable, *sql.Untrash, sql.Change:
 		waiting, cancel = context.WithTimeoutCause(ctx, e.config.MaxWait+createGrace, outcome.ErrWaited)
 		defer cancel()
 	}
@@ -207,8 +207,8 @@ func (e *Engine) run(ctx context.Context, s Session, parsed sql.Statement, text 
 		return e.describe(ctx, s, q)
 	case *sql.CreateTable, *sql.CreateChildTables, *sql.DropTable:
 		return e.tables(ctx, s, parsed, moment, text)
-	case *sql.Undrop, *sql.Purge:
-		return &Result{}, e.untrash(ctx, s, untrashOf(q))
+	case *sql.Untrash:
+		return &Result{}, e.untrash(ctx, s, *q)
 	case sql.Change:
 		return e.change(ctx, s, q.Changes(), &request{moment: moment, text: text, parsed: q})
 	}

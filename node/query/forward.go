@@ -291,8 +291,8 @@ func (e *Engine) runPart(ctx context.Context, r *request) (*part, error) {
 		return replanned(func() (*part, error) { return e.tablesPart(ctx, v, r) })
 	case sql.Change:
 		return replanned(func() (*part, error) { return changePart(ctx, v, q.Changes(), r) })
-	case *sql.Undrop, *sql.Purge:
-		return e.untrashPart(ctx, v, r, untrashOf(q))
+	case *sql.Untrash:
+		return e.untrashPart(ctx, v, r, *q)
 	}
 	return nil, unsupported("forwarding of " + r.text)
 }

@@ -65,18 +65,18 @@ func (e *Engine) forget(ctx context.Context, db mnode.Database, q *sql.DropTable
 // RestoreGrants restores the saved grants of a table that a pipe has undropped. dropped is its id in the trash.
 func (e *Engine) RestoreGrants(ctx context.Context, database, table string, dropped int64) error {
 	db, _ := e.cluster.View().Database(database)
-	return e.releaseGrants(ctx, db, untrashOf(&sql.Undrop{Dropped: sql.Dropped{Of: sql.TableName{Name: table}, ID: dropped}}))
+	return e.releaseGrants(ctx, db, sql.Untrash{Dropped: sql.Dropped{Of: sql.TableName{Name: table}, ID: dropped}})
 }
 
 // releaseGrants restores or discards the saved grants of a table after its UNDROP or PURGE.
-func (e *Engine) releaseGrants(ctx context.Context, db mnode.Database, u untrash) error {
-	c := mnode.ReleaseGrants{Database: db.Name, Table: u.Of.Name, Dropped: u.ID, Purge: u.purge, As: u.As}
+func (e *Engine) releaseGrants(ctx context.Context, db mnode.Database, u sql.Untrash) error {
+	c := mnode.ReleaseGrants{Database: db.Name, Table: u.Of.Name, Dropped: u.ID, Purge: u.Purge, As: u.As}
 	found := false
 	for _, s := range e.cluster.View().SavedGrants {
 		if !s.EndedBy(db, c.Table, c.Dropped) {
 			continue
 		}
-		if found = true; u.purge || s.Table == c.Table {
+		if found = true; u.Purge || s.Table == c.Table {
 			continue
 		}
 		// A child table stays in the trash if another table has its name.

@@ -23,51 +23,32 @@ func (e *Engine) Grace() mnode.Grace {
 	return mnode.Grace{Dropped: now.UnixMilli(), Until: now.Add(e.config.DropGrace).UnixMilli()}
 }
 
-// untrash is a statement that takes something out of the trash: UNDROP or PURGE.
-type untrash struct {
-	sql.Undrop
-	purge bool
-}
-
-func untrashOf(q sql.Statement) untrash {
-	if p, ok := q.(*sql.Purge); ok {
-		return untrash{Undrop: sql.Undrop{Dropped: p.Dropped}, purge: true}
-	}
-	return untrash{Undrop: *q.(*sql.Undrop)}
-}
-
-func (u untrash) statement() sql.Statement {
-	if u.purge {
-		return &sql.Purge{Dropped: u.Dropped}
-	}
-	return &u.Undrop
-}
-
-func (u untrash) op(n vnode.Numbered) vnode.Op {
+// untrashOp returns the operation that carries out u in a vgroup.
+func untrashOp(u sql.Untrash, n vnode.Numbered) vnode.Op {
 	op := vnode.Undrop{Name: u.Of.Name, Dropped: u.ID, Numbered: n}
-	if u.purge {
+	if u.Purge {
 		return vnode.Purge(op)
 	}
 	return op
 }
 
-// means reports whether the statement may be about what was dropped under a name at a time.
-func (u untrash) means(name string, dropped int64) bool {
+// matchesDropped reports whether u can refer to the object with this name and drop time.
+func matchesDropped(u sql.Untrash, name string, dropped int64) bool {
 	return name == cmp.Or(u.Of.Name, u.Of.Database) && (u.ID == 0 || u.ID == dropped)
 }
 
-// ambiguous refuses to guess: an id names the one that is meant.
-func (u untrash) ambiguous(list string, n int, last int64) error {
+// ambiguousError reports that u matches n dropped objects, and suggests the id of the last.
+func ambiguousError(u sql.Untrash, list string, n int, last int64) error {
 	u.ID = last
 	return &sql.Error{Code: sql.CodeInvalid, Text: fmt.Sprintf(
-		"Invalid parameters: %d of that name were dropped; SHOW DROPPED %s lists their ids. For the last one: %s", n, list, u.statement())}
+		"Invalid parameters: %d of that name were dropped; SHOW DROPPED %s lists their ids. For the last one: %s", n, list, &u)}
 }
 
-func (e *Engine) untrash(ctx context.Context, s Session, u untrash) error {
+func (e *Engine) untrash(ctx context.Context, s Session, u sql.Untrash) error {
 	if u.Of.Name == "" {
 		return e.untrashDatabase(ctx, u)
 	}
-	if !u.purge { // the grants may have been saved a moment ago, through another host
+	if !u.Purge { // the grants may have been saved a moment ago, through another host
 		if _, err := e.cluster.Refresh(ctx); err != nil {
 			return err
 		}
@@ -79,7 +60,7 @@ func (e *Engine) untrash(ctx context.Context, s Session, u untrash) error {
 	if u.ID, err = e.untrashTable(ctx, s, db, u); err != nil {
 		return err
 	}
-	if err := e.releaseGrants(ctx, db, u); err != nil && !u.purge { // after PURGE they can never be restored
+	if err := e.releaseGrants(ctx, db, u); err != nil && !u.Purge { // after PURGE they can never be restored
 		return unfinished(err, "the table is back, but its grants may be missing: check SHOW GRANTS")
 	}
 	return nil
@@ -92,7 +73,7 @@ func unfinished(cause error, state string) error {
 
 // untrashTable runs the statement in the vgroups, and returns the id of the table. It finds
 // the id first, because a vgroup no longer knows it when the statement is retried.
-func (e *Engine) untrashTable(ctx context.Context, s Session, db mnode.Database, u untrash) (int64, error) {
+func (e *Engine) untrashTable(ctx context.Context, s Session, db mnode.Database, u sql.Untrash) (int64, error) {
 	if u.ID == 0 {
 		p, err := e.part(ctx, e.trashRequest(db, u))
 		if err != nil {
@@ -105,27 +86,26 @@ func (e *Engine) untrashTable(ctx context.Context, s Session, db mnode.Database,
 	}
 	p, err := e.part(ctx, e.trashRequest(db, u))
 	if err == nil && p.super {
-		err = e.define(ctx, db, mnode.Define{Table: u.Of.Name, InTrash: true, Text: mnode.SQL(u.statement().String())})
+		err = e.define(ctx, db, mnode.Define{Table: u.Of.Name, InTrash: true, Text: mnode.SQL(u.String())})
 	}
 	return u.ID, err
 }
 
 // trashRequest addresses the statement to the vgroup that the dropped name hashes to.
-func (e *Engine) trashRequest(db mnode.Database, u untrash) *request {
-	q := u.statement()
+func (e *Engine) trashRequest(db mnode.Database, u sql.Untrash) *request {
 	return &request{
-		group: shardOf(u.Of.Name, db.Groups), id: e.next(1), database: db.Name, moment: sql.Moment{Zone: e.config.Zone}, text: q.String(), parsed: q,
+		group: shardOf(u.Of.Name, db.Groups), id: e.next(1), database: db.Name, moment: sql.Moment{Zone: e.config.Zone}, text: u.String(), parsed: &u,
 	}
 }
 
-func (e *Engine) untrashDatabase(ctx context.Context, u untrash) error {
+func (e *Engine) untrashDatabase(ctx context.Context, u sql.Untrash) error {
 	v, err := e.cluster.Refresh(ctx)
 	if err != nil {
 		return err
 	}
 	var found []int64
 	for _, t := range v.Trash {
-		if u.means(t.Name, t.Dropped) {
+		if matchesDropped(u, t.Name, t.Dropped) {
 			found = append(found, t.Dropped)
 		}
 	}
@@ -133,8 +113,8 @@ func (e *Engine) untrashDatabase(ctx context.Context, u untrash) error {
 	case len(found) == 0:
 		return mnode.NotInTrash(name)
 	case len(found) > 1:
-		return u.ambiguous("DATABASES", len(found), found[len(found)-1])
-	case u.purge:
+		return ambiguousError(u, "DATABASES", len(found), found[len(found)-1])
+	case u.Purge:
 		return e.cluster.Exec(ctx, mnode.PurgeDatabase{Name: name, Dropped: found[0]})
 	default:
 		return e.cluster.Exec(ctx, mnode.UndropDatabase{Name: name, Dropped: found[0], As: cmp.Or(u.As, name)})
@@ -143,7 +123,7 @@ func (e *Engine) untrashDatabase(ctx context.Context, u untrash) error {
 
 // untrashPart runs the statement in the group that the name hashes to. The answer has the id in
 // affected. Nothing is changed if the statement has no id or names a super table.
-func (e *Engine) untrashPart(ctx context.Context, v *vnode.Vnode, r *request, u untrash) (*part, error) {
+func (e *Engine) untrashPart(ctx context.Context, v *vnode.Vnode, r *request, u sql.Untrash) (*part, error) {
 	err := v.Read(ctx)
 	if _, repeated := v.Outcome(r.id); repeated && (err == nil || superseded(err)) {
 		return &part{affected: u.ID}, nil
@@ -151,13 +131,13 @@ func (e *Engine) untrashPart(ctx context.Context, v *vnode.Vnode, r *request, u 
 	if err != nil {
 		return nil, err
 	}
-	found := slices.DeleteFunc(slices.Clone(v.Trashed()), func(t *vnode.Trashed) bool { return !u.means(t.Name, t.Dropped) })
+	found := slices.DeleteFunc(slices.Clone(v.Trashed()), func(t *vnode.Trashed) bool { return !matchesDropped(u, t.Name, t.Dropped) })
 	if len(found) == 0 {
 		return nil, vnode.ErrNotInTrash
 	}
 	last := found[len(found)-1]
 	if len(found) > 1 && u.ID == 0 {
-		return nil, u.ambiguous("TABLES", len(found), last.Dropped)
+		return nil, ambiguousError(u, "TABLES", len(found), last.Dropped)
 	}
 	p := &part{affected: last.Dropped, super: last.Stable != nil}
 	switch {
@@ -167,7 +147,7 @@ func (e *Engine) untrashPart(ctx context.Context, v *vnode.Vnode, r *request, u 
 	case u.As != "":
 		return batchPart(ctx, v, u, r.after)
 	default:
-		_, err = v.Write(ctx, vnode.Statement{ID: r.id, Op: u.op(vnode.Numbered{})})
+		_, err = v.Write(ctx, vnode.Statement{ID: r.id, Op: untrashOp(u, vnode.Numbered{})})
 	}
 	return p, err
 }
@@ -231,5 +211,5 @@ func droppedPart(v *vnode.Vnode) *part {
 func (e *Engine) Purge(ctx context.Context, d sql.Dropped) error {
 	ctx, cancel := context.WithTimeout(ctx, e.config.MaxWait)
 	defer cancel()
-	return e.untrash(ctx, Session{}, untrashOf(&sql.Purge{Dropped: d}))
+	return e.untrash(ctx, Session{}, sql.Untrash{Dropped: d, Purge: true})
 }

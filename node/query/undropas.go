@@ -22,7 +22,7 @@ var errUndropStableAs = &sql.Error{Code: sql.CodeNotSupported, Text: "UNDROP of 
 	"To keep the rows of both, follow the steps in docs/operate/undo.md"}
 
 // undropAs copies the dropped table with the id u.ID to the new table u.As.
-func (e *Engine) undropAs(ctx context.Context, s Session, db mnode.Database, u untrash) error {
+func (e *Engine) undropAs(ctx context.Context, s Session, db mnode.Database, u sql.Untrash) error {
 	for after, begun := (*place)(nil), false; ; {
 		p, err := e.nextBatch(ctx, db.Name, u, after)
 		if err == nil {
@@ -42,7 +42,7 @@ func (e *Engine) undropAs(ctx context.Context, s Session, db mnode.Database, u u
 }
 
 // nextBatch checks that the copy may continue, and returns a backup frame with the rows that follow after.
-func (e *Engine) nextBatch(ctx context.Context, database string, u untrash, after *place) (p *part, err error) {
+func (e *Engine) nextBatch(ctx context.Context, database string, u sql.Untrash, after *place) (p *part, err error) {
 	// On a fuller disk, the host would purge the table that is being copied.
 	if d := e.cluster.Overview().ShortOfSpace(database); d != 0 {
 		return nil, fmt.Errorf("the disk of dnode %d is nearly full: free space on it first, but delete nothing in dataDir itself. "+
@@ -72,7 +72,7 @@ func (e *Engine) nextBatch(ctx context.Context, database string, u untrash, afte
 }
 
 // batchPart answers nextBatch in the vgroup of the dropped table.
-func batchPart(ctx context.Context, v *vnode.Vnode, u untrash, after *place) (*part, error) {
+func batchPart(ctx context.Context, v *vnode.Vnode, u sql.Untrash, after *place) (*part, error) {
 	from := int64(math.MinInt64)
 	if after != nil {
 		from = after.time + 1
