@@ -261,15 +261,14 @@ func idempotent(q sql.Statement) bool {
 // objectsOf returns the tables that a statement changes. The statements about other objects
 // name them in their first words.
 func objectsOf(s Session, q sql.Statement) (objects []string) {
-	tables := tableNames(q)
 	switch q := q.(type) {
 	case sql.Change:
-		tables = append(tables, q.Changes())
+		return []string{objectName(s, q.Changes())}
 	case *sql.Untrash:
-		tables = append(tables, q.Of)
+		return []string{objectName(s, q.Of)}
 	}
-	for _, t := range tables {
-		objects = append(objects, objectName(s, t))
+	for _, t := range tableNames(q) {
+		objects = append(objects, objectName(s, *t))
 	}
 	return objects
 }

@@ -44,18 +44,11 @@ func (e *Engine) tables(ctx context.Context, s Session, parsed sql.Statement, m 
 	return &Result{}, nil
 }
 
-// qualify gives every table of a statement its database, and returns the new text. A group
-// takes a name without one for that of its own database.
+// qualify adds the database to every table name of a statement, and returns the new text.
+// A group would read an unqualified name as one in its own database.
 func qualify(s Session, parsed sql.Statement) string {
-	switch q := parsed.(type) {
-	case *sql.CreateChildTables:
-		for i := range q.Tables {
-			q.Tables[i].Table.Database = inDatabase(s, q.Tables[i].Table)
-		}
-	case *sql.DropTable:
-		for i := range q.Tables {
-			q.Tables[i].Table.Database = inDatabase(s, q.Tables[i].Table)
-		}
+	for _, t := range tableNames(parsed) {
+		t.Database = inDatabase(s, *t)
 	}
 	return parsed.String()
 }
@@ -101,7 +94,7 @@ type ddlTarget struct {
 func (e *Engine) targets(ctx context.Context, s Session, parsed sql.Statement) ([]ddlTarget, error) {
 	var found []ddlTarget
 	for _, t := range tableNames(parsed) {
-		db, err := e.database(ctx, inDatabase(s, t))
+		db, err := e.database(ctx, inDatabase(s, *t))
 		if err != nil {
 			return nil, err
 		}
@@ -119,18 +112,18 @@ func (e *Engine) targets(ctx context.Context, s Session, parsed sql.Statement) (
 	return found, nil
 }
 
-// tableNames returns the tables that a CREATE TABLE or DROP TABLE statement names, in order.
-func tableNames(parsed sql.Statement) (names []sql.TableName) {
+// tableNames returns pointers to the table names in a CREATE TABLE or DROP TABLE, in order.
+func tableNames(parsed sql.Statement) (names []*sql.TableName) {
 	switch q := parsed.(type) {
 	case *sql.CreateTable:
-		names = append(names, q.Table)
+		names = append(names, &q.Table)
 	case *sql.CreateChildTables:
-		for _, t := range q.Tables {
-			names = append(names, t.Table)
+		for i := range q.Tables {
+			names = append(names, &q.Tables[i].Table)
 		}
 	case *sql.DropTable:
-		for _, t := range q.Tables {
-			names = append(names, t.Table)
+		for i := range q.Tables {
+			names = append(names, &q.Tables[i].Table)
 		}
 	}
 	return names
