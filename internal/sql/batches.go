@@ -118,9 +118,7 @@ const fewNames = 16
 // placesOf is where the columns of these names stand in a table. Each is there once,
 // the timestamp among them.
 func placesOf(table []Column, names []string) ([]int, error) {
-	find := func(name string) int {
-		return slices.IndexFunc(table, func(c Column) bool { return c.Name == name })
-	}
+	find := func(name string) int { return indexOf(table, name) }
 	if len(names) > fewNames {
 		at := make(map[string]int, len(table))
 		for i, c := range table {

@@ -356,12 +356,10 @@ func (p *parser) columnType(name string) Column {
 	if c.Type >= TypeTinyInt && c.Type <= TypeBigInt && p.accept("unsigned") {
 		c.Type += TypeUTinyInt - TypeTinyInt
 	}
-	c.Length = c.Type.Width()
+	_, c.Length = c.Type.lengths()
 	switch c.Type {
-	case TypeVarchar, TypeVarBinary, TypeGeometry:
-		c.Length = p.length(maxVarcharBytes)
-	case TypeNChar:
-		c.Length = p.length(maxNCharChars)
+	case TypeVarchar, TypeNChar, TypeVarBinary, TypeGeometry:
+		c.Length = p.length(uint64(c.Length))
 	case TypeDecimal:
 		p.expectSymbol("(")
 		c.Length = int(p.uint(38))
@@ -369,10 +367,6 @@ func (p *parser) columnType(name string) Column {
 			c.Scale = int(p.uint(uint64(c.Length)))
 		}
 		p.expectSymbol(")")
-	case TypeJSON:
-		c.Length = maxTagBytes
-	case TypeBlob:
-		c.Length = maxBlobBytes
 	}
 	return c
 }

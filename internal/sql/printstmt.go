@@ -44,9 +44,6 @@ func (*AlterSecret) String() string { return "ALTER CLUSTER SECRET" }
 func (*TrustClock) String() string { return "ALTER CLUSTER TRUST CLOCK" }
 
 func (s *AlterArbitrator) String() string {
-	if s.EndPoint == (EndPoint{}) {
-		return "ALTER CLUSTER ARBITRATOR ''"
-	}
 	return "ALTER CLUSTER ARBITRATOR " + quoteString(s.EndPoint.String())
 }
 

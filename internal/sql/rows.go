@@ -159,9 +159,7 @@ func (v *Values) Append(src *Values, from, to int) {
 			v.AppendBytes(src.Bytes(i))
 		}
 	default:
-		for i := from; i < to; i++ {
-			v.AppendNull()
-		}
+		v.AppendNulls(to - from)
 	}
 }
 

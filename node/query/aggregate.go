@@ -75,24 +75,20 @@ func picksRow(c *sql.Call) bool {
 	return c.Name == "min" || c.Name == "max" || c.Name == "first" || c.Name == "last"
 }
 
-// aggregated is the column that a call is about; false for COUNT(*).
-func aggregated(c *sql.Call) (*sql.Ref, bool, error) {
+// aggregated returns the column that an aggregate reads, or nil for COUNT(*) and COUNT(1).
+func aggregated(c *sql.Call) (*sql.Ref, error) {
 	if len(c.Args) != 1 {
-		return nil, false, &sql.Error{Code: sql.CodeSyntax, Text: c.Name + "() takes one argument"}
+		return nil, &sql.Error{Code: sql.CodeSyntax, Text: c.Name + "() takes one argument"}
 	}
 	switch a := c.Args[0].(type) {
-	case *sql.Star:
-		if c.Name == "count" {
-			return nil, false, nil
-		}
 	case *sql.Ref:
-		return a, true, nil
-	case *sql.Literal:
+		return a, nil
+	case *sql.Star, *sql.Literal:
 		if c.Name == "count" {
-			return nil, false, nil
+			return nil, nil
 		}
 	}
-	return nil, false, unsupported(sql.Brief(c))
+	return nil, unsupported(sql.Brief(c))
 }
 
 // partitionKeys are the expressions that rows are partitioned by. Both GROUP BY
@@ -199,11 +195,11 @@ func aggregatedRefs(q *sql.Select) ([]*sql.Ref, error) {
 	var refs []*sql.Ref
 	seen := map[string]bool{}
 	for _, c := range aggregateCalls(q) {
-		r, ok, err := aggregated(c)
+		r, err := aggregated(c)
 		if err != nil {
 			return nil, err
 		}
-		if ok && !seen[r.Name] {
+		if r != nil && !seen[r.Name] {
 			seen[r.Name] = true
 			refs = append(refs, r)
 		}

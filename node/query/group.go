@@ -152,12 +152,12 @@ func (s *groupScope) call(c *sql.Call) (operand, bool, error) {
 	if !isAggregate(c) {
 		return operand{}, false, nil
 	}
-	r, ofColumn, err := aggregated(c)
+	r, err := aggregated(c)
 	if err != nil {
 		return operand{}, true, err
 	}
 	i := -1
-	if ofColumn {
+	if r != nil {
 		i = s.column(r.Name)
 	}
 	if i < 0 && c.Name == "count" {
