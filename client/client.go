@@ -6,17 +6,13 @@
 package client
 
 import (
-	"bytes"
 	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
-	"net/url"
 	"slices"
-	"strings"
 	"time"
 )
 
@@ -178,64 +174,12 @@ func wait(ctx context.Context, d time.Duration) {
 	}
 }
 
-func (c *Client) request(ctx context.Context, host, statement string) (*http.Request, error) {
-	to := c.url(host, "/rest/sql")
-	if c.config.Database != "" {
-		to += "/" + url.PathEscape(c.config.Database)
-	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, to, strings.NewReader(statement))
-	if err != nil {
-		return nil, fmt.Errorf("make request to %s: %w", host, err)
-	}
-	return req, nil
-}
-
-// ask sends a request.
-func (c *Client) ask(req *http.Request) (*http.Response, error) {
-	if c.config.User != "" {
-		req.SetBasicAuth(c.config.User, c.config.Password)
-	}
-	resp, err := c.http.Do(req)
-	if err != nil && untrusted(err) {
-		return nil, fmt.Errorf("ask %s: %w: %w", req.URL.Host, ErrTLS, err)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("ask %s: %w", req.URL.Host, err)
-	}
-	return resp, nil
-}
-
 // get requests a path from one host and returns the body and status of the response.
 func (c *Client) get(ctx context.Context, host, path string) (body []byte, status int, err error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, c.url(host, path), nil)
-	if err != nil {
-		return nil, 0, fmt.Errorf("make request to %s: %w", host, err)
-	}
-	return c.do(req)
-}
-
-// maxAnswer bounds an answer in memory.
-const maxAnswer = 1 << 30
-
-func (c *Client) do(req *http.Request) (body []byte, status int, err error) {
-	resp, err := c.ask(req)
+	r, err := c.ask(ctx, http.MethodGet, host, path, nil, 0)
 	if err != nil {
 		return nil, 0, err
 	}
-	defer resp.Body.Close()
-	var b bytes.Buffer
-	if resp.ContentLength > 0 && resp.ContentLength < maxAnswer {
-		b.Grow(int(resp.ContentLength) + bytes.MinRead)
-	}
-	n, err := b.ReadFrom(io.LimitReader(resp.Body, maxAnswer+1))
-	if err != nil {
-		return nil, 0, fmt.Errorf("read the answer of %s: %w", req.URL.Host, err)
-	}
-	if n > maxAnswer {
-		return nil, 0, fmt.Errorf("answer of %s is longer than %d bytes", req.URL.Host, maxAnswer)
-	}
-	if wantsTLS(resp.StatusCode, b.Bytes()) {
-		return nil, 0, fmt.Errorf("ask %s: %w: that host takes encrypted connections only", req.URL.Host, ErrTLS)
-	}
-	return b.Bytes(), resp.StatusCode, nil
+	body, err = r.readAll()
+	return body, r.status, err
 }

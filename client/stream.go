@@ -1,11 +1,13 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"fmt"
-	"io"
+	"net/http"
 	"net/http/httptrace"
-	"sync"
+	"net/url"
+	"strings"
 	"sync/atomic"
 	"time"
 )
@@ -83,88 +85,31 @@ func (s *Stream) Err() error { return s.err }
 // Close lets go of the connection.
 func (s *Stream) Close() { s.exchange.close() }
 
-// exchange is one statement at one host, and its answer. A host that is silent for
-// longer than patience has had its time.
+// exchange is the answer of one host to a statement, and the response that carries it.
 type exchange struct {
 	answer
-	host     string
-	body     io.ReadCloser
-	patience time.Duration // zero: as long as the context lasts
-	watch    *time.Timer   // cancels
-	silent   <-chan struct{}
-	cancel   func()
+	*response
 }
 
-// exchange asks one host and reads everything before the first row.
+// exchange sends a statement to one host and reads everything before the first row.
 func (c *Client) exchange(ctx context.Context, host, statement string, patience time.Duration) (*exchange, error) {
-	ctx, cancel := context.WithCancel(ctx)
-	silent := make(chan struct{})
-	var once sync.Once
-	x := &exchange{host: host, patience: patience, silent: silent, cancel: cancel}
-	x.watch = time.AfterFunc(time.Hour, func() {
-		once.Do(func() { close(silent) })
-		cancel()
-	})
-	x.wait()
+	path := "/rest/sql"
+	if c.config.Database != "" {
+		path += "/" + url.PathEscape(c.config.Database)
+	}
 	var connected atomic.Bool
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }})
-	req, err := c.request(ctx, host, statement)
+	r, err := c.ask(ctx, http.MethodPost, host, path, strings.NewReader(statement), patience)
 	if err != nil {
-		x.close()
+		if !connected.Load() && !dialFailed(err) {
+			return nil, fmt.Errorf("%w: %w", errUnsent, err)
+		}
 		return nil, err
 	}
-	resp, err := c.ask(req) //nolint:bodyclose // close does it
-	if err != nil {
-		x.close()
-		if !connected.Load() && !dialFailed(err) {
-			return nil, fmt.Errorf("%w: %w", errUnsent, x.why(err))
-		}
-		return nil, x.why(err)
-	}
-	x.body, x.from = resp.Body, x
-	if err := x.open(resp.StatusCode); err != nil {
-		x.close()
-		if wantsTLS(resp.StatusCode, x.buffer[:x.end]) {
-			return nil, fmt.Errorf("ask %s: %w: that host takes encrypted connections only", host, ErrTLS)
-		}
-		return nil, x.why(err)
+	x := &exchange{answer{from: r}, r}
+	if err := x.open(r.status); err != nil {
+		r.close()
+		return nil, cmp.Or(r.checkTLS(x.buffer[:x.end]), r.why(err))
 	}
 	return x, nil
-}
-
-// wait gives the host its time anew.
-func (x *exchange) wait() {
-	if x.patience > 0 {
-		x.watch.Reset(x.patience)
-	} else {
-		x.watch.Stop()
-	}
-}
-
-// Read implements io.Reader for the answer.
-func (x *exchange) Read(b []byte) (int, error) {
-	x.wait()
-	return x.body.Read(b)
-}
-
-// why is err, or that the host was silent, which explains it.
-func (x *exchange) why(err error) error {
-	if err == nil || dialFailed(err) {
-		return err
-	}
-	select {
-	case <-x.silent:
-		return fmt.Errorf("%s does not answer: %w", x.host, context.DeadlineExceeded)
-	default:
-		return err
-	}
-}
-
-// close lets go of the connection. One whose answer was read to its end is used again.
-func (x *exchange) close() {
-	x.watch.Stop()
-	if x.body != nil {
-		x.body.Close()
-	}
-	x.cancel()
 }

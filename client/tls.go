@@ -55,7 +55,10 @@ func untrusted(err error) bool {
 		errors.Is(err, http.ErrSchemeMismatch) || errors.As(err, &refused) && refused.Op == "remote error"
 }
 
-// wantsTLS reports whether this is how Go's server answers who does not encrypt.
-func wantsTLS(status int, body []byte) bool {
-	return status == http.StatusBadRequest && strings.Contains(string(body[:min(len(body), 100)]), "HTTP request to an HTTPS server")
+// checkTLS returns ErrTLS if body is how Go's HTTPS server answers a plain HTTP request.
+func (r *response) checkTLS(body []byte) error {
+	if r.status == http.StatusBadRequest && strings.Contains(string(body[:min(len(body), 100)]), "HTTP request to an HTTPS server") {
+		return fmt.Errorf("ask %s: %w: that host takes encrypted connections only", r.host, ErrTLS)
+	}
+	return nil
 }

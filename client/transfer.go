@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"net/http"
 	"time"
@@ -37,7 +36,7 @@ func (c *Client) transfer(ctx context.Context, method, path string, body []byte,
 	var refusal error
 	for try := 1; ; try++ {
 		host, at := c.first.next()
-		answer, err := c.send(ctx, method, c.url(host, path), body)
+		answer, err := c.send(ctx, method, host, path, body)
 		if err == nil {
 			return answer, nil
 		}
@@ -60,56 +59,22 @@ func (c *Client) transfer(ctx context.Context, method, path string, body []byte,
 	}
 }
 
-// send asks one host.
-func (c *Client) send(ctx context.Context, method, url string, body []byte) (io.ReadCloser, error) {
-	ctx, cancel := context.WithCancel(ctx)
-	req, err := http.NewRequestWithContext(ctx, method, url, bytes.NewReader(body))
+// send makes one attempt of a transfer.
+func (c *Client) send(ctx context.Context, method, host, path string, body []byte) (io.ReadCloser, error) {
+	r, err := c.ask(ctx, method, host, path, bytes.NewReader(body), 0) // the transport limits the wait for the header
 	if err != nil {
-		cancel()
-		return nil, fmt.Errorf("make request: %w", err)
-	}
-	resp, err := c.ask(req) //nolint:bodyclose // Close of what is returned does it
-	if err != nil {
-		cancel()
 		return nil, err
 	}
-	t := &transferred{body: resp.Body, cancel: cancel, patience: c.config.Timeout}
-	t.watch = time.AfterFunc(t.patience, cancel)
-	if resp.StatusCode == http.StatusOK && resp.Header.Get("Content-Type") == "application/octet-stream" {
-		return t, nil
+	r.patience = c.config.Timeout
+	if r.status == http.StatusOK && r.header.Get("Content-Type") == "application/octet-stream" {
+		return r, nil
 	}
-	defer t.Close() //nolint:errcheck // all that counts was read
-	b, err := io.ReadAll(io.LimitReader(t, maxAnswer))
+	b, err := r.readAll()
 	if err != nil {
-		return nil, fmt.Errorf("read the answer of %s: %w", req.URL.Host, err)
+		return nil, err
 	}
-	if wantsTLS(resp.StatusCode, b) {
-		return nil, fmt.Errorf("ask %s: %w: that host takes encrypted connections only", req.URL.Host, ErrTLS)
-	}
-	if _, err := decode(b, resp.StatusCode); err != nil {
+	if _, err := decode(b, r.status); err != nil {
 		return nil, err
 	}
 	return io.NopCloser(bytes.NewReader(b)), nil
-}
-
-// transferred is a long answer. A host that is silent for longer than patience has had
-// its time.
-type transferred struct {
-	body     io.ReadCloser
-	patience time.Duration
-	watch    *time.Timer // cancels
-	cancel   func()
-}
-
-// Read implements io.Reader.
-func (t *transferred) Read(b []byte) (int, error) {
-	t.watch.Reset(t.patience)
-	return t.body.Read(b)
-}
-
-// Close implements io.Closer.
-func (t *transferred) Close() error {
-	t.watch.Stop()
-	t.cancel()
-	return t.body.Close()
 }

@@ -1,0 +1,101 @@
+package client
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"sync/atomic"
+	"time"
+)
+
+// response is the HTTP response of one host. A watchdog cancels the request if the
+// host sends nothing for longer than patience.
+type response struct {
+	host     string
+	status   int
+	header   http.Header
+	body     io.ReadCloser
+	patience time.Duration // zero: only the context limits the wait
+	watchdog *time.Timer
+	timedOut atomic.Bool // the watchdog has fired
+	cancel   context.CancelFunc
+}
+
+// ask sends a request to one host. The caller must close the response.
+func (c *Client) ask(ctx context.Context, method, host, path string, body io.Reader, patience time.Duration) (*response, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	req, err := http.NewRequestWithContext(ctx, method, c.url(host, path), body)
+	if err != nil {
+		cancel()
+		return nil, fmt.Errorf("make request to %s: %w", host, err)
+	}
+	if c.config.User != "" {
+		req.SetBasicAuth(c.config.User, c.config.Password)
+	}
+	r := &response{host: host, body: http.NoBody, patience: patience, cancel: cancel}
+	r.watchdog = time.AfterFunc(forever, func() {
+		r.timedOut.Store(true)
+		cancel()
+	})
+	r.resetWatchdog()
+	resp, err := c.http.Do(req) //nolint:bodyclose // r.close does it
+	if err != nil {
+		r.close()
+		if untrusted(err) {
+			err = fmt.Errorf("%w: %w", ErrTLS, err)
+		}
+		return nil, r.why(fmt.Errorf("ask %s: %w", host, err))
+	}
+	r.status, r.header, r.body = resp.StatusCode, resp.Header, resp.Body
+	return r, nil
+}
+
+func (r *response) resetWatchdog() {
+	if r.patience > 0 {
+		r.watchdog.Reset(r.patience)
+	}
+}
+
+// Read implements io.Reader.
+func (r *response) Read(b []byte) (int, error) {
+	r.resetWatchdog()
+	return r.body.Read(b)
+}
+
+// Close implements io.Closer. It returns nil: the response was only read.
+func (r *response) Close() error {
+	r.close()
+	return nil
+}
+
+// close releases the connection. It is reused if the body was read to its end.
+func (r *response) close() {
+	r.watchdog.Stop()
+	r.body.Close()
+	r.cancel()
+}
+
+// why returns a timeout in place of err if the watchdog has cancelled the request.
+func (r *response) why(err error) error {
+	if err == nil || dialFailed(err) || !r.timedOut.Load() {
+		return err
+	}
+	return fmt.Errorf("%s does not answer: %w", r.host, context.DeadlineExceeded)
+}
+
+// maxAnswer bounds an answer in memory.
+const maxAnswer = 1 << 30
+
+// readAll returns the whole body and closes the response.
+func (r *response) readAll() ([]byte, error) {
+	defer r.close()
+	b, err := io.ReadAll(io.LimitReader(r, maxAnswer+1))
+	if err != nil {
+		return nil, fmt.Errorf("read the answer of %s: %w", r.host, err)
+	}
+	if len(b) > maxAnswer {
+		return nil, fmt.Errorf("answer of %s is longer than %d bytes", r.host, maxAnswer)
+	}
+	return b, r.checkTLS(b)
+}
