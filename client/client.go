@@ -175,7 +175,9 @@ func wait(ctx context.Context, d time.Duration) {
 }
 
 // get requests a path from one host and returns the body and status of the response.
-func (c *Client) get(ctx context.Context, host, path string) (body []byte, status int, err error) {
+func (c *Client) get(ctx context.Context, host, path string, timeout time.Duration) (body []byte, status int, err error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
 	r, err := c.ask(ctx, http.MethodGet, host, path, nil, 0)
 	if err != nil {
 		return nil, 0, err

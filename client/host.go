@@ -24,29 +24,18 @@ type Vnode struct {
 
 // Vnodes asks one host for its own replicas; the question is never forwarded.
 func (c *Client) Vnodes(ctx context.Context, host string) ([]Vnode, error) {
-	ctx, cancel := context.WithTimeout(ctx, c.config.Timeout)
-	defer cancel()
-	body, status, err := c.get(ctx, host, "/api/v1/vnodes")
-	if err != nil {
-		return nil, err
-	}
-	if status != http.StatusOK {
-		return nil, fmt.Errorf("ask %s for its replicas: HTTP status %d: %s", host, status, body)
-	}
 	var answer struct {
 		Vnodes []Vnode `json:"vnodes"`
 	}
-	if err := strict(body, &answer); err != nil {
-		return nil, fmt.Errorf("read the replicas of %s: %w", host, err)
+	if err := c.getJSON(ctx, host, "/api/v1/vnodes", c.config.Timeout, "replicas", &answer); err != nil {
+		return nil, err
 	}
 	return answer.Vnodes, nil
 }
 
 // Ping reports whether a host serves HTTP.
 func (c *Client) Ping(ctx context.Context, host string) error {
-	ctx, cancel := context.WithTimeout(ctx, c.config.TryTimeout)
-	defer cancel()
-	_, status, err := c.get(ctx, host, "/-/ping")
+	_, status, err := c.get(ctx, host, "/-/ping", c.config.TryTimeout)
 	if err == nil && status != http.StatusOK {
 		err = fmt.Errorf("ping %s: HTTP status %d", host, status)
 	}

@@ -23,10 +23,8 @@ type Verdict struct {
 // Safe asks one host about a machine: the number of a dnode, an end point, a host name or
 // "arbitrator". That host asks all others, which takes some seconds if one is silent.
 func (c *Client) Safe(ctx context.Context, host, machine string) (*Verdict, error) {
-	ctx, cancel := context.WithTimeout(ctx, c.config.Timeout)
-	defer cancel()
 	var v Verdict
-	if err := c.getJSON(ctx, host, "/api/v1/safe?host="+url.QueryEscape(machine), "verdict", &v); err != nil {
+	if err := c.getJSON(ctx, host, "/api/v1/safe?host="+url.QueryEscape(machine), c.config.Timeout, "verdict", &v); err != nil {
 		return nil, err
 	}
 	return &v, nil

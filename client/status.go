@@ -109,18 +109,16 @@ type Failover struct {
 // Status asks one host. A host that is in no cluster, or is starting, refuses
 // with an Error that says so; it is not waited for.
 func (c *Client) Status(ctx context.Context, host string) (*Status, error) {
-	ctx, cancel := context.WithTimeout(ctx, c.config.TryTimeout)
-	defer cancel()
 	var s Status
-	if err := c.getJSON(ctx, host, "/api/v1/status", "status", &s); err != nil {
+	if err := c.getJSON(ctx, host, "/api/v1/status", c.config.TryTimeout, "status", &s); err != nil {
 		return nil, err
 	}
 	return &s, nil
 }
 
-// getJSON reads what one host answers at a path.
-func (c *Client) getJSON(ctx context.Context, host, path, what string, to any) error {
-	body, code, err := c.get(ctx, host, path)
+// getJSON decodes the response of one host into to. Errors call the response name.
+func (c *Client) getJSON(ctx context.Context, host, path string, timeout time.Duration, name string, to any) error {
+	body, code, err := c.get(ctx, host, path, timeout)
 	if err != nil {
 		return err
 	}
@@ -134,10 +132,10 @@ func (c *Client) getJSON(ctx context.Context, host, path, what string, to any) e
 	case http.StatusUnauthorized:
 		return &Error{Code: CodeAuthFailure, Text: strings.TrimSpace(string(body))}
 	default:
-		return fmt.Errorf("ask %s for its %s: HTTP status %d: %s", host, what, code, body)
+		return fmt.Errorf("ask %s for its %s: HTTP status %d: %s", host, name, code, body)
 	}
 	if err := strict(body, to); err != nil {
-		return fmt.Errorf("read the %s of %s: %w", what, host, err)
+		return fmt.Errorf("read the %s of %s: %w", name, host, err)
 	}
 	return nil
 }
