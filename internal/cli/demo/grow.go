@@ -39,7 +39,7 @@ func (s *story) grow(ctx context.Context) error {
 	if err := l.fill(ctx); err != nil {
 		return err
 	}
-	if _, err := s.census(ctx, s.rig.hosts[:2]); err != nil {
+	if _, err := s.showCensus(ctx, s.rig.hosts[:2]); err != nil {
 		return err
 	}
 	syscall.Sync() // or the filling reaches the disk while the pair is measured, and flatters the ratio

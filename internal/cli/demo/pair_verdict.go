@@ -78,13 +78,11 @@ func (j *joined) listen(ctx context.Context, s, other *site) (shipped, error) {
 func (j *joined) examine(ctx context.Context, s *site, f *findings) error {
 	for _, l := range slices.Concat(j.east.loads, j.west.loads) {
 		acked, _, _ := l.counts()
-		for w, n := range acked {
-			missing, err := s.missing(ctx, w, l.base, n)
-			if err != nil {
-				return err
-			}
-			f.lost += missing
+		missing, err := s.missing(ctx, l.base, acked[:])
+		if err != nil {
+			return err
 		}
+		f.lost += missing
 	}
 	pipe, err := s.shipped(ctx)
 	if err != nil {

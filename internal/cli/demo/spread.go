@@ -113,10 +113,10 @@ func (c census) judge(acked, lost int64) error {
 // taken while writes are measured.
 const censusWithin = 2 * time.Minute
 
-// census asks hosts what they hold, and shows it.
-func (s *story) census(ctx context.Context, hosts []*process) (census, error) {
+// census asks hosts for their replicas until the answers are settled.
+func (s *story) census(ctx context.Context, hosts []*process, within time.Duration) (census, error) {
 	c, began := make(census, len(hosts)), time.Now()
-	err := await(ctx, "every vgroup has two replicas in sync", censusWithin, func(ctx context.Context) (ok bool, err error) {
+	err := await(ctx, "every vgroup has two replicas in sync", within, func(ctx context.Context) (ok bool, err error) {
 		for i, h := range hosts {
 			if c[i], err = s.client.Vnodes(ctx, h.http); err != nil {
 				return false, err
@@ -124,9 +124,15 @@ func (s *story) census(ctx context.Context, hosts []*process) (census, error) {
 		}
 		err = c.settled()
 		// On a busy machine an election may just have undone what the balancer will do again.
-		early := len(hosts) == grownHosts && c.shares().spread() != nil && time.Since(began) < censusWithin/4
+		early := len(hosts) == grownHosts && c.shares().spread() != nil && time.Since(began) < within/4
 		return err == nil && !early, err
 	})
+	return c, err
+}
+
+// showCensus takes a census and prints the share of each host.
+func (s *story) showCensus(ctx context.Context, hosts []*process) (census, error) {
+	c, err := s.census(ctx, hosts, censusWithin)
 	if err != nil {
 		return nil, err
 	}
@@ -144,17 +150,19 @@ func (s *story) census(ctx context.Context, hosts []*process) (census, error) {
 
 // grownVerdict reads every row back, and looks into each host's own replicas.
 func (s *story) grownVerdict(ctx context.Context, l *steady) error {
-	c, err := s.census(ctx, s.rig.hosts)
+	c, err := s.showCensus(ctx, s.rig.hosts)
 	if err != nil {
 		return err
 	}
-	var acked, lost int64
-	for t, table := range l.tables {
-		missing, err := s.missing(ctx, t, l.base, table.acked)
-		if err != nil {
-			return err
-		}
-		acked, lost = acked+table.acked, lost+missing
+	var acked int64
+	var perTable []int64
+	for _, table := range l.tables {
+		acked += table.acked
+		perTable = append(perTable, table.acked)
+	}
+	lost, err := s.missing(ctx, l.base, perTable)
+	if err != nil {
+		return err
 	}
 	s.say("rows acknowledged %d, lost %d", acked, lost)
 	if err := c.judge(acked, lost); err != nil {
