@@ -121,17 +121,15 @@ func (s *story) tell(ctx context.Context) error {
 	if err := s.bootstrap(ctx, schema...); err != nil {
 		return err
 	}
-	writing, stop := context.WithCancel(ctx)
-	defer stop()
 	s.load = &load{client: s.client, base: time.Now().UnixMilli()}
 	s.machine = &machine{client: s.client}
 	s.journal.watch(s.load)
-	var writers sync.WaitGroup
-	writers.Go(func() { s.load.run(writing) })
-	writers.Go(func() { s.machine.run(writing, "this machine") })
-	err := s.blows(ctx)
+	sampling, stop := context.WithCancel(ctx)
+	var sampler sync.WaitGroup
+	sampler.Go(func() { s.machine.run(sampling, "this machine") })
+	err := s.load.during(ctx, s.blows)
 	stop()
-	writers.Wait()
+	sampler.Wait()
 	if err != nil {
 		return err
 	}
@@ -252,9 +250,8 @@ func (s *story) blow(ctx context.Context, p *process) error {
 	s.journal.killed(p, at)
 	s.say("SIGKILL %s, %s", p.name, role)
 	err = await(ctx, "writes go on", failOver, func(context.Context) (bool, error) {
-		_, over := s.load.gap(at)
 		_, _, failed := s.load.counts()
-		return over, failed
+		return s.load.ackedAfter(at), failed
 	})
 	if err != nil {
 		return err
@@ -262,7 +259,7 @@ func (s *story) blow(ctx context.Context, p *process) error {
 	if err := s.write(ctx); err != nil {
 		return err
 	}
-	longest, _ := s.load.gap(at)
+	longest := s.load.stall(at, time.Now())
 	s.say("writes went on; the longest time without an acknowledgement was %d ms", longest.Milliseconds())
 	if err := p.start(); err != nil {
 		return err

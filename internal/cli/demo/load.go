@@ -33,14 +33,17 @@ const (
 	tableName = database + ".counted%d"
 )
 
-// run writes until ctx ends. Rows are acknowledged in order, so a count says
-// which ones.
-func (l *load) run(ctx context.Context) {
+// during writes while f runs, and returns the error of f. Rows are acknowledged in
+// order, so a count identifies them.
+func (l *load) during(ctx context.Context, f func(context.Context) error) error {
 	var all sync.WaitGroup
+	defer all.Wait()
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
 	for w := range writers {
 		all.Go(func() { l.write(ctx, w) })
 	}
-	all.Wait()
+	return f(ctx)
 }
 
 func (l *load) write(ctx context.Context, w int) {
@@ -112,18 +115,9 @@ func (l *load) stall(since, now time.Time) (longest time.Duration) {
 	return longest
 }
 
-// gap is the longest time without an acknowledgement since a moment, and
-// whether one has come after it.
-func (l *load) gap(since time.Time) (longest time.Duration, over bool) {
+// ackedAfter reports whether a statement was acknowledged after t.
+func (l *load) ackedAfter(t time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	last := since
-	for _, at := range l.mu.acks {
-		if at.Before(since) {
-			continue
-		}
-		longest = max(longest, at.Sub(last))
-		last = at
-	}
-	return longest, last.After(since)
+	return len(l.mu.acks) > 0 && l.mu.acks[len(l.mu.acks)-1].After(t)
 }

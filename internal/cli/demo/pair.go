@@ -7,7 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
@@ -138,12 +137,7 @@ func (j *joined) writing(ctx context.Context, s *site, meanwhile func(context.Co
 	j.base = j.base.AddDate(0, 0, -1)
 	l := &load{client: s.client, base: j.base.UnixMilli()}
 	s.loads = append(s.loads, l)
-	running, stop := context.WithCancel(ctx)
-	var clients sync.WaitGroup
-	clients.Go(func() { l.run(running) })
-	err := meanwhile(ctx)
-	stop()
-	clients.Wait()
+	err := l.during(ctx, meanwhile)
 	_, _, failed := l.counts()
 	return errors.Join(err, failed)
 }
