@@ -12,6 +12,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
@@ -203,11 +204,7 @@ func all(rows *client.Rows, column string, values ...string) bool {
 		return false
 	}
 	for row := range rows.Data {
-		one := false
-		for _, v := range values {
-			one = one || rows.Text(row, at) == v
-		}
-		if !one {
+		if !slices.Contains(values, rows.Text(row, at)) {
 			return false
 		}
 	}
@@ -299,7 +296,7 @@ func (s *story) whole(ctx context.Context) error {
 		if err != nil {
 			return false, err
 		}
-		if err := s.rig.arbitrator.healthy(ctx); err != nil {
+		if _, err := s.rig.arbitrator.get(ctx, "/healthz"); err != nil {
 			return false, err
 		}
 		return len(groups.Data) > 0 && all(groups, "mode", "sync") && all(groups, "feed", "shut") && all(groups, "onlines", "2") &&

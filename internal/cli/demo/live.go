@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"net/http"
 	"os"
 	"strings"
 	"sync"
@@ -185,20 +184,15 @@ func roleOf(s *client.Status, p *process) string {
 func (p *process) traffic(ctx context.Context) (uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+p.http+"/status", nil)
+	body, err := p.get(ctx, "/status")
 	if err != nil {
-		return 0, fmt.Errorf("ask %s: %w", p.name, err)
+		return 0, err
 	}
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		return 0, fmt.Errorf("ask %s: %w", p.name, err)
-	}
-	defer resp.Body.Close()
 	var st struct {
 		Sent     uint64 `json:"bytes_sent"`
 		Received uint64 `json:"bytes_received"`
 	}
-	if err := json.NewDecoder(io.LimitReader(resp.Body, 1<<20)).Decode(&st); err != nil {
+	if err := json.Unmarshal(body, &st); err != nil {
 		return 0, fmt.Errorf("read the status of %s: %w", p.name, err)
 	}
 	return st.Sent + st.Received, nil

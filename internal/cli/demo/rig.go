@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"os"
@@ -139,21 +140,21 @@ func (p *process) kill() (time.Time, error) {
 	return at, nil
 }
 
-// healthy asks the arbitrator itself whether it serves.
-func (p *process) healthy(ctx context.Context) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+p.http+"/healthz", nil)
+// get returns the first MiB of the response to a GET request. Any status but 200 is an error.
+func (p *process) get(ctx context.Context, path string) ([]byte, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+p.http+path, nil)
 	if err != nil {
-		return fmt.Errorf("ask %s: %w", p.name, err)
+		return nil, fmt.Errorf("ask %s: %w", p.name, err)
 	}
 	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
-		return fmt.Errorf("ask %s: %w", p.name, err)
+		return nil, fmt.Errorf("ask %s: %w", p.name, err)
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		return fmt.Errorf("ask %s: HTTP status %d", p.name, resp.StatusCode)
+		return nil, fmt.Errorf("ask %s: HTTP status %d", p.name, resp.StatusCode)
 	}
-	return nil
+	return io.ReadAll(io.LimitReader(resp.Body, 1<<20))
 }
 
 func (p *process) pid() int { return p.cmd.Process.Pid }
