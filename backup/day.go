@@ -30,8 +30,8 @@ func (d Day) frame() Frame {
 
 func (f Frame) day() (Day, error) {
 	r := read(f.Payload)
-	d := Day{Number: r.varint(), Rows: r.Uvarint()}
-	copy(d.Digest[:], r.Bytes(uint64(len(d.Digest))))
+	d := Day{Number: r.Varint(), Rows: r.Uvarint()}
+	r.Fill(d.Digest[:])
 	return d, r.end()
 }
 

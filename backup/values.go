@@ -30,7 +30,7 @@ func steps[T ~int64 | ~uint64](r *reader, n int) []T {
 	list := make([]T, n)
 	last := T(0)
 	for i := range list {
-		last += T(r.varint())
+		last += T(r.Varint())
 		list[i] = last
 	}
 	return list
@@ -183,12 +183,6 @@ type reader struct{ unpack.Reader }
 func read(b []byte) *reader { return &reader{unpack.From(b)} }
 
 func (r *reader) fail(what string) { r.Fail(errors.New(what)) }
-
-// varint reads what binary.AppendVarint has written.
-func (r *reader) varint() int64 {
-	n := r.Uvarint()
-	return int64(n>>1) ^ -int64(n&1)
-}
 
 // wrong is what was wrong so far.
 func (r *reader) wrong() error {
