@@ -21,16 +21,16 @@ func Completion(app *cli.App) []byte {
 		fmt.Fprintf(&b, "\t%s\" %s \"*) words=%q ;;\n", anywhere, after, strings.Join(words, " "))
 	}
 	var names []string
-	for _, c := range visible(app.Commands) {
+	for _, c := range app.VisibleCommands() {
 		names = append(names, c.Name)
 		var verbs []string
-		for _, sub := range visible(c.Subcommands) {
+		for _, sub := range c.VisibleCommands() {
 			verbs = append(verbs, sub.Name)
-			offer(c.Name+" "+sub.Name, flagWords(sub.Flags))
+			offer(c.Name+" "+sub.Name, flagWords(sub.VisibleFlags()))
 		}
-		offer(c.Name, append(verbs, flagWords(c.Flags)...))
+		offer(c.Name, append(verbs, flagWords(c.VisibleFlags())...))
 	}
-	all := append(names, flagWords(append(app.Flags[:len(app.Flags):len(app.Flags)], cli.VersionFlag))...)
+	all := append(names, flagWords(append(app.VisibleFlags(), cli.VersionFlag))...)
 	fmt.Fprintf(&b, "\t*) words=%q ;;\n\tesac\n", strings.Join(all, " "))
 	fmt.Fprintf(&b, "\tmapfile -t COMPREPLY < <(compgen -W \"$words\" -- \"$cur\")\n}\ncomplete -o default -F _%s %s\n", app.Name, app.Name)
 	return []byte(b.String())
@@ -39,9 +39,7 @@ func Completion(app *cli.App) []byte {
 func flagWords(flags []cli.Flag) []string {
 	var words []string
 	for _, f := range append(flags[:len(flags):len(flags)], cli.HelpFlag) {
-		if !hidden(f) {
-			words = append(words, dashed(f.Names()[0]))
-		}
+		words = append(words, dashed(f.Names()[0]))
 	}
 	return words
 }

@@ -6,7 +6,6 @@ package manual
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -24,20 +23,20 @@ func Page(app *cli.App, more ...Section) []byte {
 	p.line(".TH %s 8", strings.ToUpper(app.Name))
 	p.line(".SH NAME\n%s \\- %s", app.Name, escape(app.Usage))
 	p.line(".SH SYNOPSIS\n.B %s\n[OPTION]...", app.Name)
-	for _, c := range visible(app.Commands) {
+	for _, c := range app.VisibleCommands() {
 		p.line(".br\n.B %s %s\n%s", app.Name, c.Name, escape(arguments(c)))
 	}
 	if app.Description != "" {
 		p.line(".SH DESCRIPTION\n%s", escape(app.Description))
 	}
 	p.line(".SH OPTIONS")
-	p.flags(append(slices.Clone(app.Flags), cli.HelpFlag, cli.VersionFlag))
+	p.flags(append(app.VisibleFlags(), cli.HelpFlag, cli.VersionFlag))
 	if len(app.Commands) > 0 {
 		p.line(".SH COMMANDS")
 	}
-	for _, c := range visible(app.Commands) {
+	for _, c := range app.VisibleCommands() {
 		p.command(app.Name+" "+c.Name, c)
-		for _, sub := range visible(c.Subcommands) {
+		for _, sub := range c.VisibleCommands() {
 			p.command(app.Name+" "+c.Name+" "+sub.Name+" "+escape(sub.ArgsUsage), sub)
 		}
 	}
@@ -59,13 +58,13 @@ func (p *page) command(title string, c *cli.Command) {
 	if c.Description != "" {
 		p.line(".PP\n%s", escape(c.Description))
 	}
-	p.flags(c.Flags)
+	p.flags(c.VisibleFlags())
 }
 
 func (p *page) flags(flags []cli.Flag) {
 	for _, f := range flags {
 		d, ok := f.(cli.DocGenerationFlag)
-		if !ok || hidden(f) {
+		if !ok {
 			continue
 		}
 		value, usage := placeholder(d.GetUsage())
@@ -110,15 +109,6 @@ func arguments(c *cli.Command) string {
 		text = "[OPTION]... " + text
 	}
 	return strings.TrimSpace(text)
-}
-
-func hidden(f cli.Flag) bool {
-	v, ok := f.(cli.VisibleFlag)
-	return ok && !v.IsVisible()
-}
-
-func visible(commands []*cli.Command) []*cli.Command {
-	return slices.DeleteFunc(slices.Clone(commands), func(c *cli.Command) bool { return c.Hidden })
 }
 
 // escape makes text stand on a page as it is: no line is a request, no minus a hyphen.
