@@ -1,7 +1,9 @@
 package client
 
 import (
+	"bufio"
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -9,115 +11,164 @@ import (
 	"net/http"
 )
 
-// answer reads what a host says to a statement, as it comes:
+// answer reads a host's answer to a statement as it arrives. It has one of two forms:
 //
 //	{"code":0,"column_meta":[...],"data":[row,row,...],"rows":2}
 //	{"code":9728,"desc":"..."}
 //
-// If the host can't go on, the second form stands on a line of its own in place of the
-// next row, and the connection ends there: nobody takes the rest for an answer.
+// If the host fails after some rows, it writes the second form in place of the next row
+// and closes the connection, so that the rows cannot be taken for a whole answer.
+//
+// encoding/json reads everything but the rows. They are most of a long answer, so
+// splitRows and appendCells take them apart without reflection.
 type answer struct {
-	from    io.Reader
-	buffer  []byte
-	at, end int // what of the buffer is not read yet
+	from  io.Reader
+	start bytes.Buffer // the bytes that open has read, for error messages
+
+	rows    *bufio.Scanner // nil: no more rows follow
+	partial scanner        // the state within a row that has not fully arrived
+	scanned int            // how many bytes of that row partial has seen
 
 	columns []Column
 	row     []any
-	count   int  // rows so far
-	rows    bool // more of them may come
+	count   int // rows so far
 }
 
-// maxValue bounds one row in memory.
+// outcome is the part of an answer that tells success (code 0) from failure.
+type outcome struct {
+	Code int    `json:"code"`
+	Desc string `json:"desc"`
+}
+
+// maxValue bounds one row in memory, and everything before the first row.
 const maxValue = 64 << 20
+
+// maxQuoted bounds how much of a response that is not JSON appears in an error.
+const maxQuoted = 1 << 10
 
 var errAnswer = errors.New("it is no answer to a statement")
 
 // open reads everything before the first row. A refusal is an *Error.
 func (a *answer) open(status int) error {
-	code, desc, err := a.object()
+	o, err := a.readHead()
+	if a.rows == nil {
+		// Reach the end of a short response, so that its connection is reused.
+		_, _ = io.CopyN(&a.start, a.from, maxQuoted) // the outcome is known already
+	}
 	switch {
 	case err != nil && status != http.StatusOK:
-		return fmt.Errorf("HTTP status %d: %s", status, bytes.TrimSpace(a.buffer[:min(a.end, 1<<10)]))
+		return fmt.Errorf("HTTP status %d: %s", status, bytes.TrimSpace(a.start.Bytes()[:min(a.start.Len(), maxQuoted)]))
+	case errors.Is(err, io.EOF):
+		return fmt.Errorf("read the answer: %w", io.ErrUnexpectedEOF)
 	case err != nil:
 		return fmt.Errorf("read the answer: %w", err)
-	case status == http.StatusServiceUnavailable:
-		if code != CodeNoDnode {
-			code = CodeOutOfService
-		}
-		return &Error{Code: code, Text: desc}
-	case code != 0:
-		return &Error{Code: code, Text: desc}
+	case status == http.StatusServiceUnavailable && o.Code != CodeNoDnode:
+		return &Error{Code: CodeOutOfService, Text: o.Desc}
+	case o.Code != 0:
+		return &Error{Code: o.Code, Text: o.Desc}
 	}
 	return nil
 }
 
-// object reads an object up to its rows, or its end.
-func (a *answer) object() (code int, desc string, err error) {
-	if err := a.expect('{'); err != nil {
-		return 0, "", err
+// readHead reads the answer up to its first row, or to its end if it has no "data".
+func (a *answer) readHead() (o outcome, err error) {
+	d := json.NewDecoder(io.TeeReader(io.LimitReader(a.from, maxValue), &a.start))
+	d.UseNumber()
+	if err := expect(d, '{'); err != nil {
+		return o, err
 	}
 	for {
-		var key string
-		if err := a.into(&key); err != nil {
-			return 0, "", err
-		}
-		if err := a.expect(':'); err != nil {
-			return 0, "", err
+		key, err := d.Token()
+		if err != nil {
+			return o, err
 		}
 		switch key {
+		case json.Delim('}'):
+			return o, nil
 		case "code":
-			err = a.into(&code)
+			err = d.Decode(&o.Code)
 		case "desc":
-			err = a.into(&desc)
+			err = d.Decode(&o.Desc)
 		case "column_meta":
-			err = a.meta()
+			a.columns, err = readColumns(d)
 		case "data":
-			a.rows = true
-			return code, desc, a.expect('[')
+			return o, a.beginRows(d)
 		default:
-			_, err = a.value()
+			err = d.Decode(new(json.RawMessage))
 		}
 		if err != nil {
-			return 0, "", err
-		}
-		if more, err := a.more('}'); !more || err != nil {
-			a.drain()
-			return code, desc, err
+			return o, err
 		}
 	}
 }
 
-// drain reads the end of what carries the answer, so that the connection can be used
-// again.
-func (a *answer) drain() {
-	var b [16]byte
-	_, _ = a.from.Read(b[:]) // the answer is whole, whatever this says
+// expect reads a token, which must be want.
+func expect(d *json.Decoder, want json.Delim) error {
+	token, err := d.Token()
+	if err == nil && token != want {
+		return errAnswer
+	}
+	return err
 }
 
-func (a *answer) meta() error {
+func readColumns(d *json.Decoder) ([]Column, error) {
 	var meta [][3]any
-	if err := a.into(&meta); err != nil {
-		return err
+	if err := d.Decode(&meta); err != nil {
+		return nil, err
 	}
-	a.columns = make([]Column, len(meta))
+	columns := make([]Column, len(meta))
 	for i, m := range meta {
 		name, _ := m[0].(string)
 		typ, _ := m[1].(string)
 		length, _ := m[2].(json.Number)
 		n, _ := length.Int64()
-		a.columns[i] = Column{Name: name, Type: typ, Length: int(n)}
+		columns[i] = Column{Name: name, Type: typ, Length: int(n)}
 	}
+	return columns, nil
+}
+
+// beginRows hands the rest of the input over from d to a.rows.
+func (a *answer) beginRows(d *json.Decoder) error {
+	if err := expect(d, '['); err != nil {
+		return err
+	}
+	a.rows = bufio.NewScanner(io.MultiReader(d.Buffered(), a.from))
+	a.rows.Buffer(make([]byte, 64<<10), maxValue)
+	a.rows.Split(a.splitRows)
 	return nil
 }
 
-// next reads one row into a.row. False: there are no more, and the answer is whole.
+// splitRows is a bufio.SplitFunc. A token is a row, a failure in place of a row, or the
+// rest of the input from the bracket that ends the rows.
+func (a *answer) splitRows(data []byte, atEOF bool) (advance int, token []byte, err error) {
+	rest, hasComma := bytes.CutPrefix(bytes.TrimLeft(data, space), []byte(","))
+	rest = bytes.TrimLeft(rest, space)
+	switch {
+	case len(rest) == 0, rest[0] == ']' && !atEOF:
+		return 0, nil, nil
+	case hasComma != (rest[0] == '[' && a.count > 0): // commas stand only between rows
+		return 0, nil, errAnswer
+	case rest[0] == ']':
+		return len(data), rest, nil
+	}
+	n, complete := a.partial.scan(rest[a.scanned:])
+	a.scanned += n
+	if !complete {
+		return 0, nil, nil
+	}
+	token = rest[:a.scanned]
+	a.partial, a.scanned = scanner{}, 0
+	return len(data) - len(rest) + len(token), token, nil
+}
+
+// next reads one row into a.row. It returns false and nil at the end of a whole answer.
 func (a *answer) next() (bool, error) {
-	if !a.rows {
+	if a.rows == nil {
 		return false, nil
 	}
 	ok, err := a.nextRow()
-	if err != nil || !ok {
-		a.rows = false
+	if !ok {
+		a.rows = nil
 	}
 	if err != nil && !errors.As(err, new(*Error)) {
 		err = fmt.Errorf("read row %d of the answer: %w", a.count+1, err)
@@ -125,143 +176,29 @@ func (a *answer) next() (bool, error) {
 	return ok, err
 }
 
-func (a *answer) nextRow() (bool, error) {
-	c, err := a.peek()
-	if err != nil {
-		return false, err
-	}
-	switch {
-	case c == ']':
-		a.at++
-		return false, a.tail()
-	case c == '{':
-		return false, a.brokenOff()
-	case a.count > 0:
-		if err := a.expect(','); err != nil {
-			return false, err
+func (a *answer) nextRow() (ok bool, err error) {
+	if !a.rows.Scan() {
+		if errors.Is(a.rows.Err(), bufio.ErrTooLong) {
+			return false, fmt.Errorf("a value of more than %d bytes", maxValue)
 		}
+		return false, cmp.Or(a.rows.Err(), io.ErrUnexpectedEOF)
 	}
-	row, err := a.value()
-	if err != nil {
-		return false, err
+	token := a.rows.Bytes()
+	switch {
+	case bytes.HasPrefix(token, []byte("]")): // the answer is whole only if this completes the object
+		object := append([]byte(`{"data":[`), token...)
+		if err := strict(object, new(struct{})); err != nil {
+			return false, cmp.Or(a.rows.Err(), err)
+		}
+		return false, nil
+	case bytes.HasPrefix(token, []byte("{")):
+		var o outcome
+		if json.Unmarshal(token, &o) != nil || o.Code == 0 {
+			return false, errAnswer
+		}
+		return false, &Error{Code: o.Code, Text: fmt.Sprintf("the answer ends after %d rows: %s", a.count, o.Desc)}
 	}
 	a.count++
-	a.row, err = appendCells(a.row[:0], row)
+	a.row, err = appendCells(a.row[:0], token)
 	return err == nil, err
-}
-
-// tail reads what follows the rows: without it the answer is not whole.
-func (a *answer) tail() error {
-	for {
-		if more, err := a.more('}'); !more || err != nil {
-			a.drain()
-			return err
-		}
-		if _, err := a.value(); err != nil {
-			return err
-		}
-		if err := a.expect(':'); err != nil {
-			return err
-		}
-		if _, err := a.value(); err != nil {
-			return err
-		}
-	}
-}
-
-// brokenOff reads why a host could not go on.
-func (a *answer) brokenOff() error {
-	code, desc, err := a.object()
-	if err != nil || code == 0 {
-		return errAnswer
-	}
-	return &Error{Code: code, Text: fmt.Sprintf("the answer ends after %d rows: %s", a.count, desc)}
-}
-
-// into reads the next value of any kind. Numbers stay as they are written: a BIGINT
-// does not fit a float.
-func (a *answer) into(to any) error {
-	b, err := a.value()
-	if err != nil {
-		return err
-	}
-	return strict(b, to)
-}
-
-// more reads a comma, or the end of what is read.
-func (a *answer) more(end byte) (bool, error) {
-	c, err := a.peek()
-	if err != nil {
-		return false, err
-	}
-	a.at++
-	if c != ',' && c != end {
-		return false, errAnswer
-	}
-	return c == ',', nil
-}
-
-func (a *answer) expect(want byte) error {
-	c, err := a.peek()
-	if err == nil && c != want {
-		return errAnswer
-	}
-	a.at++
-	return err
-}
-
-// peek is the next byte that is no space.
-func (a *answer) peek() (byte, error) {
-	for {
-		for ; a.at < a.end; a.at++ {
-			if c := a.buffer[a.at]; c > ' ' {
-				return c, nil
-			}
-		}
-		if err := a.fill(); err != nil {
-			return 0, err
-		}
-	}
-}
-
-// fill reads more behind what is there.
-func (a *answer) fill() error {
-	if a.at > 0 {
-		a.end = copy(a.buffer, a.buffer[a.at:a.end])
-		a.at = 0
-	}
-	if a.end == len(a.buffer) {
-		if a.end >= maxValue {
-			return fmt.Errorf("a value of more than %d bytes", maxValue)
-		}
-		a.buffer = append(a.buffer, make([]byte, max(64<<10, len(a.buffer)))...)
-	}
-	n, err := a.from.Read(a.buffer[a.end:])
-	a.end += n
-	if n > 0 {
-		return nil
-	}
-	if errors.Is(err, io.EOF) {
-		return io.ErrUnexpectedEOF
-	}
-	return err
-}
-
-// value is the next value as it is written. It is valid until the next read.
-func (a *answer) value() ([]byte, error) {
-	if _, err := a.peek(); err != nil {
-		return nil, err
-	}
-	var s scanner
-	for n := 0; ; {
-		end, ok := s.scan(a.buffer[a.at+n : a.end])
-		if n += end; ok {
-			value := a.buffer[a.at : a.at+n]
-			a.at += n
-			return value, nil
-		}
-		if err := a.fill(); err != nil {
-			return nil, err
-		}
-	}
 }

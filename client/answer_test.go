@@ -3,6 +3,8 @@ package client
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
+	"io"
 	"reflect"
 	"strings"
 	"testing"
@@ -33,6 +35,21 @@ func FuzzAnswer(f *testing.F) {
 			_, _ = rows.affected()
 		}
 	})
+}
+
+// An answer that is cut off anywhere, or has a misplaced comma, must not pass as whole.
+func TestBrokenAnswers(t *testing.T) {
+	broken := []string{`{"data":[[1][2]]}`, `{"data":[,[1]]}`, `{"data":[[1],]}`, `{"data":[[1],,[2]]}`, `{"data":[}`, `{"data":[1]}`, `[]`}
+	for _, whole := range []string{changed, `{"code":0,"desc":"no rows"}`} {
+		for n := range len(whole) {
+			broken = append(broken, whole[:n])
+		}
+	}
+	for _, text := range broken {
+		if rows, err := decode([]byte(text), 200); err == nil || errors.Is(err, io.EOF) {
+			t.Errorf("%s: got %v, %v, want an error other than EOF", text, rows, err)
+		}
+	}
 }
 
 // oneByOne gives one byte at a time.

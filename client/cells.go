@@ -5,6 +5,9 @@ import (
 	"encoding/json"
 )
 
+// space is the white space of JSON.
+const space = " \n\r\t"
+
 // scanner finds the end of a JSON value of which the bytes come in pieces.
 type scanner struct {
 	depth   int
@@ -54,7 +57,6 @@ func appendCells(cells []any, row []byte) ([]any, error) {
 	if len(row) < 2 || row[0] != '[' {
 		return cells, errAnswer
 	}
-	const space = " \n\r\t"
 	row = bytes.TrimLeft(row[1:len(row)-1], space)
 	for len(row) > 0 {
 		var s scanner

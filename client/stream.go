@@ -109,7 +109,7 @@ func (c *Client) exchange(ctx context.Context, host, statement string, patience 
 	x := &exchange{answer{from: r}, r}
 	if err := x.open(r.status); err != nil {
 		r.close()
-		return nil, cmp.Or(r.checkTLS(x.buffer[:x.end]), r.why(err))
+		return nil, cmp.Or(r.checkTLS(x.start.Bytes()), r.why(err))
 	}
 	return x, nil
 }
