@@ -120,19 +120,14 @@ func (s *Shell) answer(ctx context.Context, line string) {
 	// ctx ends with the first Ctrl-C, and with it the process if this were a script.
 	ctx, stop := signal.NotifyContext(context.WithoutCancel(ctx), os.Interrupt)
 	defer stop()
-	for _, statement := range Split(line) {
-		err := s.run(ctx, statement)
-		switch {
-		case err == nil:
-			continue
-		case ctx.Err() == nil:
-			fmt.Fprintln(printable.NewWriter(s.out), "error:", err)
-		case errors.Is(err, client.ErrUnknownOutcome):
-			fmt.Fprintln(s.out, "interrupted: it may have run all the same")
-		default:
-			fmt.Fprintln(s.out, "interrupted")
-		}
-		return // what follows may need what has failed, as after USE
+	switch err := s.Execute(ctx, line); {
+	case err == nil:
+	case ctx.Err() == nil:
+		fmt.Fprintln(printable.NewWriter(s.out), "error:", err)
+	case errors.Is(err, client.ErrUnknownOutcome):
+		fmt.Fprintln(s.out, "interrupted: it may have run all the same")
+	default:
+		fmt.Fprintln(s.out, "interrupted")
 	}
 }
 
