@@ -5,12 +5,10 @@
 package doctor
 
 import (
-	"encoding/json"
 	"fmt"
 	"io"
 
 	"github.com/tarbitrator/tarbitrator/internal/cli/screen"
-	"github.com/tarbitrator/tarbitrator/internal/printable"
 )
 
 // Level is how bad a finding is. It is an exit code as monitoring programs read it.
@@ -60,9 +58,7 @@ func Worst(list []Finding) Level {
 // Print writes findings as text, or as JSON for programs.
 func Print(out io.Writer, list []Finding, asJSON bool) error {
 	if asJSON {
-		enc := json.NewEncoder(printable.NewWriter(out))
-		enc.SetIndent("", "  ")
-		return enc.Encode(list)
+		return screen.JSON(out, list)
 	}
 	var p screen.Page
 	for _, f := range list {

@@ -6,7 +6,6 @@ package maintenance
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -42,9 +41,7 @@ func (t Tool) Safe(ctx context.Context, asJSON bool) error {
 		return err
 	}
 	if asJSON {
-		enc := json.NewEncoder(t.Out)
-		enc.SetIndent("", "  ")
-		err = enc.Encode(v)
+		err = screen.JSON(t.Out, v)
 	} else {
 		_, err = io.WriteString(t.Out, t.answer(v))
 	}

@@ -5,7 +5,9 @@
 package screen
 
 import (
+	"encoding/json"
 	"fmt"
+	"io"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -71,6 +73,13 @@ func (p *Page) Table(rows [][]string) {
 		}
 		p.Wrapped(line.String(), row[len(row)-1])
 	}
+}
+
+// JSON writes v as indented JSON, with control characters escaped.
+func JSON(out io.Writer, v any) error {
+	enc := json.NewEncoder(printable.NewWriter(out))
+	enc.SetIndent("", "  ")
+	return enc.Encode(v)
 }
 
 // Span is a duration as people say it, with two units at most.

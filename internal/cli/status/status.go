@@ -5,14 +5,12 @@ package status
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/cli/screen"
-	"github.com/tarbitrator/tarbitrator/internal/printable"
 )
 
 // Print writes the screen of the first of the hosts that has one. Without any
@@ -32,9 +30,7 @@ func JSON(ctx context.Context, config client.Config, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	enc := json.NewEncoder(printable.NewWriter(out))
-	enc.SetIndent("", "  ")
-	return enc.Encode(s)
+	return screen.JSON(out, s)
 }
 
 func ask(ctx context.Context, config client.Config) (*client.Status, error) {
