@@ -2,6 +2,7 @@ package demo
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync/atomic"
 	"time"
@@ -30,8 +31,8 @@ const (
 // out: the count is of those that were.
 func (m *machine) run(ctx context.Context, host string) {
 	for at := range loop.Every(ctx, sampleEvery) {
-		values, err := sample(ctx)
-		if err != nil {
+		values, ok := sample(ctx)
+		if !ok {
 			continue
 		}
 		statement := fmt.Sprintf("INSERT INTO demo.this_machine USING demo.machine TAGS ('%s') VALUES (%d, %s)", host, at.UnixMilli(), values)
@@ -42,27 +43,18 @@ func (m *machine) run(ctx context.Context, host string) {
 	}
 }
 
-// sample is one row of values.
-func sample(ctx context.Context) (string, error) {
-	busy, err := cpu.PercentWithContext(ctx, 0, false)
-	if err != nil || len(busy) == 0 {
-		return "", fmt.Errorf("read the load of the CPU: %w", err)
-	}
-	memory, err := mem.VirtualMemoryWithContext(ctx)
-	if err != nil {
-		return "", fmt.Errorf("read the use of memory: %w", err)
-	}
-	disks, err := disk.IOCountersWithContext(ctx)
-	if err != nil {
-		return "", fmt.Errorf("read the counters of disks: %w", err)
+// sample returns one row of values, or false if any of them cannot be read.
+func sample(ctx context.Context) (values string, ok bool) {
+	busy, cpuErr := cpu.PercentWithContext(ctx, 0, false)
+	memory, memoryErr := mem.VirtualMemoryWithContext(ctx)
+	disks, diskErr := disk.IOCountersWithContext(ctx)
+	nets, netErr := net.IOCountersWithContext(ctx, false)
+	if errors.Join(cpuErr, memoryErr, diskErr, netErr) != nil || len(busy) == 0 || len(nets) == 0 {
+		return "", false
 	}
 	var written uint64
 	for _, d := range disks {
 		written += d.WriteBytes
 	}
-	nets, err := net.IOCountersWithContext(ctx, false)
-	if err != nil || len(nets) == 0 {
-		return "", fmt.Errorf("read the counters of the network: %w", err)
-	}
-	return fmt.Sprintf("%.2f, %.2f, %d, %d, %d", busy[0], memory.UsedPercent, written, nets[0].BytesSent, nets[0].BytesRecv), nil
+	return fmt.Sprintf("%.2f, %.2f, %d, %d, %d", busy[0], memory.UsedPercent, written, nets[0].BytesSent, nets[0].BytesRecv), true
 }
