@@ -116,15 +116,7 @@ func (x *dispatch) fetch(ctx context.Context, from *Export, build *builder, t ta
 		return nil
 	})
 	err := from.runs(ctx, t.frozen(), span, func(r run) error {
-		for row, end := r.lo, r.hi; row <= end; row++ {
-			if row == end || r.block.stamps.allAbove(row, cut) {
-				if err := build.add(run{block: r.block, lo: r.lo, hi: row}); err != nil {
-					return err
-				}
-				r.lo = row + 1
-			}
-		}
-		return nil
+		return build.addIf(r, func(row int) bool { return !r.block.stamps.allAbove(row, cut) })
 	})
 	return cmp.Or(err, build.flush())
 }

@@ -40,6 +40,20 @@ func (b *builder) add(r run) error {
 	return nil
 }
 
+// addIf adds the rows of a decoded run for which keep returns true.
+func (b *builder) addIf(r run, keep func(row int) bool) error {
+	from := r.lo
+	for row := r.lo; row <= r.hi; row++ {
+		if row == r.hi || !keep(row) {
+			if err := b.add(run{block: r.block, lo: from, hi: row}); err != nil {
+				return err
+			}
+			from = row + 1
+		}
+	}
+	return nil
+}
+
 func (b *builder) flushIfFull() error {
 	size := 8 * b.rows.Len() * len(b.rows.Columns)
 	for i := range b.rows.Columns {

@@ -53,7 +53,8 @@ func (c *cargo) load(ctx context.Context, it item, x *changed) error {
 			continue
 		}
 		err := c.from.runs(ctx, t, span, func(r run) error {
-			if err := c.addChanged(r, x); err != nil {
+			isChanged := func(row int) bool { return r.block.version(row).stamp >= x.oldest }
+			if err := c.batch.addIf(r, isChanged); err != nil {
 				return err
 			}
 			return c.pause(ctx, surveyCost(r))
@@ -63,19 +64,6 @@ func (c *cargo) load(ctx context.Context, it item, x *changed) error {
 		}
 	}
 	return c.batch.flush()
-}
-
-// addChanged adds the rows of a run that are not older than a change.
-func (c *cargo) addChanged(r run, x *changed) error {
-	for row, end := r.lo, r.hi; row <= end; row++ {
-		if row == end || r.block.version(row).stamp < x.oldest {
-			if err := c.batch.add(run{block: r.block, lo: r.lo, hi: row}); err != nil {
-				return err
-			}
-			r.lo = row + 1
-		}
-	}
-	return nil
 }
 
 // pack adds a block to the next shipment, and sends that if it is full.

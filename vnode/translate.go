@@ -360,13 +360,9 @@ func (x *translation) rebuild(c *cursor, to *destination, path []id.Cluster) err
 		x.emit(to, path, versionOf(b), b.Data, b.Rows)
 		return nil
 	})
-	for from, row := 0, 0; row <= len(x.take); row++ {
-		if row == len(x.take) || !x.take[row] {
-			if err := x.build.add(run{block: c, lo: from, hi: row}); err != nil {
-				return err
-			}
-			from = row + 1
-		}
+	taken := func(row int) bool { return x.take[row] }
+	if err := x.build.addIf(run{block: c, hi: len(x.take)}, taken); err != nil {
+		return err
 	}
 	return x.build.flush()
 }
