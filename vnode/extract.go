@@ -98,9 +98,7 @@ func (x *extraction) insert(d *decoder, own version, end objectID) {
 		}
 		for ; in.blocks > 0 && d.err == nil; in.blocks-- {
 			b := pipedBlock{shippedBlock{newest: cmp.Or(in.own, own), block: d.bytes()}, x.own}
-			var err error
-			b.head, err = parseHead(b.block)
-			d.stop(err)
+			d.stop(b.head.parse(b.block))
 			x.block(t, b)
 		}
 	}

@@ -106,11 +106,7 @@ func (it item) fingerprint() fingerprint {
 }
 
 // frozen returns the item's table for a reader, with the schema of the snapshot.
-func (it item) frozen() *Table {
-	t := &Table{Name: it.table.Name, id: it.table.id}
-	t.schema.Store(it.schema)
-	return t
-}
+func (it item) frozen() *Table { return tableAs{it.table, it.schema}.frozen() }
 
 // Adopt handles a request from a Shipper on the successor's leader. It is idempotent.
 func (v *Vnode) Adopt(ctx context.Context, request []byte) ([]byte, error) {

@@ -97,9 +97,7 @@ func (b *shippedBlock) append(dst []byte) []byte {
 func (d *decoder) rowsShipment() (t ticket, blocks []shippedBlock) {
 	for t = d.ticket(); len(d.src) > 0 && d.err == nil; {
 		b := shippedBlock{table: objectID(d.uvarint()), newest: version{hlc.Stamp(d.uint64()), id.Cluster(d.uint64())}, block: d.bytes()}
-		var err error
-		b.head, err = parseHead(b.block)
-		d.stop(err)
+		d.stop(b.head.parse(b.block))
 		blocks = append(blocks, b)
 	}
 	return t, blocks
