@@ -1,9 +1,11 @@
 package vnode
 
 import (
+	"cmp"
 	"context"
-	"sync"
 	"sync/atomic"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -102,21 +104,13 @@ func (s *Shipper) Pass(ctx context.Context, round uint64) (final bool, err error
 	defer m.view.Close()
 	stables, tables := s.deal(m.items)
 
-	ctx, fail := context.WithCancelCause(ctx)
-	defer fail(nil)
-	var all sync.WaitGroup
-	slots := make(chan struct{}, shippedAtOnce)
+	all, passCtx := errgroup.WithContext(ctx)
+	all.SetLimit(shippedAtOnce)
 	for i := range s.successors {
-		slots <- struct{}{}
-		all.Go(func() {
-			defer func() { <-slots }()
-			if err := s.successors[i].pass(ctx, m, stables, tables[i]); err != nil {
-				fail(err)
-			}
-		})
+		all.Go(func() error { return s.successors[i].pass(passCtx, m, stables, tables[i]) })
 	}
-	all.Wait()
-	err = context.Cause(ctx)
+	err = all.Wait()
+	err = cmp.Or(context.Cause(ctx), err)
 	return m.final && err == nil, err
 }
 
