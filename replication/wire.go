@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/klauspost/compress/zstd"
@@ -112,31 +111,19 @@ func decodeHead(b []byte, into any) error {
 	return json.Unmarshal(b, into)
 }
 
-// Blocks are packed already: what is left to gain is names and heads, which the fastest level finds.
+// The constructors fail only on invalid options, and these are constants. Blocks are
+// compressed already, so the fastest level is enough for the remaining names and headers.
 var (
-	compressor = sync.OnceValues(func() (*zstd.Encoder, error) {
-		return zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithWindowSize(1<<20))
-	})
-	decompressor = sync.OnceValues(func() (*zstd.Decoder, error) {
-		return zstd.NewReader(nil, zstd.WithDecoderMaxMemory(MaxRequestBytes))
-	})
+	compressor, _   = zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithWindowSize(1<<20))
+	decompressor, _ = zstd.NewReader(nil, zstd.WithDecoderMaxMemory(MaxRequestBytes))
 )
 
-// Compress is a body as it goes between clusters: zstd, with a checksum.
-func Compress(b []byte) ([]byte, error) {
-	z, err := compressor()
-	if err != nil {
-		return nil, fmt.Errorf("compress: %w", err)
-	}
-	return z.EncodeAll(b, nil), nil
-}
+// Compress encodes a request body for another cluster: zstd, with a checksum.
+func Compress(b []byte) []byte { return compressor.EncodeAll(b, nil) }
 
-// Decompress undoes Compress, up to MaxRequestBytes.
+// Decompress reverses Compress. It fails if the result exceeds MaxRequestBytes.
 func Decompress(b []byte) ([]byte, error) {
-	z, err := decompressor()
-	if err == nil {
-		b, err = z.DecodeAll(b, nil)
-	}
+	b, err := decompressor.DecodeAll(b, nil)
 	if err != nil {
 		return nil, fmt.Errorf("decompress: %w", err)
 	}

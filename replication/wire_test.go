@@ -57,8 +57,8 @@ func TestCauses(t *testing.T) {
 }
 
 func TestBodiesAreBoundedAndChecked(t *testing.T) {
-	long, _ := Compress(make([]byte, MaxRequestBytes+1))
-	changed, _ := Compress([]byte("some rows"))
+	long := Compress(make([]byte, MaxRequestBytes+1))
+	changed := Compress([]byte("some rows"))
 	changed[len(changed)-6] ^= 1
 	for _, b := range [][]byte{long, changed} {
 		if got, err := Decompress(b); err == nil {

@@ -117,10 +117,7 @@ func call[T any](ctx context.Context, c *Client, host, path string, body []byte,
 }
 
 func (c *Client) post(ctx context.Context, url string, body []byte, patience time.Duration) ([]byte, error) {
-	body, err := replication.Compress(body)
-	if err != nil {
-		return nil, err
-	}
+	body = replication.Compress(body)
 	patience += time.Duration(len(body)/bytesPerSecond) * time.Second
 	ctx, cancel := context.WithTimeoutCause(ctx, patience, fmt.Errorf("silent for %s", patience))
 	defer cancel()

@@ -138,8 +138,7 @@ func asRequest(cell string) (method, path, body string) {
 		return http.MethodPost, "/rest/sql/", cell
 	}
 	if body = bodies[path]; strings.HasPrefix(path, "/pipe/") {
-		packed, _ := replication.Compress([]byte(body)) // a failure shows as a wrong answer
-		body = string(packed)
+		body = string(replication.Compress([]byte(body)))
 	}
 	return method, path, body
 }

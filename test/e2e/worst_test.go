@@ -52,10 +52,7 @@ func worstInputs(t *testing.T) []attack {
 	z := gzip.NewWriter(&zipped)
 	io.WriteString(z, fill("SELECT 1 IN (1", ",1", ")"))
 	z.Close()
-	zeros, err := replication.Compress(make([]byte, replication.MaxRequestBytes))
-	if err != nil {
-		t.Fatal(err)
-	}
+	zeros := replication.Compress(make([]byte, replication.MaxRequestBytes))
 	var headers strings.Builder
 	for i := range 2500 {
 		fmt.Fprintf(&headers, "%x:\r\n", i)
