@@ -60,10 +60,6 @@ const (
 	Shipping
 )
 
-func (p Phase) String() string {
-	return [...]string{"greeting", "anchoring", "resetting", "shipping"}[p]
-}
-
 // owed is what a Stream has yet to do.
 type owed struct {
 	confirm bool // it is further than its hold

@@ -13,6 +13,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
+func (p Phase) String() string {
+	return [...]string{"greeting", "anchoring", "resetting", "shipping"}[p]
+}
+
 // story is a Stream between a log and a sink of two vgroups, of which the first gets all rows.
 type story struct {
 	Stream
