@@ -185,7 +185,6 @@ func (s *Streams) updatePipes(ctx context.Context, v *vnode.Vnode, database stri
 func (s *Streams) ship(ctx context.Context, d duty, view *mnode.View, db mnode.Database, p mnode.Pipe) {
 	client := s.clientOf(view, p)
 	defer client.Close()
-	sink := ownerSink{client, s.host}
 	sender := replication.NewSender(replication.Config{
 		Hello: replication.Hello{
 			Pipe: p.Name, Cluster: view.Cluster.ID, From: s.endPoint, Database: db.Name, Options: db.Options,
@@ -193,7 +192,7 @@ func (s *Streams) ship(ctx context.Context, d duty, view *mnode.View, db mnode.D
 		},
 		Pipe:  p,
 		Skips: slices.DeleteFunc(slices.Clone(view.Skips), func(k mnode.Skip) bool { return Key{k.Number, k.Group} != d.Key }),
-		Vnode: d.v, Groups: db.Groups, Sink: heeding{sink, func() bool { return s.wants(d, db.Name) }}, Pace: s.host.Pace, Now: s.host.Now,
+		Vnode: d.v, Groups: db.Groups, Sink: streamSink{client, s, d}, Pace: s.host.Pace, Now: s.host.Now,
 		ObserveClock: s.host.ObserveClock,
 		Committed: func(ctx context.Context, after id.Index, bytes int) ([]consensus.Entry, error) {
 			return s.host.Committed(ctx, d.Group, after, bytes)
