@@ -219,13 +219,11 @@ func (w Wish) additions(name string) (statements []string) {
 func (w Wish) findDatabases(ctx context.Context, in ...*cluster) error {
 	missing := slices.Clone(w.Databases)
 	for _, c := range in {
-		rows, err := c.query(ctx, "SHOW DATABASES")
+		existing, err := c.names(ctx, "SHOW DATABASES")
 		if err != nil {
 			return err
 		}
-		for _, r := range rows {
-			missing = slices.DeleteFunc(missing, func(name string) bool { return name == r["name"] })
-		}
+		missing = slices.DeleteFunc(missing, func(name string) bool { return slices.Contains(existing, name) })
 	}
 	if len(missing) > 0 {
 		return errors.New("there is no database " + strings.Join(missing, ", ") + ": create it first, or use --all to have all shipped, also later ones")
