@@ -31,18 +31,11 @@ const tablesAtOnce = 16
 // groups come in order of their keys. Like Scan it shows what this replica has
 // applied.
 func (v *Vnode) Aggregate(ctx context.Context, req AggregateRequest) ([]Group, error) {
-	s, err := v.enter()
-	if err != nil {
-		return nil, err
-	}
-	defer s.leave()
-	ctx, done := s.during(ctx)
-	defer done()
 	if req.Columns == nil {
 		req.Columns = []string{}
 	}
 	var groups []Group
-	err = s.despiteDamage(ctx, func() (err error) {
+	err := v.reading(ctx, func(ctx context.Context, s *state) (err error) {
 		groups, err = s.aggregate(ctx, req)
 		return err
 	})

@@ -36,18 +36,6 @@ type Stretch struct {
 	Range
 }
 
-// reading runs read on the current state, again if it has met damage that is repaired by then.
-func (v *Vnode) reading(ctx context.Context, read func(context.Context, *state) error) error {
-	s, err := v.enter()
-	if err != nil {
-		return err
-	}
-	defer s.leave()
-	ctx, done := s.during(ctx)
-	defer done()
-	return s.despiteDamage(ctx, func() error { return read(ctx, s) })
-}
-
 // Survey makes the batch of the next step of a comparison, and moves the cursor. It reads about so
 // many bytes at most, and says how many. It fails with ErrGap if the comparison has to begin again.
 func (v *Vnode) Survey(ctx context.Context, at *Cursor, anchor Position, bytes int, to Sink) (b *Batch, read int, err error) {

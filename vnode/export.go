@@ -38,17 +38,14 @@ type Export struct {
 // very moment, so one that meets damage fails: with a *store.DamageError if that is repaired
 // by now, and the next one gets further.
 func (v *Vnode) Export(ctx context.Context, read func(context.Context, *Export) error) error {
-	on, err := v.enter()
-	if err != nil {
+	return v.withState(ctx, func(ctx context.Context, on *state) error { return on.export(ctx, read) })
+}
+
+func (s *state) export(ctx context.Context, read func(context.Context, *Export) error) error {
+	if err := s.despiteDamage(ctx, s.complete); err != nil {
 		return err
 	}
-	defer on.leave()
-	ctx, done := on.during(ctx)
-	defer done()
-	if err := on.despiteDamage(ctx, on.complete); err != nil {
-		return err
-	}
-	view := on.view()
+	view := s.view()
 	defer view.Close()
 	at, err := readPosition(view.Records)
 	if err != nil {
@@ -62,12 +59,12 @@ func (v *Vnode) Export(ctx context.Context, read func(context.Context, *Export) 
 	e := &Export{
 		Index: at.index, Stamp: at.stamp, Tables: tables.all(),
 		Stables: slices.SortedFunc(maps.Values(tables.stables), func(a, b *Stable) int { return cmp.Compare(a.Name, b.Name) }),
-		r:       newReader(view), local: v.cfg.Cluster, group: v.cfg.Group, day: int64(24 * time.Hour / v.cfg.Precision.Unit()), span: v.cfg.kept(at, Range{}),
+		r:       newReader(view), local: s.cfg.Cluster, group: s.cfg.Group, day: int64(24 * time.Hour / s.cfg.Precision.Unit()), span: s.cfg.kept(at, Range{}),
 	}
 	defer e.close()
 	err = read(ctx, e)
 	if met, ok := errors.AsType[*store.DamageError](err); ok { // a backup begins anew only a few times
-		_, err = on.repaired(ctx, cmp.Or(on.store.Examine(ctx, met), err))
+		_, err = s.repaired(ctx, cmp.Or(s.store.Examine(ctx, met), err))
 	}
 	return err
 }

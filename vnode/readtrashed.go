@@ -25,14 +25,7 @@ type TrashedRows struct {
 // for a plain or child table. A batch has at most BatchRows rows and about 2 MiB. Like Scan, it
 // shows what this replica has applied. It returns ErrNotInTrash or ErrStableInTrash as Undrop does.
 func (v *Vnode) ReadTrashed(ctx context.Context, name string, dropped, from int64) (out TrashedRows, err error) {
-	on, err := v.enter()
-	if err != nil {
-		return out, err
-	}
-	defer on.leave()
-	ctx, done := on.during(ctx)
-	defer done()
-	err = on.despiteDamage(ctx, func() error {
+	err = v.reading(ctx, func(ctx context.Context, on *state) error {
 		in, err := on.openTrashed(name, dropped, Range{From: from, To: math.MaxInt64})
 		if err != nil {
 			return err

@@ -69,18 +69,11 @@ func (v *Vnode) absentCells(ctx context.Context, table string, rows *sql.Rows) (
 	if !slices.IsSorted(times) {
 		return nil, shape, fmt.Errorf("%w: rows are not in order of time", ErrBadStatement)
 	}
-	on, err := v.enter()
-	if err != nil {
-		return nil, shape, err
-	}
-	defer on.leave()
-	ctx, done := on.during(ctx)
-	defer done()
 	var names []string
 	for j := range rows.Columns {
 		names = append(names, rows.Columns[j].Name)
 	}
-	err = on.despiteDamage(ctx, func() error {
+	err = v.reading(ctx, func(ctx context.Context, on *state) error {
 		in, err := on.read(table, 0, nil, names, Range{From: times[0], To: times[len(times)-1] + 1})
 		if err != nil {
 			return err

@@ -16,19 +16,13 @@ var errEnough = errors.New("enough rows")
 // replica has applied; take the read barrier first (Read) for more. Its memory
 // does not grow with the number of rows.
 func (v *Vnode) Scan(ctx context.Context, req ScanRequest, yield Yield) error {
-	on, err := v.enter()
-	if err != nil {
-		return err
-	}
-	defer on.leave()
-	ctx, done := on.during(ctx)
-	defer done()
-	s := &scan{ctx: ctx, req: &req, yield: yield}
-	return on.despiteDamage(ctx, func() error { return s.run(on) })
+	s := &scan{req: &req, yield: yield}
+	return v.reading(ctx, s.run)
 }
 
 // run opens a view and gives its rows. After a repair it goes on behind those that it has given.
-func (s *scan) run(on *state) error {
+func (s *scan) run(ctx context.Context, on *state) error {
+	s.ctx = ctx
 	req := s.req
 	in, err := on.read(req.Table, req.Shape, req.Tables, req.Columns, req.Range)
 	if err != nil {

@@ -11,13 +11,8 @@ import (
 // What it finds is no error: Run repairs it, and Damage tells of it until then. An error says
 // why not all was read: ctx, ErrClosed, ErrReplaced, or what kept it from reading.
 func (v *Vnode) Scrub(ctx context.Context, rest func(ctx context.Context, bytes int) error) error {
-	s, err := v.enter()
-	if err != nil {
-		return err
-	}
-	defer s.leave()
-	ctx, done := s.during(ctx)
-	defer done()
-	err = s.store.Scrub(func(bytes int) error { return cmp.Or(rest(ctx, bytes), context.Cause(ctx)) })
-	return cmp.Or(context.Cause(ctx), err)
+	return v.withState(ctx, func(ctx context.Context, s *state) error {
+		err := s.store.Scrub(func(bytes int) error { return cmp.Or(rest(ctx, bytes), context.Cause(ctx)) })
+		return cmp.Or(context.Cause(ctx), err)
+	})
 }

@@ -126,6 +126,26 @@ func (v *Vnode) enter() (*state, error) {
 	}
 }
 
+// withState calls use with the current state. The context that it passes also ends when the
+// state is replaced or closed.
+func (v *Vnode) withState(ctx context.Context, use func(context.Context, *state) error) error {
+	s, err := v.enter()
+	if err != nil {
+		return err
+	}
+	defer s.leave()
+	ctx, done := s.during(ctx)
+	defer done()
+	return use(ctx, s)
+}
+
+// reading is like withState, but calls read again after the damage that it met was repaired.
+func (v *Vnode) reading(ctx context.Context, read func(context.Context, *state) error) error {
+	return v.withState(ctx, func(ctx context.Context, s *state) error {
+		return s.despiteDamage(ctx, func() error { return read(ctx, s) })
+	})
+}
+
 // enter counts a user of the state, unless it has ended.
 func (s *state) enter() bool {
 	s.use.Lock()
