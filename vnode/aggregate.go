@@ -131,21 +131,7 @@ func (a *aggregation) table(ctx context.Context, t *Table) error {
 		key = a.req.Group(t)
 	}
 	a.group(key)
-	if err := a.r.seek(t, a.span); err != nil {
-		return err
-	}
-	for {
-		if ctx.Err() != nil {
-			return context.Cause(ctx)
-		}
-		run, ok, err := a.r.next()
-		if err != nil || !ok {
-			return err
-		}
-		if err := a.run(t, run); err != nil {
-			return err
-		}
-	}
+	return a.r.readTable(ctx, t, a.span, func(r run) error { return a.run(t, r) })
 }
 
 // everyRow reports whether rows are looked at one by one.

@@ -71,27 +71,15 @@ func (s *state) export(ctx context.Context, read func(context.Context, *Export) 
 
 func (e *Export) close() { e.r.close() }
 
-// runs gives the rows of a table in a range, decoded.
+// runs passes the rows of a table in a range to take, decoded and with all live columns.
 func (e *Export) runs(ctx context.Context, t *Table, span Range, take func(run) error) error {
-	if schema := t.Schema(); schema != e.r.schema {
-		e.r.want(schema, schema.liveColumns())
-	}
-	if err := e.r.seek(t, span); err != nil {
-		return err
-	}
-	for ctx.Err() == nil {
-		r, ok, err := e.r.next()
-		if err != nil || !ok {
-			return err
-		}
+	e.r.wantAll(t.Schema())
+	return e.r.readTable(ctx, t, span, func(r run) error {
 		if r.whole && e.cut != 0 && r.block.Oldest > e.cut {
-			continue
+			return nil
 		}
-		if err := e.r.decodeRun(r, take); err != nil {
-			return err
-		}
-	}
-	return context.Cause(ctx)
+		return e.r.decodeRun(r, take)
+	})
 }
 
 // VersionedRows is rows with when and where each was written.

@@ -125,35 +125,17 @@ type packer struct {
 
 // pack emits the rows of a series that exist in a range.
 func (p *packer) pack(from seriesFeed, schema *Schema, span Range, emit func(*store.Block) error) error {
-	if schema != p.r.schema {
-		p.r.want(schema, schema.liveColumns())
-	}
+	p.r.wantAll(schema)
 	p.b.begin(from.of, schema, emit)
 	single, origin := from.source.SingleRows(from.of)
 	if n := len(single); n > 0 && single[0].Time >= span.From && single[n-1].Time < span.To &&
 		len(from.erased.within(single[0].Time, single[n-1].Time)) == 0 && p.b.addSingle(single, origin) {
 		return p.b.flush()
 	}
-	if err := p.r.seekSeries(from, span); err != nil {
+	if err := p.r.readSeries(from, span, p.add); err != nil {
 		return err
 	}
-	return p.drain()
-}
-
-// drain emits what the reader has left.
-func (p *packer) drain() error {
-	for {
-		r, ok, err := p.r.next()
-		if err != nil {
-			return err
-		}
-		if !ok {
-			return p.b.flush()
-		}
-		if err := p.add(r); err != nil {
-			return err
-		}
-	}
+	return p.b.flush()
 }
 
 func (p *packer) add(r run) error {

@@ -2,6 +2,7 @@ package vnode
 
 import (
 	"container/heap"
+	"context"
 	"maps"
 	"slices"
 
@@ -16,7 +17,7 @@ import (
 // A reader belongs to one goroutine.
 type reader struct {
 	selection
-	view    *store.View     // nil: see seekSeries
+	view    *store.View     // nil: see readSeries
 	plain   bool            // the view has neither erasures nor tables with several series
 	expired erasures        // see horizon
 	sources []*store.Reader // of the view, one for each feed
@@ -79,16 +80,45 @@ func (r *reader) want(s *Schema, columns []Column) {
 	r.ahead, r.active, r.taken = nil, nil, nil // they have the columns of before
 }
 
-// seek begins with the rows of a table in a range.
-func (r *reader) seek(t *Table, span Range) error {
-	r.feedFrom(t)
-	return r.start(span)
+// wantAll selects all live columns of a schema. It keeps its memory if it has that schema already.
+func (r *reader) wantAll(s *Schema) {
+	if s != r.schema {
+		r.want(s, s.liveColumns())
+	}
 }
 
-// seekSeries is seek for a reader without a view.
-func (r *reader) seekSeries(f seriesFeed, span Range) error {
+// readTable passes the runs of a table in a range to take, until take fails or ctx ends.
+// A run is valid until take returns. Use decodeRun to read its rows.
+func (r *reader) readTable(ctx context.Context, t *Table, span Range, take func(run) error) error {
+	r.feedFrom(t)
+	return r.readFeeds(ctx, span, take)
+}
+
+// readDecoded is like readTable, but decodes each run first.
+func (r *reader) readDecoded(ctx context.Context, t *Table, span Range, take func(run) error) error {
+	return r.readTable(ctx, t, span, func(x run) error { return r.decodeRun(x, take) })
+}
+
+// readSeries is like readTable, for one series and a reader without a view.
+func (r *reader) readSeries(f seriesFeed, span Range, take func(run) error) error {
 	r.feeds = append(r.feeds[:0], f)
-	return r.start(span)
+	return r.readFeeds(context.Background(), span, take)
+}
+
+func (r *reader) readFeeds(ctx context.Context, span Range, take func(run) error) error {
+	if err := r.start(span); err != nil {
+		return err
+	}
+	for ctx.Err() == nil {
+		x, ok, err := r.next()
+		if err != nil || !ok {
+			return err
+		}
+		if err := take(x); err != nil {
+			return err
+		}
+	}
+	return context.Cause(ctx)
 }
 
 func (r *reader) feedFrom(t *Table) {

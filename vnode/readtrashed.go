@@ -31,11 +31,11 @@ func (v *Vnode) ReadTrashed(ctx context.Context, name string, dropped, from int6
 			return err
 		}
 		defer in.view.Close()
-		s := scan{ctx: ctx, r: in.reader()}
-		defer s.r.close()
-		out = TrashedRows{Table: in.tables[0], Schema: in.schema, Rows: sql.NewRows(s.r.wanted, 0)}
-		limit := batchRows(s.r.wanted)
-		return s.forward(out.Table, in.span, func(r run) error {
+		source := in.reader()
+		defer source.close()
+		out = TrashedRows{Table: in.tables[0], Schema: in.schema, Rows: sql.NewRows(source.wanted, 0)}
+		limit := batchRows(source.wanted)
+		return source.readDecoded(ctx, out.Table, in.span, func(r run) error {
 			out.Rows.Append(r.block.rows, r.lo, min(r.hi, r.lo+limit-out.Rows.Len()))
 			if out.More = out.Rows.Len() == limit; out.More {
 				return errEnough

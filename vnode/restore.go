@@ -92,10 +92,10 @@ func (in *reading) subtractFrom(ctx context.Context, rows *sql.Rows) (*sql.Rows,
 	if len(in.tables) != 1 {
 		return nil, ErrNoTable // a super table has taken the name
 	}
-	s := scan{ctx: ctx, r: in.reader()}
-	defer s.r.close()
+	source := in.reader()
+	defer source.close()
 	out, next := emptyLike(rows), 0
-	err := s.forward(in.tables[0], in.span, func(live run) error {
+	err := source.readDecoded(ctx, in.tables[0], in.span, func(live run) error {
 		for at := live.lo; at < live.hi; at++ {
 			if n, found := slices.BinarySearch(rows.Timestamps[next:], live.block.rows.Timestamps[at]); found {
 				out.Append(rows, next, next+n)

@@ -22,7 +22,6 @@ func (v *Vnode) Scan(ctx context.Context, req ScanRequest, yield Yield) error {
 
 // run opens a view and gives its rows. After a repair it goes on behind those that it has given.
 func (s *scan) run(ctx context.Context, on *state) error {
-	s.ctx = ctx
 	req := s.req
 	in, err := on.read(req.Table, req.Shape, req.Tables, req.Columns, req.Range)
 	if err != nil {
@@ -42,8 +41,8 @@ func (s *scan) run(ctx context.Context, on *state) error {
 			continue
 		}
 		if s.table, s.span = t, s.rest; req.Descending {
-			err = s.backward(t)
-		} else if err = s.forward(t, s.span, s.add); err == nil {
+			err = s.backward(ctx, t)
+		} else if err = s.r.readDecoded(ctx, t, s.span, s.add); err == nil {
 			err = s.flush()
 		}
 		if err != nil && !errors.Is(err, errEnough) {
@@ -55,7 +54,6 @@ func (s *scan) run(ctx context.Context, on *state) error {
 
 // scan carries one Scan.
 type scan struct {
-	ctx   context.Context //nolint:containedctx // as long as the call that carries it
 	req   *ScanRequest
 	r     *reader
 	batch int // the most rows that are handed over at once
@@ -83,25 +81,6 @@ func batchRows(columns []sql.Column) int {
 		}
 	}
 	return min(max(batchBytes/width, 16), BatchRows)
-}
-
-// forward reads a range of a table in order of time.
-func (s *scan) forward(t *Table, span Range, take func(run) error) error {
-	if err := s.r.seek(t, span); err != nil {
-		return err
-	}
-	for {
-		if err := s.ctx.Err(); err != nil {
-			return context.Cause(s.ctx)
-		}
-		run, ok, err := s.r.next()
-		if err != nil || !ok {
-			return err
-		}
-		if err := s.r.decodeRun(run, take); err != nil {
-			return err
-		}
-	}
 }
 
 // add collects a run, and hands over what is collected when it is enough.
@@ -187,7 +166,7 @@ var errTooMany = errors.New("too many rows in the window")
 // backward reads a table against the order of time: window after window from
 // the end, each read forwards and turned around. A window starts where a block
 // starts or before, so that it is not empty.
-func (s *scan) backward(t *Table) error {
+func (s *scan) backward(ctx context.Context, t *Table) error {
 	to := s.span.To
 	window, shrunk := uint64(0), false
 	for to > s.span.From {
@@ -202,7 +181,7 @@ func (s *scan) backward(t *Table) error {
 		if !shrunk {
 			from = max(s.span.From, min(from, first))
 		}
-		got, total, err := s.window(t, Range{From: from, To: to})
+		got, total, err := s.window(ctx, t, Range{From: from, To: to})
 		if errors.Is(err, errTooMany) {
 			window, shrunk = max(1, (uint64(to)-uint64(from))/16), true
 			continue
@@ -225,8 +204,8 @@ func (s *scan) backward(t *Table) error {
 
 // window is the rows of a table in a range, in order of time. They are valid
 // until the next window.
-func (s *scan) window(t *Table, span Range) (got []*sql.Rows, total int, err error) {
-	err = s.forward(t, span, func(r run) error {
+func (s *scan) window(ctx context.Context, t *Table, span Range) (got []*sql.Rows, total int, err error) {
+	err = s.r.readDecoded(ctx, t, span, func(r run) error {
 		if n := len(got); n == 0 || got[n-1].Len() >= s.batch {
 			if n == len(s.spare) {
 				s.spare = append(s.spare, sql.NewRows(s.r.wanted, 0))

@@ -240,9 +240,7 @@ func (x *validator) shippedBlock(r *reader, b *shippedBlock) error {
 	if err := x.addBlock(&b.head, s); err != nil {
 		return err
 	}
-	if r.schema != s {
-		r.want(s, s.liveColumns())
-	}
+	r.wantAll(s)
 	c, err := r.decodeReceived(b)
 	defer r.release(c)
 	if err != nil {
