@@ -9,7 +9,8 @@ import (
 	"runtime"
 	"slices"
 	"sort"
-	"sync"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
@@ -51,43 +52,23 @@ func (s *state) aggregate(ctx context.Context, req AggregateRequest) ([]Group, e
 	if req.ignoreGaps {
 		in.view.IgnoreGaps()
 	}
-	tables := in.tables
-	workers := min(runtime.GOMAXPROCS(0), (len(tables)+tablesAtOnce-1)/tablesAtOnce)
-	found := make([]*aggregation, max(1, workers))
-	work := newShares(len(tables))
-	errs := make([]error, len(found))
-	var running sync.WaitGroup
+	work := make(chan []*Table, len(in.tables)/tablesAtOnce+1)
+	for tables := range slices.Chunk(in.tables, tablesAtOnce) {
+		work <- tables
+	}
+	close(work)
+
+	found := make([]*aggregation, max(1, min(runtime.GOMAXPROCS(0), len(work))))
+	var workers errgroup.Group
 	for i := range found {
 		a := &aggregation{req: &req, span: in.span, r: in.reader(), groups: make(map[string]map[int64]*Window)}
 		found[i] = a
-		running.Go(func() {
-			defer a.r.close()
-			errs[i] = a.share(ctx, work, tables)
-		})
+		workers.Go(func() error { return a.addTables(ctx, work) })
 	}
-	running.Wait()
-	for _, err := range errs {
-		if err != nil {
-			return nil, err
-		}
+	if err := workers.Wait(); err != nil {
+		return nil, err
 	}
 	return gather(found), nil
-}
-
-// shares hands out tables to the goroutines that aggregate.
-type shares struct {
-	sync.Mutex
-	next, end int
-}
-
-func newShares(n int) *shares { return &shares{end: n} }
-
-func (s *shares) take() (from, to int) {
-	s.Lock()
-	defer s.Unlock()
-	from = s.next
-	s.next = min(s.next+tablesAtOnce, s.end)
-	return from, s.next
 }
 
 // aggregation is the work of one goroutine of Aggregate.
@@ -107,22 +88,20 @@ type aggregation struct {
 	keys    []string // of rows
 }
 
-// share takes tables until none is left.
-func (a *aggregation) share(ctx context.Context, work *shares, tables []*Table) error {
+// addTables adds tables until work is empty, and then closes the reader.
+func (a *aggregation) addTables(ctx context.Context, work <-chan []*Table) error {
+	defer a.r.close()
 	if a.everyRow() {
 		a.rows = sql.NewRows(a.r.wanted, 0)
 	}
-	for {
-		from, to := work.take()
-		if from == to {
-			return nil
-		}
-		for _, t := range tables[from:to] {
+	for tables := range work {
+		for _, t := range tables {
 			if err := a.table(ctx, t); err != nil {
 				return err
 			}
 		}
 	}
+	return nil
 }
 
 func (a *aggregation) table(ctx context.Context, t *Table) error {
