@@ -66,6 +66,8 @@ type scan struct {
 	out   *sql.Rows   // what is collected for yield
 	spare []*sql.Rows // memory of windows
 	keep  []bool
+
+	limited sql.Rows // the part of the last batch that is within req.Limit
 }
 
 // batchBytes is about how much memory a batch takes at most, unless a few rows do.
@@ -131,7 +133,7 @@ func keepOf(keep []bool, n int) []bool {
 	return keep
 }
 
-// hand gives rows to yield, as far as the limit allows.
+// hand passes rows to yield, up to the limit. It returns errEnough once the limit is reached.
 func (s *scan) hand(rows *sql.Rows) error {
 	if rows.Len() == 0 {
 		return nil
@@ -141,18 +143,19 @@ func (s *scan) hand(rows *sql.Rows) error {
 	} else {
 		s.rest.From = last + 1
 	}
-	if s.req.Limit > 0 {
-		if rows.Len() > s.left {
-			truncate(rows, s.left)
-		}
-		if s.left -= rows.Len(); s.left == 0 {
-			if err := s.yield(s.table, rows); err != nil {
-				return err
-			}
-			return errEnough
-		}
+	if s.req.Limit <= 0 {
+		return s.yield(s.table, rows)
 	}
-	return s.yield(s.table, rows)
+	if rows.Len() > s.left {
+		s.limited.Init(s.r.wanted)
+		s.limited.Append(rows, 0, s.left)
+		rows = &s.limited
+	}
+	s.left -= rows.Len()
+	if err := s.yield(s.table, rows); err != nil || s.left > 0 {
+		return err
+	}
+	return errEnough
 }
 
 // The rows of one window of a backward scan, in batches: below a quarter of one the
@@ -259,28 +262,6 @@ func appendReversed(dst, src *sql.Rows, from, to int) {
 		}
 		for i := to - 1; i >= from && len(c.Floats) > 0; i-- {
 			d.Floats = append(d.Floats, c.Floats[i])
-		}
-	}
-}
-
-// truncate leaves the first n rows.
-func truncate(rows *sql.Rows, n int) {
-	rows.Timestamps = rows.Timestamps[:n]
-	for i := range rows.Columns {
-		c := &rows.Columns[i]
-		switch c.Type.Storage() {
-		case sql.StoreInts:
-			c.Ints = c.Ints[:n]
-		case sql.StoreFloats:
-			c.Floats = c.Floats[:n]
-		default:
-			c.Ends = c.Ends[:n]
-		}
-		if words := (n + 63) / 64; len(c.Nulls) > words {
-			c.Nulls = c.Nulls[:words]
-		}
-		if n%64 != 0 && len(c.Nulls) == (n+63)/64 {
-			c.Nulls[n/64] &= 1<<(n%64) - 1
 		}
 	}
 }
