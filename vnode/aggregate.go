@@ -84,7 +84,7 @@ type aggregation struct {
 	windows map[int64]*Window // of the group at hand
 	now     *Window           // the last one used, nil if none
 	rows    *sql.Rows         // filtered copies
-	keep    []bool
+	filter  rowFilter
 	keys    []string // of rows
 }
 
@@ -143,11 +143,7 @@ func (a *aggregation) addDecoded(t *Table, r run) error {
 	}
 	a.rows.Reset()
 	a.rows.Append(r.block.rows, r.lo, r.hi)
-	if a.req.Filter != nil {
-		a.keep = keepOf(a.keep, a.rows.Len())
-		a.req.Filter(t, a.rows, a.keep)
-		keepRows(a.rows, a.keep)
-	}
+	a.filter.apply(a.req.Filter, t, a.rows)
 	if a.req.GroupRows == nil {
 		return a.add(a.rows, 0, a.rows.Len())
 	}

@@ -60,13 +60,12 @@ type scan struct {
 	span  Range
 	yield Yield
 
-	table *Table
-	left  int         // of req.Limit
-	rest  Range       // of span, behind the rows that were handed over
-	out   *sql.Rows   // what is collected for yield
-	spare []*sql.Rows // memory of windows
-	keep  []bool
-
+	table   *Table
+	left    int         // of req.Limit
+	rest    Range       // of span, behind the rows that were handed over
+	out     *sql.Rows   // what is collected for yield
+	spare   []*sql.Rows // memory of windows
+	filter  rowFilter
 	limited sql.Rows // the part of the last batch that is within req.Limit
 }
 
@@ -111,26 +110,24 @@ func (s *scan) flush() error {
 		return nil
 	}
 	defer s.out.Reset()
-	s.filter(s.out)
+	s.filter.apply(s.req.Filter, s.table, s.out)
 	return s.hand(s.out)
 }
 
-// filter removes the rows that the request's filter does not keep.
-func (s *scan) filter(rows *sql.Rows) {
-	if s.req.Filter == nil || rows.Len() == 0 {
+// rowFilter applies the Filter of a request. It holds scratch memory only.
+type rowFilter struct{ keep []bool }
+
+// apply removes the rows that filter rejects. A nil filter rejects none.
+func (f *rowFilter) apply(filter func(*Table, *sql.Rows, []bool), t *Table, rows *sql.Rows) {
+	if filter == nil || rows.Len() == 0 {
 		return
 	}
-	s.keep = keepOf(s.keep, rows.Len())
-	s.req.Filter(s.table, rows, s.keep)
-	keepRows(rows, s.keep)
-}
-
-func keepOf(keep []bool, n int) []bool {
-	keep = resize(keep, n)
-	for i := range keep {
-		keep[i] = true
+	f.keep = resize(f.keep, rows.Len())
+	for i := range f.keep {
+		f.keep[i] = true
 	}
-	return keep
+	filter(t, rows, f.keep)
+	keepRows(rows, f.keep)
 }
 
 // hand passes rows to yield, up to the limit. It returns errEnough once the limit is reached.
@@ -227,7 +224,7 @@ func (s *scan) window(ctx context.Context, t *Table, span Range) (got []*sql.Row
 
 // handReversed hands rows over, the last one first.
 func (s *scan) handReversed(rows *sql.Rows) error {
-	s.filter(rows)
+	s.filter.apply(s.req.Filter, s.table, rows)
 	for end := rows.Len(); end > 0; {
 		n := min(end, s.batch)
 		if s.left > 0 {
