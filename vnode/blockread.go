@@ -64,7 +64,7 @@ func (b *blockDecoder) decode(dst *sql.Rows, stamps *rowStamps, h *blockHead, co
 	for j, place := range want.from {
 		v := &dst.Columns[j]
 		if place < 0 || b.dir.columns[place].codec == codecAbsent {
-			allNull(v, h.rows)
+			v.AppendNulls(h.rows)
 			clear(stamps.own(j, h.rows))
 			continue
 		}
@@ -114,7 +114,7 @@ func (b *blockDecoder) stamps(dst *rowStamps, rows int) error {
 // values appends one column of the block to v, which is empty.
 func (b *blockDecoder) values(v *sql.Values, d decoder, c *columnHead, stored sql.Type, rows int) error {
 	if c.codec == codecNothing {
-		allNull(v, rows)
+		v.AppendNulls(rows)
 		return d.end()
 	}
 	if c.nulls > 0 {
@@ -139,23 +139,13 @@ func (b *blockDecoder) values(v *sql.Values, d decoder, c *columnHead, stored sq
 	}
 	switch stored.Storage() {
 	case sql.StoreInts:
-		if c.nulls == 0 {
-			v.Ints = resize(v.Ints, rows)
-			d.intColumn(v.Ints, c.codec)
-			break
-		}
-		b.ints = resize(b.ints, present)
-		d.intColumn(b.ints, c.codec)
-		v.Ints = spread(v.Ints, b.ints, v.Nulls, rows)
+		v.Ints = resize(v.Ints, rows)
+		d.intColumn(v.Ints[:present], c.codec)
+		spread(v.Ints, present, v.Nulls)
 	case sql.StoreFloats:
-		if c.nulls == 0 {
-			v.Floats = resize(v.Floats, rows)
-			b.floatColumn(&d, v.Floats, c.codec, stored)
-			break
-		}
-		b.floats = resize(b.floats, present)
-		b.floatColumn(&d, b.floats, c.codec, stored)
-		v.Floats = spread(v.Floats, b.floats, v.Nulls, rows)
+		v.Floats = resize(v.Floats, rows)
+		b.floatColumn(&d, v.Floats[:present], c.codec, stored)
+		spread(v.Floats, present, v.Nulls)
 	default:
 		b.textColumn(&d, v, c.codec, rows, present)
 	}
@@ -329,27 +319,17 @@ func decodeOneRow(dst *sql.Rows, stamps *rowStamps, h *blockHead, columns []sql.
 
 func hasBit(set []byte, i int) bool { return i>>3 < len(set) && set[i>>3]&(1<<(i&7)) != 0 }
 
-// allNull appends rows NULLs.
-func allNull(v *sql.Values, rows int) {
-	for range rows {
-		v.AppendNull()
-	}
-}
-
-// spread puts the values that are there into their places and zero into those
-// of NULLs.
-func spread[T int64 | float64](dst, values []T, nulls sql.Bitmap, rows int) []T {
-	dst = resize(dst, rows)
-	next := 0
-	for i := range dst {
-		if nulls.Get(i) || next == len(values) {
-			dst[i] = 0
-			continue
+// spread moves the first n values to the rows that are not NULL, and zeroes the other rows.
+// Exactly n rows must not be NULL. It works backwards, so it overwrites no value that has yet to move.
+func spread[T int64 | float64](values []T, n int, nulls sql.Bitmap) {
+	for row := len(values) - 1; row >= n; row-- {
+		if nulls.Get(row) {
+			values[row] = 0
+		} else {
+			n--
+			values[row] = values[n]
 		}
-		dst[i] = values[next]
-		next++
 	}
-	return dst
 }
 
 // resize is s with length n; what is in it does not matter.

@@ -242,7 +242,7 @@ func (r *reader) decodeRun(x run, take func(run) error) error {
 		for j := range c.rows.Columns {
 			k, ok := r.place(c, src, j)
 			if !ok {
-				allNull(&c.rows.Columns[j], n)
+				c.rows.Columns[j].AppendNulls(n)
 				clear(c.stamps.own(j, n))
 				continue
 			}
