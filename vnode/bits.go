@@ -19,13 +19,7 @@ func appendPacked(dst []byte, values []int64, base int64, width int) []byte {
 	if width == 0 {
 		return dst
 	}
-	if width == 64 {
-		for _, v := range values {
-			dst = binary.LittleEndian.AppendUint64(dst, uint64(v-base))
-		}
-		return dst
-	}
-	mask := uint64(1)<<width - 1
+	mask := uint64(1)<<width - 1 // all bits if width is 64
 	var acc uint64
 	used := 0
 	for _, v := range values {
@@ -48,19 +42,13 @@ func appendPacked(dst []byte, values []int64, base int64, width int) []byte {
 // unpack fills dst with base plus the packed values. src is exactly
 // packedBytes(len(dst), width) long.
 func unpack(dst []int64, src []byte, base int64, width int) {
-	switch width {
-	case 0:
+	if width == 0 {
 		for i := range dst {
 			dst[i] = base
 		}
 		return
-	case 64:
-		for i := range dst {
-			dst[i] = base + int64(binary.LittleEndian.Uint64(src[i*8:]))
-		}
-		return
 	}
-	mask := uint64(1)<<width - 1
+	mask := uint64(1)<<width - 1 // all bits if width is 64
 	at, i := 0, 0
 	// Every load takes 8 bytes: the last values need the padded copy below.
 	for end := len(src) - 8; i < len(dst) && at>>3 <= end; i++ {

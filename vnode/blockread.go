@@ -83,17 +83,9 @@ func (b *blockDecoder) decode(dst *sql.Rows, stamps *rowStamps, h *blockHead, co
 // times fills dst with the timestamps of the block that was parsed last.
 func (b *blockDecoder) times(dst []int64, h *blockHead) error {
 	d := decoder{src: b.dir.times}
-	dst[0] = h.first
-	if len(dst) > 1 {
-		d.ints(dst[1:])
-		at := h.first
-		for i, step := range dst[1:] {
-			at += step
-			dst[i+1] = at
-		}
-		if d.err == nil && at != h.last {
-			d.fail("last timestamp is not that of the head")
-		}
+	d.steps(dst, h.first)
+	if len(dst) > 1 && dst[len(dst)-1] != h.last {
+		d.fail("last timestamp is not that of the head")
 	}
 	return d.end()
 }
@@ -101,7 +93,7 @@ func (b *blockDecoder) times(dst []int64, h *blockHead) error {
 func (b *blockDecoder) stamps(dst *rowStamps, rows int) error {
 	d := decoder{src: b.dir.stamps}
 	dst.stamps, dst.origins = resize(dst.stamps, rows), resize(dst.origins, rows)
-	d.steps(dst.stamps)
+	d.steps(dst.stamps, d.varint())
 	b.ints = resize(b.ints, rows)
 	d.ints(b.ints)
 	for i, low := range b.ints {
@@ -157,7 +149,7 @@ func (d *decoder) intColumn(dst []int64, codec uint8) {
 	case codecInts:
 		d.ints(dst)
 	case codecSteps:
-		d.steps(dst)
+		d.steps(dst, d.varint())
 	default:
 		d.fail("bad codec of integers")
 	}
@@ -187,7 +179,7 @@ func (b *blockDecoder) decimals(d *decoder, dst []float64, single bool) {
 	scaled := resize(b.ints, len(dst))
 	b.ints = scaled
 	if flags&decimalSteps != 0 {
-		d.steps(scaled)
+		d.steps(scaled, d.varint())
 	} else {
 		d.ints(scaled)
 	}

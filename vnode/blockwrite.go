@@ -39,7 +39,7 @@ func (e *encoder) appendPlaced(dst []byte, p *placed, columns, from, to int, sch
 	n, rows := to-from, p.rows
 	e.directory = binary.AppendUvarint(e.directory[:0], uint64(columns))
 	times := rows.Timestamps[from:to]
-	e.bodies = e.appendTimes(e.bodies[:0], times)
+	e.bodies = e.appendSteps(e.bodies[:0], times)
 	timesBytes := len(e.bodies)
 	if stamped {
 		e.bodies = e.appendStamps(e.bodies, stamps)
@@ -72,15 +72,6 @@ func (e *encoder) appendPlaced(dst []byte, p *placed, columns, from, to int, sch
 	return append(dst, e.bodies...)
 }
 
-// appendTimes appends the steps between timestamps; the first one stands in the
-// head.
-func (e *encoder) appendTimes(dst []byte, times []int64) []byte {
-	if len(times) == 1 {
-		return dst
-	}
-	return appendInts(dst, e.stepsOf(times))
-}
-
 // stampShift splits stamps: the leader rounds the clock to 2^stampShift
 // nanoseconds and counts below that, so the upper part rises as time does and
 // the lower part is small.
@@ -91,6 +82,7 @@ func (e *encoder) appendStamps(dst []byte, s *rowStamps) []byte {
 	for _, stamp := range s.stamps {
 		half = append(half, int64(uint64(stamp)>>stampShift))
 	}
+	dst = binary.AppendVarint(dst, half[0])
 	dst = e.appendSteps(dst, half)
 	half = half[:0]
 	for _, stamp := range s.stamps {

@@ -121,10 +121,9 @@ func (d *decoder) ints(dst []int64) {
 	}
 }
 
-// appendSteps appends the first value and the packed differences between
-// neighbours: for what rises evenly, such as timestamps.
+// appendSteps appends the packed differences between neighbouring values. It suits values that
+// rise evenly, such as timestamps. The caller stores the first value.
 func (e *encoder) appendSteps(dst []byte, values []int64) []byte {
-	dst = binary.AppendVarint(dst, values[0])
 	if len(values) == 1 {
 		return dst
 	}
@@ -141,14 +140,14 @@ func (e *encoder) stepsOf(values []int64) []int64 {
 	return steps
 }
 
-// steps fills dst, which is not empty, with what appendSteps wrote.
-func (d *decoder) steps(dst []int64) {
-	at := d.varint()
-	dst[0] = at
+// steps fills dst, which is not empty, with first and the values that appendSteps has encoded.
+func (d *decoder) steps(dst []int64, first int64) {
+	dst[0] = first
 	if len(dst) == 1 {
 		return
 	}
 	d.ints(dst[1:])
+	at := first
 	for i, step := range dst[1:] {
 		at += step
 		dst[i+1] = at
