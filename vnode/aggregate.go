@@ -323,16 +323,7 @@ func (a *Aggregate) addValues(times []int64, c *sql.Values, lo, hi int) {
 		return
 	}
 	values := c.Floats[lo:hi]
-	low, high, sum := values[0], values[0], 0.0
-	for _, v := range values {
-		sum += v
-		if v < low {
-			low = v
-		}
-		if v > high {
-			high = v
-		}
-	}
+	low, high, sum := floatStats(values)
 	if math.IsNaN(sum) { // perhaps only infinities; order them with care
 		a.Count = 0
 		a.addSlowly(times, c, lo, hi)

@@ -210,8 +210,20 @@ func appendIntAggregate(dst []byte, values []int64, low, high int64) []byte {
 // appendFloatAggregate appends the aggregates of values, unless one of them is
 // not a number: then ok is false.
 func appendFloatAggregate(dst []byte, values []float64) (_ []byte, ok bool) {
-	var sum float64
-	low, high := values[0], values[0]
+	low, high, sum := floatStats(values)
+	if sum != sum { // some value, or the sum of infinities, is not a number
+		return dst, false
+	}
+	for _, v := range [...]float64{low, high, values[0], values[len(values)-1], sum} {
+		dst = appendNumber(dst, v)
+	}
+	return dst, true
+}
+
+// floatStats returns the minimum, the maximum and the sum of values, which is not empty.
+// If the sum is NaN, the other results may be wrong.
+func floatStats(values []float64) (low, high, sum float64) {
+	low, high = values[0], values[0]
 	for _, v := range values {
 		sum += v
 		if v < low {
@@ -221,11 +233,5 @@ func appendFloatAggregate(dst []byte, values []float64) (_ []byte, ok bool) {
 			high = v
 		}
 	}
-	if sum != sum { // some value, or the sum of infinities, is not a number
-		return dst, false
-	}
-	for _, v := range [...]float64{low, high, values[0], values[len(values)-1], sum} {
-		dst = appendNumber(dst, v)
-	}
-	return dst, true
+	return low, high, sum
 }
