@@ -14,52 +14,41 @@ func (a *applier) insert(d *decoder) (outcome, error) {
 	if rows := a.singleRows(*d, n); len(rows) > 0 {
 		return a.insertSingle(rows)
 	}
-	if fault := a.refused(*d, n); fault != faultNone {
-		return outcome{fault: fault}, nil
+	if fault, err := a.checkInsert(*d, n); fault != faultNone || err != nil {
+		return outcome{fault: fault}, err
 	}
 	var out outcome
-	for ; n > 0 && d.err == nil; n-- {
+	for range n {
 		in := d.insertTable()
-		if d.err != nil {
-			break
-		}
 		a.pos++
 		t := a.target(&in)
-		for ; in.blocks > 0 && d.err == nil; in.blocks-- {
-			block := d.bytes()
-			if d.err != nil {
-				break
-			}
-			rows, err := a.block(t, &in, block)
+		for range in.blocks {
+			rows, err := a.block(t, &in, d.bytes())
 			if err != nil {
 				return out, err
 			}
 			out.result.Rows += int64(rows)
 		}
 	}
-	return out, d.end()
+	return out, nil
 }
 
-// refused is why the first of n tables that can't take its rows does not, if there
-// is one. What is damaged is left to insert.
-func (a *applier) refused(d decoder, n int) fault {
-	defer func(at objectID) { a.pos = at }(a.pos)
-	for ; n > 0; n-- {
+// checkInsert decodes the n tables of an insert without changing anything. It returns the fault
+// of the first table that cannot take its rows, or an error if the statement is malformed.
+func (a *applier) checkInsert(d decoder, n int) (fault, error) {
+	for range n {
 		in := d.insertTable()
 		for range in.blocks {
-			if d.err == nil {
-				d.bytes()
-			}
+			d.bytes()
 		}
 		if d.err != nil {
-			return faultNone
+			break
 		}
-		a.pos++
 		if fault := a.refusal(&in); fault != faultNone {
-			return fault
+			return fault, nil
 		}
 	}
-	return faultNone
+	return faultNone, d.end()
 }
 
 // refusal reports why a table cannot take the rows of an insert.
