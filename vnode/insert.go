@@ -224,7 +224,13 @@ func (v *Vnode) findTarget(p *target, in *TableRows) error {
 		}
 		return p.checkUsing(in)
 	}
-	return v.create(p, in)
+	if in.Using == nil {
+		return fmt.Errorf("%w: %s", ErrNoTable, in.Table)
+	}
+	if err := checkName(in.Table); err != nil {
+		return err
+	}
+	return v.findParent(p, in.Using, in.Shape)
 }
 
 // checkUsing refuses rows whose USING clause names a super table other than the target's.

@@ -110,20 +110,11 @@ func (v *Vnode) prepare(op Op) ([]byte, error) {
 	case Insert:
 		return v.prepareInsert(op)
 	case CreateChild:
-		stable := v.Stable(op.Using.Stable)
-		if stable == nil {
-			return nil, fmt.Errorf("%w: %s", ErrNoStable, op.Using.Stable)
-		}
-		schema := stable.Schema()
-		if !op.Shape.fits(schema) {
-			return nil, fmt.Errorf("super table %s: %w", stable.Name, ErrSchemaChanged)
-		}
-		op.under = stable.id
-		tags, err := arrangeTags(schema, &op.Using)
-		if err != nil {
+		var child target
+		if err := v.findParent(&child, &op.Using, op.Shape); err != nil {
 			return nil, err
 		}
-		op.Using.Tags = tags
+		op.under, op.Using.Tags = child.under, child.tags
 		return appendOp(nil, op), nil
 	case Alter:
 		return appendOp(nil, op), op.check()
@@ -167,24 +158,18 @@ func (v *Vnode) prepareTags(op SetTags) ([]byte, error) {
 	return appendOp(nil, op), err
 }
 
-// create says how the table of a target is to be created.
-func (v *Vnode) create(p *target, in *TableRows) error {
-	if in.Using == nil {
-		return fmt.Errorf("%w: %s", ErrNoTable, in.Table)
-	}
-	if err := checkName(in.Table); err != nil {
-		return err
-	}
-	stable := v.Stable(in.Using.Stable)
+// findParent fills in the super table, the schema and the tag values of a child table that is
+// to be created. shape is that of the super table for which the tags were parsed.
+func (v *Vnode) findParent(child *target, using *Using, shape Shape) (err error) {
+	stable := v.Stable(using.Stable)
 	if stable == nil {
-		return fmt.Errorf("%w: %s", ErrNoStable, in.Using.Stable)
+		return fmt.Errorf("%w: %s", ErrNoStable, using.Stable)
 	}
-	p.schema, p.stable, p.under = stable.Schema(), stable.Name, stable.id
-	if !in.Shape.fits(p.schema) { // before its tags are taken for wrong
+	child.schema, child.stable, child.under = stable.Schema(), stable.Name, stable.id
+	if !shape.fits(child.schema) { // check this first: the tags would look wrong
 		return fmt.Errorf("super table %s: %w", stable.Name, ErrSchemaChanged)
 	}
-	var err error
-	p.tags, err = arrangeTags(p.schema, in.Using)
+	child.tags, err = arrangeTags(child.schema, using)
 	return err
 }
 
