@@ -61,10 +61,10 @@ type scan struct {
 	yield Yield
 
 	table   *Table
-	left    int         // of req.Limit
-	rest    Range       // of span, behind the rows that were handed over
-	out     *sql.Rows   // what is collected for yield
-	spare   []*sql.Rows // memory of windows
+	left    int       // of req.Limit
+	rest    Range     // of span, behind the rows that were handed over
+	out     *sql.Rows // what is collected for yield
+	window  sql.Rows  // the current window of a backward scan
 	filter  rowFilter
 	limited sql.Rows // the part of the last batch that is within req.Limit
 }
@@ -181,7 +181,7 @@ func (s *scan) backward(ctx context.Context, t *Table) error {
 		if !shrunk {
 			from = max(s.span.From, min(from, first))
 		}
-		got, total, err := s.window(ctx, t, Range{From: from, To: to})
+		err = s.readWindow(ctx, t, Range{From: from, To: to})
 		if errors.Is(err, errTooMany) {
 			window, shrunk = max(1, (uint64(to)-uint64(from))/16), true
 			continue
@@ -189,37 +189,27 @@ func (s *scan) backward(ctx context.Context, t *Table) error {
 		if err != nil {
 			return err
 		}
-		for _, rows := range slices.Backward(got) {
-			if err := s.handReversed(rows); err != nil {
-				return err
-			}
-		}
-		if total < s.batch/4 {
+		if s.window.Len() < s.batch/4 {
 			window = min(max(window, uint64(to)-uint64(from))*2, 1<<62)
+		}
+		if err := s.handReversed(&s.window); err != nil {
+			return err
 		}
 		to, shrunk = from, false
 	}
 	return nil
 }
 
-// window is the rows of a table in a range, in order of time. They are valid
-// until the next window.
-func (s *scan) window(ctx context.Context, t *Table, span Range) (got []*sql.Rows, total int, err error) {
-	err = s.r.readDecoded(ctx, t, span, func(r run) error {
-		if n := len(got); n == 0 || got[n-1].Len() >= s.batch {
-			if n == len(s.spare) {
-				s.spare = append(s.spare, sql.NewRows(s.r.wanted, 0))
-			}
-			s.spare[n].Reset()
-			got = s.spare[:n+1]
-		}
-		got[len(got)-1].Append(r.block.rows, r.lo, r.hi)
-		if total += r.hi - r.lo; total > manyBatches*s.batch {
+// readWindow replaces s.window with the rows of a table in a range, in order of time.
+func (s *scan) readWindow(ctx context.Context, t *Table, span Range) error {
+	s.window.Init(s.r.wanted)
+	return s.r.readDecoded(ctx, t, span, func(r run) error {
+		s.window.Append(r.block.rows, r.lo, r.hi)
+		if s.window.Len() > manyBatches*s.batch {
 			return errTooMany
 		}
 		return nil
 	})
-	return got, total, err
 }
 
 // handReversed hands rows over, the last one first.
@@ -230,7 +220,7 @@ func (s *scan) handReversed(rows *sql.Rows) error {
 		if s.left > 0 {
 			n = min(n, s.left)
 		}
-		appendReversed(s.out, rows, end-n, end)
+		copyReversed(s.out, rows, end-n, end)
 		end -= n
 		err := s.hand(s.out)
 		s.out.Reset()
@@ -241,11 +231,10 @@ func (s *scan) handReversed(rows *sql.Rows) error {
 	return nil
 }
 
-// appendReversed appends rows [from, to) of src, the last one first.
-func appendReversed(dst, src *sql.Rows, from, to int) {
-	for i := to - 1; i >= from; i-- {
-		dst.Timestamps = append(dst.Timestamps, src.Timestamps[i])
-	}
+// copyReversed fills dst, which is empty, with rows [from, to) of src in reverse order.
+func copyReversed(dst, src *sql.Rows, from, to int) {
+	dst.Timestamps = append(dst.Timestamps, src.Timestamps[from:to]...)
+	slices.Reverse(dst.Timestamps)
 	for j := range dst.Columns {
 		d, c := &dst.Columns[j], &src.Columns[j]
 		if len(c.Nulls) > 0 || c.Type.Storage() == sql.StoreBytes {
@@ -254,12 +243,9 @@ func appendReversed(dst, src *sql.Rows, from, to int) {
 			}
 			continue
 		}
-		for i := to - 1; i >= from && len(c.Ints) > 0; i-- {
-			d.Ints = append(d.Ints, c.Ints[i])
-		}
-		for i := to - 1; i >= from && len(c.Floats) > 0; i-- {
-			d.Floats = append(d.Floats, c.Floats[i])
-		}
+		d.Append(c, from, to)
+		slices.Reverse(d.Ints)
+		slices.Reverse(d.Floats)
 	}
 }
 
