@@ -17,11 +17,9 @@ const DedupFor = dedup.For
 // (R46), so that one that is proposed again is answered with its first result.
 // Beside each entry with ids the store has a record of them, so that a restart
 // knows them, too.
-type dedupWindow struct {
-	*dedup.Window[StatementID, firstOutcome]
-}
+type dedupWindow = dedup.Window[StatementID, firstOutcome]
 
-func newDedupWindow() *dedupWindow { return &dedupWindow{dedup.New[StatementID, firstOutcome]()} }
+func newDedupWindow() *dedupWindow { return dedup.New[StatementID, firstOutcome]() }
 
 // firstOutcome is the first outcome of a statement.
 type firstOutcome struct {
@@ -62,9 +60,10 @@ func appendFirstOutcome(dst []byte, before, who StatementID, r firstOutcome) []b
 	return binary.AppendUvarint(dst, uint64(r.rows))
 }
 
-// eachFirstOutcome calls do for every statement of a record.
-func eachFirstOutcome(index id.Index, record []byte, do func(StatementID, firstOutcome)) error {
+// loadOutcomes adds the statements in the stored record of an entry to w.
+func loadOutcomes(w *dedupWindow, index id.Index, record []byte) error {
 	d := decoder{src: record}
+	stamp := hlc.Stamp(d.uint64())
 	var who StatementID
 	for len(d.src) > 0 {
 		flags := d.byte()
@@ -80,20 +79,10 @@ func eachFirstOutcome(index id.Index, record []byte, do func(StatementID, firstO
 		if d.err != nil {
 			break
 		}
-		do(who, firstOutcome{
+		w.Add(stamp, who, firstOutcome{
 			pos: objectID(index)<<positionBits | objectID(pos), rows: uint32(rows),
 			fault: fault(flags >> 2), extra: flags&2 != 0,
 		})
 	}
 	return d.end()
-}
-
-// load adds the statements of a stored record.
-func (w *dedupWindow) load(index id.Index, record []byte) error {
-	d := decoder{src: record}
-	stamp := hlc.Stamp(d.uint64())
-	if d.err != nil {
-		return d.err
-	}
-	return eachFirstOutcome(index, d.src, func(who StatementID, r firstOutcome) { w.Add(stamp, who, r) })
 }

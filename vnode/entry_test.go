@@ -159,6 +159,6 @@ func FuzzStore(f *testing.F) {
 		_, _ = PlanAlignment([][][]byte{{value}, nil}, Grace{1, 2})
 		_, _ = parsePosition(value)
 		_, _ = parseExecuted(1, value)
-		_ = newDedupWindow().load(1, value)
+		_ = loadOutcomes(newDedupWindow(), 1, value)
 	})
 }

@@ -109,7 +109,7 @@ func (s *state) load(records store.Records) error {
 		walkObjects(records, []byte{keyErased}, checkErasures),
 		walkObjects(records, []byte{keySharedErased}, checkErasures),
 		walkObjects(records, []byte{keyDedup}, func(index objectID, record []byte) error {
-			return s.dedup.load(id.Index(index), record)
+			return loadOutcomes(s.dedup, id.Index(index), record)
 		}))
 }
 
