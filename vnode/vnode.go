@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -307,12 +306,6 @@ func (v *Vnode) Close() error {
 
 // Abandon says that the replica is about to be removed: Close flushes nothing.
 func (v *Vnode) Abandon() { v.abandoned.Store(true) }
-
-// Drop closes the replica and removes its directory.
-func (v *Vnode) Drop() error {
-	v.Abandon()
-	return errors.Join(v.Close(), os.RemoveAll(v.cfg.Dir))
-}
 
 // kept is r without what is no longer kept.
 func (c *Config) kept(at position, r Range) Range {
