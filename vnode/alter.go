@@ -119,10 +119,8 @@ func (s *Schema) find(name string, tag bool) *sql.Column {
 		}
 		return nil
 	}
-	for i, c := range s.Columns {
-		if c.Name == name && c.in(s.Version) {
-			return &s.Columns[i].Column
-		}
+	if i := s.liveIndex(name); i >= 0 {
+		return &s.Columns[i].Column
 	}
 	if name == s.Time.Name {
 		return &s.Time
@@ -150,9 +148,9 @@ func (s *Schema) drop(name string, tag bool) fault {
 		slices.Sort(s.vacant)
 		s.tags = slices.Delete(s.tags, i, i+1)
 	default:
-		c, _ := s.live(name)
+		i := s.liveIndex(name)
 		s.Version++
-		s.Columns[slices.Index(s.Columns, c)].Dropped = s.Version
+		s.Columns[i].Dropped = s.Version
 	}
 	return faultNone
 }

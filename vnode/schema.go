@@ -109,14 +109,9 @@ func (s *Schema) complete() *Schema {
 // liveColumns is Live with what the columns are called inside.
 func (s *Schema) liveColumns() []Column { return slices.Collect(s.of(s.Version)) }
 
-// live is the column of that name in the newest version.
-func (s *Schema) live(name string) (Column, bool) {
-	for c := range s.of(s.Version) {
-		if c.Name == name {
-			return c, true
-		}
-	}
-	return Column{}, false
+// liveIndex returns the index in s.Columns of the live column with a name, or -1.
+func (s *Schema) liveIndex(name string) int {
+	return slices.IndexFunc(s.Columns, func(c Column) bool { return c.Name == name && c.in(s.Version) })
 }
 
 // newSchema returns version 1 of a table's schema. columns starts with the timestamp.

@@ -75,11 +75,11 @@ func (r *reading) choose(name string, shape Shape, columns []string) error {
 		r.columns = r.schema.liveColumns()
 	}
 	for _, wanted := range columns {
-		c, ok := r.schema.live(wanted)
-		if !ok {
+		i := r.schema.liveIndex(wanted)
+		if i < 0 {
 			return fmt.Errorf("%w: %s of %s", ErrNoColumn, wanted, name)
 		}
-		r.columns = append(r.columns, c)
+		r.columns = append(r.columns, r.schema.Columns[i])
 	}
 	return nil
 }
