@@ -61,18 +61,14 @@ func (s *state) describe(g store.Gap) LostRows {
 
 // records is those of the last entry.
 func (s *state) records() store.Records {
-	s.store.Lock()
-	defer s.store.Unlock()
-	view := s.store.View([]store.Series{}, store.Span{})
+	view := s.viewOf([]store.Series{}, store.Span{})
 	defer view.Close()
 	return view.Records
 }
 
 // complete is nil unless rows are known to be missing.
 func (s *state) complete() error {
-	s.store.Lock()
-	defer s.store.Unlock()
-	view := s.store.View([]store.Series{}, store.Always)
+	view := s.viewOf([]store.Series{}, store.Always)
 	defer view.Close()
 	return view.Complete()
 }

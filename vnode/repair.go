@@ -215,9 +215,7 @@ func (v *Vnode) Patch(request []byte) ([]byte, error) {
 	for i, g := range q.Gaps {
 		series[i] = g.Series
 	}
-	s.store.Lock()
-	view := s.store.View(slices.Compact(series), store.Always)
-	s.store.Unlock()
+	view := s.viewOf(slices.Compact(series), store.Always)
 	defer view.Close()
 	at, err := readPosition(view.Records)
 	if err != nil {

@@ -102,9 +102,12 @@ func seriesOf(records store.Records, tables []*Table) []store.Series {
 	return list
 }
 
-// view opens everything as of one entry. The caller closes it.
-func (s *state) view() *store.View {
+// view opens all series as of one entry. The caller closes the view.
+func (s *state) view() *store.View { return s.viewOf(nil, store.Always) }
+
+// viewOf is store.View for a caller that does not hold the store's lock.
+func (s *state) viewOf(series []store.Series, span store.Span) *store.View {
 	s.store.Lock()
 	defer s.store.Unlock()
-	return s.store.View(nil, store.Always)
+	return s.store.View(series, span)
 }
