@@ -83,14 +83,7 @@ func (b *batcher) leaderChanged(leader id.UUID, self bool) {
 	b.mu.queue, b.mu.bytes = nil, 0
 }
 
-// do has a statement proposed and waits for what became of it.
-func (b *batcher) do(ctx context.Context, w *waiter) (outcome, error) {
-	if err := b.push(w); err != nil {
-		return outcome{}, err
-	}
-	return b.await(ctx, w)
-}
-
+// await waits for the outcome of a statement that was queued by push.
 func (b *batcher) await(ctx context.Context, w *waiter) (outcome, error) {
 	select {
 	case a := <-w.done:

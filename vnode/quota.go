@@ -175,9 +175,9 @@ func (v *Vnode) tagGrowth(op SetTags) int64 {
 
 // answerAtLimit answers a statement whose reservation was refused. A repetition gets its first
 // result, and a CREATE of an existing table gets the answer that Apply would give.
-func (v *Vnode) answerAtLimit(ctx context.Context, s Statement, refusal error) (Result, error) {
-	if result, err := v.earlier(ctx, s.ID, refusal); !errors.Is(err, ErrCatalogFull) {
-		return result, err
+func (v *Vnode) answerAtLimit(ctx context.Context, s Statement, refusal error) (outcome, error) {
+	if out, err := v.earlier(ctx, s.ID, refusal); !errors.Is(err, ErrCatalogFull) {
+		return out, err
 	}
 	var name string
 	var ifNotExists bool
@@ -189,11 +189,11 @@ func (v *Vnode) answerAtLimit(ctx context.Context, s Statement, refusal error) (
 	}
 	switch {
 	case v.Table(name) == nil:
-		return Result{}, refusal
+		return outcome{}, refusal
 	case ifNotExists:
-		return Result{Existed: true}, nil
+		return outcome{result: Result{Existed: true}}, nil
 	}
-	return Result{}, ErrTableExists
+	return outcome{}, ErrTableExists
 }
 
 // freeTombstones is how many range tombstones a table may get regardless of the limit, so that

@@ -28,24 +28,21 @@ func (v *Vnode) write(ctx context.Context, s Statement) (out outcome, err error)
 		return out, err
 	}
 	if v.superseded.Load() {
-		out.result, err = v.earlier(ctx, s.ID, ErrSuperseded)
-		return out, err
+		return v.earlier(ctx, s.ID, ErrSuperseded)
 	}
 	if v.Sealed() != 0 {
 		return out, ErrSealed
 	}
 	body, err := v.pickAndPrepare(ctx, s.Op)
 	if errors.Is(err, ErrSchemaChanged) || errors.Is(err, ErrOtherStable) || errors.Is(err, ErrNoRoom) {
-		out.result, err = v.earlier(ctx, s.ID, err)
-		return out, err
+		return v.earlier(ctx, s.ID, err)
 	}
 	if err != nil {
 		return out, err
 	}
 	release, err := v.reserve(v.growth(s.Op), false)
 	if err != nil {
-		out.result, err = v.answerAtLimit(ctx, s, err)
-		return out, err
+		return v.answerAtLimit(ctx, s, err)
 	}
 	defer release()
 	return v.submit(ctx, s.Op.kind(), s.ID, body)
@@ -57,7 +54,10 @@ func (v *Vnode) submit(ctx context.Context, kind opKind, id StatementID, body []
 	if err != nil {
 		return outcome{}, err
 	}
-	out, err := v.batcher.do(ctx, w)
+	if err := v.batcher.push(w); err != nil {
+		return outcome{}, err
+	}
+	out, err := v.batcher.await(ctx, w)
 	if err != nil {
 		return out, err
 	}
@@ -77,17 +77,17 @@ func (v *Vnode) roomFor(op Op) error {
 
 // earlier is what became of a statement that is refused with err: it may be a
 // repetition, and the table was altered, the disk filled or the group superseded since.
-func (v *Vnode) earlier(ctx context.Context, who StatementID, err error) (Result, error) {
+func (v *Vnode) earlier(ctx context.Context, who StatementID, err error) (outcome, error) {
 	if who.IsZero() {
-		return Result{}, err
+		return outcome{}, err
 	}
 	if behind := v.ReadOn(ctx); behind != nil {
-		return Result{}, behind
+		return outcome{}, behind
 	}
 	if first, ok := v.Outcome(who); ok {
-		return first, nil
+		return outcome{result: first}, nil
 	}
-	return Result{}, err
+	return outcome{}, err
 }
 
 // pickAndPrepare is prepare for an Op that may be a Delete whose tables are not picked yet.
