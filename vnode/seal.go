@@ -46,9 +46,7 @@ func loadSplit(records store.Records) (*splitState, error) {
 	s := &splitState{}
 	return s, records.Walk([]byte{keySplit}, func(_, record []byte) error {
 		d := decoder{src: record}
-		if v := d.byte(); d.err == nil {
-			d.stop(checkVersion("record of a split", v, splitVersion))
-		}
+		d.stop(checkVersion("record of a split", d.byte(), splitVersion))
 		*s = splitState{round: d.uvarint(), sealed: d.byte() != 0, last: d.ticket(), place: objectID(d.uvarint()), closed: d.uvarint()}
 		return d.end()
 	})
