@@ -93,8 +93,13 @@ func (l *Loader) Finish(ctx context.Context, index id.Index) error {
 		return err
 	}
 	p := newPacer(ctx, l.disk.tight.Load)
-	if err := check(l.w.done, func(int) error { return p.step() }); err != nil {
-		return err
+	for _, f := range l.w.done {
+		if err := f.findDamage(nil, p); err != nil {
+			return err
+		}
+		if f.damaged.Load() {
+			return f.found.first
+		}
 	}
 	m := manifest{index: index, records: l.w.number(), files: infos(l.w.done)}
 	if err := l.records.write(numbered(l.w.dir, m.records, recordsSuffix), p); err != nil {

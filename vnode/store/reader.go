@@ -233,23 +233,3 @@ func (r *Reader) after(of Series) (next Series, err error) {
 	}
 	return next, nil
 }
-
-// check reads every block of some files. After each, rest is called with its bytes.
-func check(files []*file, rest func(bytes int) error) error {
-	r := newReader(nil, files)
-	defer r.Close()
-	r.sequential = true
-	var memory []byte
-	for i := range r.files {
-		err := r.files[i].each(0, func(_ int, b *Block) error {
-			if err := r.Load(b, &memory); err != nil {
-				return err
-			}
-			return rest(b.Size)
-		})
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}

@@ -252,9 +252,15 @@ func (s *Store) examine(f *file, p *pacer) error {
 		s.cfg.Log.Warn("damage can't be noted: after a restart a reader or the scrub has to find it again", "err", err)
 	}
 	known := s.lossOf(f)
-	r := newReader(nil, []*file{f}).around(losses{f: &known})
-	defer r.Close()
-	err := r.files[0].verify(func(int) error { return p.step() })
+	err := f.findDamage(&known, p)
 	f.examined.Store(err == nil)
 	return err
+}
+
+// findDamage reads the whole file and marks its lost parts. It skips those in known, which may be
+// nil. Damage is not an error.
+func (f *file) findDamage(known *loss, p *pacer) error {
+	r := newReader(nil, []*file{f}).around(losses{f: known})
+	defer r.Close()
+	return r.files[0].verify(func(int) error { return p.step() })
 }
