@@ -278,31 +278,19 @@ func (e *encoder) appendDecimals(values []float64, single bool) bool {
 	return true
 }
 
-// scaleAll scales values into dst until one of them is no decimal, and returns
-// how many it did.
+// scaleAll scales values into dst and returns how many it has scaled. It stops at the first
+// value that is not a decimal with that many digits.
 func scaleAll(dst []int64, values []float64, digits int, single bool) int {
-	if single {
-		for i, v := range values {
-			n, ok := scaleSingle(v, digits)
-			if !ok {
-				return i
-			}
-			dst[i] = n
-		}
-		return len(values)
-	}
-	dst = dst[:len(values)]
-	p := powers[digits]
 	for i, v := range values {
-		x := v * p
-		if !(x > -1<<53 && x < 1<<53) {
+		var ok bool
+		if single {
+			dst[i], ok = scaleSingle(v, digits)
+		} else {
+			dst[i], ok = scale(v, digits)
+		}
+		if !ok {
 			return i
 		}
-		n := int64(x + math.Copysign(0.5, x))
-		if math.Float64bits(float64(n)/p) != math.Float64bits(v) {
-			return i
-		}
-		dst[i] = n
 	}
 	return len(values)
 }
