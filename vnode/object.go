@@ -142,13 +142,13 @@ func parseObject(src []byte) (object, error) {
 }
 
 func newStable(of objectID, o *object) *Stable {
-	s := &Stable{Name: o.name, Created: createdAt(o.created), id: of, serial: o.serial}
+	s := &Stable{Name: o.name, Created: o.created.Time(), id: of, serial: o.serial}
 	s.schema.Store(o.schema)
 	return s
 }
 
 func newTable(of objectID, o *object, stable *Stable) *Table {
-	t := &Table{Name: o.name, Stable: stable, Created: createdAt(o.created), id: of, series: store.Series(of), history: o.history, written: neverWritten}
+	t := &Table{Name: o.name, Stable: stable, Created: o.created.Time(), id: of, series: store.Series(of), history: o.history, written: neverWritten}
 	if stable == nil {
 		t.schema.Store(o.schema)
 	} else {

@@ -286,10 +286,5 @@ func (v *Vnode) DeleteOrphans(ctx context.Context) error {
 func (s *state) hasOrphans() bool {
 	s.store.Lock()
 	defer s.store.Unlock()
-	for _, set := range s.catalog.orphans {
-		if len(set) > 0 {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(s.catalog.orphans, func(set map[objectID]*Table) bool { return len(set) > 0 })
 }

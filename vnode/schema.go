@@ -186,6 +186,3 @@ func (t *Table) Schema() *Schema {
 	}
 	return t.schema.Load()
 }
-
-// createdAt is the time that users see as a table's create time.
-func createdAt(s hlc.Stamp) time.Time { return s.Time() }

@@ -130,9 +130,7 @@ func (s *rowStamps) slice(lo, hi int) (part rowStamps, oldest hlc.Stamp) {
 	for row := lo + 1; row < hi; row++ {
 		if v := s.at(row); v != part.all {
 			part.stamps, part.origins, oldest = s.stamps[lo:hi], s.origins[lo:hi], min(oldest, v.stamp)
-			if v.above(part.all) {
-				part.all = v
-			}
+			part.all = part.all.max(v)
 		}
 	}
 	for j, own := range s.cells {

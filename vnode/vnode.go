@@ -1,6 +1,7 @@
 package vnode
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -132,9 +133,8 @@ func Open(cfg Config, checkpointed id.Index, rep Replicator, now func() time.Tim
 	if err := cfg.Check(); err != nil {
 		return nil, fmt.Errorf("open replica: %w", err)
 	}
-	if cfg.Keep == 0 {
-		cfg.Keep = DefaultKeep
-	}
+	cfg.Keep = cmp.Or(cfg.Keep, DefaultKeep)
+	cfg.QueueBytes = cmp.Or(cfg.QueueBytes, 64<<20)
 	if cfg.Disk == nil {
 		cfg.Disk = store.NewDisk(nil)
 	}
@@ -143,9 +143,6 @@ func Open(cfg Config, checkpointed id.Index, rep Replicator, now func() time.Tim
 	}
 	if cfg.Origin == nil {
 		cfg.Origin = func() id.Cluster { return cfg.Cluster }
-	}
-	if cfg.QueueBytes == 0 {
-		cfg.QueueBytes = 64 << 20
 	}
 	log = log.With("group", cfg.Group)
 	dirs, start, err := openStateDirs(cfg.Dir, checkpointed)
