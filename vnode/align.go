@@ -26,7 +26,7 @@ func (v *Vnode) StableStates() (states [][]byte) {
 
 // parseStableState decodes one of StableStates. It returns a drop record or a super table; the other result is zero.
 func parseStableState(src []byte) (r dropRecord, o object, err error) {
-	if d := (decoder{src: src}); len(src) > 0 && src[0] == keyLastDrop {
+	if d := newDecoder(src); len(src) > 0 && src[0] == keyLastDrop {
 		r = d.dropRecord()
 		return r, o, d.end()
 	}

@@ -65,10 +65,10 @@ var everyChange = []Op{
 func TestChangesGolden(t *testing.T) {
 	var list []byte
 	for _, op := range everyChange {
-		d := decoder{src: appendOp(nil, op)}
-		list = fmt.Appendf(list, "kind %d: %x\n", op.kind(), d.src)
+		d := newDecoder(appendOp(nil, op))
+		list = fmt.Appendf(list, "kind %d: %x\n", op.kind(), d.rest())
 		if got := d.op(op.kind()); d.end() != nil || !reflect.DeepEqual(got, op) {
-			t.Errorf("got %+v, %v, want %+v", got, d.err, op)
+			t.Errorf("got %+v, %v, want %+v", got, d.err(), op)
 		}
 	}
 	v, _ := leader(t, testConfig(t.TempDir()))

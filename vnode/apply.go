@@ -104,10 +104,10 @@ func (a *applier) commit(weight int) {
 
 // entry applies one entry and returns the outcome of each of its statements.
 func (a *applier) entry(e consensus.Entry) ([]outcome, error) {
-	d := decoder{src: e.Data}
+	d := newDecoder(e.Data)
 	a.head = d.entryHead()
-	if d.err != nil {
-		return nil, d.err
+	if d.err() != nil {
+		return nil, d.err()
 	}
 	if a.head.skips != a.at.skips {
 		return nil, errSkipsDiffer
@@ -120,8 +120,8 @@ func (a *applier) entry(e consensus.Entry) ([]outcome, error) {
 	next := objectID(e.Index) << positionBits
 	for i := range outcomes {
 		kind, who, body := d.statement()
-		if d.err != nil {
-			return nil, d.err
+		if d.err() != nil {
+			return nil, d.err()
 		}
 		place := next
 		next += places(kind, body)
@@ -169,7 +169,7 @@ func places(kind opKind, body []byte) objectID {
 	if kind != opInsert {
 		return 1
 	}
-	d := decoder{src: body}
+	d := newDecoder(body)
 	return 1 + objectID(d.count(3))
 }
 
@@ -190,7 +190,7 @@ const forgetAtOnce = 256
 // statement carries one statement out. A statement that can't be carried out is
 // an outcome; an error means that the entry is not what this version writes.
 func (a *applier) statement(kind opKind, body []byte) (outcome, error) {
-	d := decoder{src: body}
+	d := newDecoder(body)
 	switch {
 	case kind.barrier() && a.head.count > 1:
 		return outcome{}, corruptf("statement of kind %d is not alone in its entry", kind)

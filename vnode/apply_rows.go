@@ -41,7 +41,7 @@ func (a *applier) checkInsert(d decoder, n int) (fault, error) {
 		for range in.blocks {
 			d.bytes()
 		}
-		if d.err != nil {
+		if d.err() != nil {
 			break
 		}
 		if fault := a.refusal(&in); fault != faultNone {

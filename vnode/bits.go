@@ -39,9 +39,9 @@ func appendPacked(dst []byte, values []int64, base int64, width int) []byte {
 	return dst
 }
 
-// unpack fills dst with base plus the packed values. src is exactly
+// unpackInts fills dst with base plus the packed values. src is exactly
 // packedBytes(len(dst), width) long.
-func unpack(dst []int64, src []byte, base int64, width int) {
+func unpackInts(dst []int64, src []byte, base int64, width int) {
 	if width == 0 {
 		for i := range dst {
 			dst[i] = base

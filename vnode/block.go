@@ -71,9 +71,9 @@ type blockHead struct {
 
 // parseHead reads the head of a block, and proves of it what blockHead says.
 func parseHead(src []byte) (blockHead, error) {
-	d := decoder{src: src}
+	d := newDecoder(src)
 	flags := d.byte()
-	if d.err == nil && flags&versionMask != blockVersion {
+	if d.err() == nil && flags&versionMask != blockVersion {
 		if err := checkVersion("block", flags&versionMask, partialVersion); err != nil {
 			return blockHead{}, err
 		}
@@ -106,11 +106,11 @@ func parseHead(src []byte) (blockHead, error) {
 			h.stampsBytes = d.size()
 		}
 	}
-	if d.err == nil && (h.last < h.first || schema == 0 || schema > 1<<31) {
+	if d.err() == nil && (h.last < h.first || schema == 0 || schema > 1<<31) {
 		return blockHead{}, corruptf("block of schema version %d from %d to %d", schema, h.first, h.last)
 	}
-	h.size, h.body = len(src), d.src
-	return h, d.err
+	h.size, h.body = len(src), d.rest()
+	return h, d.err()
 }
 
 // columnHead is one column of a block's directory.
@@ -140,7 +140,7 @@ type directory struct {
 // parse reads the directory that follows h. columns are those of the schema
 // version that the block names.
 func (dir *directory) parse(h *blockHead, columns []sql.Column) error {
-	d := decoder{src: h.body}
+	d := newDecoder(h.body)
 	if n := d.uvarint(); n != uint64(len(columns)) {
 		return corruptf("block of %d columns in a table of %d", n, len(columns))
 	}
@@ -162,13 +162,13 @@ func (dir *directory) parse(h *blockHead, columns []sql.Column) error {
 			d.aggregate(c, columns[i].Type)
 		}
 	}
-	dir.rest = d.src
-	return d.err
+	dir.rest = d.rest()
+	return d.err()
 }
 
 // find finds the values of the block behind its directory, which was parsed.
 func (dir *directory) find(h *blockHead) error {
-	d := decoder{src: dir.rest}
+	d := newDecoder(dir.rest)
 	dir.times = d.take(h.timesBytes)
 	dir.stamps = d.take(h.stampsBytes)
 	for i := range dir.columns {

@@ -69,7 +69,7 @@ func (b *blockDecoder) decode(dst *sql.Rows, stamps *rowStamps, h *blockHead, co
 			continue
 		}
 		c := &b.dir.columns[place]
-		d := decoder{src: c.body}
+		d := newDecoder(c.body)
 		if c.cells {
 			b.cells(&d, stamps.own(j, h.rows))
 		}
@@ -82,7 +82,7 @@ func (b *blockDecoder) decode(dst *sql.Rows, stamps *rowStamps, h *blockHead, co
 
 // times fills dst with the timestamps of the block that was parsed last.
 func (b *blockDecoder) times(dst []int64, h *blockHead) error {
-	d := decoder{src: b.dir.times}
+	d := newDecoder(b.dir.times)
 	d.steps(dst, h.first)
 	if len(dst) > 1 && dst[len(dst)-1] != h.last {
 		d.fail("last timestamp is not that of the head")
@@ -91,7 +91,7 @@ func (b *blockDecoder) times(dst []int64, h *blockHead) error {
 }
 
 func (b *blockDecoder) stamps(dst *rowStamps, rows int) error {
-	d := decoder{src: b.dir.stamps}
+	d := newDecoder(b.dir.stamps)
 	dst.stamps, dst.origins = resize(dst.stamps, rows), resize(dst.origins, rows)
 	d.steps(dst.stamps, d.varint())
 	b.ints = resize(b.ints, rows)
@@ -120,14 +120,14 @@ func (b *blockDecoder) values(v *sql.Values, d decoder, c *columnHead, stored sq
 				}
 			}
 		}
-		if d.err == nil && countNulls(v.Nulls, 0, rows) != c.nulls {
+		if d.err() == nil && countNulls(v.Nulls, 0, rows) != c.nulls {
 			d.fail("as many NULLs as the directory says are not there")
 		}
 	}
 	present := rows - c.nulls
-	if present == 0 || d.err != nil {
+	if present == 0 || d.err() != nil {
 		d.fail("no values")
-		return d.err
+		return d.err()
 	}
 	switch stored.Storage() {
 	case sql.StoreInts:
@@ -160,10 +160,9 @@ func (b *blockDecoder) floatColumn(d *decoder, dst []float64, codec uint8, t sql
 	case codecDecimals:
 		b.decimals(d, dst, t == sql.TypeFloat)
 	case codecGorilla:
-		if err := decodeGorilla(dst, d.src); err != nil {
+		if err := decodeGorilla(dst, d.take(len(d.rest()))); err != nil {
 			d.fail(err.Error())
 		}
-		d.src = nil
 	default:
 		d.fail("bad codec of doubles")
 	}
@@ -183,7 +182,7 @@ func (b *blockDecoder) decimals(d *decoder, dst []float64, single bool) {
 	} else {
 		d.ints(scaled)
 	}
-	if d.err != nil {
+	if d.err() != nil {
 		return
 	}
 	p := powers[digits]
@@ -207,7 +206,7 @@ func (b *blockDecoder) decimals(d *decoder, dst []float64, single bool) {
 	at := 0
 	for n := d.count(9); n > 0; n-- {
 		gap, value := d.uvarint(), d.uint64()
-		if d.err != nil || gap >= uint64(len(dst)-at) {
+		if d.err() != nil || gap >= uint64(len(dst)-at) {
 			d.fail("bad stray double")
 			return
 		}
@@ -227,7 +226,7 @@ func (b *blockDecoder) textColumn(d *decoder, v *sql.Values, codec uint8, rows, 
 	case codecTexts:
 		d.ints(b.ints)
 		for _, n := range b.ints {
-			if n < 0 || n > int64(len(d.src)) {
+			if n < 0 || n > int64(len(d.rest())) {
 				d.fail("text reaches past the end")
 				return
 			}
@@ -265,7 +264,7 @@ func (b *blockDecoder) textColumn(d *decoder, v *sql.Values, codec uint8, rows, 
 // decodeOneRow appends the row of a block of one row to dst. stamps, those of this row alone, are
 // needed if a wanted value may be absent.
 func decodeOneRow(dst *sql.Rows, stamps *rowStamps, h *blockHead, columns []sql.Column, want projection) error {
-	d := decoder{src: h.body}
+	d := newDecoder(h.body)
 	dst.Timestamps = append(dst.Timestamps, h.first)
 	var nulls, missing []byte
 	if h.partial {
@@ -340,18 +339,19 @@ func (b *blockDecoder) aggregatesMatch(c *columnHead, v *sql.Values) bool {
 	}
 	nulls := countNulls(v.Nulls, 0, v.Len())
 	var scratch [80]byte
-	var d decoder
+	var encoded []byte
 	switch {
 	case nulls == v.Len():
 		return false
 	case v.Type.Storage() == sql.StoreInts:
 		values := present(&b.ints, v.Ints, v.Nulls, 0, v.Len(), nulls)
 		low, high := extent(values)
-		d.src = appendIntAggregate(scratch[:0], values, low, high)
+		encoded = appendIntAggregate(scratch[:0], values, low, high)
 	default:
-		d.src, _ = appendFloatAggregate(scratch[:0], present(&b.floats, v.Floats, v.Nulls, 0, v.Len(), nulls))
+		encoded, _ = appendFloatAggregate(scratch[:0], present(&b.floats, v.Floats, v.Nulls, 0, v.Len(), nulls))
 	}
 	var want columnHead
+	d := newDecoder(encoded)
 	d.aggregate(&want, v.Type)
-	return d.err == nil && want.min == c.min && want.max == c.max && want.first == c.first && want.lastValue == c.lastValue && want.sum == c.sum
+	return d.err() == nil && want.min == c.min && want.max == c.max && want.first == c.first && want.lastValue == c.lastValue && want.sum == c.sum
 }

@@ -81,7 +81,7 @@ func (b *blockDecoder) dictionaryBytes(c *columnHead, rows int) (total int, err 
 	if rows < aggregateRows {
 		return 0, corruptf("dictionary in a block of %d rows", rows)
 	}
-	d := decoder{src: c.body}
+	d := newDecoder(c.body)
 	if b.ints = resize(b.ints, rows); c.cells {
 		for range 3 { // see appendCells
 			d.ints(b.ints)
@@ -97,13 +97,13 @@ func (b *blockDecoder) dictionaryBytes(c *columnHead, rows int) (total int, err 
 	numbers := b.ints[:rows-c.nulls]
 	d.ints(numbers)
 	for _, n := range numbers {
-		if d.err != nil || uint64(n) >= uint64(len(b.texts)) {
+		if d.err() != nil || uint64(n) >= uint64(len(b.texts)) {
 			d.fail("bad number of a text")
 			break
 		}
 		total += len(b.texts[n])
 	}
-	return total, d.err
+	return total, d.err()
 }
 
 // sizeOf is measure for a block that was encoded here or has passed the validator. It reads

@@ -3,80 +3,61 @@ package vnode
 import (
 	"encoding/binary"
 	"math"
+	"math/bits"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
-// decoder takes bytes apart. After the first thing that does not fit everything
-// reads as zero and err says what was wrong, so a caller may check once, at the
-// end, but before it believes a length: count does that itself.
+// decoder reads the formats of a vnode from an unpack.Reader. After the first error every
+// method returns zero, so a caller may check err once, at the end. It must read lengths with
+// count, which checks them against the remaining input.
 //
-// It differs from unpack.Reader where the formats of a vnode do: its errors are
-// ErrCorrupt, and fixed numbers are big-endian.
-type decoder struct {
-	src []byte
-	err error
+// Unlike unpack.Reader, it reports malformed input as ErrCorrupt, and its fixed-size numbers
+// are big-endian.
+type decoder struct{ r unpack.Reader }
+
+func newDecoder(src []byte) decoder { return decoder{unpack.From(src)} }
+
+var errTruncated = corruptf("ends in the middle")
+
+// err returns the first error.
+func (d *decoder) err() error {
+	if err := d.r.Err(); err != unpack.ErrShort { //nolint:errorlint // the Reader does not wrap it
+		return err
+	}
+	return errTruncated
 }
 
+// fail records an ErrCorrupt with the given text, unless there is an error already.
 func (d *decoder) fail(what string) {
-	if d.err == nil {
-		d.err = corruptf("%s", what)
-	}
-	d.src = nil
-}
-
-// stop is fail with an error of its own, or nothing if that is nil.
-func (d *decoder) stop(err error) {
-	if err != nil && d.err == nil {
-		d.err, d.src = err, nil
+	if d.err() == nil {
+		d.r.Fail(corruptf("%s", what))
 	}
 }
 
-func (d *decoder) byte() byte {
-	if len(d.src) == 0 {
-		d.fail("ends in the middle")
-		return 0
-	}
-	b := d.src[0]
-	d.src = d.src[1:]
-	return b
-}
+// stop records err, unless it is nil or there is an error already.
+func (d *decoder) stop(err error) { d.r.Fail(err) }
 
-func (d *decoder) uint64() uint64 {
-	if len(d.src) < 8 {
-		d.fail("ends in the middle")
-		return 0
-	}
-	x := binary.BigEndian.Uint64(d.src)
-	d.src = d.src[8:]
-	return x
-}
+// rest returns the input that has not been read.
+func (d *decoder) rest() []byte { return d.r.Rest() }
 
-func (d *decoder) uvarint() uint64 {
-	if len(d.src) > 0 && d.src[0] < 0x80 { // most are small
-		x := uint64(d.src[0])
-		d.src = d.src[1:]
-		return x
-	}
-	x, n := binary.Uvarint(d.src)
-	if n <= 0 {
-		d.fail("bad number")
-		return 0
-	}
-	d.src = d.src[n:]
-	return x
-}
+// skipTo continues at rest, which is a suffix of d.rest().
+func (d *decoder) skipTo(rest []byte) { d.take(len(d.rest()) - len(rest)) }
 
-func (d *decoder) varint() int64 {
-	x := d.uvarint()
-	return int64(x>>1) ^ -int64(x&1)
-}
+// take returns the next n bytes without copying them. It returns nil if n is zero.
+func (d *decoder) take(n int) []byte { return d.r.Bytes(uint64(n)) }
+
+func (d *decoder) byte() byte      { return d.r.Byte() }
+func (d *decoder) uint64() uint64  { return bits.ReverseBytes64(d.r.Uint64()) }
+func (d *decoder) uvarint() uint64 { return d.r.Uvarint() }
+func (d *decoder) varint() int64   { return d.r.Varint() }
 
 // count reads a number of things of which each takes at least size bytes, and
 // refuses one that the rest can't hold.
 func (d *decoder) count(size int) int {
 	n := d.uvarint()
-	if n > uint64(len(d.src)/size) {
+	if n > uint64(len(d.rest())/size) {
 		d.fail("count exceeds what is there")
 		return 0
 	}
@@ -93,17 +74,6 @@ func (d *decoder) size() int {
 	return int(n)
 }
 
-// take is the next n bytes, not copied.
-func (d *decoder) take(n int) []byte {
-	if n < 0 || n > len(d.src) {
-		d.fail("ends in the middle")
-		return nil
-	}
-	b := d.src[:n:n]
-	d.src = d.src[n:]
-	return b
-}
-
 // bytes is a length and as many bytes, not copied.
 func (d *decoder) bytes() []byte { return d.take(d.count(1)) }
 
@@ -111,10 +81,10 @@ func (d *decoder) text() string { return string(d.bytes()) }
 
 // end is the error so far, or that something is left over.
 func (d *decoder) end() error {
-	if d.err == nil && len(d.src) > 0 {
+	if d.err() == nil && len(d.rest()) > 0 {
 		d.fail("has a tail")
 	}
-	return d.err
+	return d.err()
 }
 
 func appendBytes[T string | []byte](dst []byte, b T) []byte {
@@ -132,7 +102,7 @@ func appendColumn(dst []byte, c sql.Column) []byte {
 func (d *decoder) column() sql.Column {
 	c := sql.Column{Name: d.text(), Type: sql.Type(d.byte())}
 	c.Length, c.Scale = int(d.uvarint()&math.MaxInt32), int(d.uvarint()&math.MaxInt32)
-	if d.err == nil && (!c.Type.Valid() || len(c.Name) == 0 || len(c.Name) > MaxNameBytes) {
+	if d.err() == nil && (!c.Type.Valid() || len(c.Name) == 0 || len(c.Name) > MaxNameBytes) {
 		d.fail("bad column")
 	}
 	return c

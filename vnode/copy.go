@@ -43,7 +43,7 @@ func (p progress) append(dst []byte) []byte {
 }
 
 func parseProgress(src []byte) (progress, error) {
-	d := decoder{src: src}
+	d := newDecoder(src)
 	var p progress
 	copy(p.snapshot[:], d.take(len(p.snapshot)))
 	p.image.Index, p.image.Term = id.Index(d.uint64()), id.Term(d.uvarint())

@@ -62,10 +62,10 @@ func appendFirstOutcome(dst []byte, before, who StatementID, r firstOutcome) []b
 
 // loadOutcomes adds the statements in the stored record of an entry to w.
 func loadOutcomes(w *dedupWindow, index id.Index, record []byte) error {
-	d := decoder{src: record}
+	d := newDecoder(record)
 	stamp := hlc.Stamp(d.uint64())
 	var who StatementID
-	for len(d.src) > 0 {
+	for len(d.rest()) > 0 {
 		flags := d.byte()
 		if flags&1 != 0 {
 			who.Boot = d.uint64()
@@ -73,10 +73,10 @@ func loadOutcomes(w *dedupWindow, index id.Index, record []byte) error {
 		who.Seq += uint64(d.varint())
 		pos := d.uvarint()
 		rows := d.uvarint()
-		if d.err == nil && (pos >= 1<<positionBits || rows > math.MaxUint32) {
+		if d.err() == nil && (pos >= 1<<positionBits || rows > math.MaxUint32) {
 			d.fail("bad outcome of a statement")
 		}
-		if d.err != nil {
+		if d.err() != nil {
 			break
 		}
 		w.Add(stamp, who, firstOutcome{

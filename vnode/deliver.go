@@ -142,10 +142,10 @@ func (in *intake) open(ctx context.Context) error {
 }
 
 func (in *intake) unpack() error {
-	d, x := decoder{src: in.Parcel}, in.v.newValidator()
+	d, x := newDecoder(in.Parcel), in.v.newValidator()
 	defer x.release()
 	if in.parcel = x.parcel(&d); d.end() != nil {
-		return d.err
+		return d.err()
 	}
 	for i := range in.tables {
 		if !in.Owns(in.tables[i].name) {

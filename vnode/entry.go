@@ -59,12 +59,12 @@ func (d *decoder) entryHead() entryHead {
 	var skips uint64
 	if v := d.byte(); v == entryVersion|hasSkips {
 		skips = d.uint64()
-	} else if d.err == nil {
+	} else if d.err() == nil {
 		d.stop(checkVersion("entry", v, entryVersion))
 	}
 	h := entryHead{skips: skips, first: hlc.Stamp(d.uint64()), origin: id.Cluster(d.uint64()), dedupFrom: id.Index(d.uvarint())}
 	h.count = d.count(2)
-	if d.err == nil && (h.count == 0 || h.count > maxEntryStatements || h.first > math.MaxUint64-maxEntryStatements) {
+	if d.err() == nil && (h.count == 0 || h.count > maxEntryStatements || h.first > math.MaxUint64-maxEntryStatements) {
 		d.fail("entry without statements, or with too many")
 	}
 	return h
@@ -159,7 +159,7 @@ func (d *decoder) insertTable() insertTable {
 // name is a text that may be a name.
 func (d *decoder) name() string {
 	s := d.text()
-	if d.err == nil && (len(s) == 0 || len(s) > MaxNameBytes) {
+	if d.err() == nil && (len(s) == 0 || len(s) > MaxNameBytes) {
 		d.fail("bad name")
 	}
 	return s
@@ -240,7 +240,7 @@ func (d *decoder) op(kind opKind) Op {
 		return AlignStable{d.bytes(), d.grace(), d.numbered()}
 	case opSetTags:
 		op := SetTags{Table: d.name()}
-		for n := d.count(2); n > 0 && d.err == nil; n-- {
+		for n := d.count(2); n > 0 && d.err() == nil; n-- {
 			op.Names = append(op.Names, d.name())
 		}
 		if op.Tags = d.values(MaxTags); len(op.Tags) != len(op.Names) {
@@ -257,7 +257,7 @@ func (d *decoder) op(kind opKind) Op {
 // tableColumns is the columns of a table, the first of them its timestamp.
 func (d *decoder) tableColumns() []sql.Column {
 	columns := d.columns(MaxColumns)
-	if d.err == nil && (len(columns) == 0 || columns[0].Type != sql.TypeTimestamp) {
+	if d.err() == nil && (len(columns) == 0 || columns[0].Type != sql.TypeTimestamp) {
 		d.fail("table without a timestamp")
 	}
 	return columns

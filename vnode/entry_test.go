@@ -40,15 +40,15 @@ func testEntry() []byte {
 }
 
 func TestEntryRoundTrip(t *testing.T) {
-	d := decoder{src: testEntry()}
+	d := newDecoder(testEntry())
 	if h := d.entryHead(); h.first != 1<<60 || h.origin != testCluster || h.dedupFrom != 5 || h.count != len(everyOp)+1 {
 		t.Errorf("got head %+v", h)
 	}
 	for i, want := range everyOp {
 		kind, who, body := d.statement()
-		b := decoder{src: body}
+		b := newDecoder(body)
 		if got := b.op(kind); b.end() != nil || !reflect.DeepEqual(got, want) {
-			t.Errorf("got %+v, %v, want %+v", got, b.err, want)
+			t.Errorf("got %+v, %v, want %+v", got, b.err(), want)
 		}
 		if want := (StatementID{uint64(i / 2), uint64(i)}); who != want {
 			t.Errorf("got id %v, want %v", who, want)
@@ -101,14 +101,14 @@ func TestRejectedEntry(t *testing.T) {
 func TestNewerBytesAreNamed(t *testing.T) {
 	entry := testEntry()
 	entry[0]++
-	d := decoder{src: entry}
+	d := newDecoder(entry)
 	d.entryHead()
-	unknown := decoder{}
+	unknown := newDecoder(nil)
 	unknown.op(99)
 	_, block := parseHead([]byte{partialVersion + 1, 1})
 	_, table := parseObject([]byte{trashedVersion + 1, objectPlain})
 	for what, err := range map[string]error{
-		"entry": d.err, "statement": unknown.err, "block": block, "table": table,
+		"entry": d.err(), "statement": unknown.err(), "block": block, "table": table,
 	} {
 		if !errors.Is(err, ErrNewer) || errors.Is(err, ErrCorrupt) {
 			t.Errorf("%s: got %v, want ErrNewer", what, err)
@@ -124,24 +124,24 @@ func FuzzEntry(f *testing.F) {
 		f.Add(appendStatement(appendEntryHead(nil, entryHead{count: 1}), op.kind(), StatementID{}, appendOp(nil, op)))
 	}
 	f.Fuzz(func(t *testing.T, src []byte) {
-		d := decoder{src: src}
+		d := newDecoder(src)
 		h := d.entryHead()
-		for i := 0; i < h.count && d.err == nil; i++ {
+		for i := 0; i < h.count && d.err() == nil; i++ {
 			kind, _, body := d.statement()
-			b := decoder{src: body}
+			b := newDecoder(body)
 			if kind != opInsert {
 				op := b.op(kind)
 				if b.end() != nil {
 					continue
 				}
-				again := decoder{src: appendOp(nil, op)}
+				again := newDecoder(appendOp(nil, op))
 				if got := again.op(kind); again.end() != nil {
-					t.Fatalf("%+v was read, %+v is written: %v", op, got, again.err)
+					t.Fatalf("%+v was read, %+v is written: %v", op, got, again.err())
 				}
 				continue
 			}
-			for n := b.count(3); n > 0 && b.err == nil; n-- {
-				for in := b.insertTable(); in.blocks > 0 && b.err == nil; in.blocks-- {
+			for n := b.count(3); n > 0 && b.err() == nil; n-- {
+				for in := b.insertTable(); in.blocks > 0 && b.err() == nil; in.blocks-- {
 					_, _ = parseHead(b.bytes())
 				}
 			}

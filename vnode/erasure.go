@@ -37,11 +37,11 @@ func (list erasures) append(dst []byte) []byte {
 }
 
 func parseErasures(src []byte) (list erasures, err error) {
-	d := decoder{src: src}
+	d := newDecoder(src)
 	if len(src) > 0 {
 		d.stop(checkVersion("record of erasures", d.byte(), erasuresVersion))
 	}
-	for len(d.src) > 0 {
+	for len(d.rest()) > 0 {
 		e := erasure{Range{d.varint(), d.varint()}, version{hlc.Stamp(d.uint64()), id.Cluster(d.uint64())}, id.Index(d.uvarint())}
 		if e.From >= e.To || len(list) > 0 && e.From < list[len(list)-1].To {
 			d.fail("erasures out of order")

@@ -50,18 +50,18 @@ func (x *extraction) add(e consensus.Entry) error {
 	if len(e.Data) == 0 {
 		return nil
 	}
-	d := decoder{src: e.Data}
+	d := newDecoder(e.Data)
 	head, next := d.entryHead(), objectID(e.Index)<<positionBits
-	for i := 0; i < head.count && d.err == nil; i++ {
+	for i := 0; i < head.count && d.err() == nil; i++ {
 		kind, _, body := d.statement()
-		if next += places(kind, body); d.err != nil || !concernsPipes(kind, body) {
+		if next += places(kind, body); d.err() != nil || !concernsPipes(kind, body) {
 			continue
 		}
 		x.entry, x.Upto, x.Since = e.Index, Position{e.Index, head.first}, cmp.Or(x.Since, head.first)
 		if x.voids != nil && x.voids.Get(voidKey(e.Index, i)) != nil {
 			continue
 		}
-		statement := decoder{src: body}
+		statement := newDecoder(body)
 		switch kind {
 		case opInsert:
 			x.insert(&statement, version{head.first + hlc.Stamp(i), head.origin}, next)
@@ -76,7 +76,7 @@ func (x *extraction) add(e consensus.Entry) error {
 		default:
 			x.op(statement.op(kind))
 		}
-		d.stop(statement.err)
+		d.stop(statement.err())
 	}
 	return d.end()
 }
@@ -84,7 +84,7 @@ func (x *extraction) add(e consensus.Entry) error {
 // insert adds the rows of an insert whose places in the log end before end.
 func (x *extraction) insert(d *decoder, own version, end objectID) {
 	row := pipedBlock{shippedBlock{newest: own}, x.own}
-	for n := d.count(3); n > 0 && d.err == nil; n-- {
+	for n := d.count(3); n > 0 && d.err() == nil; n-- {
 		if x.Skips == nil && x.singleRow(d, &row) {
 			continue
 		}
@@ -96,7 +96,7 @@ func (x *extraction) insert(d *decoder, own version, end objectID) {
 				t = nil
 			}
 		}
-		for ; in.blocks > 0 && d.err == nil; in.blocks-- {
+		for ; in.blocks > 0 && d.err() == nil; in.blocks-- {
 			b := pipedBlock{shippedBlock{newest: cmp.Or(in.own, own), block: d.bytes()}, x.own}
 			d.stop(b.head.parse(b.block))
 			x.block(t, b)
@@ -106,7 +106,7 @@ func (x *extraction) insert(d *decoder, own version, end objectID) {
 
 // singleRow is a short cut for the next table of an insert, if that is in the roster and gets one row.
 func (x *extraction) singleRow(d *decoder, row *pipedBlock) bool {
-	table, block, rest := cutSingle(d.src)
+	table, block, rest := cutSingle(d.rest())
 	if block == nil || block[0]&flagOneRow == 0 {
 		return false
 	}
@@ -123,7 +123,8 @@ func (x *extraction) singleRow(d *decoder, row *pipedBlock) bool {
 	}
 	row.block = block
 	p.addBlock(at.number, row)
-	d.src, x.Rows = rest, x.Rows+1
+	d.skipTo(rest)
+	x.Rows++
 	return true
 }
 

@@ -163,8 +163,8 @@ func (l lastDrop) append(dst []byte) []byte {
 }
 
 func (d *decoder) lastDrop() (l lastDrop) {
-	if rest, ok := bytes.CutPrefix(d.src, undoneMarker); ok {
-		d.src = rest
+	if rest, ok := bytes.CutPrefix(d.rest(), undoneMarker); ok {
+		d.skipTo(rest)
 		l.undone = d.incarnation()
 	}
 	l.of, l.at = hlc.Stamp(d.uvarint()), hlc.Stamp(d.uvarint())
@@ -233,7 +233,7 @@ func dropRecordOf(records store.Records, who identity) dropRecord {
 	if record == nil {
 		return dropRecord{}
 	}
-	d := decoder{src: record} // state.load has checked all records
+	d := newDecoder(record) // state.load has checked all records
 	return dropRecord{who, d.lastDrop(), id.Index(d.uvarint())}
 }
 
@@ -248,7 +248,7 @@ func (s *state) lastDropLocked(who identity) lastDrop {
 // walkDrops calls do for the drop records whose keys have a prefix, from a key on.
 func walkDrops(records store.Records, from, prefix []byte, do func(dropRecord) error) error {
 	return records.WalkFrom(from, prefix, func(key, value []byte) error {
-		d := decoder{src: slices.Concat(key, value)}
+		d := newDecoder(slices.Concat(key, value))
 		r := d.dropRecord()
 		if err := d.end(); err != nil {
 			return err
@@ -336,7 +336,7 @@ func (s *successor) shipLastDrops(ctx context.Context, m *moment) error {
 }
 
 func (d *decoder) dropsShipment() (t ticket, piped bool, list []dropRecord) {
-	for t, piped = d.ticket(), d.byte() != 0; len(d.src) > 0; {
+	for t, piped = d.ticket(), d.byte() != 0; len(d.rest()) > 0; {
 		list = append(list, d.dropRecord())
 	}
 	return t, piped, list

@@ -20,8 +20,8 @@ type Position struct {
 
 // PositionOf is that of an entry; zero if it has no statements.
 func PositionOf(e consensus.Entry) Position {
-	d := decoder{src: e.Data}
-	if head := d.entryHead(); d.err == nil {
+	d := newDecoder(e.Data)
+	if head := d.entryHead(); d.err() == nil {
 		return Position{e.Index, head.first}
 	}
 	return Position{}

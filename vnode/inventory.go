@@ -110,7 +110,7 @@ func (it item) frozen() *Table { return tableAs{it.table, it.schema}.frozen() }
 
 // Adopt handles a request from a Shipper on the successor's leader. It is idempotent.
 func (v *Vnode) Adopt(ctx context.Context, request []byte) ([]byte, error) {
-	d := decoder{src: request}
+	d := newDecoder(request)
 	kind := opKind(d.byte())
 	switch kind {
 	case askObjects, askRows:
@@ -122,7 +122,7 @@ func (v *Vnode) Adopt(ctx context.Context, request []byte) ([]byte, error) {
 	if err := v.batcher.notLeader(); err != nil { // the validator needs the leader's catalog
 		return nil, err
 	}
-	out, err := v.propose(ctx, kind, d.src)
+	out, err := v.propose(ctx, kind, d.rest())
 	return binary.AppendUvarint(nil, uint64(out.place)), err
 }
 
@@ -165,10 +165,10 @@ func (s *state) compareRows(ctx context.Context, d *decoder) (answer []byte, err
 	defer view.Close()
 	e := &Export{r: newReader(view)}
 	defer e.close()
-	for len(d.src) > 0 {
+	for len(d.rest()) > 0 {
 		t, span, want := s.catalog.stored(objectID(d.uvarint())), Range{From: d.varint(), To: d.varint()}, rowSum{d.uvarint(), d.uint64()}
-		if d.err != nil || t == nil {
-			return nil, cmp.Or(d.err, ErrNoTable)
+		if d.err() != nil || t == nil {
+			return nil, cmp.Or(d.err(), ErrNoTable)
 		}
 		got, err := e.checksum(ctx, t, span)
 		if err != nil {

@@ -45,7 +45,7 @@ func (op SetKeep) append(dst []byte) []byte {
 
 func (d *decoder) setKeep() SetKeep {
 	op := SetKeep{Keep: time.Duration(d.uvarint()), Numbered: d.numbered(), wall: hlc.Stamp(d.uint64()), Grace: time.Duration(d.uvarint())}
-	if d.err == nil && (op.Keep <= 0 || op.Grace < 0) {
+	if d.err() == nil && (op.Keep <= 0 || op.Grace < 0) {
 		d.fail("bad KEEP")
 	}
 	return op
@@ -93,17 +93,17 @@ func (h horizon) append(dst []byte) []byte {
 
 // horizon reads one from the end of a record.
 func (d *decoder) horizon() (h horizon) {
-	if len(d.src) == 0 {
+	if len(d.rest()) == 0 {
 		return h
 	}
 	h = horizon{
 		keep: time.Duration(d.varint()), retain: time.Duration(d.varint()), graceEnd: hlc.Stamp(d.varint()),
 		oldest: d.varint(), retained: d.varint(), first: d.varint(), written: d.byte() != 0,
 	}
-	if d.err == nil && (h.keep < 0 || h.retain < h.keep || h.oldest < h.retained) {
+	if d.err() == nil && (h.keep < 0 || h.retain < h.keep || h.oldest < h.retained) {
 		d.fail("bad KEEP")
 	}
-	expired, err := parseErasures(d.take(len(d.src)))
+	expired, err := parseErasures(d.take(len(d.rest())))
 	d.stop(err)
 	h.expired = expired
 	return h

@@ -117,7 +117,7 @@ func (g *generator) deliverErasure(tables []string, e erasure) {
 		x.describe(0, asItIs(g.v.Table(name)), math.MaxUint64)
 	}
 	var p parcelWriter
-	for _, t := range (&decoder{src: x.room(0).append(nil)}).parcel().tables {
+	for _, t := range new(newDecoder(x.room(0).append(nil))).parcel().tables {
 		t.erased = erasures{e}
 		p.add(&t)
 	}

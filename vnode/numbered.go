@@ -36,7 +36,7 @@ func (d *executed) append(dst []byte) []byte {
 }
 
 func parseExecuted(number uint64, src []byte) (executed, error) {
-	d := decoder{src: src}
+	d := newDecoder(src)
 	d.stop(checkVersion("record of a numbered statement", d.byte(), executedVersion))
 	x := executed{Numbered: Numbered{Number: number, Floor: d.uvarint()}, place: objectID(d.uvarint())}
 	x.fault, x.result.Existed = fault(d.byte()), d.byte() != 0

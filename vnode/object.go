@@ -111,9 +111,9 @@ type object struct {
 }
 
 func parseObject(src []byte) (object, error) {
-	d := decoder{src: src}
+	d := newDecoder(src)
 	v := d.byte()
-	if d.err == nil && v != objectVersion {
+	if d.err() == nil && v != objectVersion {
 		d.stop(checkVersion("table record", v, trashedVersion))
 	}
 	o := object{kind: d.byte(), created: hlc.Stamp(d.uint64()), name: d.name()}

@@ -96,7 +96,7 @@ func TestRowsOfOneWriterAreNotLookedUp(t *testing.T) {
 	to := a.sink(b)
 	batch, err := a.Extract(to.Has[0], a.log.entries[to.Has[0]:], to)
 	a.must(err)
-	x := &translation{intake: &intake{state: b.current.Load(), parcel: (&decoder{src: batch.Parcels[0][0].Bytes}).parcel()}}
+	x := &translation{intake: &intake{state: b.current.Load(), parcel: new(newDecoder(batch.Parcels[0][0].Bytes)).parcel()}}
 	view, err := x.findTables()
 	b.must(err)
 	defer view.Close()

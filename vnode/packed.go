@@ -102,17 +102,17 @@ func (d *decoder) ints(dst []int64) {
 		return
 	}
 	packed := d.take(packedBytes(len(dst), width))
-	if d.err != nil {
+	if d.err() != nil {
 		return
 	}
-	unpack(dst, packed, base, width)
+	unpackInts(dst, packed, base, width)
 	if flags&hasExceptions == 0 {
 		return
 	}
 	at := 0
 	for n := d.count(2); n > 0; n-- {
 		gap, high := d.uvarint(), d.uvarint()
-		if d.err != nil || gap >= uint64(len(dst)-at) || width == 64 {
+		if d.err() != nil || gap >= uint64(len(dst)-at) || width == 64 {
 			d.fail("bad exception")
 			return
 		}

@@ -91,7 +91,7 @@ func (d *decoder) definition() *definition {
 	if d.byte() != 0 {
 		f.schema = d.schema()
 	}
-	if d.err == nil && (f.name != "" && checkName(f.name) != nil || f.schema != nil && (!f.schema.sound() || (f.name == "") != (len(f.schema.tags) == 0))) {
+	if d.err() == nil && (f.name != "" && checkName(f.name) != nil || f.schema != nil && (!f.schema.sound() || (f.name == "") != (len(f.schema.tags) == 0))) {
 		d.fail("bad definition")
 	}
 	return f
@@ -146,7 +146,7 @@ func (d *decoder) tableState(def *definition) tableState {
 // parcel reads one up to the end, and proves all but what is inside its blocks.
 func (d *decoder) parcel() *parcel {
 	p := &parcel{}
-	if v := d.byte(); d.err == nil {
+	if v := d.byte(); d.err() == nil {
 		d.stop(checkVersion("parcel", v, parcelVersion))
 	}
 	below := func(n uint64, limit int) int {
@@ -158,25 +158,25 @@ func (d *decoder) parcel() *parcel {
 	}
 	withRows := func(table uint64) int {
 		n := below(table, len(p.tables))
-		if d.err == nil && p.tables[n].def.schema == nil {
+		if d.err() == nil && p.tables[n].def.schema == nil {
 			d.fail("rows without columns")
 		}
 		return n
 	}
-	for n := below(d.uvarint(), 2*maxParcelItems); n > 0 && d.err == nil; n-- {
+	for n := below(d.uvarint(), 2*maxParcelItems); n > 0 && d.err() == nil; n-- {
 		p.definitions = append(p.definitions, d.definition())
 	}
-	for n := below(d.uvarint(), 2*maxParcelItems); n > 0 && d.err == nil; n-- {
-		if def := below(d.uvarint(), len(p.definitions)); d.err == nil {
-			p.tables = append(slices.Grow(p.tables, min(n, len(d.src))), d.tableState(p.definitions[def]))
+	for n := below(d.uvarint(), 2*maxParcelItems); n > 0 && d.err() == nil; n-- {
+		if def := below(d.uvarint(), len(p.definitions)); d.err() == nil {
+			p.tables = append(slices.Grow(p.tables, min(n, len(d.rest()))), d.tableState(p.definitions[def]))
 		}
 	}
-	for n := below(d.uvarint(), 2*maxParcelItems); n > 0 && d.err == nil; n-- {
+	for n := below(d.uvarint(), 2*maxParcelItems); n > 0 && d.err() == nil; n-- {
 		p.stretches = append(p.stretches, stretchSum{withRows(d.uvarint()), Range{d.varint(), d.varint()}, rowSum{d.uvarint(), d.uint64()}})
 	}
-	p.blocks, p.oldest = d.src, math.MaxUint64
+	p.blocks, p.oldest = d.rest(), math.MaxUint64
 	for b := (pipedBlock{}); d.pipedBytes(&b); {
-		if withRows(uint64(b.table)); d.err == nil {
+		if withRows(uint64(b.table)); d.err() == nil {
 			p.newestRow, p.oldest = max(p.newestRow, b.newest.stamp), min(p.oldest, b.earliest())
 		}
 	}

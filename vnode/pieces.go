@@ -15,18 +15,18 @@ func appendRecord(dst, key, value []byte) []byte {
 // above after.
 func eachRecord(piece, after []byte, do func(key, value, whole []byte) error) error {
 	for len(piece) > 0 {
-		d := decoder{src: piece}
+		d := newDecoder(piece)
 		key, value := d.bytes(), d.bytes()
 		switch {
-		case d.err != nil:
-			return d.err
+		case d.err() != nil:
+			return d.err()
 		case bytes.Compare(key, after) <= 0:
 			return corruptf("key %.40x behind key %.40x in a copy", key, after)
 		}
-		if err := do(key, value, piece[:len(piece)-len(d.src)]); err != nil {
+		if err := do(key, value, piece[:len(piece)-len(d.rest())]); err != nil {
 			return err
 		}
-		piece, after = d.src, key
+		piece, after = d.rest(), key
 	}
 	return nil
 }

@@ -66,11 +66,11 @@ func parsePiping(src []byte) (piping, error) {
 	if len(src) == 0 {
 		return piping{}, nil
 	}
-	d := decoder{src: src}
+	d := newDecoder(src)
 	d.stop(checkVersion("record of pipes", d.byte(), pipingVersion))
 	p := piping{used: true, on: d.byte() != 0, since: id.Index(d.uvarint()), changed: id.Index(d.uvarint()), gap: id.Index(d.uvarint())}
 	p.voids, p.receiptsFrom, p.lost = int(d.uvarint()), d.uvarint(), hlc.Stamp(d.uvarint())
-	for len(d.src) > 0 {
+	for len(d.rest()) > 0 {
 		p.holds = append(p.holds, Hold{Pipe: d.uvarint(), Anchor: d.position(), At: d.position(), After: id.Index(d.uvarint())})
 	}
 	return p, d.end()
@@ -144,7 +144,7 @@ const (
 func (a *applier) setPipes(d *decoder) (outcome, error) {
 	what := d.byte()
 	var pipes []uint64
-	for len(d.src) > 0 {
+	for len(d.rest()) > 0 {
 		pipes = append(pipes, d.uvarint())
 	}
 	if err := d.end(); err != nil {
@@ -208,9 +208,9 @@ func concernsPipes(kind opKind, body []byte) bool {
 	case opSetPipes, opHold, opAge, opSetKeep, opSeal, opPurge, opNewSeries:
 		return false
 	case opDeliver:
-		d := decoder{src: body}
+		d := newDecoder(body)
 		d.deliveryHead()
-		return len(d.src) > 0
+		return len(d.rest()) > 0
 	}
 	return true
 }

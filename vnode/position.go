@@ -49,7 +49,7 @@ func (p position) append(dst []byte) []byte {
 }
 
 func parsePosition(src []byte) (position, error) {
-	d := decoder{src: src}
+	d := newDecoder(src)
 	p := position{index: id.Index(d.uint64()), stamp: hlc.Stamp(d.uint64()), dedupFrom: id.Index(d.uint64())}
 	p.aged = hlc.Stamp(d.uint64())
 	p.horizon = d.horizon()

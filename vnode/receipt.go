@@ -96,7 +96,7 @@ func (d *decoder) clusters() (list []id.Cluster) {
 func readReceipts(records store.Records) (map[StreamID]Receipt, error) {
 	all := map[StreamID]Receipt{}
 	return all, records.Walk([]byte{keyReceipt}, func(key, value []byte) error {
-		d := decoder{src: slices.Concat(key, value)}
+		d := newDecoder(slices.Concat(key, value))
 		stream, r := d.deliveryHead()
 		all[stream] = r
 		return d.end()
@@ -127,7 +127,8 @@ func (v *Vnode) Receipt(of StreamID) Receipt {
 
 func (s *state) receiptLocked(of StreamID) Receipt {
 	if record := s.store.Records().Get(of.key()); record != nil {
-		return (&decoder{src: record}).receipt() // state.load has read them all
+		d := newDecoder(record)
+		return d.receipt() // state.load has read them all
 	}
 	return Receipt{Count: s.piping.receiptsFrom}
 }
@@ -166,8 +167,8 @@ func (a *applier) deliver(d *decoder) (outcome, error) {
 			return outcome{}, err
 		}
 	}
-	if blocks.err != nil {
-		return outcome{}, blocks.err
+	if blocks.err() != nil {
+		return outcome{}, blocks.err()
 	}
 	if last.Index == 0 && countReceipts(a.state.store.Records()) >= maxReceipts {
 		a.resetReceipts()
@@ -225,28 +226,20 @@ func (d *decoder) pipedBlock(b *pipedBlock) bool {
 		return false
 	}
 	d.stop(b.head.parse(b.block))
-	return d.err == nil
+	return d.err() == nil
 }
 
 // pipedBytes is pipedBlock without the head, which is most of the work for a single row.
 func (d *decoder) pipedBytes(b *pipedBlock) bool {
-	if len(d.src) == 0 {
+	if len(d.rest()) == 0 {
 		return false
 	}
-	rest := d.src[1:]
-	if d.src[0] == 0 {
-		d.src = rest
+	if d.byte() == 0 {
 		b.newest, b.path = d.version(), d.clusters()
-		rest = d.src
 	}
-	step, n := binary.Varint(rest)
-	if n <= 0 {
-		d.fail("bad number")
-		return false
-	}
-	b.table += objectID(step)
-	if b.block, d.src = cutBlock(rest[n:]); b.block == nil || len(b.path) == 0 {
+	b.table += objectID(d.varint())
+	if b.block = d.bytes(); len(b.block) == 0 || len(b.path) == 0 {
 		d.fail("block without bytes or path")
 	}
-	return d.err == nil
+	return d.err() == nil
 }

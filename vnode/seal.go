@@ -45,7 +45,7 @@ func (s *splitState) append(dst []byte) []byte {
 func loadSplit(records store.Records) (*splitState, error) {
 	s := &splitState{}
 	return s, records.Walk([]byte{keySplit}, func(_, record []byte) error {
-		d := decoder{src: record}
+		d := newDecoder(record)
 		d.stop(checkVersion("record of a split", d.byte(), splitVersion))
 		*s = splitState{round: d.uvarint(), sealed: d.byte() != 0, last: d.ticket(), place: objectID(d.uvarint()), closed: d.uvarint()}
 		return d.end()

@@ -25,7 +25,7 @@ func seriesKey(table, series objectID) []byte {
 // walkSeries calls do for the records of additional series whose keys have a prefix, oldest first.
 func walkSeries(records store.Records, prefix []byte, do func(table objectID, series store.Series)) error {
 	return records.Walk(prefix, func(key, _ []byte) error {
-		d := decoder{src: key[1:]}
+		d := newDecoder(key[1:])
 		do(objectID(d.uint64()), store.Series(d.uint64()))
 		return d.end()
 	})
@@ -55,7 +55,7 @@ func appendSeries(list []store.Series, records store.Records, table objectID) []
 func (in *intake) bypassLocalDeletes(ctx context.Context) error {
 	local := in.localErasures()
 	var tables []byte
-	d := decoder{src: in.blocks}
+	d := newDecoder(in.blocks)
 	for b := (pipedBlock{}); len(local) > 0 && d.pipedBlock(&b); {
 		t := local[int(b.table)]
 		if t.erased.within(b.head.first, b.head.last).touch(&store.Block{Oldest: b.earliest()}) {
@@ -64,7 +64,7 @@ func (in *intake) bypassLocalDeletes(ctx context.Context) error {
 		}
 	}
 	if len(tables) == 0 {
-		return d.err
+		return d.err()
 	}
 	return in.propose(ctx, opNewSeries, tables)
 }
@@ -100,7 +100,7 @@ func (in *intake) localErasures() map[int]erasedTable {
 
 // newSeries applies opNewSeries. It is a barrier, because each new series uses the next log position as its id.
 func (a *applier) newSeries(d *decoder) (outcome, error) {
-	for s := a.state.store; len(d.src) > 0; {
+	for s := a.state.store; len(d.rest()) > 0; {
 		t := a.state.catalog.tableOf(objectID(d.uvarint()))
 		if t == nil {
 			continue

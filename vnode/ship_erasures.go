@@ -32,7 +32,7 @@ func (s *erasuresShipment) append(dst []byte) []byte {
 
 func (d *decoder) erasuresShipment() erasuresShipment {
 	s := erasuresShipment{ticket: d.ticket()}
-	for len(d.src) > 0 {
+	for len(d.rest()) > 0 {
 		s.erased = append(s.erased, shippedErasure{objectID(d.uvarint()), Range{d.varint(), d.varint()}, d.version(), d.byte() != 0})
 	}
 	return s

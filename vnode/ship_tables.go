@@ -95,11 +95,11 @@ func (s *successor) meet(ctx context.Context, m *moment, items []item) ([]object
 		if err != nil {
 			return nil, err
 		}
-		for d := (decoder{src: answer}); len(d.src) > 0; {
+		for d := newDecoder(answer); len(d.rest()) > 0; {
 			last = objectID(d.uvarint())
 			sum := d.take(len(fingerprint{}))
-			if d.err != nil {
-				return nil, d.err
+			if d.err() != nil {
+				return nil, d.err()
 			}
 			there[fingerprint(sum)] = last
 		}
@@ -167,7 +167,7 @@ func (s *successor) change(ctx context.Context, m *moment, out tablesShipment) (
 	if err != nil {
 		return 0, err
 	}
-	d := decoder{src: answer}
+	d := newDecoder(answer)
 	return objectID(d.uvarint()), d.end()
 }
 

@@ -72,7 +72,7 @@ func (d *decoder) tablesShipment() (s tablesShipment, added []object) {
 	for range d.count(1) {
 		s.remove = append(s.remove, objectID(d.uvarint()))
 	}
-	for n := d.count(2); n > 0 && d.err == nil; n-- {
+	for n := d.count(2); n > 0 && d.err() == nil; n-- {
 		o, err := parseObject(d.bytes())
 		d.stop(err)
 		added = append(added, o)
@@ -95,7 +95,7 @@ func (b *shippedBlock) append(dst []byte) []byte {
 }
 
 func (d *decoder) rowsShipment() (t ticket, blocks []shippedBlock) {
-	for t = d.ticket(); len(d.src) > 0 && d.err == nil; {
+	for t = d.ticket(); len(d.rest()) > 0 && d.err() == nil; {
 		b := shippedBlock{table: objectID(d.uvarint()), newest: version{hlc.Stamp(d.uint64()), id.Cluster(d.uint64())}, block: d.bytes()}
 		d.stop(b.head.parse(b.block))
 		blocks = append(blocks, b)

@@ -60,7 +60,7 @@ func (h *blockHead) parse(block []byte) (err error) {
 
 // fits reports whether the body of a plain row is one valid value for each of these columns.
 func fits(body []byte, columns []sql.Column) bool {
-	d := decoder{src: body}
+	d := newDecoder(body)
 	for i := range columns {
 		switch c := &columns[i]; c.Type.Storage() {
 		case sql.StoreInts:
@@ -77,7 +77,7 @@ func fits(body []byte, columns []sql.Column) bool {
 			}
 		}
 	}
-	return d.err == nil && len(d.src) == 0
+	return d.err() == nil && len(d.rest()) == 0
 }
 
 // singleRows takes the n tables of an insert apart, if all exist and each gets a plain row.
@@ -85,12 +85,13 @@ func (a *applier) singleRows(d decoder, n int) (rows []singleRow) {
 	rows = a.state.single[:0]
 	var head blockHead
 	for range n {
-		table, block, rest := cutSingle(d.src)
+		table, block, rest := cutSingle(d.rest())
 		t := visible(a.state.catalog.byID[table]) // only Apply changes it
 		if t == nil || block == nil || block[0] != plainRow || head.parse(block) != nil || head.schema != t.Schema().Version {
 			return nil
 		}
-		rows, d.src = append(rows, singleRow{t, head.first, block}), rest
+		rows = append(rows, singleRow{t, head.first, block})
+		d.skipTo(rest)
 	}
 	if a.state.single = rows; d.end() != nil {
 		return nil
@@ -117,7 +118,7 @@ func (a *applier) insertSingle(rows []singleRow) (outcome, error) {
 // addSingle takes rows into an empty builder, if all are plain and of its schema.
 func (b *builder) addSingle(rows []store.Row, origin id.Cluster) (ok bool) {
 	for i := range rows {
-		d := decoder{src: rows[i].Data}
+		d := newDecoder(rows[i].Data)
 		if d.byte() != plainRow || d.uvarint() != uint64(b.schema.Version) {
 			d.stop(errEnough)
 		}
@@ -133,7 +134,7 @@ func (b *builder) addSingle(rows []store.Row, origin id.Cluster) (ok bool) {
 				c.AppendBytes(d.bytes())
 			}
 		}
-		if d.err != nil || len(d.src) > 0 {
+		if d.err() != nil || len(d.rest()) > 0 {
 			b.rows.Reset()
 			b.stamps.reset()
 			return false

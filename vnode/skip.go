@@ -100,8 +100,8 @@ func (a *applier) skip(index id.Index) {
 
 // readSkips returns the checksum of the skipped entries, or zero if there are none.
 func readSkips(records store.Records) (uint64, error) {
-	d := decoder{src: records.Get([]byte{keySkips})}
-	if len(d.src) == 0 {
+	d := newDecoder(records.Get([]byte{keySkips}))
+	if len(d.rest()) == 0 {
 		return 0, nil
 	}
 	return d.uint64(), d.end()

@@ -76,14 +76,14 @@ func (in *intake) translate(ctx context.Context) (*translation, error) {
 		}
 		x.own.cut = 0 // a newer row here makes an older one needless
 	}
-	d := decoder{src: in.blocks}
+	d := newDecoder(in.blocks)
 	for b := (pipedBlock{}); d.pipedBlock(&b); {
 		if err := x.block(ctx, &b); err != nil {
 			return nil, fmt.Errorf("table %s: %w", in.tables[b.table].name, err)
 		}
 	}
-	if d.err != nil {
-		return nil, d.err
+	if d.err() != nil {
+		return nil, d.err()
 	}
 	return x, x.keepLosers()
 }

@@ -268,9 +268,9 @@ func TestTrashFormats(t *testing.T) {
 		"undrop": Undrop{Name: "s", Dropped: grace.Dropped, Numbered: number},
 		"purge":  Purge{Name: "t", Dropped: grace.Dropped},
 	} {
-		d := decoder{src: golden.Promise(t, name+".golden", appendOp([]byte{byte(op.kind())}, op))}
+		d := newDecoder(golden.Promise(t, name+".golden", appendOp([]byte{byte(op.kind())}, op)))
 		if got := d.op(opKind(d.byte())); got != op || d.end() != nil {
-			t.Errorf("got %+v, %v, want %+v", got, d.err, op)
+			t.Errorf("got %+v, %v, want %+v", got, d.err(), op)
 		}
 	}
 	table := newTable(7, &object{name: "t", schema: newSchema(tableColumns(sensorColumns...), nil, 7, 0)}, nil)

@@ -81,7 +81,7 @@ func (d *decoder) uniteStable() UniteStable {
 }
 
 func (op UniteStable) definition() (*definition, error) {
-	d := decoder{src: op.Definition}
+	d := newDecoder(op.Definition)
 	f := d.definition()
 	return f, cmp.Or(d.end(), checkName(f.name))
 }

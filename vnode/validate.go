@@ -92,7 +92,7 @@ func (x *validator) addBlock(h *blockHead, s *Schema) error {
 
 // statement checks the body of a statement.
 func (x *validator) statement(kind opKind, body []byte) error {
-	d := &decoder{src: body}
+	d := new(newDecoder(body))
 	switch kind {
 	case opSeal, opAge, opSetPipes, opHold, opNewSeries:
 		return nil // numbers that this package has encoded
@@ -103,7 +103,7 @@ func (x *validator) statement(kind opKind, body []byte) error {
 	case opUniteTables:
 		d.grace()
 		x.parcel(d)
-		return d.err
+		return d.err()
 	case opAdoptTables:
 		x.shippedTables(d)
 	case opAdoptRows:
@@ -124,9 +124,9 @@ func (x *validator) statement(kind opKind, body []byte) error {
 
 // insert adds up the blocks that the inserter has encoded.
 func (x *validator) insert(d *decoder) {
-	for n := d.count(3); n > 0 && d.err == nil; n-- {
-		if _, block, rest := cutSingle(d.src); block != nil && block[0]&flagOneRow != 0 {
-			d.src = rest
+	for n := d.count(3); n > 0 && d.err() == nil; n-- {
+		if _, block, rest := cutSingle(d.rest()); block != nil && block[0]&flagOneRow != 0 {
+			d.skipTo(rest)
 			continue
 		}
 		in := d.insertTable()
@@ -160,13 +160,13 @@ func (x *validator) delivery(d *decoder) {
 // parcel decodes a batch from another cluster, and bounds its decoded size.
 func (x *validator) parcel(d *decoder) *parcel {
 	p := d.parcel()
-	for i := 0; i < len(p.tables) && d.err == nil; i++ {
+	for i := 0; i < len(p.tables) && d.err() == nil; i++ {
 		d.stop(x.add(p.tables[i].decodedBytes()))
 	}
-	blocks := decoder{src: p.blocks}
-	for b := (pipedBlock{}); d.err == nil && blocks.pipedBytes(&b); {
+	blocks := newDecoder(p.blocks)
+	for b := (pipedBlock{}); d.err() == nil && blocks.pipedBytes(&b); {
 		if b.block[0]&flagOneRow == 0 {
-			if d.stop(b.head.parse(b.block)); d.err == nil {
+			if d.stop(b.head.parse(b.block)); d.err() == nil {
 				d.stop(x.addBlock(&b.head, p.tables[b.table].def.schema))
 			}
 		}
@@ -188,7 +188,7 @@ func (t *tableState) decodedBytes() int {
 func (x *validator) shippedTables(d *decoder) {
 	_, added := d.tablesShipment()
 	stables, visible := x.catalog.stablesByID(), map[string]bool{}
-	for i := 0; i < len(added) && d.err == nil; i++ {
+	for i := 0; i < len(added) && d.err() == nil; i++ {
 		o := &added[i]
 		parent := stables[o.stable]
 		if d.stop(checkObject(o, parent)); o.trashed != nil || parent != nil && parent.dropped.Load() {
@@ -226,7 +226,7 @@ func (x *validator) shippedRows(d *decoder) {
 		d.stop(errLateShipment)
 	}
 	var r reader
-	for i := 0; i < len(blocks) && d.err == nil; i++ {
+	for i := 0; i < len(blocks) && d.err() == nil; i++ {
 		d.stop(x.shippedBlock(&r, &blocks[i]))
 	}
 }
