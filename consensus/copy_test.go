@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus/core"
-	"github.com/tarbitrator/tarbitrator/internal/golden"
+	"github.com/tarbitrator/tarbitrator/test/golden"
 )
 
 func TestCopy(t *testing.T) {

@@ -13,7 +13,7 @@ import (
 	"github.com/cockroachdb/datadriven"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/sample"
+	"github.com/tarbitrator/tarbitrator/test/sample"
 )
 
 // testLoad is what a testCluster has to balance.

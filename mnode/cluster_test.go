@@ -13,7 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
-	"github.com/tarbitrator/tarbitrator/internal/sample"
+	"github.com/tarbitrator/tarbitrator/test/sample"
 )
 
 // testCluster is a cluster as its master sees it: hosts that make themselves equal to

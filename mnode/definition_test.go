@@ -13,7 +13,7 @@ import (
 	"github.com/cockroachdb/datadriven"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/sample"
+	"github.com/tarbitrator/tarbitrator/test/sample"
 )
 
 // testVgroup is what a vgroup holds: tables, and the definitions that it has carried out.

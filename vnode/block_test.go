@@ -7,9 +7,9 @@ import (
 	"math/rand/v2"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/internal/golden"
-	"github.com/tarbitrator/tarbitrator/internal/sample"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/test/golden"
+	"github.com/tarbitrator/tarbitrator/test/sample"
 )
 
 var sensorColumns = []sql.Column{{Name: "v", Type: sql.TypeDouble}, {Name: "n", Type: sql.TypeInt}}

@@ -13,8 +13,8 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
-	"github.com/tarbitrator/tarbitrator/internal/golden"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/test/golden"
 	"github.com/tarbitrator/tarbitrator/test/powercut"
 )
 

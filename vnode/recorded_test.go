@@ -6,8 +6,8 @@ import (
 	"os"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/internal/golden"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/test/golden"
 )
 
 // recordedStore writes what testdata/store holds: several files, pages and windows, rows in parts,

@@ -10,9 +10,9 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/internal/golden"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/test/golden"
 )
 
 // splitting is a vgroup with its successors, over a wire that delivers everything twice.

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/cli/manual"
-	"github.com/tarbitrator/tarbitrator/internal/golden"
+	"github.com/tarbitrator/tarbitrator/test/golden"
 )
 
 const packaging = "../../../packaging/tnode/"

@@ -12,7 +12,7 @@ import (
 
 	"github.com/cockroachdb/datadriven"
 
-	"github.com/tarbitrator/tarbitrator/internal/golden"
+	"github.com/tarbitrator/tarbitrator/test/golden"
 )
 
 // TestFiles runs the stories in testdata: a file, and what Parse says of it.

@@ -3,10 +3,10 @@ package wal_test
 import (
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/internal/golden"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 	"github.com/tarbitrator/tarbitrator/internal/wal/waltest"
+	"github.com/tarbitrator/tarbitrator/test/golden"
 )
 
 // goldenLog makes a log with a record of every kind: entries in an older segment,

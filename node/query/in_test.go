@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/internal/sample"
+	"github.com/tarbitrator/tarbitrator/test/sample"
 )
 
 func TestIn(t *testing.T) {

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/backup"
-	"github.com/tarbitrator/tarbitrator/internal/golden"
+	"github.com/tarbitrator/tarbitrator/test/golden"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 

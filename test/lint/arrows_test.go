@@ -15,7 +15,7 @@ const module = "github.com/tarbitrator/tarbitrator/"
 // lower floors only, never its neighbours. A name that ends in /... stands for
 // everything below it; packages of one such family may import each other.
 var floors = [][]string{
-	{"internal/id", "internal/printable", "internal/hlc", "internal/conf", "internal/sql", "internal/alarm", "internal/connlimit", "internal/version", "internal/unpack", "internal/loop", "internal/level", "internal/golden", "internal/sample", "balance", "client"},
+	{"internal/id", "internal/printable", "internal/hlc", "internal/conf", "internal/sql", "internal/alarm", "internal/connlimit", "internal/version", "internal/unpack", "internal/loop", "internal/level", "balance", "client"},
 	{"internal/checkfile", "internal/journal", "internal/keyfile", "internal/logqueue", "internal/loglimit", "internal/jobs", "internal/mounts", "internal/owner", "vnode/dedup", "backup"},
 	{"internal/wal/...", "internal/membership", "consensus/peer", "vnode/store"},
 	{"consensus/core", "arbitrator", "internal/probe"},

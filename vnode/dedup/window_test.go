@@ -7,7 +7,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/sample"
+	"github.com/tarbitrator/tarbitrator/test/sample"
 )
 
 type place Place
