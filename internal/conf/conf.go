@@ -78,9 +78,8 @@ type Config struct {
 // Default is the configuration of an empty file.
 func Default() Config {
 	var c Config
-	for i := range keys {
-		k := &keys[i]
-		if err := k.set(&c, k.preset); err != nil {
+	for _, k := range keysOf(&c) {
+		if err := k.set(k.preset); err != nil {
 			panic(fmt.Sprintf("conf: default of %s: %v", k.name, err))
 		}
 	}
@@ -103,9 +102,9 @@ const (
 // that do not fit together.
 func (c Config) Check() error {
 	var all []error
-	for i := range keys {
-		k := &keys[i]
-		if err := k.set(new(Config), k.get(&c)); err != nil {
+	scratch := c // set normalizes values, and the checks below need the original ones
+	for _, k := range keysOf(&scratch) {
+		if err := k.set(k.get()); err != nil {
 			all = append(all, fmt.Errorf("%s: %w", k.name, err))
 		}
 	}
@@ -211,27 +210,27 @@ type Variable struct {
 // manual. Durations are bare numbers in the unit of their key, as TDengine shows
 // them.
 func (c Config) Variables() []Variable {
-	return c.variables(func(*key) bool { return true })
+	return c.variables(func(key) bool { return true })
 }
 
 // Shared is what must be equal on all hosts of a cluster: a host whose values
 // differ is refused. Compare them with SameValue.
 func (c Config) Shared() []Variable {
-	return c.variables(func(k *key) bool { return k.shared })
+	return c.variables(func(k key) bool { return k.shared })
 }
 
-func (c Config) variables(wanted func(*key) bool) []Variable {
+func (c Config) variables(wanted func(key) bool) []Variable {
 	var list []Variable
-	for i := range keys {
-		if k := &keys[i]; wanted(k) {
-			v := Variable{Name: k.name, Value: k.get(&c), Scope: k.scope, Info: k.doc}
+	for _, k := range keysOf(&c) {
+		if wanted(k) {
+			v := Variable{Name: k.name, Value: k.get(), Scope: cmp.Or(k.scope, "server"), Info: k.doc}
 			if k.kind == kindKey && v.Value != "" {
 				v.Value = "(set)"
 			}
 			if k.kind == kindZone && c.Zone != nil {
 				v.Value = describeZone(c.Zone)
 			}
-			if d, ok := k.field(&c).(*time.Duration); ok && *d%k.unit == 0 {
+			if d, ok := k.field.(*time.Duration); ok && *d%k.unit == 0 {
 				v.Value = strconv.FormatInt(int64(*d/k.unit), 10)
 				v.Info += ", in " + unitName(k.unit)
 			}
@@ -245,9 +244,8 @@ func (c Config) variables(wanted func(*key) bool) []Variable {
 // -C prints. Keys without a value stand there as comments, and so do secrets.
 func (c Config) String() string {
 	var b strings.Builder
-	for i := range keys {
-		k := &keys[i]
-		value := k.get(&c)
+	for _, k := range keysOf(&c) {
+		value := k.get()
 		switch {
 		case value == "":
 			fmt.Fprintf(&b, "# %s\n", k.name)

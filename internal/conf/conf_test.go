@@ -209,9 +209,8 @@ func manual() string {
 	var b strings.Builder
 	b.WriteString("| key | default | range | meaning |\n| --- | --- | --- | --- |\n")
 	def := Default()
-	for i := range keys {
-		k := &keys[i]
-		preset := k.get(&def)
+	for _, k := range keysOf(&def) {
+		preset := k.get()
 		if preset == "" {
 			preset = "empty"
 		}

@@ -14,7 +14,7 @@ func TestFile(t *testing.T) {
 	var set strings.Builder
 	for line := range strings.Lines(File()) {
 		name, value, _ := strings.Cut(strings.TrimSpace(strings.TrimPrefix(line, "# ")), " ")
-		if _, ok := byName[strings.ToLower(name)]; ok && value != "" && strings.HasPrefix(line, "# "+name) {
+		if findKey(new(Config), strings.ToLower(name)) != nil && value != "" && strings.HasPrefix(line, "# "+name) {
 			set.WriteString(strings.TrimPrefix(line, "# "))
 		}
 	}

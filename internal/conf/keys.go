@@ -11,15 +11,15 @@ import (
 // -C and the manual.
 type key struct {
 	name   string
-	preset string // the default, as a file would say it
-	kind   kind
+	field  any           // points into a Config; its type selects the syntax of the value
+	preset string        // the default, as a file would say it
+	kind   kind          // of a string field
 	unit   time.Duration // of a number without a unit, for durations
 	min    int64         // in that unit
 	max    int64
 	port   int    // that an end point without one means
-	scope  string // server or both
+	scope  string // "both" if clients read the key too; empty means "server"
 	shared bool   // must be equal on all hosts
-	field  func(*Config) any
 	doc    string
 }
 
@@ -29,127 +29,90 @@ const (
 	oneDay     = 86_400_000
 )
 
-var keys = []key{
-	{name: "firstEp", kind: kindEndPoint, port: DefaultPort, scope: "both",
-		field: func(c *Config) any { return &c.FirstEp },
-		doc:   "host to contact at the very first start; the own end point if there is no other host yet"},
-	{name: "secondEp", kind: kindEndPoint, port: DefaultPort, scope: "both",
-		field: func(c *Config) any { return &c.SecondEp },
-		doc:   "host to contact when firstEp does not answer"},
-	{name: "fqdn", kind: kindHost, scope: "server",
-		field: func(c *Config) any { return &c.FQDN },
-		doc:   "own name or address, as others reach it; the name of the machine if empty"},
-	{name: "bind", kind: kindHost, scope: "server",
-		field: func(c *Config) any { return &c.Bind },
-		doc:   "address to listen on; all if empty"},
-	{name: "serverPort", preset: strconv.Itoa(DefaultPort), kind: kindInt, min: 1, max: 65535, scope: "both",
-		field: func(c *Config) any { return &c.ServerPort },
-		doc:   "port for the other hosts"},
-	{name: "gossipPort", preset: "0", kind: kindInt, max: 65535, scope: "server",
-		field: func(c *Config) any { return &c.GossipPort },
-		doc:   "port for gossip, TCP and UDP; 0 means serverPort + 1"},
-	{name: "gossipKey", kind: kindKey, scope: "server",
-		field: func(c *Config) any { return &c.GossipKey },
-		doc:   "key that encrypts gossip, the same on all hosts (openssl rand -base64 32); made from the cluster's secret if empty"},
-	{name: "joinKey", kind: kindPath, scope: "server",
-		field: func(c *Config) any { return &c.JoinKey },
-		doc:   "file with a key (tarbitrator key): hosts that have the same one are let in without PROOF"},
-	{name: "httpPort", preset: strconv.Itoa(DefaultHTTPPort), kind: kindInt, min: 1, max: 65535, scope: "server",
-		field: func(c *Config) any { return &c.HTTPPort },
-		doc:   "port for clients"},
-	{name: "tlsCert", kind: kindPath, scope: "server",
-		field: func(c *Config) any { return &c.TLSCert },
-		doc:   "file with the certificate of httpPort, which then is encrypted; read again when it changes"},
-	{name: "tlsKey", kind: kindPath, scope: "server",
-		field: func(c *Config) any { return &c.TLSKey },
-		doc:   "file with the key of that certificate"},
-	{name: "tlsClientCA", kind: kindPath, scope: "server",
-		field: func(c *Config) any { return &c.TLSClientCA },
-		doc:   "file with authorities: clients need a certificate that one of them has signed; none if empty"},
-	{name: "arbitrator", kind: kindEndPoint, port: DefaultArbitratorPort, scope: "server", shared: true,
-		field: func(c *Config) any { return &c.Arbitrator },
-		doc:   "end point of tarbitrator; it votes in groups with an even number of replicas"},
-	{name: "enrolKey", kind: kindPath, scope: "server",
-		field: func(c *Config) any { return &c.EnrolKey },
-		doc:   "file with the enrolment key, if the arbitrator has one (tarbitrator key)"},
-	{name: "dataDir", preset: DefaultDataDir, kind: kindPath, scope: "server",
-		field: func(c *Config) any { return &c.DataDir },
-		doc:   "directory of the data; it is the identity of the host"},
-	{name: "logDir", preset: DefaultLogDir, kind: kindPath, scope: "both",
-		field: func(c *Config) any { return &c.LogDir },
-		doc:   "directory of the logs"},
-	{name: "replica", preset: "1", kind: kindInt, min: 1, max: 4, scope: "server",
-		field: func(c *Config) any { return &c.Replica },
-		doc:   "number of replicas of a database that is created on this host without REPLICA"},
-	{name: "keep", preset: "3650", kind: kindInt, min: 1, max: 365_000, scope: "server", shared: true,
-		field: func(c *Config) any { return &c.KeepDays },
-		doc:   "retention in days of a database that is created without KEEP"},
-	{name: "numOfMnodes", preset: "3", kind: kindInt, min: 1, max: 3, scope: "server", shared: true,
-		field: func(c *Config) any { return &c.NumOfMnodes },
-		doc:   "replicas of the metadata, at most; no more than there are hosts"},
-	{name: "offlineThreshold", preset: "864000", kind: kindDuration, unit: time.Second, min: 5, max: maxOffline, scope: "server", shared: true,
-		field: func(c *Config) any { return &c.OfflineThreshold },
-		doc:   "a host that is offline longer is dropped and its data made anew elsewhere"},
-	{name: "balance", preset: "1", kind: kindSwitch, max: 1, scope: "server",
-		field: func(c *Config) any { return &c.Balance },
-		doc:   "1: with three or more data hosts, replicas and leaders move by themselves; 0 on any host stops that, and ALTER CLUSTER BALANCE overrules both"},
-	{name: "balanceInterval", preset: "300", kind: kindDuration, unit: time.Second, min: 1, max: 30_000, scope: "server",
-		field: func(c *Config) any { return &c.BalanceInterval },
-		doc:   "unit of the patience of balancing: hosts are uneven for 2 of them before it begins, writes are averaged over 6, a replica that has moved stays for 12"},
-	{name: "statusInterval", preset: "1", kind: kindDuration, unit: time.Second, min: 1, max: 30, scope: "server", shared: true,
-		field: func(c *Config) any { return &c.StatusInterval },
-		doc:   "how often a host reports to the mnode"},
-	{name: "waitReplicaTimeout", preset: "0", kind: kindDuration, unit: time.Millisecond, max: 60_000, scope: "server",
-		field: func(c *Config) any { return &c.WaitReplicaTimeout },
-		doc:   "silence of a replica until the arbitrator stands in for it, from 50 ms to below 9/10 of electionTimeout; 0 means 250 ms, or half of electionTimeout if that is less"},
-	{name: "electionTimeout", preset: "500", kind: kindDuration, unit: time.Millisecond, min: 100, max: 60_000, scope: "server", shared: true,
-		field: func(c *Config) any { return &c.ElectionTimeout },
-		doc:   "silence of a master until another is elected"},
-	{name: "walKeepForReplica", preset: "1GiB", kind: kindBytes, min: 64 << 10, max: 1 << 40, scope: "server",
-		field: func(c *Config) any { return &c.WALKeepForReplica },
-		doc:   "log of a vgroup that is kept for a replica that is away; what it missed beyond that it gets as a copy of the data"},
-	{name: "dropGrace", preset: "1d", kind: kindDuration, unit: time.Hour, max: 24 * 365, scope: "server",
-		field: func(c *Config) any { return &c.DropGrace },
-		doc:   "how long DROP and a shorter KEEP can be undone, unless the disk is short of space; 0 means not at all"},
-	{name: "maxFutureTime", preset: "0", kind: kindDuration, unit: time.Hour, max: 24 * 365 * 100, scope: "server", shared: true,
-		field: func(c *Config) any { return &c.MaxFutureTime },
-		doc:   "how far ahead of the server's clock the timestamp of an inserted row may be; 0 means no limit"},
-	{name: "overruledFile", kind: kindPath, scope: "server",
-		field: func(c *Config) any { return &c.OverruledFile },
-		doc:   "file that gets, as INSERT statements, the rows that a pipe brings and that lose to a newer write here; they are only counted if empty"},
-	{name: "scrubInterval", preset: "1d", kind: kindDuration, unit: time.Hour, max: 24 * 365, scope: "server",
-		field: func(c *Config) any { return &c.ScrubInterval },
-		doc:   "how often all rows that are stored are read and checked, at 4 MiB a second; 0 means never"},
-	{name: "maxRetryWaitTime", preset: "20000", kind: kindDuration, unit: time.Millisecond, max: oneDay, scope: "both",
-		field: func(c *Config) any { return &c.MaxRetryWaitTime },
-		doc:   "how long a statement waits for a master before it fails"},
-	{name: "alertCommand", kind: kindPath, scope: "server",
-		field: func(c *Config) any { return &c.AlertCommand },
-		doc:   "program that tells people of an alarm: run once it is raised and once it is cleared, without a shell and without arguments; set it on all hosts"},
-	{name: "backupMaxAge", preset: "0", kind: kindDuration, unit: time.Hour, max: 24 * 365, scope: "server",
-		field: func(c *Config) any { return &c.BackupMaxAge },
-		doc:   "raise BACKUP_OVERDUE if a database has had no complete backup for this long; 0 means never; set it on all hosts"},
-	{name: "statementMemory", preset: "0MiB", kind: kindBytes, max: 1 << 50, scope: "server",
-		field: func(c *Config) any { return &c.StatementMemory },
-		doc:   "memory that all queries of a host may take together, 64 MiB at least; INSERTs and parsing get half as much again; 0 means a quarter of what the process may use"},
-	{name: "catalogMemory", preset: "0MiB", kind: kindBytes, max: 1 << 50, scope: "server",
-		field: func(c *Config) any { return &c.CatalogMemory },
-		doc:   "memory for the tables, columns and tags of a host; at the limit new ones are refused; 0 means an eighth of what the process may use"},
-	{name: "supportVnodes", preset: "0", kind: kindInt, max: 65536, scope: "server",
-		field: func(c *Config) any { return &c.SupportVnodes },
-		doc:   "vgroup replicas that a host may hold; at the limit new databases are refused; 0 means one for each 8 MiB that the process may use, from 64 to 4096"},
-	{name: "restfulRowLimit", preset: "-1", kind: kindInt, min: -1, max: 1<<31 - 1, scope: "server",
-		field: func(c *Config) any { return &c.RestfulRowLimit },
-		doc:   "rows of one answer over HTTP, at most; -1 means all"},
-	{name: "httpCodeServerError", preset: "0", kind: kindSwitch, max: 1, scope: "server",
-		field: func(c *Config) any { return &c.HTTPCodeServerError },
-		doc:   "1: errors of SQL answer with an HTTP code of their own instead of 200"},
-	{name: "timezone", kind: kindZone, scope: "both", shared: true,
-		field: func(c *Config) any { return &c.Timezone },
-		doc:   "zone of times without one, such as Europe/Berlin; that of the machine if empty"},
-	{name: "debugFlag", preset: "131", kind: kindInt, max: 255, scope: "both",
-		field: func(c *Config) any { return &c.DebugFlag },
-		doc:   "131 for what an operator needs, 135 and 143 for debugging"},
+// keysOf returns the table of all keys, bound to the fields of c.
+func keysOf(c *Config) []key {
+	return []key{
+		{name: "firstEp", field: &c.FirstEp, kind: kindEndPoint, port: DefaultPort, scope: "both",
+			doc: "host to contact at the very first start; the own end point if there is no other host yet"},
+		{name: "secondEp", field: &c.SecondEp, kind: kindEndPoint, port: DefaultPort, scope: "both",
+			doc: "host to contact when firstEp does not answer"},
+		{name: "fqdn", field: &c.FQDN, kind: kindHost,
+			doc: "own name or address, as others reach it; the name of the machine if empty"},
+		{name: "bind", field: &c.Bind, kind: kindHost,
+			doc: "address to listen on; all if empty"},
+		{name: "serverPort", field: &c.ServerPort, preset: strconv.Itoa(DefaultPort), min: 1, max: 65535, scope: "both",
+			doc: "port for the other hosts"},
+		{name: "gossipPort", field: &c.GossipPort, preset: "0", max: 65535,
+			doc: "port for gossip, TCP and UDP; 0 means serverPort + 1"},
+		{name: "gossipKey", field: &c.GossipKey, kind: kindKey,
+			doc: "key that encrypts gossip, the same on all hosts (openssl rand -base64 32); made from the cluster's secret if empty"},
+		{name: "joinKey", field: &c.JoinKey, kind: kindPath,
+			doc: "file with a key (tarbitrator key): hosts that have the same one are let in without PROOF"},
+		{name: "httpPort", field: &c.HTTPPort, preset: strconv.Itoa(DefaultHTTPPort), min: 1, max: 65535,
+			doc: "port for clients"},
+		{name: "tlsCert", field: &c.TLSCert, kind: kindPath,
+			doc: "file with the certificate of httpPort, which then is encrypted; read again when it changes"},
+		{name: "tlsKey", field: &c.TLSKey, kind: kindPath,
+			doc: "file with the key of that certificate"},
+		{name: "tlsClientCA", field: &c.TLSClientCA, kind: kindPath,
+			doc: "file with authorities: clients need a certificate that one of them has signed; none if empty"},
+		{name: "arbitrator", field: &c.Arbitrator, kind: kindEndPoint, port: DefaultArbitratorPort, shared: true,
+			doc: "end point of tarbitrator; it votes in groups with an even number of replicas"},
+		{name: "enrolKey", field: &c.EnrolKey, kind: kindPath,
+			doc: "file with the enrolment key, if the arbitrator has one (tarbitrator key)"},
+		{name: "dataDir", field: &c.DataDir, preset: DefaultDataDir, kind: kindPath,
+			doc: "directory of the data; it is the identity of the host"},
+		{name: "logDir", field: &c.LogDir, preset: DefaultLogDir, kind: kindPath, scope: "both",
+			doc: "directory of the logs"},
+		{name: "replica", field: &c.Replica, preset: "1", min: 1, max: 4,
+			doc: "number of replicas of a database that is created on this host without REPLICA"},
+		{name: "keep", field: &c.KeepDays, preset: "3650", min: 1, max: 365_000, shared: true,
+			doc: "retention in days of a database that is created without KEEP"},
+		{name: "numOfMnodes", field: &c.NumOfMnodes, preset: "3", min: 1, max: 3, shared: true,
+			doc: "replicas of the metadata, at most; no more than there are hosts"},
+		{name: "offlineThreshold", field: &c.OfflineThreshold, preset: "864000", unit: time.Second, min: 5, max: maxOffline, shared: true,
+			doc: "a host that is offline longer is dropped and its data made anew elsewhere"},
+		{name: "balance", field: &c.Balance, preset: "1", max: 1,
+			doc: "1: with three or more data hosts, replicas and leaders move by themselves; 0 on any host stops that, and ALTER CLUSTER BALANCE overrules both"},
+		{name: "balanceInterval", field: &c.BalanceInterval, preset: "300", unit: time.Second, min: 1, max: 30_000,
+			doc: "unit of the patience of balancing: hosts are uneven for 2 of them before it begins, writes are averaged over 6, a replica that has moved stays for 12"},
+		{name: "statusInterval", field: &c.StatusInterval, preset: "1", unit: time.Second, min: 1, max: 30, shared: true,
+			doc: "how often a host reports to the mnode"},
+		{name: "waitReplicaTimeout", field: &c.WaitReplicaTimeout, preset: "0", unit: time.Millisecond, max: 60_000,
+			doc: "silence of a replica until the arbitrator stands in for it, from 50 ms to below 9/10 of electionTimeout; 0 means 250 ms, or half of electionTimeout if that is less"},
+		{name: "electionTimeout", field: &c.ElectionTimeout, preset: "500", unit: time.Millisecond, min: 100, max: 60_000, shared: true,
+			doc: "silence of a master until another is elected"},
+		{name: "walKeepForReplica", field: &c.WALKeepForReplica, preset: "1GiB", min: 64 << 10, max: 1 << 40,
+			doc: "log of a vgroup that is kept for a replica that is away; what it missed beyond that it gets as a copy of the data"},
+		{name: "dropGrace", field: &c.DropGrace, preset: "1d", unit: time.Hour, max: 24 * 365,
+			doc: "how long DROP and a shorter KEEP can be undone, unless the disk is short of space; 0 means not at all"},
+		{name: "maxFutureTime", field: &c.MaxFutureTime, preset: "0", unit: time.Hour, max: 24 * 365 * 100, shared: true,
+			doc: "how far ahead of the server's clock the timestamp of an inserted row may be; 0 means no limit"},
+		{name: "overruledFile", field: &c.OverruledFile, kind: kindPath,
+			doc: "file that gets, as INSERT statements, the rows that a pipe brings and that lose to a newer write here; they are only counted if empty"},
+		{name: "scrubInterval", field: &c.ScrubInterval, preset: "1d", unit: time.Hour, max: 24 * 365,
+			doc: "how often all rows that are stored are read and checked, at 4 MiB a second; 0 means never"},
+		{name: "maxRetryWaitTime", field: &c.MaxRetryWaitTime, preset: "20000", unit: time.Millisecond, max: oneDay, scope: "both",
+			doc: "how long a statement waits for a master before it fails"},
+		{name: "alertCommand", field: &c.AlertCommand, kind: kindPath,
+			doc: "program that tells people of an alarm: run once it is raised and once it is cleared, without a shell and without arguments; set it on all hosts"},
+		{name: "backupMaxAge", field: &c.BackupMaxAge, preset: "0", unit: time.Hour, max: 24 * 365,
+			doc: "raise BACKUP_OVERDUE if a database has had no complete backup for this long; 0 means never; set it on all hosts"},
+		{name: "statementMemory", field: &c.StatementMemory, preset: "0MiB", max: 1 << 50,
+			doc: "memory that all queries of a host may take together, 64 MiB at least; INSERTs and parsing get half as much again; 0 means a quarter of what the process may use"},
+		{name: "catalogMemory", field: &c.CatalogMemory, preset: "0MiB", max: 1 << 50,
+			doc: "memory for the tables, columns and tags of a host; at the limit new ones are refused; 0 means an eighth of what the process may use"},
+		{name: "supportVnodes", field: &c.SupportVnodes, preset: "0", max: 65536,
+			doc: "vgroup replicas that a host may hold; at the limit new databases are refused; 0 means one for each 8 MiB that the process may use, from 64 to 4096"},
+		{name: "restfulRowLimit", field: &c.RestfulRowLimit, preset: "-1", min: -1, max: 1<<31 - 1,
+			doc: "rows of one answer over HTTP, at most; -1 means all"},
+		{name: "httpCodeServerError", field: &c.HTTPCodeServerError, preset: "0", max: 1,
+			doc: "1: errors of SQL answer with an HTTP code of their own instead of 200"},
+		{name: "timezone", field: &c.Timezone, kind: kindZone, scope: "both", shared: true,
+			doc: "zone of times without one, such as Europe/Berlin; that of the machine if empty"},
+		{name: "debugFlag", field: &c.DebugFlag, preset: "131", max: 255, scope: "both",
+			doc: "131 for what an operator needs, 135 and 143 for debugging"},
+	}
 }
 
 // later are keys of ours whose feature this version does not have.
@@ -218,26 +181,29 @@ func words(s string) map[string]string {
 	return m
 }
 
-// byName finds a key by its name in lower case.
-var byName = func() map[string]*key {
-	m := map[string]*key{}
-	for i := range keys {
-		m[strings.ToLower(keys[i].name)] = &keys[i]
+// findKey returns the key with a lower-case name, bound to c, or nil.
+func findKey(c *Config, folded string) *key {
+	for _, k := range keysOf(c) {
+		if strings.ToLower(k.name) == folded {
+			return &k
+		}
 	}
-	return m
-}()
+	return nil
+}
 
 // limits is the range of k, for people.
 func (k *key) limits() string {
-	switch k.kind {
-	case kindInt:
+	switch k.field.(type) {
+	case *int, *int64, *uint16:
 		return fmt.Sprintf("%d to %d", k.min, k.max)
-	case kindSwitch:
+	case *bool:
 		return "0 or 1"
-	case kindDuration:
+	case *time.Duration:
 		return formatDuration(time.Duration(k.min)*k.unit) + " to " + formatDuration(time.Duration(k.max)*k.unit)
-	case kindBytes:
+	case *uint64:
 		return formatBytes(uint64(k.min)) + " to " + formatBytes(uint64(k.max))
+	}
+	switch k.kind {
 	case kindEndPoint:
 		return fmt.Sprintf("host[:port], port %d if none", k.port)
 	case kindHost:
@@ -257,13 +223,12 @@ func File() string {
 	b.WriteString("# Configuration of tnode. A line is a key and its value; what is commented out has the\n" +
 		"# value that stands there. \"tnode start -C\" prints what is in force.\n")
 	def := Default()
-	for i := range keys {
-		k := &keys[i]
+	for _, k := range keysOf(&def) {
 		doc := k.doc
 		if k.shared {
 			doc += "; equal on all hosts"
 		}
-		fmt.Fprintf(&b, "\n# %s\n# (%s)\n# %s\n", doc, k.limits(), strings.TrimRight(fmt.Sprintf("%-20s %s", k.name, quote(k.get(&def))), " "))
+		fmt.Fprintf(&b, "\n# %s\n# (%s)\n# %s\n", doc, k.limits(), strings.TrimRight(fmt.Sprintf("%-20s %s", k.name, quote(k.get())), " "))
 	}
 	return b.String()
 }

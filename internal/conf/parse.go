@@ -102,7 +102,7 @@ func (p *parser) read(line string) {
 		p.fail("%s is not supported in this version", name)
 		return
 	}
-	k := byName[folded]
+	k := findKey(&p.config, folded)
 	switch {
 	case k == nil && nearest(folded) != "":
 		p.fail("unknown key %q: did you mean %s?", clip(fields[0]), nearest(folded))
@@ -118,7 +118,7 @@ func (p *parser) read(line string) {
 	case len(fields) > 2 && k.kind != kindZone: // "Asia/Shanghai (CST, +0800)" is one value
 		p.fail("%s takes one value, not %d", k.name, len(fields)-1)
 	default:
-		if err := k.set(&p.config, value); err != nil {
+		if err := k.set(value); err != nil {
 			p.fail("%s: %w", k.name, err)
 		}
 	}
@@ -172,9 +172,9 @@ func clip(s string) string {
 // is like it.
 func nearest(folded string) string {
 	best, bestDistance := "", 1+max(1, min(3, len(folded)/3))
-	for i := range keys {
-		if d := distance(folded, strings.ToLower(keys[i].name)); d < bestDistance {
-			best, bestDistance = keys[i].name, d
+	for _, k := range keysOf(new(Config)) {
+		if d := distance(folded, strings.ToLower(k.name)); d < bestDistance {
+			best, bestDistance = k.name, d
 		}
 	}
 	return best

@@ -13,15 +13,11 @@ import (
 	"time"
 )
 
-// kind says how the value of a key is written.
+// kind is the syntax of a key whose field is a string. It is zero for other keys.
 type kind uint8
 
 const (
-	kindInt kind = iota
-	kindSwitch
-	kindDuration
-	kindBytes
-	kindEndPoint
+	kindEndPoint kind = iota + 1
 	kindHost
 	kindPath
 	kindZone
@@ -31,10 +27,10 @@ const (
 // keyBytes is the length of a key, whatever it is written in.
 const keyBytes = 32
 
-// set reads value, checks it and puts it into its field of c. Its error does not
-// name the key.
-func (k *key) set(c *Config, value string) error {
-	switch field := k.field(c).(type) {
+// set parses and checks value, and stores it in the key's field. Its error does
+// not name the key.
+func (k *key) set(value string) error {
+	switch field := k.field.(type) {
 	case *string:
 		s, err := k.text(value)
 		if err != nil {
@@ -86,9 +82,9 @@ func (k *key) setInt(field any, value string) error {
 	return nil
 }
 
-// get is the value of c's field as set reads it.
-func (k *key) get(c *Config) string {
-	switch field := k.field(c).(type) {
+// get formats the key's field so that set can parse it.
+func (k *key) get() string {
+	switch field := k.field.(type) {
 	case *string:
 		return *field
 	case *time.Duration:
