@@ -198,18 +198,24 @@ func parseDuration(s string, unit time.Duration) (time.Duration, error) {
 	} else if d, err := time.ParseDuration(s); err == nil {
 		return d, nil
 	}
-	return 0, fmt.Errorf("%q is not a duration: a number, with ms, s, m, h or d if it is not in units of %s", s, unitName(unit))
+	return 0, fmt.Errorf("%q is not a duration: a number, with ms, s, m, h or d if it is not in units of %s", s, unitNames[unit])
 }
 
-// formatDuration is d in the largest unit that it is a whole number of.
+// unitNames holds the suffix for each unit of time.
+var unitNames = map[time.Duration]string{
+	24 * time.Hour:   "d",
+	time.Hour:        "h",
+	time.Minute:      "m",
+	time.Second:      "s",
+	time.Millisecond: "ms",
+}
+
+// formatDuration formats d in the largest unit that divides it.
 func formatDuration(d time.Duration) string {
 	for _, u := range []time.Duration{24 * time.Hour, time.Hour, time.Minute, time.Second, time.Millisecond} {
 		if d != 0 && d%u == 0 {
-			return strconv.FormatInt(int64(d/u), 10) + unitName(u)
+			return strconv.FormatInt(int64(d/u), 10) + unitNames[u]
 		}
-	}
-	if d == 0 {
-		return "0s"
 	}
 	return d.String()
 }
@@ -243,18 +249,4 @@ func formatBytes(n uint64) string {
 		}
 	}
 	return "0MiB"
-}
-
-func unitName(unit time.Duration) string {
-	switch unit {
-	case 24 * time.Hour:
-		return "d"
-	case time.Hour:
-		return "h"
-	case time.Minute:
-		return "m"
-	case time.Second:
-		return "s"
-	}
-	return "ms"
 }
