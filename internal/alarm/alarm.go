@@ -16,45 +16,47 @@ import (
 // manual alike. docs/operate/alerts.md has a paragraph on each.
 type Code string
 
-// The codes. Names are part of the face: scripts and alert rules match them.
-const (
-	NoMaster              Code = "NO_MASTER"
-	CutOff                Code = "CUT_OFF"
-	OldCopy               Code = "OLD_COPY"
-	TwoClusters           Code = "TWO_CLUSTERS"
-	Faulty                Code = "FAULTY"
-	DiskFull              Code = "DISK_FULL"
-	DiskHung              Code = "DISK_HUNG"
-	DiskDamaged           Code = "DISK_DAMAGED"
-	HostOffline           Code = "HOST_OFFLINE"
-	Async                 Code = "ASYNC"
-	ArbitratorUnreachable Code = "ARBITRATOR_UNREACHABLE"
-	ArbitratorFar         Code = "ARBITRATOR_FAR"
-	Tainted               Code = "TAINTED"
-	WrongWitness          Code = "WRONG_WITNESS"
-	ArbitratorRefuses     Code = "ARBITRATOR_REFUSES"
-	ArbitratorFull        Code = "ARBITRATOR_FULL"
-	HostRemoved           Code = "HOST_REMOVED"
-	RemovalBlocked        Code = "REMOVAL_BLOCKED"
-	SettingsDiffer        Code = "SETTINGS_DIFFER"
-	CertificateBroken     Code = "CERTIFICATE_BROKEN"
-	CertificateExpires    Code = "CERTIFICATE_EXPIRES"
-	ClockApart            Code = "CLOCK_APART"
-	ClockJump             Code = "CLOCK_JUMP"
-	DiskNearlyFull        Code = "DISK_NEARLY_FULL"
-	CatalogNearlyFull     Code = "CATALOG_NEARLY_FULL"
-	VnodesNearlyFull      Code = "VNODES_NEARLY_FULL"
-	NoArbitrator          Code = "NO_ARBITRATOR"
-	SingleReplica         Code = "SINGLE_REPLICA"
-	DefaultPassword       Code = "DEFAULT_PASSWORD"
-	AlertFails            Code = "ALERT_FAILS"
-	BackupOverdue         Code = "BACKUP_OVERDUE"
-	SyncRecover           Code = "SYNC_RECOVER"
-	StreamStopped         Code = "STREAM_STOPPED"
-	StreamInterrupted     Code = "STREAM_INTERRUPTED"
-	RunwayLow             Code = "RUNWAY_LOW"
-	DropHidNewerRows      Code = "DROP_HID_NEWER_ROWS"
-	UnverifiedClaim       Code = "UNVERIFIED_CLAIM"
+// The codes, each with its level and with how long a finding must last to become an
+// alarm. Scripts and alert rules match the names. Alarms of one level are listed in
+// this order, so a cause comes before its effects.
+var (
+	NoMaster              = define("NO_MASTER", Critical, passing)
+	CutOff                = define("CUT_OFF", Critical, passing)
+	OldCopy               = define("OLD_COPY", Critical, 0)
+	TwoClusters           = define("TWO_CLUSTERS", Critical, 0)
+	Faulty                = define("FAULTY", Critical, 0)
+	DiskFull              = define("DISK_FULL", Critical, 0)
+	DiskHung              = define("DISK_HUNG", Critical, 0)
+	DiskDamaged           = define("DISK_DAMAGED", Critical, 0)
+	StreamStopped         = define("STREAM_STOPPED", Critical, 0)
+	DropHidNewerRows      = define("DROP_HID_NEWER_ROWS", Critical, 0)
+	HostOffline           = define("HOST_OFFLINE", Warning, passing)
+	Async                 = define("ASYNC", Warning, passing)
+	ArbitratorUnreachable = define("ARBITRATOR_UNREACHABLE", Warning, lasting)
+	ArbitratorFar         = define("ARBITRATOR_FAR", Warning, lasting)
+	Tainted               = define("TAINTED", Warning, selfHealed)
+	WrongWitness          = define("WRONG_WITNESS", Warning, selfHealed)
+	ArbitratorRefuses     = define("ARBITRATOR_REFUSES", Warning, lasting)
+	ArbitratorFull        = define("ARBITRATOR_FULL", Warning, passing)
+	HostRemoved           = define("HOST_REMOVED", Warning, 0)
+	RemovalBlocked        = define("REMOVAL_BLOCKED", Warning, 0)
+	SettingsDiffer        = define("SETTINGS_DIFFER", Warning, 0)
+	CertificateBroken     = define("CERTIFICATE_BROKEN", Warning, lasting)
+	CertificateExpires    = define("CERTIFICATE_EXPIRES", Warning, 0)
+	ClockApart            = define("CLOCK_APART", Warning, lasting)
+	ClockJump             = define("CLOCK_JUMP", Warning, lasting)
+	StreamInterrupted     = define("STREAM_INTERRUPTED", Warning, restarted)
+	RunwayLow             = define("RUNWAY_LOW", Warning, passing)
+	DiskNearlyFull        = define("DISK_NEARLY_FULL", Warning, 0)
+	CatalogNearlyFull     = define("CATALOG_NEARLY_FULL", Warning, 0)
+	VnodesNearlyFull      = define("VNODES_NEARLY_FULL", Warning, 0)
+	NoArbitrator          = define("NO_ARBITRATOR", Warning, 0)
+	SingleReplica         = define("SINGLE_REPLICA", Warning, 0)
+	DefaultPassword       = define("DEFAULT_PASSWORD", Warning, 0)
+	AlertFails            = define("ALERT_FAILS", Warning, 0)
+	BackupOverdue         = define("BACKUP_OVERDUE", Warning, 0)
+	SyncRecover           = define("SYNC_RECOVER", Notice, lasting)
+	UnverifiedClaim       = define("UNVERIFIED_CLAIM", Notice, 0)
 )
 
 // Level says how soon someone must come.
@@ -96,45 +98,14 @@ const (
 	restarted  = time.Minute      // longer than another cluster takes to restart
 )
 
-// kinds lists all there are. Of one level, those that explain others come first.
-var kinds = []kind{
-	{NoMaster, Critical, passing},
-	{CutOff, Critical, passing},
-	{OldCopy, Critical, 0},
-	{TwoClusters, Critical, 0},
-	{Faulty, Critical, 0},
-	{DiskFull, Critical, 0},
-	{DiskHung, Critical, 0},
-	{DiskDamaged, Critical, 0},
-	{StreamStopped, Critical, 0},
-	{DropHidNewerRows, Critical, 0},
-	{HostOffline, Warning, passing},
-	{Async, Warning, passing},
-	{ArbitratorUnreachable, Warning, lasting},
-	{ArbitratorFar, Warning, lasting},
-	{Tainted, Warning, selfHealed},
-	{WrongWitness, Warning, selfHealed},
-	{ArbitratorRefuses, Warning, lasting},
-	{ArbitratorFull, Warning, passing},
-	{HostRemoved, Warning, 0},
-	{RemovalBlocked, Warning, 0},
-	{SettingsDiffer, Warning, 0},
-	{CertificateBroken, Warning, lasting},
-	{CertificateExpires, Warning, 0},
-	{ClockApart, Warning, lasting},
-	{ClockJump, Warning, lasting},
-	{StreamInterrupted, Warning, restarted},
-	{RunwayLow, Warning, passing},
-	{DiskNearlyFull, Warning, 0},
-	{CatalogNearlyFull, Warning, 0},
-	{VnodesNearlyFull, Warning, 0},
-	{NoArbitrator, Warning, 0},
-	{SingleReplica, Warning, 0},
-	{DefaultPassword, Warning, 0},
-	{AlertFails, Warning, 0},
-	{BackupOverdue, Warning, 0},
-	{SyncRecover, Notice, lasting},
-	{UnverifiedClaim, Notice, 0},
+// kinds lists all codes in the order of their declaration. It does not change
+// after the package is initialized.
+var kinds []kind
+
+// define adds a code to kinds and returns it.
+func define(code Code, level Level, after time.Duration) Code {
+	kinds = append(kinds, kind{code, level, after})
+	return code
 }
 
 // rank is the place of a code in kinds.
