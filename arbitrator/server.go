@@ -123,29 +123,24 @@ func (s *Server) Run(ctx context.Context, l net.Listener) error {
 	s.net.HandleAll("cluster.lookup", s.lookup)
 	s.net.HandleAll(peer.CallClock, peer.AnswerClock)
 
-	var wg sync.WaitGroup
-	writing, stopWriting := context.WithCancel(context.WithoutCancel(ctx)) // it outlives the loop, to sync the last batch
-	defer stopWriting()
+	// The network and the writer outlive the loop, to send its last messages and to
+	// sync its last batch.
+	background := context.WithoutCancel(ctx)
 	var writeErr error
-	written := make(chan struct{})
-	go func() {
-		defer close(written)
+	stopWriter := loop.Go(background, func(writing context.Context) {
 		writeErr = s.writer.Run(writing)
 		stop(writeErr)
-	}()
-	carrying, stopCarrying := context.WithCancel(context.WithoutCancel(ctx)) // it outlives the loop, to carry its last words
-	defer stopCarrying()
-	wg.Go(func() {
-		if err := s.net.Run(carrying, l); ctx.Err() == nil {
+	})
+	stopNet := loop.Go(background, func(serving context.Context) {
+		if err := s.net.Run(serving, l); ctx.Err() == nil {
 			stop(err)
 		}
 	})
-	wg.Go(func() { s.room.run(carrying) })
+	stopRoom := loop.Go(background, s.room.run)
 	spent := s.loop(ctx)
-	stopCarrying()
-	wg.Wait()
-	stopWriting()
-	<-written
+	stopNet()
+	stopRoom()
+	stopWriter()
 	if spent && writeErr == nil {
 		writeErr = s.store.Renew()
 	}

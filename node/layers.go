@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
 // layers runs the parts of a host. Each has a context of its own, so that they
@@ -15,14 +17,13 @@ import (
 type layers struct {
 	log    *slog.Logger
 	flush  func() // waits for log; nil: there is nothing to wait for
-	list   []*layer
+	list   []layer
 	failed chan error // capacity 1: the first part that ended before it was told to
 }
 
 type layer struct {
 	name string
-	stop context.CancelFunc
-	done chan struct{} // closed once run has returned
+	stop func() // cancels the part and waits until it has returned
 }
 
 func newLayers(log *slog.Logger, flush func()) *layers {
@@ -31,11 +32,7 @@ func newLayers(log *slog.Logger, flush func()) *layers {
 
 // start runs a part until stop, or until it ends by itself, which ends the host.
 func (l *layers) start(name string, run func(context.Context) error) {
-	ctx, stop := context.WithCancel(context.Background())
-	part := &layer{name: name, stop: stop, done: make(chan struct{})}
-	l.list = append(l.list, part)
-	go func() {
-		defer close(part.done)
+	stop := loop.Go(context.Background(), func(ctx context.Context) {
 		err := l.run(ctx, run)
 		if ctx.Err() != nil && (err == nil || errors.Is(err, context.Canceled)) {
 			return
@@ -48,7 +45,8 @@ func (l *layers) start(name string, run func(context.Context) error) {
 		default:
 			l.log.Error("part failed", "part", name, "err", err)
 		}
-	}()
+	})
+	l.list = append(l.list, layer{name, stop})
 }
 
 // run runs a part. If it panics, what led there is in the log before the process
@@ -67,8 +65,8 @@ func (l *layers) run(ctx context.Context, part func(context.Context) error) erro
 
 // stop stops all parts, the last one first.
 func (l *layers) stop() {
-	for i := len(l.list) - 1; i >= 0; i-- {
-		l.list[i].end()
+	for _, part := range slices.Backward(l.list) {
+		part.stop()
 	}
 	l.list = nil
 }
@@ -76,16 +74,9 @@ func (l *layers) stop() {
 // stopOnly stops the parts with these names, the last one first, and leaves the
 // others running.
 func (l *layers) stopOnly(names ...string) {
-	for i := len(l.list) - 1; i >= 0; i-- {
-		if slices.Contains(names, l.list[i].name) {
-			l.list[i].end()
-			l.list = slices.Delete(l.list, i, i+1)
+	for _, part := range slices.Backward(l.list) {
+		if slices.Contains(names, part.name) {
+			part.stop() // a second call, by l.stop, does nothing
 		}
 	}
-}
-
-// end stops a part and waits until it has returned.
-func (p *layer) end() {
-	p.stop()
-	<-p.done
 }

@@ -1,12 +1,25 @@
-// Package loop provides the ways in which a background loop waits: a wake-up signal, and
-// pauses and periodic ticks that end with a context.
+// Package loop starts and stops background loops, and provides the ways in which they
+// wait: a wake-up signal, and pauses and periodic ticks that end with a context.
 package loop
 
 import (
 	"context"
 	"iter"
+	"sync"
 	"time"
 )
+
+// Go calls run in a new goroutine, with a context derived from ctx. stop cancels that
+// context and waits until run has returned. It may be called more than once.
+func Go(ctx context.Context, run func(context.Context)) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	running.Go(func() { run(ctx) })
+	return func() {
+		cancel()
+		running.Wait()
+	}
+}
 
 // Bell wakes one loop, which receives from it. However often it was rung meanwhile, the
 // loop wakes once, and then looks at everything there may be to do.

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/connlimit"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
 // Config holds the limits of the HTTP server. Fixed after New.
@@ -136,11 +137,8 @@ func (s *Server) Run(ctx context.Context, listeners ...net.Listener) error {
 		go func() { served <- s.http.Serve(in) }()
 	}
 	if s.config.Certificates != nil {
-		watched := make(chan struct{})
-		defer func() { <-watched }()
-		watching, stop := context.WithCancel(ctx)
-		defer stop()
-		go func() { defer close(watched); s.config.Certificates.run(watching) }()
+		stopWatching := loop.Go(ctx, s.config.Certificates.run)
+		defer stopWatching()
 	}
 	var failed error
 	left := len(listeners)
