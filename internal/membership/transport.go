@@ -12,12 +12,15 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"github.com/tarbitrator/tarbitrator/internal/connlimit"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
 // The bounds of what strangers can make this host hold.
 const (
 	maxPacket      = 2 << 10  // a packet above it is none of ours
-	maxStreams     = 16       // accepted; beyond, the oldest is closed: an honest exchange takes milliseconds
+	maxStreams     = 16       // accepted; one more closes the oldest of the busiest address: an honest exchange takes milliseconds
 	maxStreamBytes = 64 << 10 // read from one: the states of a hundred hosts
 	retryAccept    = 100 * time.Millisecond
 )
@@ -60,14 +63,11 @@ type transport struct {
 	dial      func(addr string, within time.Duration) (net.Conn, error)
 	packets   chan *memberlist.Packet // unbuffered: the socket's buffer is the queue, the kernel drops beyond it
 	streams   chan net.Conn
-	done      chan struct{} // closed by Shutdown
+	limiter   *connlimit.Limiter // of accepted streams; none is ever busy, so there is always room
 	readers   sync.WaitGroup
 
-	mu struct {
-		sync.Mutex
-		closed bool
-		open   []*stream // accepted and not closed, oldest first
-	}
+	running context.Context // ends with close
+	stop    context.CancelFunc
 }
 
 // newTransport makes a transport that hears nobody until serve is called. Its dials
@@ -75,8 +75,9 @@ type transport struct {
 func newTransport(ctx context.Context, ports *Ports, advertise netip.AddrPort) *transport {
 	t := &transport{
 		ports: ports, advertise: advertise,
-		packets: make(chan *memberlist.Packet), streams: make(chan net.Conn), done: make(chan struct{}),
+		packets: make(chan *memberlist.Packet), streams: make(chan net.Conn), limiter: connlimit.New(maxStreams),
 	}
+	t.running, t.stop = context.WithCancel(context.Background())
 	t.dial = func(addr string, within time.Duration) (net.Conn, error) {
 		ctx, cancel := context.WithTimeout(ctx, within)
 		defer cancel()
@@ -136,19 +137,11 @@ func (t *transport) Shutdown() error {
 	return nil
 }
 
-// close ends everything and waits for it. It may be called twice.
+// close closes the ports and the accepted streams, and waits for the goroutines that
+// read the ports. It may be called twice.
 func (t *transport) close() {
-	t.mu.Lock()
-	open := slices.Clone(t.mu.open)
-	if !t.mu.closed {
-		t.mu.closed = true
-		close(t.done)
-	}
-	t.mu.Unlock()
+	t.stop()
 	t.ports.Close()
-	for _, s := range open {
-		_ = s.Conn.Close() // its reader is told
-	}
 	t.readers.Wait()
 }
 
@@ -166,7 +159,7 @@ func (t *transport) readPackets() {
 		p := &memberlist.Packet{Buf: slices.Clone(buffer[:n]), From: from, Timestamp: time.Now()}
 		select {
 		case t.packets <- p:
-		case <-t.done:
+		case <-t.running.Done():
 			return
 		}
 	}
@@ -180,52 +173,38 @@ func (t *transport) acceptStreams() {
 		case errors.Is(err, net.ErrClosed):
 			return
 		case err != nil: // out of file descriptors, most likely: those in use will end
-			select {
-			case <-t.done:
+			if loop.Pause(t.running, retryAccept) != nil {
 				return
-			case <-time.After(retryAccept):
 			}
 			continue
 		}
-		s := &stream{Conn: c, transport: t, left: io.LimitedReader{R: c, N: maxStreamBytes}}
-		if !t.enter(s) {
-			continue
-		}
 		select {
-		case t.streams <- s:
-		case <-t.done:
-			_ = s.Close() // nobody has seen it
+		case t.streams <- t.admit(c):
+		case <-t.running.Done():
 			return
 		}
 	}
 }
 
-// enter notes a stream; the oldest one goes when there are too many.
-func (t *transport) enter(s *stream) bool {
-	t.mu.Lock()
-	var oldest net.Conn
-	ok := !t.mu.closed
-	if ok && len(t.mu.open) >= maxStreams {
-		oldest = t.mu.open[0].Conn
-		t.mu.open = slices.Delete(t.mu.open, 0, 1)
+// admit wraps an accepted connection, and closes another one if there are too many.
+func (t *transport) admit(c net.Conn) *stream {
+	s := &stream{Conn: c, left: io.LimitedReader{R: c, N: maxStreamBytes}}
+	s.detach = context.AfterFunc(t.running, func() { c.Close() })
+	slot, evicted := t.limiter.Admit(s)
+	if evicted != nil {
+		evicted.Close()
 	}
-	if ok {
-		t.mu.open = append(t.mu.open, s)
-	} else {
-		oldest = s.Conn
-	}
-	t.mu.Unlock()
-	if oldest != nil {
-		_ = oldest.Close() // its reader is told
-	}
-	return ok
+	s.slot = slot
+	return s
 }
 
-// stream is an accepted connection that can be read only so far.
+// stream is an accepted connection from which at most maxStreamBytes can be read.
+// It is closed at the latest when its transport is.
 type stream struct {
 	net.Conn
-	transport *transport
-	left      io.LimitedReader
+	left   io.LimitedReader
+	slot   *connlimit.Slot
+	detach func() bool // cancels the close by the transport
 }
 
 // Read reads up to the bound; beyond it the stream is at its end.
@@ -233,11 +212,7 @@ func (s *stream) Read(b []byte) (int, error) { return s.left.Read(b) }
 
 // Close closes the connection and makes room for another.
 func (s *stream) Close() error {
-	t := s.transport
-	t.mu.Lock()
-	if i := slices.Index(t.mu.open, s); i >= 0 {
-		t.mu.open = slices.Delete(t.mu.open, i, i+1)
-	}
-	t.mu.Unlock()
+	s.detach()
+	s.slot.Release()
 	return s.Conn.Close()
 }
