@@ -108,13 +108,9 @@ type Gossip struct {
 
 	lookup func(ctx context.Context, network, name string) ([]netip.Addr, error) // of names
 
-	hosts atomic.Pointer[map[id.UUID]Host] // replaced, never changed
-	wake  loop.Bell                        // Seek was called
-
-	mu struct {
-		sync.Mutex
-		sought []Sought
-	}
+	hosts  atomic.Pointer[map[id.UUID]Host] // replaced, never changed
+	sought atomic.Pointer[[]Sought]         // the argument of the last Seek
+	wake   loop.Bell                        // Seek was called
 
 	// ---- owned by Run ----
 	book   book
@@ -202,9 +198,7 @@ type Sought struct {
 
 // Seek says who should be there. What it was told before is forgotten.
 func (g *Gossip) Seek(list []Sought) {
-	g.mu.Lock()
-	g.mu.sought = list
-	g.mu.Unlock()
+	g.sought.Store(&list)
 	g.wake.Ring()
 }
 
@@ -233,10 +227,16 @@ func (g *Gossip) Run(ctx context.Context) error {
 	}
 	t.serve()
 	g.log.Debug("gossip started", "addr", at)
-	g.follow(ctx, s, events, hangUp)
+	var joins sync.WaitGroup
+	g.follow(ctx, s, events, &joins)
 
 	left := make(chan error, 1)
-	go func() { left <- errors.Join(s.Leave(), s.Shutdown()) }()
+	go func() {
+		patience := time.AfterFunc(leaveWithin, hangUp)
+		joins.Wait()
+		patience.Stop()
+		left <- errors.Join(s.Leave(), s.Shutdown())
+	}()
 	for {
 		select {
 		case <-events: // nobody may be held up by what is no news any more
@@ -276,9 +276,9 @@ func (g *Gossip) serfConfig(t memberlist.Transport, events chan<- serf.Event) *s
 	return c
 }
 
-// follow keeps the book and seeks who is missing, until ctx ends and no exchange is
-// under way any more. hangUp ends one that takes too long.
-func (g *Gossip) follow(ctx context.Context, s *serf.Serf, events <-chan serf.Event, hangUp func()) {
+// follow records events in the book and seeks missing hosts until ctx ends. A join may
+// still be in progress when it returns; the caller waits for joins.
+func (g *Gossip) follow(ctx context.Context, s *serf.Serf, events <-chan serf.Event, joins *sync.WaitGroup) {
 	joined := make(chan struct{}, 1)
 	joining := false
 	timer := time.NewTimer(0)
@@ -286,22 +286,11 @@ func (g *Gossip) follow(ctx context.Context, s *serf.Serf, events <-chan serf.Ev
 	for {
 		select {
 		case <-ctx.Done():
-			patience := time.AfterFunc(leaveWithin, hangUp)
-			defer patience.Stop()
-			for joining {
-				select {
-				case <-joined:
-					joining = false
-				case <-events: // serf waits while they are full
-				}
-			}
 			return
 		case e := <-events:
 			g.note(e)
 		case <-g.wake:
-			g.mu.Lock()
-			g.seeker.seek(time.Now(), g.mu.sought)
-			g.mu.Unlock()
+			g.seeker.seek(time.Now(), *g.sought.Load())
 		case <-joined:
 			joining = false
 		case <-timer.C:
@@ -311,10 +300,10 @@ func (g *Gossip) follow(ctx context.Context, s *serf.Serf, events <-chan serf.Ev
 		if !joining {
 			if addrs := g.seeker.look(now, g.book.alive); len(addrs) > 0 {
 				joining = true
-				go func() {
+				joins.Go(func() {
 					join(ctx, s, addrs)
 					joined <- struct{}{}
-				}()
+				})
 			}
 		}
 		timer.Reset(g.seeker.again(now))
