@@ -28,8 +28,7 @@ func TestAlarmsAreSaidOnce(t *testing.T) {
 			}
 			return []alarm.Finding{{Code: alarm.HostOffline, Object: "dnode 2", What: "it is offline", Next: "start it"}}, consensus.ModeAsync
 		}}
-		metrics := &api.Metrics{}
-		metrics.Add(a.collect)
+		metrics := api.Metrics{a.collect}
 		scrape := func() string {
 			w := httptest.NewRecorder()
 			metrics.ServeHTTP(w, nil)

@@ -30,8 +30,7 @@ func TestStatementsAreTimedByKind(t *testing.T) {
 	for _, s := range []string{"INSERT INTO t", "insert into u", "Select 1", "select wrong", "use d", ""} {
 		_, _ = times.Run(t.Context(), query.Session{}, []byte(s))
 	}
-	var m api.Metrics
-	m.Add(times.collect)
+	m := api.Metrics{times.collect}
 	w := httptest.NewRecorder()
 	m.ServeHTTP(w, nil)
 	for _, want := range []string{

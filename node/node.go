@@ -348,19 +348,11 @@ func (n *Node) newHTTP() (err error) {
 		return secret[:]
 	}, n.log)
 	statements := &timed{runner: n.engine}
-	metrics := &api.Metrics{}
-	metrics.Add(n.collect)
-	metrics.Add(n.alarms.collect)
-	metrics.Add(statements.collect)
-	metrics.Add(statements.collectTotals)
-	metrics.Add(n.space.collect)
-	metrics.Add(n.collectQuota)
-	metrics.Add(n.collectRisk)
-	metrics.Add(n.collectScrub)
-	metrics.Add(n.collectBackups)
-	metrics.Add(n.collectPipes)
-	metrics.Add(n.collectShipped)
-	metrics.Add(auth.Collect)
+	metrics := api.Metrics{
+		n.collect, n.alarms.collect, statements.collect, statements.collectTotals,
+		n.space.collect, n.collectQuota, n.collectRisk, n.collectScrub,
+		n.collectBackups, n.collectPipes, n.collectShipped, auth.Collect,
+	}
 	rest.New(rest.Config{RowLimit: int(c.RestfulRowLimit), StrictStatus: c.HTTPCodeServerError}, n.server, auth, statements)
 	api.Status(n.server, auth, n.engine, metrics, vnodes{n}, overall{n}, func() uint32 { return uint32(n.host.Dnode()) })
 	api.Safe(n.server, auth, n.engine, overall{n})

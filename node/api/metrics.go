@@ -4,32 +4,18 @@ import (
 	"net/http"
 	"sort"
 	"strconv"
-	"sync"
 	"sync/atomic"
 	"time"
 )
 
-// Metrics writes the Prometheus text of a host. Whoever has something to count
-// adds a collector; a scrape calls them one after the other.
-type Metrics struct {
-	mu         sync.Mutex
-	collectors []func(*MetricText)
-}
-
-// Add registers a collector. It must not wait for anything.
-func (m *Metrics) Add(collect func(*MetricText)) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.collectors = append(m.collectors, collect)
-}
+// Metrics serves the Prometheus text of a host. A scrape calls the collectors one
+// after the other, so they must not block.
+type Metrics []func(*MetricText)
 
 // ServeHTTP answers GET /metrics.
-func (m *Metrics) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
-	m.mu.Lock()
-	collectors := m.collectors
-	m.mu.Unlock()
+func (m Metrics) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
 	var t MetricText
-	for _, collect := range collectors {
+	for _, collect := range m {
 		collect(&t)
 	}
 	w.Header().Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")

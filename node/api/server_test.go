@@ -96,16 +96,15 @@ func TestRunFinishesWhatItBegan(t *testing.T) {
 }
 
 func TestMetricsText(t *testing.T) {
-	var m Metrics
 	var l Latency
 	l.Observe(time.Millisecond)
 	l.Observe(time.Minute)
-	m.Add(func(t *MetricText) {
+	m := Metrics{func(t *MetricText) {
 		t.Family("a_total", "counter", "What a is.")
 		t.Sample(3, "group", "2", "why", `say "no"`)
 		t.Family("b_seconds", "histogram", "How long.")
 		t.Histogram(&l, "kind", "insert")
-	})
+	}}
 	w := httptest.NewRecorder()
 	m.ServeHTTP(w, nil)
 	for _, want := range []string{

@@ -64,7 +64,7 @@ const statusPath = "/api/v1/status"
 
 // Status hangs the paths on a server that are answered by this host alone:
 // /-/ping, /metrics, /api/v1/vnodes and /api/v1/status.
-func Status(server *Server, auth *Authenticator, rights Rights, metrics *Metrics, vnodes Vnodes, overall Overall, dnode func() uint32) {
+func Status(server *Server, auth *Authenticator, rights Rights, metrics Metrics, vnodes Vnodes, overall Overall, dnode func() uint32) {
 	server.Handle("/-/ping", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(http.StatusOK)
 	}))
