@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
 	"net"
 	"net/http"
 	"slices"
@@ -54,9 +53,8 @@ type Server struct {
 	config Config
 	http   *http.Server
 
-	ready    func(context.Context) error // fixed before Run
-	exact    map[string]http.Handler     // fixed before Run
-	prefixes []route                     // fixed before Run; first match wins
+	ready  func(context.Context) error // fixed before Run
+	routes []route                     // fixed before Run; the first match wins
 
 	limiter                  *connlimit.Limiter
 	portBodies, socketBodies *budget // in bytes
@@ -71,8 +69,12 @@ const (
 )
 
 type route struct {
-	prefix  string
+	path    string
 	handler http.Handler
+}
+
+func (r route) matches(path string) bool {
+	return path == r.path || strings.HasSuffix(r.path, "/") && strings.HasPrefix(path, r.path)
 }
 
 // New makes a server that Run starts.
@@ -80,7 +82,7 @@ func New(config Config, log *slog.Logger) (*Server, error) {
 	if err := config.Check(); err != nil {
 		return nil, err
 	}
-	s := &Server{config: config, exact: map[string]http.Handler{}, limiter: connlimit.New(config.MaxConnections)}
+	s := &Server{config: config, limiter: connlimit.New(config.MaxConnections)}
 	s.portBodies, s.socketBodies = newBudget(config.MaxQueuedBytes, bodyRatio), newBudget(socketBodyBytes, bodyRatio)
 	s.requests = newBudget(int64(config.MaxConnections), requestRatio)
 	s.http = &http.Server{
@@ -108,13 +110,10 @@ func New(config Config, log *slog.Logger) (*Server, error) {
 }
 
 // Handle serves one path. A path that ends in a slash stands for everything
-// below it. All paths are registered before Run.
+// below it, except for paths that were registered earlier. All paths are
+// registered before Run.
 func (s *Server) Handle(path string, h http.Handler) {
-	if strings.HasSuffix(path, "/") {
-		s.prefixes = append(s.prefixes, route{path, h})
-		return
-	}
-	s.exact[path] = h
+	s.routes = append(s.routes, route{path, h})
 }
 
 // Run serves until ctx ends, then lets requests under way finish for a second,
@@ -183,12 +182,8 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
-	if h, ok := s.exact[r.URL.Path]; ok {
-		h.ServeHTTP(w, r)
-		return
-	}
-	for _, route := range s.prefixes {
-		if strings.HasPrefix(r.URL.Path, route.prefix) {
+	for _, route := range s.routes {
+		if route.matches(r.URL.Path) {
 			route.handler.ServeHTTP(w, r)
 			return
 		}
@@ -198,9 +193,9 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // paths returns the registered paths in lexical order.
 func (s *Server) paths() []string {
-	paths := slices.Collect(maps.Keys(s.exact))
-	for _, r := range s.prefixes {
-		paths = append(paths, r.prefix)
+	var paths []string
+	for _, r := range s.routes {
+		paths = append(paths, r.path)
 	}
 	slices.Sort(paths)
 	return paths
