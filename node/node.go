@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -32,7 +31,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/split"
 )
 
-// Config is what a host is told at start.
+// Config configures a host. Ready must not be nil.
 type Config struct {
 	conf.Config
 	Secrets    keyfile.Secrets // that the configuration names
@@ -104,8 +103,10 @@ func Run(ctx context.Context, config Config, log *slog.Logger) error {
 	n.build()
 	log.Info("starting", "version", version.Build(), "end_point", config.EndPoint(), "http", n.http.Addr(),
 		"data_dir", config.DataDir, "directory", n.record.Identity().UUID, "arbitrator", config.Arbitrator)
-	n.start()
-	err := n.serve(ctx)
+	err := n.start()
+	if err == nil {
+		err = n.serve(ctx)
+	}
 	if err != nil {
 		log.Error("this host stops", "err", err)
 	}
@@ -226,23 +227,23 @@ func groupConfig(c conf.Config) consensus.Config {
 	return g
 }
 
-// start starts the parts, each after what it stands on.
-func (n *Node) start() {
-	// newHost and newHTTP can fail only on a wrong configuration, which ends
-	// the host like any other failure of a part.
-	if err := errors.Join(n.newHost(), n.newHTTP()); err != nil {
-		n.parts.start("configuration", func(context.Context) error { return err })
-		return
+// start starts the parts, each after those that it depends on. If the configuration
+// is wrong, it starts none and returns an error.
+func (n *Node) start() error {
+	if err := n.newHost(); err != nil {
+		return fmt.Errorf("configuration: %w", err)
+	}
+	if err := n.newHTTP(); err != nil {
+		return fmt.Errorf("configuration: %w", err)
 	}
 	if n.config.TrustDirectory {
 		if err := n.record.Trust(); err != nil {
-			n.parts.start("configuration", func(context.Context) error { return fmt.Errorf("--trust-directory: %w", err) })
-			return
+			return fmt.Errorf("configuration: --trust-directory: %w", err)
 		}
 	}
 	if why := n.record.OldCopy(); why != "" {
 		n.startMarked(refusal{why, n.record.Finder()})
-		return
+		return nil
 	}
 	n.space.look(n.space.measure()) // before the first row
 	n.parts.start("log", n.writer.Run)
@@ -270,6 +271,7 @@ func (n *Node) start() {
 	n.parts.start("alarms", n.alarms.run)
 	n.parts.start("teller", n.teller.run)
 	n.parts.start("http", n.runHTTP)
+	return nil
 }
 
 func (n *Node) runNet(ctx context.Context) error { return n.net.Run(ctx, n.peers) }
@@ -309,9 +311,6 @@ func (n *Node) fillReport(r *mnode.Report) {
 }
 
 func (n *Node) newHTTP() (err error) {
-	if n.host == nil {
-		return nil // the reason is known
-	}
 	c := n.config
 	memory := statementMemory(c.StatementMemory)
 	n.streams = pipes.New(pipeHost{cluster{Host: n.host}, n}, c.EndPoint(), n.log)
@@ -368,11 +367,7 @@ func (n *Node) serve(ctx context.Context) error {
 	started := n.host.Started()
 	pulse := time.NewTicker(pulseEvery)
 	defer pulse.Stop()
-	ready := sync.OnceFunc(func() {
-		if n.config.Ready != nil {
-			n.config.Ready()
-		}
-	})
+	ready := sync.OnceFunc(n.config.Ready)
 	for {
 		select {
 		case <-ctx.Done():

@@ -123,9 +123,7 @@ func (n *Node) startMarked(r refusal) {
 	n.parts.start("alarms", n.alarms.run)
 	n.parts.start("teller", n.teller.run)
 	n.parts.start("http", n.runHTTP)
-	if n.config.Ready != nil {
-		n.config.Ready() // there is nothing to wait for, and nothing that a restart would mend
-	}
+	n.config.Ready() // there is nothing to wait for, and a restart would not help
 }
 
 // verify refuses directories that were given up here (R35) and old copies (R42).
