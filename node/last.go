@@ -66,8 +66,9 @@ func lacking(s *consensus.Status) (behind []id.UUID) {
 	return behind
 }
 
-// others returns all that lack something, and in how many groups.
-func (l *lastHolder) others() (behind []id.UUID, groups int) {
+// others returns the names of the replicas that lack entries, sorted, and the number of
+// groups in which one does.
+func (l *lastHolder) others(name func(id.UUID) string) (names []string, groups int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, list := range l.mu.behind {
@@ -75,27 +76,21 @@ func (l *lastHolder) others() (behind []id.UUID, groups int) {
 			groups++
 		}
 		for _, u := range list {
-			if !slices.Contains(behind, u) {
-				behind = append(behind, u)
-			}
+			names = append(names, name(u))
 		}
 	}
-	return behind, groups
+	slices.Sort(names)
+	return slices.Compact(names), groups
 }
 
 // say tells an operator, once this host leads nothing any more, that it must
 // start first, if that matters.
 func (l *lastHolder) say(log *slog.Logger, name func(id.UUID) string) {
 	l.note(l.groups())
-	behind, groups := l.others()
-	if len(behind) == 0 {
+	names, groups := l.others(name)
+	if len(names) == 0 {
 		return
 	}
-	names := make([]string, len(behind))
-	for i, u := range behind {
-		names[i] = name(u)
-	}
-	slices.Sort(names)
 	log.Warn("start this host first: it holds rows that others lack, they will wait for it",
 		"others", strings.Join(names, ", "), "groups", groups)
 }
