@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"sync"
 	"time"
 )
 
@@ -22,30 +23,27 @@ const openWithin = 2 * time.Second
 // LogFile is a log of messages that does not fill the disk. It belongs to one
 // goroutine, which waits for the disk: that of a logqueue.Writer.
 type LogFile struct {
-	path   string
-	opened chan struct{} // closed once what follows is set
-	failed error         // why there is no file
-	file   *os.File
-	size   int64
+	path  string
+	ready func() error // waits until the file is open, or returns why it is not
+	file  *os.File
+	size  int64
 }
 
 // OpenLog opens the log in a directory, which is made if there is none. It does
 // not wait long for a disk that does not answer, so that a host can start
 // without: then it is late, and the first Write waits.
 func OpenLog(dir string) (l *LogFile, late bool, err error) {
-	l = &LogFile{path: filepath.Join(dir, logName), opened: make(chan struct{})}
-	answered := within(openWithin, func() {
-		defer close(l.opened)
-		if l.failed = os.MkdirAll(dir, 0o700); l.failed != nil {
-			l.failed = fmt.Errorf("make logDir: %w", l.failed)
-			return
+	l = &LogFile{path: filepath.Join(dir, logName)}
+	l.ready = sync.OnceValue(func() error {
+		if err := os.MkdirAll(dir, 0o700); err != nil {
+			return fmt.Errorf("make logDir: %w", err)
 		}
-		l.failed = l.open()
+		return l.open()
 	})
-	if !answered {
+	if !within(openWithin, func() { _ = l.ready() }) { // later calls return the error
 		return l, true, nil
 	}
-	return l, false, l.failed
+	return l, false, l.ready()
 }
 
 // open begins or goes on with the file at path. If it can't, l is what it was.
@@ -66,9 +64,8 @@ func (l *LogFile) open() error {
 // Write appends messages. The file that they would make too large is put aside
 // first.
 func (l *LogFile) Write(b []byte) (int, error) {
-	<-l.opened
-	if l.failed != nil {
-		return 0, l.failed
+	if err := l.ready(); err != nil {
+		return 0, err
 	}
 	if l.size+int64(len(b)) > maxLogBytes && l.size > 0 {
 		l.rotate()
