@@ -123,12 +123,6 @@ func (q *queue) run() {
 		select {
 		case r := <-q.records:
 			q.write(r)
-			continue
-		default:
-		}
-		select {
-		case r := <-q.records:
-			q.write(r)
 		case <-q.end:
 			if len(q.records) == 0 {
 				return
