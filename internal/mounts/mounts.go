@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 )
@@ -58,18 +59,13 @@ func missing(dir, table, now string) (at string) {
 	return at
 }
 
-// unescape reads a path in which blanks and the like stand as \040.
-func unescape(s string) string {
-	var b strings.Builder
-	for i := 0; i < len(s); i++ {
-		if s[i] == '\\' && i+3 < len(s) {
-			if c, err := strconv.ParseUint(s[i+1:i+4], 8, 8); err == nil {
-				b.WriteByte(byte(c))
-				i += 3
-				continue
-			}
-		}
-		b.WriteByte(s[i])
-	}
-	return b.String()
+// octalEscape matches one escaped byte in a path, such as \040 for a space.
+var octalEscape = regexp.MustCompile(`\\[0-3][0-7][0-7]`)
+
+// unescape decodes the octal escapes in a path.
+func unescape(path string) string {
+	return octalEscape.ReplaceAllStringFunc(path, func(escape string) string {
+		decoded, _ := strconv.Unquote(`"` + escape + `"`) // every match is a valid escape
+		return decoded
+	})
 }
