@@ -2,9 +2,9 @@ package api
 
 import (
 	"bytes"
-	"crypto/cipher"
 	"crypto/des"
 	"encoding/base64"
+	"slices"
 )
 
 // oldTokenKey is the published key of the tokens that TDengine issues. Such a
@@ -22,15 +22,11 @@ func oldToken(token string) (user, password string, ok bool) {
 	if err != nil {
 		return "", "", false
 	}
-	decryptBlocks(block, b)
+	for chunk := range slices.Chunk(b, des.BlockSize) {
+		block.Decrypt(chunk, chunk)
+	}
 	user, password = untilZero(b[:24]), untilZero(b[24:])
 	return user, password, user != "" && password != ""
-}
-
-func decryptBlocks(block cipher.Block, b []byte) {
-	for size := block.BlockSize(); len(b) >= size; b = b[size:] {
-		block.Decrypt(b[:size], b[:size])
-	}
 }
 
 func untilZero(b []byte) string {

@@ -37,11 +37,10 @@ func DefaultConfig() Config {
 
 // Check reports everything that is wrong with c.
 func (c Config) Check() error {
-	var wrong []error
 	if c.MaxConnections < 1 || c.MaxBodyBytes < 1 || c.MaxQueuedBytes < 4*c.MaxBodyBytes {
-		wrong = append(wrong, errors.New("HTTP limits must be positive, and all bodies at least four times as many bytes as one"))
+		return errors.New("HTTP limits must be positive, and all bodies at least four times as many bytes as one")
 	}
-	return errors.Join(wrong...)
+	return nil
 }
 
 // Server is the HTTP port of a host. Handlers register their paths on it.

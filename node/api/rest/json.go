@@ -2,6 +2,7 @@ package rest
 
 import (
 	"context"
+	"encoding/hex"
 	"math"
 	"strconv"
 	"unicode/utf8"
@@ -186,9 +187,7 @@ const hexDigits = "0123456789abcdef"
 
 func appendHex(b, raw []byte) []byte {
 	b = append(b, '"')
-	for _, c := range raw {
-		b = append(b, hexDigits[c>>4], hexDigits[c&15])
-	}
+	b = hex.AppendEncode(b, raw)
 	return append(b, '"')
 }
 
