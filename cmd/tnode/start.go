@@ -72,7 +72,7 @@ func start(c *cli.Context) error {
 		log.Warn("started by root: goes on as the owner of the data directory", "owner", as, "dir", config.DataDir)
 	}
 	for _, w := range warnings {
-		log.Warn("configuration", "warning", w.String())
+		log.Warn("configuration", "warning", w)
 	}
 	if what, next := exposedSecret(c.String("config"), config); what != "" {
 		log.Warn("configuration exposes a key", "what", what, "next", next)
@@ -136,7 +136,7 @@ func exposedSecret(path string, config conf.Config) (what, next string) {
 }
 
 // readConfig reads and validates the configuration file.
-func readConfig(path string) (conf.Config, []conf.Warning, error) {
+func readConfig(path string) (conf.Config, []string, error) {
 	path = configFile(path)
 	f, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -21,7 +21,7 @@ func TestFiles(t *testing.T) {
 		c, warnings, err := Parse("taos.cfg", strings.NewReader(d.Input))
 		var b strings.Builder
 		for _, w := range warnings {
-			b.WriteString("warning: " + w.String() + "\n")
+			b.WriteString("warning: " + w + "\n")
 		}
 		if err != nil {
 			return b.String() + "error: " + err.Error()

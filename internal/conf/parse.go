@@ -9,16 +9,6 @@ import (
 	"strings"
 )
 
-// Warning is a line that has no effect.
-type Warning struct {
-	Line int
-	Key  string
-	Text string
-}
-
-// String is the warning for a log.
-func (w Warning) String() string { return fmt.Sprintf("line %d: %s", w.Line, w.Text) }
-
 // Limits of a file: more than anyone writes by hand.
 const (
 	maxLine  = 16 << 10
@@ -27,11 +17,11 @@ const (
 
 // Parse reads a configuration from r; name is what its errors call it. The error
 // joins everything that is wrong, each with its line, and what Check finds in an
-// otherwise right file.
+// otherwise right file. Each warning describes a line that has no effect.
 //
 // A line is a key and a value with blanks between them. A value in double quotes
 // may hold blanks. A # at the start of a word begins a comment.
-func Parse(name string, r io.Reader) (Config, []Warning, error) {
+func Parse(name string, r io.Reader) (config Config, warnings []string, err error) {
 	p := parser{name: name, config: Default(), lines: map[string]int{}}
 	limited := &io.LimitedReader{R: r, N: maxBytes + 1}
 	scanner := bufio.NewScanner(limited)
@@ -62,16 +52,12 @@ type parser struct {
 	config   Config
 	line     int
 	lines    map[string]int // where each key stood, by its name in lower case
-	warnings []Warning
+	warnings []string
 	wrong    []error
 }
 
 func (p *parser) fail(format string, args ...any) {
 	p.wrong = append(p.wrong, fmt.Errorf("%s:%d: %w", p.name, p.line, fmt.Errorf(format, args...)))
-}
-
-func (p *parser) warn(key, format string, args ...any) {
-	p.warnings = append(p.warnings, Warning{Line: p.line, Key: key, Text: fmt.Sprintf(format, args...)})
 }
 
 // read takes one line.
@@ -93,7 +79,7 @@ func (p *parser) read(line string) {
 	}
 	if name, ok := known[folded]; ok {
 		if p.lines[folded] == 0 {
-			p.warn(name, "%s is a key of TDengine that has no effect here", name)
+			p.warnings = append(p.warnings, fmt.Sprintf("line %d: %s is a key of TDengine that has no effect here", p.line, name))
 		}
 		p.lines[folded] = p.line
 		return
