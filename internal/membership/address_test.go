@@ -32,9 +32,9 @@ func TestNameServerComesLater(t *testing.T) {
 		return []netip.Addr{want}, nil
 	}
 	synctest.Test(t, func(t *testing.T) {
-		at, err := g.awaitAddress(t.Context())
-		if err != nil || at.Addr() != want || at.Port() != ports.Addr().Port() {
-			t.Errorf("got %v, %v, want %v with the port of the gossip", at, err, want)
+		at := g.awaitAddress(t.Context())
+		if at.Addr() != want || at.Port() != ports.Addr().Port() {
+			t.Errorf("got %v, want %v with the port of the gossip", at, want)
 		}
 	})
 	if got := strings.Count(log.String(), "leads to no address"); got != 1 {
@@ -48,8 +48,8 @@ func TestNameServerComesLater(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), lookupWithin*10)
 		defer cancel()
-		if _, err := g.awaitAddress(ctx); err != nil {
-			t.Errorf("stopped while it waits: %v, want no error", err)
+		if at := g.awaitAddress(ctx); at.IsValid() {
+			t.Errorf("stopped while it waits: %v, want no address", at)
 		}
 	})
 }

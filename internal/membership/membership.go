@@ -208,10 +208,7 @@ func (g *Gossip) Seek(list []Sought) {
 // below end their own goroutines within a probe interval after it has returned.
 func (g *Gossip) Run(ctx context.Context) error {
 	defer g.ports.Close()
-	at, err := g.awaitAddress(ctx)
-	if err != nil {
-		return err
-	}
+	at := g.awaitAddress(ctx)
 	if ctx.Err() != nil {
 		return nil
 	}
@@ -366,24 +363,21 @@ func (g *Gossip) complain(now time.Time) {
 	}
 }
 
-// awaitAddress is the address that other hosts are told to gossip to. It asks
-// until it knows or ctx ends.
-func (g *Gossip) awaitAddress(ctx context.Context) (netip.AddrPort, error) {
+// awaitAddress returns the address that other hosts should gossip to. It retries
+// until the host's name resolves, and returns the zero value if ctx ends first.
+func (g *Gossip) awaitAddress(ctx context.Context) netip.AddrPort {
 	bound := g.ports.Addr()
 	if !bound.Addr().IsUnspecified() {
-		return bound, nil
+		return bound
 	}
-	name, _, err := net.SplitHostPort(g.cfg.EndPoint)
-	if err != nil {
-		return netip.AddrPort{}, fmt.Errorf("start gossip: %w", err)
-	}
+	name, _, _ := net.SplitHostPort(g.cfg.EndPoint) // New has checked it
 	for said := false; ; {
 		ip, err := g.ownAddress(ctx, name)
 		if err == nil {
 			if said {
 				g.log.Info("gossip begins: this host's own name leads to an address now", "name", name, "addr", ip)
 			}
-			return netip.AddrPortFrom(ip, bound.Port()), nil
+			return netip.AddrPortFrom(ip, bound.Port())
 		}
 		if !said && ctx.Err() == nil {
 			said = true
@@ -391,7 +385,7 @@ func (g *Gossip) awaitAddress(ctx context.Context) (netip.AddrPort, error) {
 				"name", name, "err", err)
 		}
 		if loop.Pause(ctx, lookupWithin) != nil {
-			return netip.AddrPort{}, nil
+			return netip.AddrPort{}
 		}
 	}
 }
