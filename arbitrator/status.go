@@ -17,7 +17,6 @@ import (
 // Status is what an operator may want to know. Its JSON form is the answer of
 // /status.
 type Status struct {
-	UUID       id.UUID         `json:"-"`
 	Identity   string          `json:"uuid"`
 	Address    string          `json:"address"`
 	Started    time.Time       `json:"started"`
@@ -70,7 +69,7 @@ func (s *Server) Status(ctx context.Context) (Status, error) {
 // status is called by the loop.
 func (s *Server) status() Status {
 	st := Status{
-		UUID: s.store.UUID(), Identity: s.store.UUID().String(), Address: s.addr, Started: s.started,
+		Identity: s.store.UUID().String(), Address: s.addr, Started: s.started,
 		Generation: s.machine.Generation(), Open: s.enrol == peer.Secret{}, Disk: s.disk(), Free: s.room.free.Load(), Counts: s.machine.Counts(), Room: s.machine.Room(),
 		Clusters: []ClusterStatus{},
 	}
