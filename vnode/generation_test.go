@@ -36,12 +36,12 @@ func TestIncarnationsMergeInAnyOrder(t *testing.T) {
 
 func TestIncarnationEncoding(t *testing.T) {
 	for _, want := range sampleIncarnations() {
-		d := decoder{src: want.append(nil)}
+		d := newDecoder(want.append(nil))
 		if got, err := d.incarnation(), d.end(); got != want || err != nil {
 			t.Errorf("decoded %v as %v, error %v", want, got, err)
 		}
 	}
-	d := decoder{src: incarnation{generation: 1, since: 3, span: 2}.append(nil)}
+	d := newDecoder(incarnation{generation: 1, since: 3, span: 2}.append(nil))
 	if got := d.incarnation(); d.end() == nil {
 		t.Errorf("decoded %v, whose oldest generation is negative", got)
 	}
