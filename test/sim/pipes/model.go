@@ -299,7 +299,7 @@ func (m *model) merged(name string) bool {
 func (m *model) revives(u *change, at *cluster, x *write, had event) bool {
 	ambiguous := u.chosen && m.merged(u.name)
 	return u.cluster.reaches(at, tagTime) && !m.disturbed && !ambiguous && !m.any(func(o *change) bool {
-		namesake := o.chosen && o.name == u.name && o.cluster == at && at != u.cluster && m.concurrent(o.event, u.event)
+		namesake := o.chosen && o.name == u.name && o.cluster != u.cluster && at != u.cluster && m.concurrent(o.event, u.event)
 		return o.about(x) && !m.before(o.event, had) && o.began != had.began && (o.final && o.cluster == at || o.createsTable() || namesake)
 	})
 }
