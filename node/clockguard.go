@@ -26,7 +26,7 @@ const (
 	// timesyncFile is touched by systemd-timesyncd at each synchronization; see systemd-timesyncd(8).
 	// adjtimex(2) would also cover other time services, but the sandbox of the service forbids it.
 	timesyncFile = "/run/systemd/timesync/synchronized"
-	// checkClockEvery is how soon a time service can confirm a jump.
+	// checkClockEvery is the interval at which run polls timesyncFile and updates the alarm.
 	checkClockEvery = time.Second
 )
 
@@ -70,8 +70,14 @@ func (g *clockGuard) Now() time.Time {
 	return now.Add(-g.state.Load().Excess(g.clock.settingOf(now)))
 }
 
-// Trusted returns the trusted time. Unlike Now, it does not follow an unconfirmed
-// jump back either, so a deadline that is computed from it is never early.
+// Excess returns the size of the unconfirmed jump ahead, or zero if there is none.
+func (g *clockGuard) Excess() time.Duration {
+	return g.state.Load().Excess(g.clock.settingOf(g.clock.Now()))
+}
+
+// Trusted returns the last trusted time plus the time that has elapsed since. Unlike Now,
+// it also ignores an unconfirmed jump back. After an outage it is behind the real time, so a
+// deadline must add Excess.
 func (g *clockGuard) Trusted() time.Time {
 	now := g.clock.Now()
 	return now.Add(g.state.Load().Trusted() - g.clock.settingOf(now))
@@ -83,7 +89,7 @@ func (g *clockGuard) Observe(t time.Time) {
 	g.step(g.clock.settingOf(g.clock.Now()), []hlc.Reading{{Least: other, Most: other}})
 }
 
-// Trust accepts the current time on the operator's word.
+// Trust confirms the current time. It implements ALTER CLUSTER TRUST CLOCK.
 func (g *clockGuard) Trust() { g.Observe(g.clock.Now()) }
 
 // step advances the guard with the cluster's median clock and the readings of other clocks.
@@ -120,7 +126,7 @@ func (g *clockGuard) run(ctx context.Context) error {
 	return nil
 }
 
-// report logs the start of an unconfirmed jump by excess and raises the alarm, or ends it if excess is zero.
+// report raises the CLOCK_JUMP alarm if excess is positive, and clears it otherwise. It logs the change.
 func (g *clockGuard) report(now time.Time, excess time.Duration) {
 	from, to := now.Add(-excess).Format(time.RFC3339), now.Format(time.RFC3339)
 	if excess == 0 {

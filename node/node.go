@@ -317,12 +317,12 @@ func (n *Node) newHTTP() (err error) {
 	n.engine = query.New(query.Config{
 		Pipes:      n.streams,
 		TrustClock: n.guard.Trust,
-		GraceStart: n.guard.Trusted,
-		Memory:     memory,
-		DropGrace:  c.DropGrace,
-		Pace:       n.groups.Pace,
-		Reserve:    n.reserveCatalog,
-		MaxWait:    c.MaxRetryWaitTime, Zone: c.Zone, Boot: n.host.Boot(),
+		GraceStart: n.guard.Trusted, ClockExcess: n.guard.Excess,
+		Memory:    memory,
+		DropGrace: c.DropGrace,
+		Pace:      n.groups.Pace,
+		Reserve:   n.reserveCatalog,
+		MaxWait:   c.MaxRetryWaitTime, Zone: c.Zone, Boot: n.host.Boot(),
 		Variables: c.Variables(), Shared: c.Shared(),
 		DatabaseDefaults: []sql.Setting{
 			{Option: "replica", Ints: []int64{int64(c.Replica)}},

@@ -24,8 +24,8 @@ type alignment struct {
 // recover; see vnode.PlanAlignment. The mnode repeats the order until it succeeds, and holds
 // back all other definitions of the database until then.
 func (e *Engine) alignStables(ctx context.Context, o mnode.Order) error {
-	until := e.config.GraceStart().Add(cmp.Or(e.config.DropGrace, 24*time.Hour))
-	grace := vnode.Grace{Dropped: o.Date.Stamp.Time().UnixMilli(), Until: until.UnixMilli()} // the same trash id in every attempt
+	until := e.graceOf(cmp.Or(e.config.DropGrace, 24*time.Hour)).Until
+	grace := vnode.Grace{Dropped: o.Date.Stamp.Time().UnixMilli(), Until: until} // the same trash id in every attempt
 	states := make([][][]byte, len(o.Align))
 	send := func(state []byte) error {
 		op := vnode.AlignStable{State: state, Grace: grace, Numbered: vnode.Numbered{Number: o.Number, Floor: o.Floor}}

@@ -72,9 +72,12 @@ type Config struct {
 	DatabaseDefaults []sql.Setting
 	// DropGrace is how long what is dropped can be undropped. Default: not at all.
 	DropGrace time.Duration
-	// GraceStart returns the time at which a grace period begins. It must not be set back by
-	// one wrong clock. Default: time.Now.
+	// GraceStart returns the time at which a grace period begins. It must not follow one
+	// wrong clock. Default: time.Now.
 	GraceStart func() time.Time
+	// ClockExcess returns how far the clock is ahead of GraceStart while a jump is unconfirmed.
+	// Default: zero.
+	ClockExcess func() time.Duration
 	// Pace waits until so many bytes of a backup may be read. Default: at once.
 	Pace func(ctx context.Context, bytes int) error
 	// Reserve is vnode.Config.ReserveCatalog for any vgroup. Default: no limit.
@@ -115,6 +118,9 @@ func New(config Config, cluster Cluster, log *slog.Logger) *Engine {
 	config.Zone = cmp.Or(config.Zone, time.Local)
 	if config.GraceStart == nil {
 		config.GraceStart = time.Now
+	}
+	if config.ClockExcess == nil {
+		config.ClockExcess = func() time.Duration { return 0 }
 	}
 	config.Memory = cmp.Or(config.Memory, 1<<30)
 	return &Engine{

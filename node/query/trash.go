@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
@@ -19,8 +20,15 @@ func (e *Engine) Grace() mnode.Grace {
 	if e.config.DropGrace == 0 {
 		return mnode.Grace{}
 	}
-	now := e.config.GraceStart()
-	return mnode.Grace{Dropped: now.UnixMilli(), Until: now.Add(e.config.DropGrace).UnixMilli()}
+	return e.graceOf(e.config.DropGrace)
+}
+
+// graceOf returns a grace period that begins now. An unconfirmed clock jump extends it, so
+// that it does not end early if the jump is confirmed.
+func (e *Engine) graceOf(length time.Duration) mnode.Grace {
+	excess := e.config.ClockExcess() // first: a confirmation between the two calls must not shorten the period
+	start := e.config.GraceStart()
+	return mnode.Grace{Dropped: start.UnixMilli(), Until: start.Add(excess + length).UnixMilli()}
 }
 
 // untrashOp returns the operation that carries out u in a vgroup.

@@ -141,3 +141,23 @@ func TestDropWithClockBehind(t *testing.T) {
 		}
 	}
 }
+
+// A host that was switched off for two days distrusts its clock. Confirming the clock must
+// not end the grace period of a table or database that was dropped in the meantime.
+func TestDropBeforeClockIsConfirmed(t *testing.T) {
+	t.Parallel()
+	const outage = 48 * time.Hour
+	a := newHost(t, "", "").Start()
+	serving(t, a)
+	query(t, dial(t, a), "CREATE DATABASE d VGROUPS 1")
+	query(t, dial(t, a), "CREATE TABLE d.t (ts TIMESTAMP, v INT)")
+	bootWithClock(t, a, outage)
+	c := dial(t, a)
+	for _, step := range [][2]string{{"DROP TABLE d.t", "SHOW d.DROPPED TABLES"}, {"DROP DATABASE d", "SHOW DROPPED DATABASES"}} {
+		query(t, c, step[0])
+		until, err := time.Parse(time.RFC3339, column(t, query(t, c, step[1]), "kept_until")[0])
+		if err != nil || time.Until(until) < outage+23*time.Hour {
+			t.Errorf("%s: kept until %v (%v), want a day after the host's clock", step[0], until, err)
+		}
+	}
+}
