@@ -192,8 +192,8 @@ func (v *View) restorable(n id.Host) (kept *Error) {
 		case v.InTrash(g.ID):
 			kept = v.trashedWith(g.ID).needs(n)
 		default:
-			return fail(CodeConflict, "dnode %d has the only copy of a part of database %s: find its directory and start it there. If that is lost for good, copy what database %s still has elsewhere, type DROP DATABASE %s, and then this again",
-				n, g.Database, g.Database, g.Database)
+			return fail(CodeConflict, "dnode %d has the only copy of a part of database %s: find its directory and start it there. If it is lost, save the other vgroups with tnode backup --database %[2]s, run DROP DATABASE %[2]s and PURGE DATABASE %[2]s, then run this statement again",
+				n, g.Database)
 		}
 	}
 	return kept

@@ -189,3 +189,19 @@ func TestRestoreUsers(t *testing.T) {
 	fails(t, "denied", as("writer", "first-Secret-2", "sql", "-s", "INSERT INTO d.p2 VALUES (NOW, 1, 'x')")...)
 	fails(t, "denied", as("reader", "second-Secret-1", "sql", "-s", "SELECT * FROM d.p1")...)
 }
+
+// A restore that stops must not advise --merge in place of --overwrite, which would keep the live values.
+func TestAdviceAfterFailedOverwrite(t *testing.T) {
+	t.Parallel()
+	a := newHost(t, "", "").Start()
+	serving(t, a)
+	c := dial(t, a)
+	query(t, c, "CREATE DATABASE d VGROUPS 1")
+	query(t, c, "CREATE TABLE d.t (ts TIMESTAMP, v INT, w INT)")
+	query(t, c, "INSERT INTO d.t VALUES (NOW, 1, 2)")
+	dir := filepath.Join(t.TempDir(), "backup")
+	must(t, "backup", "-h", a.HTTP, dir)
+	query(t, c, "ALTER TABLE d.t DROP COLUMN w")
+	fails(t, "run it again with --overwrite", "restore", "-h", a.HTTP, "--overwrite", dir)
+	fails(t, "run it again with --merge", "restore", "-h", a.HTTP, "--merge", dir)
+}

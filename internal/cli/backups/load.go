@@ -45,7 +45,11 @@ func (t *Tool) Load(ctx context.Context, from string, c Choice) error {
 	stored := l.stored.Load()
 	if err != nil || len(l.failed) > 0 && len(l.ready) == 0 {
 		if len(l.ready) > 0 {
-			err = fmt.Errorf("%w\nThe restore stopped after %s rows, which are kept. Fix the cause, then run it again with --merge to restore the remaining rows", err, grouped(stored))
+			flag := "--merge"
+			if c.Overwrite {
+				flag = "--overwrite"
+			}
+			err = fmt.Errorf("%w\nThe restore stopped after %s rows, which are kept. Fix the cause, then run it again with %s to restore the remaining rows", err, grouped(stored), flag)
 		}
 		return errors.Join(err, lacks())
 	}

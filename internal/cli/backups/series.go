@@ -15,7 +15,8 @@ import (
 
 // A series is a directory of backups with names such as 000012-2026-12-22T023000Z. The
 // sequence number orders them. The time is only for people, because the clock may be wrong.
-// Only finished backups have such a name: one is written, and removed, under another.
+// A backup gets such a name only when it is finished, and loses it before it is deleted, so a
+// crash never leaves a partial backup in the series.
 const (
 	seriesLayout = "2006-01-02T150405Z"
 	nextName     = ".tnode-next"
@@ -53,7 +54,7 @@ func isThere(path string) bool {
 }
 
 // SaveNext adds a backup to the series in a directory, and then removes the expired ones.
-// Like Save, it finishes an incomplete backup and returns an error that lists the gaps.
+// If some vgroups cannot be read, it keeps the backup and returns an error that lists them.
 func (t *Tool) SaveNext(ctx context.Context, databases []string, dir string, count int) error {
 	lock, err := claim(dir)
 	if err != nil {
@@ -61,14 +62,14 @@ func (t *Tool) SaveNext(ctx context.Context, databases []string, dir string, cou
 	}
 	defer lock.Close()
 	if isThere(filepath.Join(dir, wholeName)) {
-		return fmt.Errorf("%s is a backup itself: with --keep, name the directory that backups lie in", dir)
+		return fmt.Errorf("%s is a single backup; with --keep, name the directory that contains the series", dir)
 	}
 	older, err := series(dir)
 	if err != nil {
 		return err
 	}
 	next := filepath.Join(dir, nextName)
-	// The last run may have ended between that file and the name.
+	// A previous run may have crashed after it wrote the "whole" file, but before the rename.
 	if err := os.Remove(filepath.Join(next, wholeName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("write backup: %w", err)
 	}
@@ -94,14 +95,14 @@ func (t *Tool) SaveNext(ctx context.Context, databases []string, dir string, cou
 	return result
 }
 
-// expired returns the backups of a series that have count newer ones. Only a complete
-// backup counts against a complete one, so incomplete backups never push one out.
+// expired returns the backups to delete. A complete backup expires when there are count newer
+// complete ones. An incomplete backup expires when there are count newer ones of any kind.
 func expired(paths []string, count int) (old []string) {
 	newer, newerComplete := 0, 0
 	for _, path := range slices.Backward(paths) {
 		w, err := readWhole(path)
 		complete := err == nil && len(w.Missing) == 0
-		// A backup whose end cannot be read may be complete.
+		// If the "whole" file is unreadable, the backup is kept like a complete one, but does not count as one.
 		if newerComplete >= count || newer >= count && len(w.Missing) > 0 {
 			old = append(old, path)
 		}
