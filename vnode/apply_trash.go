@@ -32,7 +32,7 @@ func (a *applier) hideTable(t *Table, grace Grace, sharedAt hlc.Stamp) {
 func (a *applier) hide(t *Trashed) {
 	t.place = a.pos
 	if t.Stable != nil {
-		a.putStable(t.Stable, t.Stable.Schema())
+		a.putStable(t.Stable, t.Stable.Schema()) // advances the revision
 	}
 	a.putTrashed(t)
 	if t.Grace == (Grace{}) {
@@ -45,7 +45,8 @@ func (a *applier) putTrashed(t *Trashed) {
 	a.putObject(t.id(), t.record())
 }
 
-// putChanged is putObject for a table or super table that may be in the trash.
+// putChanged stores the record of a changed table or super table. If it is in the trash, its
+// trash record is stored instead.
 func (a *applier) putChanged(of objectID, record []byte) {
 	if t := a.state.catalog.trash[of]; t != nil {
 		record = t.record()
@@ -167,8 +168,8 @@ func (a *applier) undropIncarnation(who identity, under *Stable, old incarnation
 	return next
 }
 
-// showTable makes a table visible under an incarnation. Pipes skip hidden tables, so they
-// compare all rows afterwards.
+// showTable makes t visible with the incarnation as. Pipes skip tables in the trash, so it
+// also forces a full resync.
 func (a *applier) showTable(t *Table, as incarnation) {
 	t = t.clone()
 	t.incarnation = t.incarnation.after(as)
@@ -183,7 +184,7 @@ func (a *applier) showStable(s *Stable, as incarnation) (displaced []*Table) {
 	return a.state.catalog.addStable(s)
 }
 
-// setIncarnation gives a super table the incarnation of an UNDROP.
+// setIncarnation gives a super table the incarnation of an UNDROP, and forces a full resync.
 func (a *applier) setIncarnation(s *Stable, as incarnation) {
 	schema := *s.Schema()
 	schema.incarnation = schema.incarnation.after(as)

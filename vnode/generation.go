@@ -12,8 +12,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// A name can belong to several tables, one after the other. Clusters have to agree on
-// which of them a DROP means, without an order among their statements.
+// A name can be dropped and reused, so it may refer to several tables over time. Clusters must
+// agree on which table a DROP refers to, although their statements have no common order.
 //
 // Each table has an incarnation, and each name a lastDrop. Both only grow when two
 // clusters merge them, so the result does not depend on the order of deliveries. A
@@ -26,8 +26,8 @@ import (
 //	time 30  A creates t   incarnation {generation 20, since 30}
 //	time 40  B drops t     lastDrop {of 10, at 40} does not cover A's new table
 //
-// Only shared drops are recorded: those made while a pipe left the database, and those that
-// a pipe delivered. Other drops are local. See piping.
+// Only shared drops are recorded: those made while the database had an outgoing pipe, and those
+// that a pipe delivered. Other drops are local. See piping.
 
 // incarnation identifies a table, column or tag from its CREATE, ADD, RENAME or
 // UNDROP until the next DROP or RENAME.
@@ -60,8 +60,8 @@ func (i incarnation) revives(old incarnation) bool {
 	return i.undropped && (old.includes(i.generation) || old.includes(i.oldestGeneration()))
 }
 
-// after returns the incarnation that a table in the trash has after an UNDROP. The table
-// remains of all its generations unless it was dropped locally, and so returns as a new table.
+// after returns the incarnation of a table in the trash after an UNDROP. If undrop revives i,
+// the two are merged. Otherwise the drop was local, and the table returns as a new one.
 func (i incarnation) after(undrop incarnation) incarnation {
 	if undrop.revives(i) {
 		return i.merge(undrop)
@@ -133,9 +133,9 @@ func (l lastDrop) covers(i incarnation) bool {
 	return l.withUndrop(i).since < l.at && i.generation < l.of
 }
 
-// admits reports whether to accept a remote table with the incarnation in. own is that of the
-// local table, or zero. A covered table is accepted if this cluster has undropped it, because
-// the remote cluster never learns of the drop if no pipe leads there.
+// admits reports whether to accept a remote table with the incarnation in. own is the local
+// table's incarnation, or zero. A covered table is still accepted if this cluster has undropped
+// it: with a one-way pipe, the source never learns of the DROP or the UNDROP.
 func (l lastDrop) admits(in, own incarnation) bool {
 	return !l.covers(in) || own.revives(in) && !l.covers(own)
 }
@@ -152,7 +152,8 @@ func (l lastDrop) next(now hlc.Stamp) incarnation {
 	return incarnation{generation: l.at, since: max(now, l.newest()+1)}
 }
 
-// undoneMarker starts the encoding of a lastDrop with an UNDROP. No drop has these two times.
+// undoneMarker prefixes an encoded lastDrop that includes an UNDROP. It would decode as of=0 and
+// at=1, which is invalid, so it is unambiguous.
 var undoneMarker = []byte{0, 1}
 
 func (l lastDrop) append(dst []byte) []byte {
@@ -174,8 +175,8 @@ func (d *decoder) lastDrop() (l lastDrop) {
 	return l
 }
 
-// identity is what a drop is recorded for. A table of the same name but of another
-// kind, or of another super table, is not affected.
+// identity is the key of a drop record: the name, the kind of table and, for a child, its
+// super table. A drop does not affect a table of the same name with another identity.
 type identity struct {
 	name   string
 	stable bool
@@ -305,8 +306,8 @@ func (a *applier) recordDrop(who identity, since hlc.Stamp) hlc.Stamp {
 	return l.at
 }
 
-// newIncarnation returns that of a table which the current statement creates, under
-// stable if it is a child. A child is never of an earlier generation than its super
+// newIncarnation returns the incarnation for a table that the current statement creates.
+// stable is its super table, or nil. A child is never of an earlier generation than its super
 // table, so a drop in an earlier super table of that name does not cover it.
 func (a *applier) newIncarnation(who identity, stable *Stable) incarnation {
 	last := dropRecordOf(a.state.store.Records(), who).lastDrop // even if it is no longer shared: generations do not repeat

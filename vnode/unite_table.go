@@ -4,8 +4,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// This file merges another cluster's state of a table into the table here. The master plans
-// the merge to see whether there is anything to propose, and Apply plans it again.
+// This file merges a remote cluster's state of a table into the local table. The master plans the
+// merge to decide whether to propose an entry. Apply plans it again, because the state may have changed.
 //
 // Invariant: the lastDrop of a name never covers the visible table of that name.
 
@@ -38,7 +38,8 @@ func (s *state) hasStableLocked(f *definition) bool {
 	return f.name == "" || own != nil && f.live(s.lastDropLocked(f.identity()), own)
 }
 
-// liveLocked reports whether a table of a delivery counts here. own may be nil.
+// liveLocked reports whether a delivered table should be visible here: it exists at the source,
+// last admits it, and its super table is visible. own is the local table, or nil.
 func (s *state) liveLocked(in *tableState, last lastDrop, own *Table) bool {
 	var here incarnation
 	if own != nil {
@@ -47,7 +48,8 @@ func (s *state) liveLocked(in *tableState, last lastDrop, own *Table) bool {
 	return in.def.schema != nil && last.admits(in.incarnation, here) && s.hasStableLocked(in.def)
 }
 
-// planTableLocked fails with a *ConflictError.
+// planTableLocked returns the next step for merging in. It returns a *ConflictError if the name
+// belongs to another kind of table or the schemas conflict.
 func (s *state) planTableLocked(in *tableState, at position) (tablePlan, error) {
 	known, namesake := s.lastDropLocked(in.identity()), s.catalog.table(in.name)
 	p := tablePlan{last: known.merge(in.lastDrop)}
@@ -90,7 +92,8 @@ func (s *state) planUnionLocked(p tablePlan, in *tableState, at position) (_ tab
 	return p, nil
 }
 
-// setTags replaces those tags of a schema for which a state has newer values, and reports whether any were.
+// setTags overwrites each element of tags for which t has a newer, valid value. It reports
+// whether any changed.
 func (t *tableState) setTags(schema *Schema, tags []tagState) (changed bool) {
 	if t.def.sourcesOf != schema {
 		t.def.sourcesOf, t.def.sources = schema, schema.sources(t.def.schema)
@@ -106,7 +109,8 @@ func (t *tableState) setTags(schema *Schema, tags []tagState) (changed bool) {
 	return changed
 }
 
-// uniteTables is a barrier: what it creates takes the places behind its own.
+// uniteTables merges the table definitions of a delivery. It must be alone in its
+// log entry, because the tables that it creates use the object ids after its own.
 func (a *applier) uniteTables(d *decoder) (outcome, error) {
 	grace, in := d.grace(), d.parcel()
 	if err := d.end(); err != nil {
@@ -121,7 +125,8 @@ func (a *applier) uniteTables(d *decoder) (outcome, error) {
 	return outcome{}, nil
 }
 
-// uniteTable takes each step once at most. The master finds what is left, and every conflict.
+// uniteTable runs each merge step at most once, in order. It ignores conflicts: the master
+// detects them, and any remaining work, when it plans again.
 func (a *applier) uniteTable(in *tableState, grace Grace) {
 	for done := stepNone; done < stepUnite; {
 		p, err := a.state.planTableLocked(in, a.at)
