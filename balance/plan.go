@@ -178,3 +178,147 @@ func (g *group) handTo(h *host) {
 		h.leads += g.lead
 	}
 }
+
+// exchange is for a host that is hot with a few large replicas, each of which would make any
+// other host as hot: the replica of g goes all the same, and smaller ones come back for it.
+func (p *planner) exchange(g *group, worth func(option) bool) bool {
+	for _, source := range g.on {
+		if p.draining || !worth(gap(source.load(), p.fair)) || !worth(gap(p.weight(g.Group, source), 0)) {
+			continue
+		}
+		for _, target := range p.hosts {
+			back := p.inReturn(g, source, target, worth)
+			if back == nil {
+				continue
+			}
+			p.take(g, p.route(g, source, target), heavier(source, target))
+			for _, small := range back {
+				p.take(small, p.route(small, target, source), Exchange)
+			}
+			return true
+		}
+	}
+	return false
+}
+
+// gap is an option that is worth it if one load is above another.
+func gap(high, low float64) option { return option{from: high, to: low} }
+
+// inReturn picks the replicas that target gives for the one of g, so that both hosts end well
+// below where source was; nil: there are none.
+func (p *planner) inReturn(g *group, source, target *host, worth func(option) bool) (back []*group) {
+	if !g.mayGo(source, target) {
+		return nil
+	}
+	o := p.route(g, source, target).option
+	load, bytes := toll*o.off, uint64(0) // that come to source
+	for _, small := range p.groups {
+		more := p.weight(small.Group, source)
+		if !small.mayGo(target, source) || !worth(gap(o.off, load+more)) || !source.Takes(bytes+small.Bytes) {
+			continue
+		}
+		back, load, bytes = append(back, small), load+more, bytes+small.Bytes
+		if o.to -= p.weight(small.Group, target); worth(o) {
+			return back
+		}
+	}
+	return nil
+}
+
+// mayGo reports whether g has a replica on source that may move to target for the sake of load.
+func (g *group) mayGo(source, target *host) bool {
+	return g.ID != id.Mnode && slices.Contains(g.on, source) && !slices.Contains(g.on, target) && !slices.Contains(g.pinned, source.ID) &&
+		target.welcomes(g.Group) && target.crowding(g.on, source) <= source.crowding(g.on, source)
+}
+
+// route is a way for one replica of a group.
+type route struct {
+	source, target *host
+	option
+	apart int // by how much the group is less crowded then
+}
+
+func (p *planner) route(g *group, source, target *host) route {
+	return route{
+		source: source, target: target, apart: source.crowding(g.on, source) - target.crowding(g.on, source),
+		option: option{from: source.load(), to: target.load(), off: p.weight(g.Group, source), on: p.weight(g.Group, target), fair: p.fair},
+	}
+}
+
+// better puts M1 first, then the busiest source, then the idlest target.
+func (r *route) better(than *route) bool {
+	switch {
+	case than.source == nil:
+		return true
+	case r.apart != than.apart:
+		return r.apart > than.apart
+	case r.source != than.source:
+		return less(than.from, r.from)
+	}
+	return less(r.to+r.on, than.to+than.on)
+}
+
+// replica moves one replica of g.
+func (p *planner) replica(g *group, worth func(option) bool) bool {
+	var best route
+	var why Reason
+	for _, target := range p.hosts {
+		if slices.Contains(g.on, target) || !target.welcomes(g.Group) {
+			continue
+		}
+		for _, source := range g.on {
+			r := p.route(g, source, target)
+			if reason, ok := p.reasonFor(g, &r, worth); ok && r.better(&best) {
+				best, why = r, reason
+			}
+		}
+	}
+	if best.source != nil {
+		p.take(g, best, why)
+	}
+	return best.source != nil
+}
+
+// reasonFor says why a replica of g should go this way, if it should.
+func (p *planner) reasonFor(g *group, r *route, worth func(option) bool) (Reason, bool) {
+	switch {
+	case r.apart < 0:
+		return 0, false
+	case p.draining:
+		return DrainedHost, r.source.Drained && g.ID != id.Mnode
+	case r.apart > 0:
+		return Crowded, true
+	case g.ID == id.Mnode:
+		return 0, false
+	case r.source.Full(0):
+		return FullDisk, true
+	case !worth(r.option) || slices.Contains(g.pinned, r.source.ID):
+		return 0, false
+	}
+	return heavier(r.source, r.target), true
+}
+
+// heavier says what makes the load of source larger than that of target.
+func heavier(source, target *host) Reason {
+	switch {
+	case target.replicas == 0:
+		return EmptyHost
+	case source.writes-target.writes > source.bytes-target.bytes:
+		return WritesMore
+	}
+	return HoldsMore
+}
+
+// take adds a move to the plan. A leader that leaves hands over to the oldest replica (R21).
+func (p *planner) take(g *group, r route, why Reason) {
+	m := Move{Kind: Replica, Reason: why, Group: g.ID, From: r.source.ID, To: r.target.ID, Bytes: g.Bytes}
+	m.FromLoad, m.ToLoad = r.loads()
+	p.moves = append(p.moves, m)
+	p.remove(g.Group, r.source)
+	p.add(g.Group, r.target)
+	g.pinned = append(g.pinned, r.target.ID)
+	g.on = append(slices.DeleteFunc(g.on, func(h *host) bool { return h == r.source }), r.target)
+	if g.leader == r.source {
+		g.handTo(g.on[0])
+	}
+}

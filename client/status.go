@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"net/url"
 	"strings"
 	"time"
 )
@@ -138,4 +139,65 @@ func (c *Client) getJSON(ctx context.Context, host, path string, timeout time.Du
 		return fmt.Errorf("read the %s of %s: %w", name, host, err)
 	}
 	return nil
+}
+
+// Vnode is one replica as its own host sees it.
+type Vnode struct {
+	Group    uint32 `json:"vgroup"`
+	Database string `json:"database"`
+	Role     string `json:"role"`
+	Mode     string `json:"mode,omitempty"`
+	Feed     string `json:"feed,omitempty"`
+	Term     uint64 `json:"term"`
+	Commit   uint64 `json:"commit"`
+	Applied  uint64 `json:"applied"`
+	Tables   int    `json:"tables"`
+	Rows     uint64 `json:"rows"`
+	Digest   string `json:"digest,omitempty"` // over all rows, the same on all replicas at the same applied index
+	Fault    string `json:"fault,omitempty"`
+}
+
+// Vnodes asks one host for its own replicas; the question is never forwarded.
+func (c *Client) Vnodes(ctx context.Context, host string) ([]Vnode, error) {
+	var answer struct {
+		Vnodes []Vnode `json:"vnodes"`
+	}
+	if err := c.getJSON(ctx, host, "/api/v1/vnodes", c.config.Timeout, "replicas", &answer); err != nil {
+		return nil, err
+	}
+	return answer.Vnodes, nil
+}
+
+// Ping reports whether a host serves HTTP.
+func (c *Client) Ping(ctx context.Context, host string) error {
+	_, status, err := c.get(ctx, host, "/-/ping", c.config.TryTimeout)
+	if err == nil && status != http.StatusOK {
+		err = fmt.Errorf("ping %s: HTTP status %d", host, status)
+	}
+	return err
+}
+
+// CodeNoMachine refuses a name that fits no machine of the cluster, or several.
+const CodeNoMachine = 0x0118
+
+// Verdict says whether a machine may be switched off now.
+type Verdict struct {
+	Dnode    uint32   `json:"dnode"` // zero: the arbitrator
+	EndPoint string   `json:"end_point"`
+	Safe     bool     `json:"safe"`
+	Reasons  []string `json:"reasons"` // why not, each with the next step
+	// StallMilliseconds is how long writes wait at most if it loses its power; zero unless Safe.
+	StallMilliseconds int64 `json:"stall_ms"`
+	Leads             int   `json:"leads"` // groups that have their master there, the metadata included
+	Drained           bool  `json:"drained"`
+}
+
+// Safe asks one host about a machine: the number of a dnode, an end point, a host name or
+// "arbitrator". That host asks all others, which takes some seconds if one is silent.
+func (c *Client) Safe(ctx context.Context, host, machine string) (*Verdict, error) {
+	var v Verdict
+	if err := c.getJSON(ctx, host, "/api/v1/safe?host="+url.QueryEscape(machine), c.config.Timeout, "verdict", &v); err != nil {
+		return nil, err
+	}
+	return &v, nil
 }

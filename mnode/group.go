@@ -1,6 +1,7 @@
 package mnode
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -101,4 +102,230 @@ func (v *View) departs(m Member) bool {
 func (v *View) wanted(g Group) int {
 	db, _ := v.DatabaseOf(g)
 	return db.Options.Replica
+}
+
+// check reports why a database can't be created, wherever its vgroups go.
+func (c CreateDatabase) check(v *View) error {
+	if err := checkDatabaseName(c.Name); err != nil {
+		return err
+	}
+	if err := c.Options.Check(); err != nil {
+		return err
+	}
+	if _, taken := v.Database(c.Name); taken {
+		return fail(CodeDatabaseExists, "Database already exists: %s", c.Name)
+	}
+	if len(v.Databases) >= maxDatabases || len(v.Groups)+c.Options.Vgroups > maxGroups {
+		return fail(CodeOptions, "Invalid database options: too many databases or vgroups")
+	}
+	return v.enough(c.Options.Replica)
+}
+
+// enough reports why no database can have so many replicas.
+func (v *View) enough(replicas int) error {
+	if n := len(v.holders()); n < replicas {
+		return fail(CodeOutOfDnodes, "more dnodes are needed: %d for REPLICA %d, there are %d", replicas, replicas, n)
+	}
+	return nil
+}
+
+func (c CreateDatabase) apply(v *View, now time.Time) Result {
+	if err := c.check(v); err != nil {
+		return refuseWith(err)
+	}
+	db := Database{Name: c.Name, Options: c.Options.normal(), Created: now, Unpiped: c.Unpiped, Restored: c.Restored}
+	if len(c.Hosts) != db.Options.Vgroups || !v.has(c.Hosts, db.Options.Replica) {
+		return Result{Err: errStale}
+	}
+	for _, hosts := range c.Hosts {
+		db.Groups = append(db.Groups, v.addGroup(c.Name, hosts, true, now))
+	}
+	v.addDatabase(db)
+	if c.Owner != "" {
+		GrantRights{User: c.Owner, Grant: Grant{Database: c.Name, Read: true, Write: true, Replicate: true}}.apply(v, now)
+	}
+	return Result{Number: uint64(db.Groups[0])}
+}
+
+func (v *View) addDatabase(db Database) {
+	v.nameDropped(db.Name, false)
+	at, _ := slices.BinarySearchFunc(v.Databases, db.Name, func(d Database, n string) int { return cmp.Compare(d.Name, n) })
+	v.Databases = slices.Insert(v.Databases, at, db)
+}
+
+func (c PlaceGroup) apply(v *View, now time.Time) Result {
+	old := v.group(c.Group)
+	if old == nil || old.Epoch != c.Epoch || old.State != Creating {
+		return refuse(CodeNoVgroup, "Vgroup does not exist: %d of epoch %d is not being created", c.Group, c.Epoch)
+	}
+	if len(v.Groups) >= maxGroups {
+		return refuse(CodeOptions, "Invalid database options: too many vgroups")
+	}
+	db := v.databaseNamed(old.Database)
+	if !v.has([][]id.Host{c.Hosts}, db.Options.Replica) {
+		return Result{Err: errStale}
+	}
+	old.State, old.Doomed = Dropping, uint64(v.Index)
+	n := v.addGroup(db.Name, c.Hosts, !c.Unarbitrated, now)
+	places := db.Siblings(c.Group)
+	places[slices.Index(places, c.Group)] = n // tables are dealt over the places
+	return Result{Number: uint64(n)}
+}
+
+// addGroup adds the initial record of a vgroup to v (R40). If arbitrated is set and the
+// cluster has an arbitrator, an even number of data replicas gets it as a further voter (R7).
+func (v *View) addGroup(database string, hosts []id.Host, arbitrated bool, now time.Time) id.Group {
+	g := Group{ID: v.NextGroup, Database: database, State: Creating, Epoch: uint64(v.Index), NextReplica: 1}
+	v.NextGroup++
+	for _, n := range hosts {
+		d, _ := v.Dnode(n)
+		g.Members = append(g.Members, Member{Replica: g.NextReplica, Dnode: n, UUID: d.UUID, Created: now})
+		g.NextReplica++
+	}
+	if len(hosts)%2 == 0 && arbitrated && v.Arbitrator.EndPoint != "" {
+		g.Members = append(g.Members, Member{Replica: g.NextReplica, UUID: v.Arbitrator.UUID, Witness: true, Created: now})
+		g.NextReplica++
+	}
+	g.Founders = slices.Clone(g.Members)
+	v.Groups = append(v.Groups, g)
+	return g.ID
+}
+
+func (c AlterReplica) apply(v *View, _ time.Time) Result {
+	db := v.databaseNamed(c.Name)
+	if db == nil {
+		return refuse(CodeNoDatabase, "Database not exist: %s", c.Name)
+	}
+	options := db.Options
+	options.Replica, options.ImplicitReplica = c.Replica, false
+	if err := options.Check(); err != nil {
+		return refuseWith(err)
+	}
+	if err := v.enough(c.Replica); err != nil {
+		return refuseWith(err)
+	}
+	db.Options = options
+	return Result{}
+}
+
+func (c DropDatabase) apply(v *View, now time.Time) Result {
+	i := slices.IndexFunc(v.Databases, func(d Database) bool { return d.Name == c.Name })
+	if i < 0 {
+		return refuse(CodeNoDatabase, "Database not exist: %s", c.Name)
+	}
+	v.endSplit(&v.Databases[i])
+	db, kept := v.Databases[i], Grace{}
+	if db.Ready && c.Grace != (Grace{}) {
+		kept = v.trash(db, c.Grace)
+	} else {
+		v.dropGroups(db)
+	}
+	v.Databases = slices.Delete(v.Databases, i, i+1)
+	v.nameDropped(c.Name, true)
+	v.forgetGrants(db, kept, true, now, func(g Grant) bool { return g.Database == c.Name })
+	v.Definitions = slices.DeleteFunc(v.Definitions, func(d Definition) bool { return d.Database == c.Name })
+	return Result{}
+}
+
+// dropGroups has the hosts remove the replicas of a database.
+func (v *View) dropGroups(db Database) {
+	for _, n := range db.Groups {
+		g := v.group(n)
+		g.State, g.Doomed = Dropping, uint64(v.Index)
+	}
+}
+
+func (c FormGroup) apply(v *View, _ time.Time) Result {
+	g := v.group(c.Group)
+	switch {
+	case g == nil || g.Epoch != c.Epoch || g.State == Dropping:
+		return refuse(CodeNoVgroup, "Vgroup does not exist: %d of epoch %d", c.Group, c.Epoch)
+	case slices.ContainsFunc(g.Members, func(m Member) bool { return m.UUID.IsZero() }):
+		return refuse(CodeConflict, "vgroup %d: the arbitrator has never answered", c.Group)
+	}
+	g.State = Formed
+	if db := v.databaseNamed(g.Database); db != nil {
+		db.Ready = !slices.ContainsFunc(db.Groups, func(n id.Group) bool { return v.group(n).State != Formed })
+	}
+	return Result{}
+}
+
+func (c RemoveGroup) apply(v *View, _ time.Time) Result {
+	g := v.group(c.Group)
+	if g == nil || g.Epoch != c.Epoch || g.State != Dropping {
+		return refuse(CodeNoVgroup, "Vgroup does not exist: %d is not being dropped", c.Group)
+	}
+	v.Groups = slices.DeleteFunc(v.Groups, func(x Group) bool { return x.ID == c.Group })
+	v.forgetArbitrators()
+	return Result{}
+}
+
+func (c AddMember) apply(v *View, now time.Time) Result {
+	g := v.group(c.Group)
+	if g == nil || g.State != Formed {
+		return refuse(CodeNoVgroup, "Vgroup does not exist: %d", c.Group)
+	}
+	witness := c.Dnode == 0
+	for _, m := range g.Members {
+		if m.Witness == witness && m.UUID == c.UUID && !m.Leaving {
+			return Result{Number: uint64(m.Replica)} // asked twice
+		}
+	}
+	d, known := v.Dnode(c.Dnode)
+	switch {
+	case c.As != 0 && c.As != g.NextReplica:
+		return refuse(CodeConflict, "group %d: replica %d was given out to another member", c.Group, c.As)
+	case c.UUID.IsZero(), witness && c.UUID != v.Arbitrator.UUID:
+		return refuse(CodeConflict, "group %d: this is not the arbitrator's directory", c.Group)
+	case !witness && (!known || d.Dropped || d.Dropping || d.UUID != c.UUID):
+		return refuse(CodeNoDnode, "Dnode does not exist: %d", c.Dnode)
+	case !witness && slices.ContainsFunc(g.Members, func(m Member) bool { return m.Dnode == c.Dnode && !v.gone(m) }):
+		return refuse(CodeConflict, "dnode %d has a replica of group %d", c.Dnode, c.Group)
+	}
+	m := Member{Replica: g.NextReplica, Dnode: c.Dnode, UUID: c.UUID, Witness: witness, Joining: true, Created: now}
+	g.NextReplica++
+	g.Members = append(g.Members, m)
+	return Result{Number: uint64(m.Replica)}
+}
+
+func (c SetVoters) apply(v *View, _ time.Time) Result {
+	g := v.group(c.Group)
+	if g == nil || g.State != Formed {
+		return refuse(CodeNoVgroup, "Vgroup does not exist: %d", c.Group)
+	}
+	for _, r := range c.Voters {
+		if !slices.ContainsFunc(g.Members, func(m Member) bool { return m.Replica == r && !m.Leaving }) {
+			return refuse(CodeConflict, "group %d has no replica %d", c.Group, r)
+		}
+	}
+	if !slices.ContainsFunc(g.Members, func(m Member) bool { return !m.Witness && slices.Contains(c.Voters, m.Replica) }) {
+		return refuse(CodeConflict, "group %d needs a data replica", c.Group)
+	}
+	for i := range g.Members {
+		m := &g.Members[i]
+		switch votes := slices.Contains(c.Voters, m.Replica); {
+		case votes:
+			m.Joining = false
+		case !m.Joining:
+			m.Leaving = true
+		}
+	}
+	return Result{}
+}
+
+func (c ForgetMember) apply(v *View, _ time.Time) Result {
+	g := v.group(c.Group)
+	if g == nil {
+		return refuse(CodeNoVgroup, "Vgroup does not exist: %d", c.Group)
+	}
+	i := slices.IndexFunc(g.Members, func(m Member) bool { return m.Replica == c.Replica })
+	if i < 0 {
+		return Result{} // asked twice
+	}
+	if m := g.Members[i]; !m.Leaving && !m.Joining {
+		return refuse(CodeConflict, "replica %d of group %d is a voter", c.Replica, c.Group)
+	}
+	g.Members = slices.Delete(g.Members, i, i+1)
+	v.forgetArbitrators()
+	return Result{}
 }

@@ -2,8 +2,10 @@ package mnode
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -262,4 +264,156 @@ func (s *Master) updateFacts(change func(f *Facts)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	change(&s.mu.facts)
+}
+
+// leading refuses with NotLeaderError unless this host leads.
+func (s *Master) leading() error {
+	if _, leads := s.mnode.Leads(); leads {
+		return nil
+	}
+	s.mnode.mu.Lock()
+	defer s.mnode.mu.Unlock()
+	return &consensus.NotLeaderError{Group: id.Mnode, Leader: s.mnode.mu.leader}
+}
+
+// leadsOn is leading for a statement that stands in the log already: the next master
+// carries it on, and knows what has become of it.
+func (s *Master) leadsOn() error {
+	if err := s.leading(); err != nil {
+		return fmt.Errorf("%w: it is accepted: %w", consensus.ErrUnknownOutcome, err)
+	}
+	return nil
+}
+
+// Exec runs one statement on the master. CREATE DATABASE waits until the
+// database can be used. An error that is no *Error may be a NotLeaderError or
+// consensus.ErrLost (certainly not done) or consensus.ErrUnknownOutcome (repeat
+// it with the same Request).
+func (s *Master) Exec(ctx context.Context, request Request, c Command) (Result, error) {
+	if err := s.leading(); err != nil {
+		return Result{}, err
+	}
+	switch x := c.(type) {
+	case CreateDatabase:
+		return s.createDatabase(ctx, request, x)
+	case SplitDatabase:
+		return s.splitDatabase(ctx, request, x)
+	case Define:
+		return s.define(ctx, request, x)
+	case DropDnode:
+		if d, ok := s.mnode.View().Dnode(x.Dnode); ok && d.UUID == s.cfg.Self {
+			return refuse(CodeMnodeMaster, "Cannot drop mnode which is leader: dnode %d; tnode drain %d hands that over, then type this again", d.ID, d.ID), nil
+		}
+	case RestoreDnode:
+		if d, there := s.stillThere(x.Dnode); there {
+			return refuse(CodeConflict, "dnode %d runs at %s and has its directory: there is nothing to restore. If another machine asked for this, its fqdn is wrong; for a new disk stop tnode first, and type this again", d.ID, d.EndPoint), nil
+		}
+		if err := s.mnode.View().restorable(x.Dnode); err != nil {
+			return Result{Err: err}, nil
+		}
+	case MoveGroup:
+		if f := s.Facts(); !s.mnode.View().answered(request) {
+			if err := x.advisable(time.Now(), s.mnode.View(), &f); err != nil {
+				return refuseWith(err), nil
+			}
+		}
+	case SetArbitrator:
+		return s.setArbitrator(ctx, request, x.EndPoint)
+	case BootstrapCluster, AddMember, SetVoters, ForgetMember, FormGroup, PlaceGroup, EndDefinition, StepSplit, RemoveGroup, RemoveDnode, KeepDnode, MarkOffline, NoteFailover, Recover, EndSecret, SetLevel, EndMove, EndRound:
+		return refuse(CodeParameter, "Invalid parameters: %T is the master's own", c), nil
+	}
+	return s.propose(ctx, request, s.mnode.View().Cluster.encryptPassword(c))
+}
+
+// Newest returns the View as of now: everything that any host was told before
+// the call is in it.
+func (s *Master) Newest(ctx context.Context) (*View, error) {
+	if err := s.leading(); err != nil {
+		return nil, err
+	}
+	if err := s.executor.Read(ctx, id.Mnode); err != nil {
+		return nil, fmt.Errorf("read metadata: %w", err)
+	}
+	return s.mnode.View(), nil
+}
+
+// warnEven says once what an even number of replicas is worth without an
+// arbitrator (A31, A34).
+func (s *Master) warnEven(v *View) {
+	even := slices.ContainsFunc(v.Groups, func(g Group) bool { return len(g.Data())%2 == 0 })
+	if even && v.Arbitrator.EndPoint == "" && !s.warned {
+		s.warned = true
+		s.log.Warn("groups with an even number of replicas have no arbitrator: half of the hosts down stops them; set arbitrator in every host's configuration")
+	}
+}
+
+// findArbitrator keeps Facts.Arbitrator: from this host's own connection while
+// there is one, by asking the end point otherwise. While no group is even and
+// no second host is there, nobody is asked (A39), but by a survivor.
+func (s *Master) findArbitrator(ctx context.Context, now time.Time, v *View) {
+	arb := v.Arbitrator
+	if arb.EndPoint == "" {
+		return
+	}
+	if !arb.UUID.IsZero() && s.executor.Linked(arb.UUID) {
+		s.noteArbitrator(arb.EndPoint, arb.UUID, now)
+		return
+	}
+	unknown := arb.UUID.IsZero() && len(v.Live()) > 1
+	if !v.NeedsArbitrator() && !unknown && !s.cfg.Survivor {
+		return
+	}
+	const key = "ask the arbitrator"
+	s.start(ctx, now, key, func(ctx context.Context) (func(), error) {
+		u, err := s.executor.AskArbitrator(ctx, arb.EndPoint)
+		return func() {
+			s.noteArbitrator(arb.EndPoint, u, time.Now())
+			s.retry[key] = time.Now().Add(s.cfg.Interval)
+		}, err
+	})
+}
+
+func (s *Master) noteArbitrator(from string, u id.UUID, at time.Time) {
+	s.updateFacts(func(f *Facts) { f.Arbitrator = Answered{EndPoint: from, UUID: u, At: at} })
+}
+
+// setArbitrator puts another arbitrator into force once it has answered; an
+// empty end point: none.
+func (s *Master) setArbitrator(ctx context.Context, request Request, endPoint string) (Result, error) {
+	set := SetArbitrator{EndPoint: endPoint, Configured: s.mnode.View().Arbitrator.Configured}
+	if endPoint != "" {
+		if err := checkEndPoint(endPoint); err != nil {
+			return refuseWith(err), nil
+		}
+		ctx, cancel := context.WithTimeout(ctx, actionTimeout)
+		defer cancel()
+		u, err := s.executor.AskArbitrator(ctx, endPoint)
+		if err != nil {
+			return refuse(CodeConflict, "no arbitrator answers at %s, the old one stays: is tarbitrator running there? (%v)", endPoint, err), nil
+		}
+		set.UUID = u
+	}
+	result, err := s.propose(ctx, request, set)
+	if err == nil && result.Err == nil {
+		s.logDecided(set)
+	}
+	return result, err
+}
+
+// asked records the directory that answered at the end point of a future arbitrator. Only
+// one end point is asked at a time, so the answer replaces all earlier ones.
+func (s *Master) asked(endPoint string, u id.UUID) {
+	answer := Answered{EndPoint: endPoint, UUID: u, At: time.Now()}
+	s.updateFacts(func(f *Facts) { f.Asked = map[string]Answered{endPoint: answer} })
+}
+
+// enrolled records that the arbitrator has confirmed an Enroll.
+func (s *Master) enrolled(a Enroll) {
+	s.updateFacts(func(f *Facts) {
+		if a.Retire {
+			f.Retired[a.Enrolment] = true
+		} else {
+			f.Enrolled[a.Enrolment] = true
+		}
+	})
 }

@@ -1,9 +1,13 @@
 package mnode
 
 import (
+	"cmp"
 	"fmt"
+	"math"
 	"slices"
+	"strconv"
 	"strings"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
@@ -146,4 +150,79 @@ func (o Options) TimeUnit() sql.Precision {
 		return sql.Nanosecond
 	}
 	return sql.Millisecond
+}
+
+// KEEP has to change at the same entry on all replicas of a vgroup. So every replica begins
+// with the KEEP that its database was created with, whenever it is made, and each change is a
+// Definition: it goes through the log of every vgroup.
+
+// FirstKeep is how long a vgroup keeps rows until its log says otherwise.
+func (o Options) FirstKeep() time.Duration { return KeepOf(cmp.Or(o.FirstKeepMinutes, o.KeepMinutes)) }
+
+// KeepOf is a KEEP of so many minutes; what is longer than a Duration is for ever.
+func KeepOf(minutes int64) time.Duration {
+	return time.Duration(min(minutes, math.MaxInt64/int64(time.Minute))) * time.Minute
+}
+
+// alterKeep notes another KEEP of a database that exists.
+func (v *View) alterKeep(database string, minutes int64) error {
+	db := v.databaseNamed(database)
+	o := db.Options
+	if minutes < minutesPerDay && o.KeepMinutes >= minutesPerDay { // "6m" for half a year would remove everything
+		return fail(CodeOptions, "Invalid database options: KEEP of %d minutes would remove nearly all rows of %s: give days, at least 1", minutes, database)
+	}
+	o.FirstKeepMinutes = cmp.Or(o.FirstKeepMinutes, o.KeepMinutes)
+	o.KeepMinutes, o.DurationMinutes = minutes, min(o.DurationMinutes, minutes) // as CREATE DATABASE wants them
+	if err := o.Check(); err != nil {
+		return err
+	}
+	db.Options = o
+	return nil
+}
+
+// optionRetention is among Options.Others, where programs without pipes have always kept it.
+const optionRetention = "wal_retention_size"
+
+// Unless a database says otherwise. Beyond that comparing rows is cheaper than shipping the log, and a
+// start, which reads all of it, takes too long.
+const (
+	defaultRetentionBytes = 8 << 30
+	retentionPartOfDisk   = 10
+)
+
+// RetentionBytes is how much log a replica may pin for pipes, on a disk of this size (zero: not known).
+// Without a bound it is math.MaxInt64.
+func (o Options) RetentionBytes(diskBytes uint64) uint64 {
+	text, _ := o.Other(optionRetention)
+	kib, _ := strconv.ParseInt(text, 10, 64) // zero if it is not said
+	switch {
+	case kib < 0 || kib > math.MaxInt64>>10:
+		return math.MaxInt64
+	case kib > 0:
+		return uint64(kib) << 10
+	case diskBytes == 0:
+		return defaultRetentionBytes
+	}
+	return min(defaultRetentionBytes, diskBytes/retentionPartOfDisk)
+}
+
+// AlterRetention sets WAL_RETENTION_SIZE of a database.
+type AlterRetention struct {
+	Name string
+	KiB  int64 // 0: the default; -1: no bound
+}
+
+func (c AlterRetention) apply(v *View, _ time.Time) Result {
+	db := v.databaseNamed(c.Name)
+	if db == nil {
+		return refuse(CodeNoDatabase, "Database not exist: %s", c.Name)
+	}
+	o := db.Options
+	o.Others = slices.DeleteFunc(slices.Clone(o.Others), func(x Option) bool { return x.Name == optionRetention })
+	o.Others = append(o.Others, Option{optionRetention, strconv.FormatInt(c.KiB, 10)})
+	if err := o.Check(); err != nil {
+		return refuseWith(err)
+	}
+	db.Options = o.normal()
+	return Result{}
 }

@@ -1,10 +1,18 @@
 package mnode
 
 import (
+	"cmp"
+	"crypto/aes"
+	"crypto/cipher"
+	"crypto/hmac"
+	"crypto/sha256"
+	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
@@ -112,4 +120,200 @@ func (v *View) nameDropped(name string, dropped bool) {
 		names = append(names, name)
 	}
 	v.DroppedNames = append([]string(nil), names[max(0, len(names)-keptDroppedNames):]...)
+}
+
+// maxSinkURL has room for a scheme and an end point.
+const maxSinkURL = len("https://") + maxEndPoint
+
+// KnownSink is what a sink has said of itself. With it a pipe outlives the hosts that it was given.
+type KnownSink struct {
+	Cluster id.Cluster
+	URLs    map[id.Host]string `json:",omitempty"` // by its dnodes; replaced, never changed
+}
+
+// Equal reports whether two say the same.
+func (k KnownSink) Equal(o KnownSink) bool {
+	return k.Cluster == o.Cluster && maps.Equal(k.URLs, o.URLs)
+}
+
+// Bounded is as much of it as a View keeps.
+func (k KnownSink) Bounded() KnownSink {
+	urls := map[id.Host]string{}
+	for _, n := range slices.Sorted(maps.Keys(k.URLs)) {
+		if len(urls) < maxSinkHosts && len(k.URLs[n]) <= maxSinkURL {
+			urls[n] = k.URLs[n]
+		}
+	}
+	if len(urls) == 0 {
+		urls = nil // as after a snapshot
+	}
+	return KnownSink{k.Cluster, urls}
+}
+
+// LearnSink notes it, unless the pipe has been given other hosts than Given meanwhile.
+type LearnSink struct {
+	Name  string
+	Given []string
+	Known KnownSink
+}
+
+func (c LearnSink) apply(v *View, _ time.Time) Result {
+	return v.changePipe(c.Name, func(p *Pipe) {
+		if slices.Equal(p.Sink.URLs, c.Given) {
+			p.Known = c.Known.Bounded()
+		}
+	})
+}
+
+// SchemaOwner names the one cluster that accepts DROP and RENAME of columns and
+// tags in a database that pipes ship in both directions.
+//
+// Every greeting of a pipe carries the source's record, and the sink keeps it if
+// it supersedes its own. Records only travel in the direction of a pipe, so a
+// cluster that only sends is never restricted. Until the greetings arrive, two
+// clusters can both act as the owner. That is safe, because the vgroups still
+// merge concurrent changes; ownership only keeps the results predictable.
+type SchemaOwner struct {
+	Term    uint64 // rises with each claim: see nextTerm
+	Created int64  // when the owner created the database, in Unix milliseconds
+	Cluster id.Cluster
+	Host    string // an end point of the owner, for messages
+}
+
+// Supersedes reports whether o replaces old. The higher term wins, then the older
+// database, then the larger cluster ID.
+func (o SchemaOwner) Supersedes(old SchemaOwner) bool {
+	return o.Cluster != 0 && cmp.Or(cmp.Compare(o.Term, old.Term), cmp.Compare(old.Created, o.Created), cmp.Compare(o.Cluster, old.Cluster)) > 0
+}
+
+// nextTerm returns the term with which a cluster claims the ownership. A takeover gets the next
+// even term. The owner's own claim gets an odd one, which does not rise if it is repeated. So a
+// takeover also wins over claims of the former owner that the new one has not heard of.
+func (o SchemaOwner) nextTerm(claimant id.Cluster) uint64 {
+	if claimant == o.Cluster {
+		return o.Term | 1
+	}
+	return (o.Term | 1) + 1
+}
+
+func (o SchemaOwner) String() string {
+	return fmt.Sprintf("%s (cluster %d)", o.Host, uint64(o.Cluster))
+}
+
+// SchemaOwner returns the recorded owner of a database, or this cluster if there is no record.
+func (v *View) SchemaOwner(database string) SchemaOwner {
+	db, _ := v.Database(database)
+	return cmp.Or(db.SchemaOwner, v.localOwner(db, 0))
+}
+
+// OwnsSchema reports whether this cluster accepts DROP and RENAME of columns and
+// tags in a database: it is the owner, or no pipe leaves the database.
+func (v *View) OwnsSchema(database string) bool {
+	return v.SchemaOwner(database).Cluster == v.Cluster.ID || len(v.PipesOf(database)) == 0
+}
+
+func (v *View) localOwner(db Database, term uint64) SchemaOwner {
+	o := SchemaOwner{Term: term, Created: db.Created.UnixMilli(), Cluster: v.Cluster.ID}
+	if live := v.Live(); len(live) > 0 {
+		o.Host = live[0].EndPoint
+	}
+	return o
+}
+
+// SetSchemaOwner records Owner if it supersedes the current owner of a database.
+// A zero Owner makes this cluster the owner, with the next term.
+type SetSchemaOwner struct {
+	Database string
+	Owner    SchemaOwner `json:",omitzero"`
+}
+
+func (c SetSchemaOwner) apply(v *View, _ time.Time) Result {
+	return v.changeDatabase(c.Database, func(db *Database) {
+		switch old := v.SchemaOwner(db.Name); {
+		case c.Owner == SchemaOwner{}:
+			db.SchemaOwner = v.localOwner(*db, old.nextTerm(v.Cluster.ID))
+		case c.Owner.Supersedes(old) && len(c.Owner.Host) <= maxEndPoint:
+			db.SchemaOwner = c.Owner
+		}
+	})
+}
+
+// The password of a pipe is encrypted with a key derived from the cluster's secret. The
+// master encrypts it before it proposes a command, so no log entry, snapshot or cached View
+// holds the plain text. The secret is stored in the same directory: this guards against
+// accidental disclosure, not against a reader of the whole data directory.
+//
+// Invariant: every PipeSink.Encrypted of a View is encrypted under that View's Cluster.Secret.
+
+const nonceBytes = 12 // of AES-GCM
+
+func keyedHash(secret peer.Secret, text string) []byte {
+	h := hmac.New(sha256.New, secret[:])
+	h.Write([]byte(text))
+	return h.Sum(nil)
+}
+
+func passwordCipher(secret peer.Secret) cipher.AEAD {
+	block, _ := aes.NewCipher(keyedHash(secret, "pipe password key")) // 32 bytes are a valid key
+	aead, _ := cipher.NewGCM(block)                                   // and AES is a valid cipher
+	return aead
+}
+
+// encrypt returns the nonce and the AES-256-GCM ciphertext of a password. The nonce is a
+// keyed hash of the password, so that all replicas compute the same bytes.
+func (c Cluster) encrypt(password string) []byte {
+	nonce := keyedHash(c.Secret, "pipe password nonce "+password)[:nonceBytes:nonceBytes]
+	return passwordCipher(c.Secret).Seal(nonce, nonce, []byte(password), nil)
+}
+
+// decrypt reverses encrypt. It also tries the former secret, for a command that was
+// proposed while the secret changed. It returns "" if neither fits.
+func (c Cluster) decrypt(encrypted []byte) string {
+	if len(encrypted) < nonceBytes {
+		return ""
+	}
+	for _, secret := range []peer.Secret{c.Secret, c.Former} {
+		if password, err := passwordCipher(secret).Open(nil, encrypted[:nonceBytes], encrypted[nonceBytes:], nil); err == nil {
+			return string(password)
+		}
+	}
+	return ""
+}
+
+// encryptPassword returns a command in which the password of a pipe is encrypted.
+func (c Cluster) encryptPassword(command Command) Command {
+	hide := func(change PipeChange) PipeChange {
+		if change.Password != "" {
+			change.Password, change.Encrypted = "", c.encrypt(change.Password)
+		}
+		return change
+	}
+	switch x := command.(type) {
+	case CreatePipe:
+		x.Change = hide(x.Change)
+		return x
+	case AlterPipe:
+		x.Change = hide(x.Change)
+		return x
+	}
+	return command
+}
+
+// reencryptPasswords follows a change of the secret.
+func (v *View) reencryptPasswords() {
+	for i := range v.Pipes {
+		if s := &v.Pipes[i].Sink; len(s.Encrypted) > 0 {
+			s.Encrypted = v.Cluster.encrypt(v.Cluster.decrypt(s.Encrypted))
+		}
+	}
+}
+
+// SinkOf returns the sink of a pipe of this View with its Password in plain text.
+// The result must not be stored or logged.
+func (v *View) SinkOf(p Pipe) PipeSink {
+	s := p.Sink
+	if len(s.Encrypted) > 0 {
+		s.Password, s.Encrypted = v.Cluster.decrypt(s.Encrypted), nil
+	}
+	return s
 }

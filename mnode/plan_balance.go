@@ -1,8 +1,11 @@
 package mnode
 
 import (
+	"cmp"
+	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/balance"
@@ -128,4 +131,182 @@ func (p *planner) restless(g Group) string {
 		return "is not in sync"
 	}
 	return ""
+}
+
+// giveUpAfter is how long a group waits for a host that it is on its way to. A restart is
+// shorter.
+const giveUpAfter = time.Minute
+
+const taskMove = "move vgroup"
+
+// move takes a group a step nearer to where it is to be. All its steps are one task.
+func (p *planner) move(g Group) {
+	before := len(p.tasks)
+	if failure, lasting := p.hopeless(g); failure != "" {
+		p.do(Decide{EndMove{Group: g.ID, Number: g.Move.Number, Failure: failure, Lasting: lasting}})
+	} else if !p.v.steady(g) || len(g.Data()) != len(g.Move.Hosts) || !p.nextHost(g) {
+		p.members(g)
+	}
+	task := Task{ID: g.Move.Number, Group: g.ID, What: taskMove}
+	for _, step := range p.tasks[before:] {
+		task.Waiting, task.NoRoom = cmp.Or(task.Waiting, step.Waiting), task.NoRoom || step.NoRoom
+	}
+	p.tasks = append(p.tasks[:before], task)
+}
+
+// nextHost lets one more replica join, or ends a move that has arrived. It reports whether
+// it could.
+func (p *planner) nextHost(g Group) bool {
+	for _, n := range g.Move.Hosts {
+		if _, there := g.at(n); there {
+			continue
+		}
+		d, _ := p.v.Dnode(n)
+		if !p.free(g, d) {
+			p.task(g, taskMove, "dnode %d is not ready", n)
+			return false
+		}
+		p.do(Decide{AddMember{Group: g.ID, Dnode: n, UUID: d.UUID, As: g.NextReplica}})
+		return true
+	}
+	p.do(Decide{EndMove{Group: g.ID, Number: g.Move.Number}})
+	return true
+}
+
+// hopeless says why a move is to be called off; empty: it is not. The failure is lasting if
+// the balancer would not learn of it in another way.
+func (p *planner) hopeless(g Group) (failure string, lasting bool) {
+	if n := p.v.wanted(g); n != 0 && n != len(g.Move.Hosts) {
+		return fmt.Sprintf("its database has REPLICA %d now", n), false
+	}
+	for _, n := range g.Move.Hosts {
+		d, _ := p.v.Dnode(n)
+		m, there := g.On(d.UUID)
+		r := p.f.Hosts[n].Report
+		line, _ := r.Group(g.ID)
+		switch {
+		case !d.holds():
+			return fmt.Sprintf("dnode %d is being dropped", n), false
+		case p.v.Drained(n) && (!there || m.Joining):
+			return fmt.Sprintf("dnode %d is drained", n), false
+		case p.f.silent(p.now, d) > giveUpAfter:
+			return fmt.Sprintf("dnode %d has been silent for a minute", n), false
+		case m.Joining && p.f.disk(n).Full(0):
+			return fmt.Sprintf("the disk of dnode %d is more than %d%% full", n, balance.FullPercent), true
+		case m.Joining && p.answers(m) && !p.confirmed(g, m) && p.now.Sub(m.Created).Abs() > giveUpAfter:
+			return fmt.Sprintf("the new replica on dnode %d does not run: %s", n, cmp.Or(line.Fault, "see the log there")), true
+		}
+	}
+	return "", false
+}
+
+// sound reports whether the voters that stay have everything: a good replica is not given
+// up for the sake of a move while another one is behind (M2).
+func (p *planner) sound(g Group, line GroupReport, keep []Member) bool {
+	i := slices.IndexFunc(keep, func(m Member) bool { return !m.Joining && (!p.answers(m) || !inSync(line, m)) })
+	if i >= 0 {
+		p.task(g, taskMove, "the replica on dnode %d, which stays, is not in sync", keep[i].Dnode)
+	}
+	return i < 0
+}
+
+// PlanRow is a line of SHOW BALANCE PLAN.
+type PlanRow struct {
+	Kind     string   // "leader", "replica", or "none" in the only line of an empty plan
+	Group    id.Group // zero there, as are the hosts
+	From, To id.Host
+	Bytes    uint64
+	// The loads of both hosts, before and after; empty for a move that has begun.
+	FromLoad, ToLoad string
+	Reason           string
+	Status           string // when it happens, or what it waits for
+}
+
+// BalancePlan lists the moves that are under way, and those that follow: in the round that
+// runs or is due, or else if BALANCE VGROUP were typed.
+func (s *Master) BalancePlan(ctx context.Context) ([]PlanRow, error) {
+	v, err := s.Newest(ctx)
+	if err != nil {
+		return nil, err
+	}
+	f := s.Facts()
+	return (&planner{now: time.Now(), v: v, f: &f}).planRows(), nil
+}
+
+func (p *planner) planRows() (rows []PlanRow) {
+	for _, g := range p.v.Groups {
+		if g.Moves() && g.State == Formed {
+			rows = append(rows, p.movingRows(g)...)
+		}
+	}
+	round, status := p.outlook()
+	for _, m := range p.f.plan(p.now, p.v, round) {
+		rows = append(rows, PlanRow{
+			Kind: m.Kind.String(), Group: m.Group, From: m.From, To: m.To, Bytes: m.Bytes,
+			FromLoad: m.FromLoad.String(), ToLoad: m.ToLoad.String(), Reason: m.Why(), Status: status,
+		})
+	}
+	if len(rows) == 0 {
+		return []PlanRow{{Kind: "none", Reason: p.whyEmpty(), Status: p.switchedOff()}}
+	}
+	return rows
+}
+
+// movingRows pairs the hosts that a group has yet to leave with those that it goes to.
+func (p *planner) movingRows(g Group) (rows []PlanRow) {
+	leaves := slices.DeleteFunc(g.Data(), g.Move.to)
+	for _, n := range g.Move.Hosts {
+		if m, there := g.at(n); (!there || m.Joining) && len(rows) < len(leaves) {
+			rows = append(rows, PlanRow{
+				Kind: balance.Replica.String(), Group: g.ID, From: leaves[len(rows)].Dnode, To: n, Bytes: p.f.weigh(p.v, g).Bytes,
+				Reason: g.Move.Reason, Status: fmt.Sprintf("under way: transaction %d", g.Move.Number),
+			})
+		}
+	}
+	return rows
+}
+
+// outlook is the round whose plan is shown, and what becomes of it.
+func (p *planner) outlook() (Round, string) {
+	round, unrest := p.v.Balance.Round, p.unrest()
+	begin, wait, due := p.nextRound()
+	switch off := p.switchedOff(); {
+	case round.Number != 0:
+	case off != "":
+		return Round{Since: p.now}, "only by BALANCE VGROUP: " + off
+	case due:
+		round = Round{Since: p.now, Scope: begin.Scope, Reason: begin.Reason}
+	case unrest != "":
+		round = Round{Since: p.now}
+	default:
+		return Round{Since: p.now}, "only by BALANCE VGROUP: it gains little, or these replicas have just moved"
+	}
+	switch wait = wait.Round(time.Second); {
+	case unrest != "":
+		return round, "waits: " + unrest
+	case round.Number != 0 || wait <= 0:
+		return round, "next"
+	case p.f.Balance.recent(p.now, p.v.Balance.Stopped):
+		return round, fmt.Sprintf("in %s, or by BALANCE VGROUP; stopped as %s", wait, p.v.Balance.Why)
+	}
+	return round, fmt.Sprintf("in %s, or by BALANCE VGROUP", wait)
+}
+
+func (p *planner) whyEmpty() string {
+	hosts := p.v.holders()
+	if len(hosts) < balance.LeastHosts {
+		return tooFewHosts
+	}
+	var loads []string
+	for _, n := range hosts {
+		if p.v.Drained(n) {
+			return fmt.Sprintf("dnode %d is drained, and holds nothing that has another place", n)
+		}
+		load := fmt.Sprintf("dnode %d %.0f%%", n, 100*p.layout().Load(n))
+		if !p.f.disk(n).Takes(0) {
+			load += " (no room)"
+		}
+		loads = append(loads, load)
+	}
+	return "no move makes the load more even: " + strings.Join(loads, ", ")
 }

@@ -2,7 +2,12 @@ package mnode
 
 import (
 	"fmt"
+	"slices"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
+	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
 // moveDnodes notes members that answer at another address: the directory is
@@ -128,4 +133,100 @@ func (p *planner) unremovable(d Dnode) string {
 		return "the other hosts are too few for the replicas that a database is to have"
 	}
 	return ""
+}
+
+const (
+	taskDrain = "drain dnode"
+	// drainRetry is how long a group is left alone after a hand-over that did not come about:
+	// each try holds its writes up.
+	drainRetry = 5 * time.Second
+)
+
+// drain hands away what a drained dnode leads, whatever the key balance says. The dnode
+// stays a voter, so it still takes over from a host that dies.
+func (p *planner) drain() {
+	if p.v.Drain.Dnode == 0 {
+		return
+	}
+	leads := map[id.Host]int{}
+	var its []Group
+	for _, g := range p.v.Groups {
+		if _, d, led := p.f.leader(p.now, p.v, g); led && g.State == Formed {
+			leads[d.ID]++
+			if p.v.Drained(d.ID) {
+				its = append(its, g)
+			}
+		}
+	}
+	for _, g := range its {
+		if len(g.Data()) > 1 {
+			p.tasks = append(p.tasks, Task{Group: g.ID, Dnode: p.v.Drain.Dnode, What: taskDrain, Waiting: p.handAway(g, leads)})
+		}
+		if g.ID == id.Mnode && len(g.Data()) > 1 && len(p.v.holders()) <= 2 {
+			return // what goes before the mnode comes back to it (R44)
+		}
+	}
+}
+
+// handAway gives a group to the fit host that leads least, and says what it waits for.
+func (p *planner) handAway(g Group, leads map[id.Host]int) (waiting string) {
+	line, from, _ := p.f.leader(p.now, p.v, g)
+	fit := slices.DeleteFunc(g.Data(), func(m Member) bool { return m.Dnode == from.ID || !p.relieves(line, m) })
+	if len(fit) == 0 || line.Feed > consensus.FeedShut {
+		return fmt.Sprintf("no other replica is in sync and on a host that is well: tnode safe %d says more", from.ID)
+	}
+	to := slices.MinFunc(fit, func(a, b Member) int { return leads[a.Dnode] - leads[b.Dnode] })
+	leads[to.Dnode]++
+	if p.now.Sub(p.f.Transferred[g.ID]) >= drainRetry {
+		p.do(Transfer{Group: g.ID, Leader: from.UUID, To: to.Replica})
+	}
+	return fmt.Sprintf("dnode %d is to take it over", to.Dnode)
+}
+
+// relieves reports whether a member can take its group over, and would not give it back.
+func (p *planner) relieves(line GroupReport, m Member) bool {
+	d, _ := p.v.Dnode(m.Dnode)
+	badDisk := slices.ContainsFunc(p.f.Hosts[d.ID].Report.Findings, alarm.Finding.DiskFails)
+	return inSync(line, m) && p.answers(m) && p.f.usable(p.now, d) && !badDisk
+}
+
+// A dnode that is dropped while it is well is emptied as gently as one is balanced. Where a copy
+// is missing, or a host is silent, nothing waits.
+
+const awaitsItsTurn = "vgroups leave a dnode that is well one at a time, with a pause after each"
+
+// unhurried reports whether a vgroup that is to have t replicas has them all, and needs another
+// only because a dnode is dropped.
+func (p *planner) unhurried(g Group, t int) bool {
+	lacking := func(m Member) bool { return m.Joining || p.v.gone(m) || !p.answers(m) }
+	return p.v.evacuates(g) && len(g.Data()) >= t && !slices.ContainsFunc(g.Data(), lacking)
+}
+
+// takeTurn reports whether an unhurried vgroup may begin now. Only the first that asks may.
+func (p *planner) takeTurn() bool {
+	first := !p.turnTaken
+	p.turnTaken = true
+	return first && !p.f.evacuating(p.now, p.v) && !p.f.Balance.pauses(p.now)
+}
+
+// pauses reports whether the last move was too recent for another.
+func (b *BalanceFacts) pauses(now time.Time) bool { return now.Sub(b.moved) < b.Interval/pausePart }
+
+// evacuates reports whether a vgroup has a replica on a dnode that is dropped.
+func (v *View) evacuates(g Group) bool {
+	return g.ID != id.Mnode && g.State != Dropping && slices.ContainsFunc(g.Data(), func(m Member) bool {
+		d, _ := v.Dnode(m.Dnode)
+		return d.Dropping
+	})
+}
+
+// evacuating reports whether such a replica is being replaced.
+func (f *Facts) evacuating(now time.Time, v *View) bool {
+	return slices.ContainsFunc(v.Groups, func(g Group) bool {
+		if !slices.ContainsFunc(g.Members, func(m Member) bool { return m.Joining && !m.Witness }) || !v.evacuates(g) {
+			return false
+		}
+		_, _, led := f.leader(now, v, g)
+		return led
+	})
 }

@@ -2,13 +2,24 @@ package node
 
 import (
 	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io/fs"
 	"log/slog"
+	"os"
+	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
+	_ "time/tzdata" // a statement brings its zone along, and this machine may have no list of them
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
+	"github.com/tarbitrator/tarbitrator/internal/checkfile"
+	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
@@ -180,4 +191,175 @@ func (n *Node) arbitratorClock() []otherClock {
 	return []otherClock{func(ctx context.Context) ([]byte, error) {
 		return n.net.CallAddr(ctx, at, n.config.Secrets.Enrol, peer.CallClock, nil)
 	}}
+}
+
+const (
+	// clockFile holds the last trusted time, so that a restart can detect a jump.
+	clockFile = "clock"
+	// saveClockEvery must be well below hlc.MaxJump, or a quick restart would look like a jump.
+	saveClockEvery = 5 * time.Minute
+	// timesyncFile is touched by systemd-timesyncd at each synchronization; see systemd-timesyncd(8).
+	// adjtimex(2) would also cover other time services, but the sandbox of the service forbids it.
+	timesyncFile = "/run/systemd/timesync/synchronized"
+	// checkClockEvery is the interval at which run polls timesyncFile and updates the alarm.
+	checkClockEvery = time.Second
+)
+
+var clockMagic = checkfile.Magic{'T', 'A', 'R', 'C', 'L', 'C', 'K', '1'}
+
+// A clockGuard supplies the time for decisions that cannot be undone: HLC
+// timestamps, which never decrease, expiring rows, and purging the trash. It is the I/O shell
+// around hlc.Guard, and is safe for concurrent use.
+//
+// The second clock that confirms a jump may be that of another host or of the
+// arbitrator, that of a pipe's sink, systemd-timesyncd, or the operator
+// (ALTER CLUSTER TRUST CLOCK).
+type clockGuard struct {
+	clock        *clock
+	timesyncPath string
+	path         string
+	log          *slog.Logger
+
+	state atomic.Pointer[hlc.Guard]
+	jump  atomic.Pointer[string] // describes the unconfirmed jump; nil if there is none
+}
+
+// newClockGuard loads the last trusted time from dir. Without one, the guard
+// trusts the first reading of c. Call it before c runs.
+func newClockGuard(c *clock, dir string, log *slog.Logger) *clockGuard {
+	g := &clockGuard{clock: c, timesyncPath: timesyncFile, path: filepath.Join(dir, clockFile), log: log}
+	var state hlc.Guard
+	if b, err := checkfile.Read(g.path, clockMagic); err == nil && len(b) == 8 {
+		state = hlc.Trusting(c.settingOf(hlc.Stamp(binary.BigEndian.Uint64(b)).Time()))
+	} else if !errors.Is(err, fs.ErrNotExist) {
+		log.Warn("cannot read the last trusted time; trusting the current clock", "file", g.path, "bytes", len(b), "err", err)
+	}
+	g.state.Store(&state)
+	c.onStep = g.step
+	return g
+}
+
+// Now returns the cluster's median time, without any unconfirmed jump ahead.
+func (g *clockGuard) Now() time.Time {
+	now := g.clock.Now()
+	return now.Add(-g.state.Load().Excess(g.clock.settingOf(now)))
+}
+
+// Excess returns the size of the unconfirmed jump ahead, or zero if there is none.
+func (g *clockGuard) Excess() time.Duration {
+	return g.state.Load().Excess(g.clock.settingOf(g.clock.Now()))
+}
+
+// Trusted returns the last trusted time plus the time that has elapsed since. Unlike Now,
+// it also ignores an unconfirmed jump back. After an outage it is behind the real time, so a
+// deadline must add Excess.
+func (g *clockGuard) Trusted() time.Time {
+	now := g.clock.Now()
+	return now.Add(g.state.Load().Trusted() - g.clock.settingOf(now))
+}
+
+// Observe reports that an independent clock shows t now.
+func (g *clockGuard) Observe(t time.Time) {
+	other := g.clock.settingOf(t)
+	g.step(g.clock.settingOf(g.clock.Now()), []hlc.Reading{{Least: other, Most: other}})
+}
+
+// Trust confirms the current time. It implements ALTER CLUSTER TRUST CLOCK.
+func (g *clockGuard) Trust() { g.Observe(g.clock.Now()) }
+
+// step advances the guard with the cluster's median clock and the readings of other clocks.
+func (g *clockGuard) step(median hlc.Setting, others []hlc.Reading) {
+	for {
+		old := g.state.Load()
+		if next := old.Step(median, others); g.state.CompareAndSwap(old, &next) {
+			return
+		}
+	}
+}
+
+// run asks the time service, reports jumps and saves the trusted time, until ctx ends.
+func (g *clockGuard) run(ctx context.Context) error {
+	var saved time.Time
+	for range loop.NowAndEvery(ctx, checkClockEvery) {
+		if info, err := os.Stat(g.timesyncPath); err == nil { // the file exists only after a synchronization
+			g.Observe(info.ModTime())
+		}
+		// Save before the alarm ends, so that it does not return after a crash.
+		now := g.clock.Now().UTC()
+		excess := g.state.Load().Excess(g.clock.settingOf(now))
+		changed := (excess > 0) != (g.jump.Load() != nil)
+		if changed || time.Since(saved) >= saveClockEvery {
+			saved = time.Now()
+			if err := checkfile.Write(g.path, clockMagic, binary.BigEndian.AppendUint64(nil, uint64(hlc.At(g.Trusted())))); err != nil {
+				g.log.Warn("cannot save the last trusted time; the next start may report a clock jump", "err", err)
+			}
+		}
+		if changed {
+			g.report(now, excess)
+		}
+	}
+	return nil
+}
+
+// report raises the CLOCK_JUMP alarm if excess is positive, and clears it otherwise. It logs the change.
+func (g *clockGuard) report(now time.Time, excess time.Duration) {
+	from, to := now.Add(-excess).Format(time.RFC3339), now.Format(time.RFC3339)
+	if excess == 0 {
+		g.log.Info("clock is trusted again", "clock", to)
+		g.jump.Store(nil)
+		return
+	}
+	g.log.Warn("clock jumped ahead and no second clock confirms it; write timestamps continue from the last trusted time", "trusted", from, "clock", to)
+	g.jump.Store(new(fmt.Sprintf("its clock went from %s to %s, and no second clock confirms the new time", from, to)))
+}
+
+// findings returns the alarm for an unconfirmed jump on the named host.
+func (g *clockGuard) findings(host string) []alarm.Finding {
+	jump := g.jump.Load()
+	if jump == nil {
+		return nil
+	}
+	return []alarm.Finding{{
+		Code: alarm.ClockJump, Object: host, What: *jump,
+		Next: "run date on that host. If the time is wrong, correct it. If it is right (for example, the host was switched off), run ALTER CLUSTER TRUST CLOCK there",
+	}}
+}
+
+// Zone is the time zone in which timestamps without one are meant.
+func Zone(c conf.Config) (*time.Location, error) {
+	if c.Timezone == "" {
+		return machineZone("/etc/localtime"), nil
+	}
+	zone, err := time.LoadLocation(c.Timezone)
+	if err != nil {
+		return nil, fmt.Errorf("timezone %s is not known (a name such as Europe/Berlin): %w", c.Timezone, err)
+	}
+	return zone, nil
+}
+
+// machineZone is the zone of this machine under its own name, if that can be found out.
+// Otherwise its name is "Local".
+func machineZone(link string) *time.Location {
+	name, set := os.LookupEnv("TZ")
+	if !set {
+		target, _ := os.Readlink(link) // a copy has no name
+		if _, name, set = strings.Cut(target, "zoneinfo/"); !set {
+			return time.Local
+		}
+	}
+	if name == "Etc/UTC" {
+		return time.UTC
+	}
+	if name, err := conf.ZoneName(strings.TrimPrefix(name, ":")); err == nil {
+		if zone, err := time.LoadLocation(name); err == nil {
+			return zone
+		}
+	}
+	// If TZ is a path, time.Local is named after it, and other hosts cannot load that name.
+	if data, err := os.ReadFile(strings.TrimPrefix(name, ":")); err == nil {
+		if zone, err := time.LoadLocationFromTZData("Local", data); err == nil {
+			return zone
+		}
+	}
+	return time.Local
 }

@@ -4,11 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
+	"slices"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/api"
@@ -80,4 +85,176 @@ func (h pipeHost) Greeted(hello replication.Hello) { h.node.streams.Greeted(hell
 func (h pipeHost) LeadsMetadata() bool {
 	s, _ := h.node.groups.Status(id.Mnode)
 	return s.Role == consensus.RoleMaster
+}
+
+// grantsWithin bounds the update of grants after a delivery, which continues if the source disconnects.
+const grantsWithin = 30 * time.Second
+
+// watchGrants is called before a delivery to a group, and its result afterwards. The result ends
+// the grants on tables that the delivery has dropped, and restores those on tables that it has undropped.
+func (h pipeHost) watchGrants(g id.Group) (update func(context.Context)) {
+	view, created := h.View(), map[string]time.Time{}
+	group, _ := view.Group(g)
+	v, here := h.Vnode(g)
+	if !here || v.Leads() == 0 {
+		return func(context.Context) {}
+	}
+	for _, u := range view.Users {
+		for _, grant := range u.Grants {
+			if grant.Database == group.Database && grant.Table != "" {
+				created[grant.Table], created[grant.Of] = createdIn(v, grant.Table), createdIn(v, grant.Of)
+			}
+		}
+	}
+	var trash []*vnode.Trashed
+	if len(view.SavedGrants) > 0 {
+		trash = v.Trashed()
+	}
+	return func(ctx context.Context) {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), grantsWithin)
+		defer cancel()
+		err := h.endGrants(ctx, v, group.Database, created)
+		for _, t := range trash {
+			if t.Created().Equal(createdIn(v, t.Name)) {
+				err = errors.Join(err, h.node.engine.RestoreGrants(ctx, group.Database, t.Name, t.Dropped))
+			}
+		}
+		if err != nil {
+			h.node.log.Error("updating grants after a pipe dropped or undropped tables failed; check SHOW GRANTS", "database", group.Database, "err", err)
+		}
+	}
+}
+
+// endGrants ends the grants on the tables that no longer have their creation times, and
+// saves the grants of those that are in the trash.
+func (h pipeHost) endGrants(ctx context.Context, v *vnode.Vnode, database string, created map[string]time.Time) (err error) {
+	maps.DeleteFunc(created, func(name string, at time.Time) bool { return at.IsZero() || at.Equal(createdIn(v, name)) })
+	if len(created) == 0 {
+		return nil
+	}
+	for _, t := range v.Trashed() {
+		if t.Created().Equal(created[t.Name]) {
+			err = errors.Join(err, h.Exec(ctx, mnode.ForgetTables{Database: database, Tables: []string{t.Name}, Grace: mnode.Grace(t.Grace)}))
+		}
+	}
+	return errors.Join(err, h.Exec(ctx, mnode.ForgetTables{Database: database, Tables: slices.Sorted(maps.Keys(created))}))
+}
+
+// createdIn returns when the table or super table of a name was created, or zero if there is none.
+func createdIn(v *vnode.Vnode, name string) time.Time {
+	if t := v.Table(name); t != nil {
+		return t.Created
+	}
+	if s := v.Stable(name); s != nil {
+		return s.Created
+	}
+	return time.Time{}
+}
+
+// collectPipes writes how the pipes of the whole cluster do.
+func (n *Node) collectPipes(t *api.MetricText) {
+	o := n.streams.Outlook()
+	t.Family("tnode_pipe_info", "gauge", "1 for each pipe that leaves the cluster, with what SHOW PIPES says of it.")
+	for _, p := range o.Pipes {
+		t.Sample(1, "pipe", p.Name, "state", p.State, "status", p.Status)
+	}
+	t.Family("tnode_pipe_skips", "gauge", "Tasks of a pipe that operators have skipped.")
+	for _, p := range o.Pipes {
+		t.Sample(float64(p.Skips), "pipe", p.Name)
+	}
+	per := func(name, help string, of func(client.PipeStream) *int64) {
+		t.Family(name, "gauge", help)
+		for _, p := range o.Pipes {
+			for _, x := range p.Streams {
+				if value := of(x); value != nil && x.Source != "" {
+					t.Sample(float64(*value), "pipe", p.Name, "group", group(id.Group(x.Vgroup)))
+				}
+			}
+		}
+	}
+	per("tnode_pipe_diff_entries", "Entries of a vgroup's log that the sink lacks.", func(x client.PipeStream) *int64 { return new(int64(x.Diff)) })
+	per("tnode_pipe_refusals", "Refusals of the sink in a row; at 30 the stream is stopped.", func(x client.PipeStream) *int64 { return new(int64(x.Refusals)) })
+	per("tnode_pipe_runway_seconds", "For how long the log can be held at the present rate of writes.", func(x client.PipeStream) *int64 { return x.RunwaySeconds })
+	per("tnode_pipe_repair_percent", "How far the pass of a repair is, while one is under way.", func(x client.PipeStream) *int64 { return x.RepairPercent })
+	connected := 0
+	for _, x := range o.Sources {
+		if x.Connected {
+			connected++
+		}
+	}
+	t.Family("tnode_pipe_sources", "gauge", "Streams of other clusters that are connected to this one.")
+	t.Sample(float64(connected))
+}
+
+// collectShipped writes what this host has done for them.
+func (n *Node) collectShipped(t *api.MetricText) {
+	o := n.streams.Outlook()
+	per := func(name, help string, of func(pipes.Totals) float64) {
+		t.Family(name, "counter", help)
+		for _, p := range o.Pipes {
+			t.Sample(of(o.Totals[p.Name]), "pipe", p.Name)
+		}
+	}
+	per("tnode_pipe_tasks_total", "Batches that this host has brought to the sink.", func(x pipes.Totals) float64 { return float64(x.Tasks) })
+	per("tnode_pipe_task_seconds_total", "Time that they have taken.", func(x pipes.Totals) float64 { return x.Seconds })
+	per("tnode_pipe_bytes_total", "Their bytes, before they are compressed.", func(x pipes.Totals) float64 { return float64(x.Bytes) })
+	per("tnode_pipe_shipped_tasks_total", "Batches that came from the log, not from a repair.", func(x pipes.Totals) float64 { return float64(x.Shipped) })
+	per("tnode_pipe_lag_seconds_total", "Time from the first write of each such batch until the sink had it.", func(x pipes.Totals) float64 { return x.LagSeconds })
+	t.Family("tnode_pipe_rows_total", "counter", "Rows by what has become of them, as in SHOW REPLICATION METRICS.")
+	for _, p := range o.Pipes {
+		x, add := o.Totals[p.Name], func(outcome string, rows int64) { t.Sample(float64(rows), "pipe", p.Name, "outcome", outcome) }
+		add("sent", x.Sent)
+		add("stored", x.Stored)
+		add("filtered", x.Filtered)
+		add("mended", x.Mended)
+		add("too_old", x.TooOld)
+		add("dropped", x.Dropped)
+		add("skipped", x.Skipped)
+		add("overruled", x.Overruled)
+	}
+}
+
+// lateDropMargin is how long a DROP may take to arrive from another cluster. Rows that
+// are written in that time raise no alarm: a busy table always gets some.
+const lateDropMargin = time.Minute
+
+// watchLateDrops maintains n.lateDrops: one finding for each database whose trash has rows
+// that are newer than their DROP. It reads each trash entry once, and again only after an error.
+func (n *Node) watchLateDrops(ctx context.Context) error {
+	var known map[*vnode.Trashed]bool
+	for loop.Pause(ctx, lookEvery) == nil {
+		var found []alarm.Finding
+		view, next, reported := n.host.View(), map[*vnode.Trashed]bool{}, map[string]bool{}
+		for _, g := range view.Vgroups("") {
+			v, ok := cluster{Host: n.host}.Vnode(g.ID)
+			if !ok || !view.Serves(g) {
+				continue
+			}
+			for _, t := range v.Trashed() {
+				late, ok := known[t]
+				if !ok {
+					var err error
+					if late, err = v.HidesNewerRows(t, lateDropMargin); err != nil {
+						continue
+					}
+				}
+				if next[t] = late; late && !reported[g.Database] {
+					found, reported[g.Database] = append(found, lateDropFinding(g.Database, t)), true
+				}
+			}
+		}
+		known = next
+		n.lateDrops.Store(&found)
+	}
+	return nil
+}
+
+func lateDropFinding(database string, t *vnode.Trashed) alarm.Finding {
+	d := sql.Dropped{Of: sql.TableName{Database: database, Name: t.Name}, ID: t.Dropped, Stable: t.Stable != nil}
+	return alarm.Finding{
+		Code: alarm.DropHidNewerRows, Object: "database " + database,
+		What: fmt.Sprintf("a DROP of %s that was run at %s arrived late, and moved newer rows to the trash; they are kept until %s",
+			d.Of, t.DropTime().Format(time.RFC3339), time.UnixMilli(t.Until).UTC().Format(time.RFC3339)),
+		Next: fmt.Sprintf("to keep the rows, run UNDROP %s (if the name is in use, see docs/operate/alerts.md#drop_hid_newer_rows); to accept the loss, run PURGE %[1]s", d),
+	}
 }

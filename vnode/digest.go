@@ -4,10 +4,15 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
+	"encoding/binary"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
@@ -59,4 +64,117 @@ func appendDefinition(dst []byte, t *Table, s *Schema) []byte {
 		dst = appendValues(dst, t.Tags())
 	}
 	return dst
+}
+
+// Summary is a checksum of table definitions and rows. It is additive, so two clusters with
+// the same data have the same total, however their tables are spread over vgroups.
+type Summary struct {
+	Tables      uint64 // includes super tables
+	Definitions uint64 // checksum of their columns, in any order, and tags
+	Rows        uint64
+	Sum         uint64 // checksum of their rows
+}
+
+// Add adds the summary of other tables or rows.
+func (s *Summary) Add(o Summary) {
+	s.Tables, s.Definitions, s.Rows, s.Sum = s.Tables+o.Tables, s.Definitions+o.Definitions, s.Rows+o.Rows, s.Sum+o.Sum
+}
+
+// Summarize returns the summary of the next rows in a range of time. It reads about the given
+// number of bytes and advances the cursor, which starts as the zero value. Every vgroup has
+// every super table, so it counts only those for which owns returns true.
+func (v *Vnode) Summarize(ctx context.Context, at *Cursor, span Range, bytes int, owns func(name string) bool) (sum Summary, err error) {
+	err = v.reading(ctx, func(ctx context.Context, s *state) error {
+		sum = Summary{}
+		w := walk{Cursor: *at, state: s, span: span, anchor: Position{math.MaxUint64, math.MaxUint64}, left: bytes}
+		w.stable = func(s *Stable) {
+			if owns(s.Name) {
+				sum.Add(summaryOf(s.identity(), s.Schema(), nil))
+			}
+		}
+		w.table = func(t tableAs) { sum.Add(summaryOf(t.identity(), t.schema, t.Table)) }
+		w.stretch = func(_ tableAs, _ Range, rows rowSum) { sum.Add(Summary{Rows: rows.rows, Sum: rows.sum}) }
+		if err := w.step(ctx); err != nil {
+			return err
+		}
+		*at = w.Cursor
+		return nil
+	})
+	return sum, err
+}
+
+// summaryOf returns the summary of a definition. For a super table, t is nil.
+func summaryOf(who identity, s *Schema, t *Table) Summary {
+	sum := Summary{Tables: 1}
+	for i, f := range s.fields() {
+		text := append(appendColumn(who.key(), f.Column), byte(f.role))
+		if f.role == roleTag && t != nil {
+			text = appendValue(text, s.Tag(t, i-len(s.all)))
+		}
+		sum.Definitions += xxhash.Sum64(text)
+	}
+	return sum
+}
+
+// rowSum is the number of some rows and their checksum.
+type rowSum struct{ rows, sum uint64 }
+
+func (s rowSum) append(dst []byte) []byte {
+	return binary.BigEndian.AppendUint64(binary.AppendUvarint(dst, s.rows), s.sum)
+}
+
+// summer computes the row checksum of one table, which backups, splits, pipes and replica
+// digests all use. It is the sum of a hash for each row and for each value that is not absent.
+// The hashes cover the table name, timestamp, column name, version and value. The checksum
+// detects accidents, not forgeries. docs/format/pipe.md has the formula.
+type summer struct {
+	rowSum
+	cut     hlc.Stamp // newer versions are left out
+	table   uint64    // hash of the name
+	columns []uint64  // hashes of the names
+}
+
+// allVersions is the cut that leaves nothing out.
+const allVersions hlc.Stamp = math.MaxUint64
+
+// checksum returns the row checksum of a table in a range.
+func (e *Export) checksum(ctx context.Context, t *Table, span Range) (rowSum, error) {
+	t = asItIs(t).frozen() // the summer and the reader need the same schema
+	s := newSummer(t.Name, t.Schema(), allVersions)
+	err := e.runs(ctx, t, span, func(r run) error {
+		s.add(r)
+		return nil
+	})
+	return s.rowSum, err
+}
+
+func newSummer(table string, s *Schema, cut hlc.Stamp) *summer {
+	x := &summer{cut: cut, table: xxhash.Sum64String(table)}
+	for _, c := range s.Live() {
+		x.columns = append(x.columns, xxhash.Sum64String(c.Name))
+	}
+	return x
+}
+
+func (x *summer) add(r run) {
+	for row, stamps := r.lo, &r.block.stamps; row < r.hi; row++ {
+		place := mix(x.table + uint64(r.block.rows.Timestamps[row]))
+		if v := stamps.at(row); v.stamp <= x.cut {
+			x.rows, x.sum = x.rows+1, x.sum+v.hash(place)
+		}
+		for j, column := range x.columns {
+			if v := stamps.cell(j, row); v != absent && v.stamp <= x.cut {
+				x.sum += v.hash(place + column + r.block.value(j, row))
+			}
+		}
+	}
+}
+
+func (v version) hash(of uint64) uint64 { return mix(mix(of+uint64(v.stamp)) + uint64(v.origin)) }
+
+// mix is the finalizer of SplitMix64 (Steele, Lea and Flood, 2014; constants by Stafford).
+func mix(x uint64) uint64 {
+	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
+	x = (x ^ x>>27) * 0x94d049bb133111eb
+	return x ^ x>>31
 }

@@ -14,7 +14,7 @@
 // unless an erasure covers it. That is decided on every read (reader.go), so it does not
 // matter in which order blocks arrive or how they were merged since.
 //
-// Package store keeps the blocks and records, and knows nothing of tables: storecatalog.go
+// Package store keeps the blocks and records, and knows nothing of tables: packer.go
 // tells it what is garbage, and packer.go makes long blocks for it.
 //
 // Invariants:

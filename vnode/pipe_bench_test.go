@@ -12,7 +12,7 @@ import (
 // BenchmarkPipe is what each end pays for a batch of two statements with a row for each of 4,000 tables.
 func BenchmarkPipe(b *testing.B) {
 	b.Run("one writes", func(b *testing.B) { benchmarkPipe(b, false) })
-	b.Run("both write", func(b *testing.B) { benchmarkPipe(b, true) }) // each row is looked up: see overruled.go
+	b.Run("both write", func(b *testing.B) { benchmarkPipe(b, true) }) // each row is looked up: see deliver.go
 }
 
 func benchmarkPipe(b *testing.B, both bool) {

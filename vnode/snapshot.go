@@ -146,3 +146,105 @@ func (n *snapshot) Close() error {
 	delete(n.state.use.snapshots, n)
 	return nil
 }
+
+// A copy is pairs of key and value in the order of their keys (store.Dump), cut into pieces.
+
+// pieceBytes bounds a piece of a snapshot, unless one pair is longer.
+const pieceBytes = 64 << 10
+
+func appendRecord(dst, key, value []byte) []byte {
+	return appendBytes(appendBytes(dst, key), value)
+}
+
+// eachRecord calls do for every pair of a piece, and with its bytes there. Keys must rise, from
+// above after.
+func eachRecord(piece, after []byte, do func(key, value, whole []byte) error) error {
+	for len(piece) > 0 {
+		d := newDecoder(piece)
+		key, value := d.bytes(), d.bytes()
+		switch {
+		case d.err() != nil:
+			return d.err()
+		case bytes.Compare(key, after) <= 0:
+			return corruptf("key %.40x behind key %.40x in a copy", key, after)
+		}
+		if err := do(key, value, piece[:len(piece)-len(d.rest())]); err != nil {
+			return err
+		}
+		piece, after = d.rest(), key
+	}
+	return nil
+}
+
+// Install implements consensus.Snapshotter. A reader of the old state is told
+// ErrReplaced; it is closed and removed beside, by Run.
+func (v *Vnode) Install(index id.Index) error {
+	old := v.current.Load()
+	if old.start == index { // when it was opened
+		return nil
+	}
+	next, err := v.openInstalled(index)
+	if err != nil {
+		return fmt.Errorf("install copy of group %d at entry %d: %w (the log goes on behind it: restart this host, and if that does not help the replica must be replaced)",
+			v.cfg.Group, index, err)
+	}
+	v.mu.Lock()
+	v.mu.ended = append(v.mu.ended, old)
+	v.mu.Unlock()
+	v.current.Store(next)
+	old.end(ErrReplaced)
+	v.dirs.discarded.Ring()
+	return nil
+}
+
+func (v *Vnode) openInstalled(index id.Index) (*state, error) {
+	if err := v.dirs.install(index); err != nil {
+		return nil, err
+	}
+	return v.openState(v.dirs.state(index), index)
+}
+
+// sweepStates closes states that were replaced, and removes what is of no use
+// any more, until ctx ends. What it does not get to goes at the next start.
+func (v *Vnode) sweepStates(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-v.dirs.discarded:
+		}
+		for s := v.nextEnded(); s != nil; s = v.nextEnded() {
+			select {
+			case <-ctx.Done():
+				return // Close goes on
+			case <-s.idle:
+			}
+			if err := v.removeState(s); err != nil {
+				v.log.Warn("old state can't be removed, the next start will try again", "dir", s.dir, "err", err)
+			}
+		}
+		if err := v.dirs.clear(ctx); err != nil && ctx.Err() == nil {
+			v.log.Warn("directories can't be removed, the next start will try again", "dir", v.cfg.Dir, "err", err)
+		}
+	}
+}
+
+// nextEnded is a state that was replaced and is still open, nil if there is
+// none.
+func (v *Vnode) nextEnded() *state {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if len(v.mu.ended) == 0 {
+		return nil
+	}
+	return v.mu.ended[0]
+}
+
+// removeState closes a state that was replaced and takes its name.
+func (v *Vnode) removeState(s *state) error {
+	v.mu.Lock()
+	v.mu.ended = v.mu.ended[1:]
+	v.mu.Unlock()
+	s.close()
+	return v.dirs.discard(s.dir)
+}

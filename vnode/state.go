@@ -202,3 +202,13 @@ func (s *state) close() {
 func (s *state) position() position { return *s.applied.Load() }
 
 func (s *state) setPosition(p position) { s.applied.Store(&p) }
+
+// Size returns about how many bytes the rows take on the disk once they are flushed, and how many
+// bytes of entries were applied since Open.
+func (v *Vnode) Size() (stored, applied uint64) {
+	if s, err := v.enter(); err == nil { // a closed replica stores nothing
+		defer s.leave()
+		stored = s.store.Size()
+	}
+	return stored, v.appliedBytes.Load()
+}

@@ -1,10 +1,13 @@
 package vnode
 
 import (
+	"cmp"
+	"encoding/binary"
 	"fmt"
 	"slices"
 	"strings"
 
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -143,4 +146,394 @@ func (s *Schema) sources(theirs *Schema) []int {
 		}
 	}
 	return from
+}
+
+// The following functions merge a remote cluster's state of a table into the local table. The master plans the
+// merge to decide whether to propose an entry. Apply plans it again, because the state may have changed.
+//
+// Invariant: the lastDrop of a name never covers the visible table of that name.
+
+// mergeStep is one step of a merge. The steps are taken in this order.
+type mergeStep uint8
+
+const (
+	stepNone   mergeStep = iota
+	stepDrop             // record a drop, and hide what it covers
+	stepCreate           // create the table, or bring it back from the trash
+	stepUnite            // merge incarnations, columns, tags and range tombstones
+)
+
+// tablePlan is the next step for one table.
+type tablePlan struct {
+	step mergeStep
+	own  *Table   // of the same identity; nil if there is none
+	last lastDrop // merged
+
+	// Of stepUnite:
+	union
+	tags   []tagState // nil if they do not change
+	erased erasures   // those that are new
+}
+
+// hasStableLocked reports whether the super table of a definition is visible here. It
+// returns true for the definition of a plain table.
+func (s *state) hasStableLocked(f *definition) bool {
+	own := s.catalog.stable(f.name)
+	return f.name == "" || own != nil && f.live(s.lastDropLocked(f.identity()), own)
+}
+
+// liveLocked reports whether a delivered table should be visible here: it exists at the source,
+// last admits it, and its super table is visible. own is the local table, or nil.
+func (s *state) liveLocked(in *tableState, last lastDrop, own *Table) bool {
+	var here incarnation
+	if own != nil {
+		here = own.incarnation
+	}
+	return in.def.schema != nil && last.admits(in.incarnation, here) && s.hasStableLocked(in.def)
+}
+
+// planTableLocked returns the next step for merging in. It returns a *ConflictError if the name
+// belongs to another kind of table or the schemas conflict.
+func (s *state) planTableLocked(in *tableState, at position) (tablePlan, error) {
+	known, namesake := s.lastDropLocked(in.identity()), s.catalog.table(in.name)
+	p := tablePlan{last: known.merge(in.lastDrop)}
+	if namesake != nil && namesake.identity() == in.identity() {
+		p.own = namesake
+	}
+	switch stable := s.catalog.stable(in.name); {
+	case p.last != known:
+		p.step = stepDrop
+	case !s.liveLocked(in, p.last, p.own):
+	case p.own != nil:
+		return s.planUnionLocked(p, in, at)
+	case namesake != nil:
+		return p, kindConflict(in.identity(), namesake.identity().kind())
+	case stable != nil:
+		return p, kindConflict(in.identity(), stable.identity().kind())
+	default:
+		p.step = stepCreate
+	}
+	return p, nil
+}
+
+func (s *state) planUnionLocked(p tablePlan, in *tableState, at position) (_ tablePlan, err error) {
+	if schema := p.own.Schema(); p.own.Stable == nil {
+		if p.union, err = schema.unite(in.name, in.def.schema); err != nil {
+			return p, err
+		}
+	} else if tags := s.tagStates(p.own, schema); in.setTags(schema, tags) {
+		p.tags = tags
+	}
+	erased := s.piping.sharedErasures(s.store.Records(), p.own.id)
+	for _, e := range in.erased {
+		if erased.lack(e, at.retained().From) {
+			p.erased = append(p.erased, e)
+		}
+	}
+	if p.next != nil || p.tags != nil || p.erased != nil || p.own.incarnation.merge(in.incarnation) != p.own.incarnation {
+		p.step = stepUnite
+	}
+	return p, nil
+}
+
+// setTags overwrites each element of tags for which t has a newer, valid value. It reports
+// whether any changed.
+func (t *tableState) setTags(schema *Schema, tags []tagState) (changed bool) {
+	if t.def.sourcesOf != schema {
+		t.def.sourcesOf, t.def.sources = schema, schema.sources(t.def.schema)
+	}
+	for i, from := range t.def.sources[len(schema.all):] {
+		if from < 0 {
+			continue
+		}
+		if tag := t.tags[from-len(t.def.schema.all)]; tag.above(tags[i]) && checkTag(schema.tags[i], tag.Value) == nil {
+			tags[i], changed = tag, true
+		}
+	}
+	return changed
+}
+
+// uniteTables merges the table definitions of a delivery. It must be alone in its
+// log entry, because the tables that it creates use the object ids after its own.
+func (a *applier) uniteTables(d *decoder) (outcome, error) {
+	grace, in := d.grace(), d.parcel()
+	if err := d.end(); err != nil {
+		return outcome{}, err
+	}
+	a.state.piping.used, a.at.stamp = true, max(a.at.stamp, in.newest())
+	for i := range in.tables {
+		if in.tables[i].described {
+			a.uniteTable(&in.tables[i], grace)
+		}
+	}
+	return outcome{}, nil
+}
+
+// uniteTable runs each merge step at most once, in order. It ignores conflicts: the master
+// detects them, and any remaining work, when it plans again.
+func (a *applier) uniteTable(in *tableState, grace Grace) {
+	for done := stepNone; done < stepUnite; {
+		p, err := a.state.planTableLocked(in, a.at)
+		if err != nil || p.step <= done {
+			return
+		}
+		switch done = p.step; done {
+		case stepDrop:
+			a.takeDrop(in, p, grace)
+		case stepCreate:
+			a.createPiped(in)
+		default:
+			a.takeUnion(in, p)
+		}
+	}
+}
+
+// takeDrop records a drop of another cluster, and hides the table that it covers.
+func (a *applier) takeDrop(in *tableState, p tablePlan, grace Grace) {
+	a.mergeDrop(in.identity(), p.last)
+	switch {
+	case p.own == nil:
+		a.showUndroppedChild(in.identity(), p.last)
+	case !p.last.covers(p.own.incarnation):
+		a.doubt() // the table may have taken in rows that the other cluster has hidden since
+	case a.state.liveLocked(in, p.last, p.own) && in.revives(p.own.incarnation):
+		a.showTable(p.own, in.incarnation) // DROP and UNDROP arrive together
+	default:
+		a.hideTable(p.own, grace, p.last.at)
+	}
+}
+
+// createPiped creates a table of another cluster. If that cluster has undropped the table,
+// this cluster's own copy leaves the trash instead.
+func (a *applier) createPiped(in *tableState) {
+	stable, as := a.stable(in.def.name), a.state.lastDropLocked(in.identity()).withUndrop(in.incarnation)
+	if old := a.state.catalog.revivedBy(in.identity(), stable, as); old != nil {
+		a.showTable(old.Table, as)
+		return
+	}
+	a.pos++
+	schema := *in.def.schema
+	schema.changed = a.pos
+	o := object{name: in.name, created: in.created.stamp, schema: &schema, history: history{origin: in.created.origin, incarnation: in.incarnation}}
+	t := newTable(a.pos, &o, stable)
+	if stable != nil {
+		tags := make([]tagState, len(stable.Schema().tags))
+		in.setTags(stable.Schema(), tags)
+		a.storeTags(t, tags)
+	}
+	a.putTable(t)
+}
+
+// storeTags gives a table its tags before it enters the catalog.
+func (a *applier) storeTags(t *Table, tags []tagState) {
+	s := t.Schema()
+	next := &tagValues{values: make([]sql.Value, s.slots()), versions: make([]version, s.slots()), set: a.pos}
+	for i, tag := range tags {
+		next.values[s.slot(i)], next.versions[s.slot(i)] = tag.Value, tag.set
+	}
+	t.tags.Store(next)
+}
+
+func (a *applier) takeUnion(in *tableState, p tablePlan) {
+	t := p.own
+	if merged := t.incarnation.merge(in.incarnation); merged != t.incarnation || p.next != nil || p.tags != nil {
+		t = t.clone()
+		if t.incarnation = merged; p.next != nil {
+			p.next.changed = a.pos
+			t.schema.Store(p.next)
+		}
+		if p.tags != nil {
+			a.storeTags(t, p.tags)
+		}
+		a.putTable(t)
+	}
+	if p.erased != nil {
+		a.erase(t, p.erased, true)
+	}
+	if p.resync {
+		a.doubt()
+	}
+}
+
+// Every vgroup of a database has a copy of each super table, and all copies must be equal. The
+// mnode therefore orders and timestamps all changes of a super table, including those that a
+// pipe delivers.
+
+// Date is the time at which the mnode accepted a statement about a super table.
+type Date struct {
+	Stamp hlc.Stamp
+	Piped bool // a pipe left the database then
+}
+
+// Dated is a CreateStable, Alter, Trash, Undrop, UniteStable or AlignStable with its date.
+type Dated struct {
+	Date
+	Op Op
+}
+
+func (Dated) kind() opKind { return opDated }
+
+func (op Dated) append(dst []byte) []byte {
+	return appendOp(append(appendBool(binary.AppendUvarint(dst, uint64(op.Stamp)), op.Piped), byte(op.Op.kind())), op.Op)
+}
+
+func (d *decoder) dated() Dated {
+	op := Dated{Date: Date{hlc.Stamp(d.uvarint()), d.byte() != 0}}
+	if kind := opKind(d.byte()); kind.datable() {
+		op.Op = d.op(kind)
+	} else {
+		d.fail("statement that takes no date")
+	}
+	return op
+}
+
+func (k opKind) datable() bool {
+	return k == opCreateStable || k == opAlter || k == opTrash || k == opUndrop || k == opUniteStable || k == opAlignStable
+}
+
+// On returns op with the date. It returns op unchanged if d is zero or op takes no date.
+func (d Date) On(op Op) Op {
+	if d.Stamp == 0 || !op.kind().datable() {
+		return op
+	}
+	return Dated{d, op}
+}
+
+// followDate updates whether pipes leave the database if the date of the current statement
+// differs. All vgroups must make that change between the same two statements about a super table.
+func (a *applier) followDate() {
+	if a.date.Stamp != 0 && a.date.Piped != a.state.piping.on {
+		a.release(nil)
+		a.setPiped(a.date.Piped)
+	}
+}
+
+// UniteStable merges another cluster's state of a super table into the local one.
+type UniteStable struct {
+	Definition []byte // as Reception.Define got it
+	Grace             // applies if the merge drops the super table; zero purges it
+	Numbered
+}
+
+func (UniteStable) kind() opKind { return opUniteStable }
+
+func (op UniteStable) append(dst []byte) []byte {
+	return appendNumbered(appendGrace(appendBytes(dst, op.Definition), op.Grace), op.Numbered)
+}
+
+func (d *decoder) uniteStable() UniteStable {
+	op := UniteStable{d.bytes(), d.grace(), d.numbered()}
+	_, err := op.definition()
+	d.stop(err)
+	return op
+}
+
+func (op UniteStable) definition() (*definition, error) {
+	d := newDecoder(op.Definition)
+	f := d.definition()
+	return f, cmp.Or(d.end(), checkName(f.name))
+}
+
+// stablePlan is the next step in merging another cluster's state of a super table.
+type stablePlan struct {
+	step  mergeStep
+	own   *Stable  // nil if there is none
+	last  lastDrop // merged
+	union          // of stepUnite
+}
+
+// live reports whether a definition is that of a super table which counts here. own may be nil.
+func (f *definition) live(last lastDrop, own *Stable) bool {
+	var here incarnation
+	if own != nil {
+		here = own.Schema().incarnation
+	}
+	return f.schema != nil && last.admits(f.schema.incarnation, here)
+}
+
+// planStableLocked fails with a *ConflictError.
+func (s *state) planStableLocked(in *definition) (p stablePlan, err error) {
+	known := s.lastDropLocked(in.identity())
+	p.own, p.last = s.catalog.stable(in.name), known.merge(in.lastDrop)
+	switch t := s.catalog.table(in.name); {
+	case t != nil && in.live(p.last, p.own): // first: only one vgroup can see it, and it must refuse all steps
+		err = kindConflict(in.identity(), t.identity().kind())
+	case p.last != known:
+		p.step = stepDrop
+	case !in.live(p.last, p.own):
+	case p.own == nil:
+		p.step = stepCreate
+	default:
+		if p.union, err = p.own.Schema().unite(in.name, in.schema); p.next != nil {
+			p.step = stepUnite
+		}
+	}
+	return p, err
+}
+
+func kindConflict(source identity, sink string) error {
+	return &ConflictError{
+		Table: source.name, Source: source.kind(), Sink: sink,
+		Why: "only one can have the name; save the rows of the other, then DROP it on its side",
+	}
+}
+
+// uniteStable takes each step at most once. The master reports a conflict when the delivery is repeated.
+func (a *applier) uniteStable(op UniteStable) outcome {
+	in, _ := op.definition() // the decoder has checked it
+	for done := stepNone; ; {
+		p, err := a.state.planStableLocked(in)
+		switch {
+		case err != nil && a.table(in.name) != nil:
+			return outcome{fault: faultTableExists}
+		case err != nil && done == stepNone:
+			return outcome{fault: faultStaleDelivery}
+		case p.step <= done:
+			return outcome{}
+		}
+		switch done = p.step; done {
+		case stepDrop:
+			a.takeStableDrop(in, p, op.Grace)
+		case stepCreate:
+			a.createPipedStable(in, op.Grace)
+		default:
+			p.next.changed = a.pos
+			if a.putStable(p.own, p.next); p.resync {
+				a.doubt()
+			}
+		}
+	}
+}
+
+// takeStableDrop is takeDrop for a super table.
+func (a *applier) takeStableDrop(in *definition, p stablePlan, grace Grace) {
+	a.mergeDrop(in.identity(), p.last)
+	switch {
+	case p.own == nil:
+	case !p.last.covers(p.own.Schema().incarnation):
+		a.doubt()
+	case in.live(p.last, p.own) && in.schema.incarnation.revives(p.own.Schema().incarnation):
+		a.setIncarnation(p.own, in.schema.incarnation)
+	default:
+		a.hide(&Trashed{Name: in.name, Stable: p.own, Grace: grace, shared: p.last.at})
+	}
+}
+
+// createPipedStable is createPiped for a super table.
+func (a *applier) createPipedStable(in *definition, grace Grace) {
+	as := a.state.lastDropLocked(in.identity()).withUndrop(in.schema.incarnation)
+	old := a.state.catalog.revivedBy(in.identity(), nil, as)
+	if old == nil {
+		schema := *in.schema
+		schema.changed = a.pos
+		a.newStable(in.name, &schema)
+		return
+	}
+	for _, child := range a.showStable(old.Stable, as) {
+		a.hideTable(child, old.Grace, old.shared)
+	}
+	for _, child := range a.coveredChildren(old.Stable) {
+		a.hideTable(child, cmp.Or(grace, old.Grace), a.state.lastDropLocked(child.identity()).at)
+	}
+	a.showUndroppedChildren(old.Stable)
 }

@@ -19,7 +19,7 @@ import (
 //
 //   - The decoder that Apply uses accepts it.
 //   - Its names, columns and values follow the rules of package sql.
-//   - It decodes to at most maxDecodedBytes (see blocksize.go). An insert may be larger. Its
+//   - It decodes to at most maxDecodedBytes (see block.go). An insert may be larger. Its
 //     blocks do not overlap, so no reader holds more than one of them.
 //
 // Blocks of the one-row form are left out of the decoded size. They have no constant columns or

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"math"
 	"os"
 	"strings"
 	"text/tabwriter"
@@ -15,10 +16,13 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/keyfile"
 	"github.com/tarbitrator/tarbitrator/internal/owner"
 	"github.com/tarbitrator/tarbitrator/internal/printable"
+	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/recovery"
+	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
 // recoverCommand is R35: the last host goes on alone.
@@ -193,5 +197,39 @@ func printLosses(out io.Writer, losses []recovery.Loss) {
 	fmt.Fprintln(out, "\nAn entry holds one or more statements. What was acknowledged while both hosts\nanswered is kept.")
 	if uncounted {
 		fmt.Fprintln(out, "What was acknowledged while this host was away is lost where it is not known.")
+	}
+}
+
+// skipEntryCommand gets a replica past a log entry that it cannot apply.
+func skipEntryCommand() *cli.Command {
+	return &cli.Command{
+		Name: "skip-entry", Usage: "get a stopped vgroup past a log entry that cannot be applied",
+		Description: "Run it on every host that the alarm FAULTY names, then restart those hosts one at a time.\n" +
+			"The statements in the entry are not carried out. The entry is kept in a file.",
+		Flags: []cli.Flag{
+			&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Usage: "configuration `FILE` of this host, or the directory that holds " + conf.FileName, Value: conf.DefaultFile},
+			&cli.Uint64Flag{Name: "vgroup", Usage: "`NUMBER` of the vgroup, as in the alarm"},
+			&cli.Uint64Flag{Name: "entry", Usage: "`INDEX` of the entry, as in the alarm"},
+		},
+		Action: withoutArguments(func(c *cli.Context) error {
+			group, index := c.Uint64("vgroup"), id.Index(c.Uint64("entry"))
+			if group == uint64(id.Mnode) {
+				return &exitError{exitUsage, errors.New("vgroup 1 holds the metadata, and its entries cannot be skipped")}
+			}
+			if group < uint64(id.Mnode) || group > math.MaxUint32 || index == 0 {
+				return usage(c, errors.New("--vgroup and --entry must be the numbers that SHOW ALARMS gives"), false)
+			}
+			config, _, err := readConfig(c.String("config"))
+			if err != nil {
+				return &exitError{exitUsage, err}
+			}
+			path, err := vnode.SkipEntry(host.ReplicaDir(config.DataDir, id.Group(group)), index)
+			if err != nil {
+				return err
+			}
+			fmt.Fprintf(c.App.Writer, "Entry %d of vgroup %d is saved in %s.\n"+
+				"This host skips it from its next start on. Do the same on the other hosts that the alarm names, then restart them one at a time.\n", index, group, path)
+			return nil
+		}),
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"net"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 )
 
@@ -258,3 +259,34 @@ func (c Config) String() string {
 	}
 	return b.String()
 }
+
+// ListenError adds what to do to the error of an address that can't be had. port and
+// bind name what sets the two parts of it.
+func ListenError(err error, port, bind string) error {
+	switch {
+	case errors.Is(err, syscall.EADDRINUSE):
+		return fmt.Errorf("%w: another program listens there; stop it, or choose another %s", err, port)
+	case errors.Is(err, syscall.EADDRNOTAVAIL):
+		return fmt.Errorf("%w: it is not an address of this machine; choose another %s", err, bind)
+	case errors.Is(err, syscall.EACCES):
+		return fmt.Errorf("%w: this user may not listen there; choose a port above 1023 as %s", err, port)
+	}
+	return err
+}
+
+// Where everything is unless somebody says otherwise. Programs, their help and the
+// manual take it from here.
+const (
+	FileName    = "tnode.cfg"
+	DefaultFile = "/etc/tnode/" + FileName
+
+	DefaultDataDir = "/var/lib/tnode"
+	DefaultLogDir  = "/var/log/tnode"
+
+	DefaultPort     = 6030 // data hosts, for each other
+	DefaultHTTPPort = 6041 // data hosts, for clients
+
+	DefaultArbitratorPort    = 6042
+	DefaultArbitratorDataDir = "/var/lib/tarbitrator"
+	DefaultEnrolKey          = "/etc/tarbitrator/enrol.key" // on the arbitrator's machine
+)

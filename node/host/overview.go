@@ -1,8 +1,10 @@
 package host
 
 import (
+	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
@@ -157,4 +159,188 @@ func (h *Host) masterOf(now time.Time, v *mnode.View) id.Host {
 	}
 	d, _ := v.DnodeOf(master)
 	return d.ID
+}
+
+// shown returns the data members of a group, one for each dnode: while a lost
+// replica is being replaced, the new one.
+func shown(g mnode.Group) []mnode.Member {
+	data := g.Data()
+	var out []mnode.Member
+	for i, m := range data {
+		if !slices.ContainsFunc(data[i+1:], func(x mnode.Member) bool { return x.Dnode == m.Dnode }) {
+			out = append(out, m)
+		}
+	}
+	return out
+}
+
+// groupRow shows a group. What this host's own replica sees comes first: a
+// change of master shows at once.
+func (h *Host) groupRow(g mnode.Group, hosts map[id.Host]known) GroupRow {
+	row := GroupRow{Group: g.ID, Database: g.Database, Status: g.State, Seen: -1}
+	own, here := h.groups.Status(g.ID)
+	leader := own.Leader
+	var master consensus.Status // as it says itself
+	for _, m := range shown(g) {
+		k := hosts[m.Dnode]
+		line, has := k.report.Group(g.ID)
+		has = has && line.Self == m.Replica
+		member := MemberRow{Dnode: m.Dnode, Fault: line.Fault, FailedEntry: line.FailedEntry, Copy: copyOf(m.Replica, own.Members)}
+		for _, x := range hosts {
+			if other, has := x.report.Group(g.ID); has && x.there && member.Copy.Bytes == 0 {
+				member.Copy = copyOf(m.Replica, other.Members)
+			}
+		}
+		switch {
+		case !k.there, !has, line.Fault != "", !line.Formed:
+		case here && m.UUID == h.Self():
+			member.Role = own.Role
+		case here && !leader.IsZero():
+			member.Role = seenRole(own, m, line)
+		default:
+			member.Role = line.Role
+		}
+		if member.Role == consensus.RoleMaster || member.Role == consensus.RoleSlave {
+			row.Onlines++
+		}
+		if has {
+			row.Tables = max(row.Tables, line.Tables)
+			if row.Seen < 0 || k.seen < row.Seen {
+				row.Seen = k.seen
+			}
+		}
+		if member.Role == consensus.RoleMaster {
+			master = line.Status
+		}
+		row.Members = append(row.Members, member)
+	}
+	if here && own.Role == consensus.RoleMaster {
+		master = own
+	}
+	row.Mode, row.Feed, row.Refusal, row.Unanswered = master.Mode, master.Feed, master.Refusal, master.Unanswered
+	row.Missing, row.Joining = missing(g, h.View())
+	if leader.IsZero() && !row.led() {
+		row.Waits = h.waitsFor(g)
+	}
+	return row
+}
+
+// copyOf finds the copy on its way to a replica among what one host knows of a
+// group's members: only its receiver and its sender know.
+func copyOf(r id.Replica, members []consensus.MemberStatus) Copy {
+	for _, m := range members {
+		if m.Replica == r {
+			return Copy{m.CopyDone, m.CopyBytes}
+		}
+	}
+	return Copy{}
+}
+
+// seenRole is another member's role as this host's replica sees it, which is
+// newer than the report when the leader has just changed.
+func seenRole(own consensus.Status, m mnode.Member, line mnode.GroupReport) consensus.Role {
+	if m.UUID == own.Leader {
+		return consensus.RoleMaster
+	}
+	i := slices.IndexFunc(own.Members, func(x consensus.MemberStatus) bool { return x.Replica == m.Replica })
+	if i >= 0 && own.Role == consensus.RoleMaster {
+		return own.Members[i].Role
+	}
+	if line.Role == consensus.RoleMaster {
+		return consensus.RoleUnsynced // it was, until a moment ago
+	}
+	return line.Role
+}
+
+// Failovers returns the changes of master that this host knows of, newest first.
+// It never waits; the slice is the caller's.
+func (h *Host) Failovers() []mnode.Failover {
+	list := slices.Clone(h.View().Failovers)
+	slices.Reverse(list)
+	return list
+}
+
+// waitsFor names whom a group without a master waits for: the members that are
+// not connected to this host. Empty: all are, and an election is all it takes.
+//
+// With the arbitrator connected the one that is named is certainly needed: had
+// this host everything that was acknowledged, the arbitrator would have voted.
+func (h *Host) waitsFor(g mnode.Group) string {
+	return waits(g, h.Self(), h.linked(), func(d id.Host) string {
+		at, _ := h.View().Dnode(d)
+		return at.EndPoint
+	}, h.View().Arbitrator.EndPoint)
+}
+
+func waits(g mnode.Group, self id.UUID, linked links, endPoint func(id.Host) string, arbitrator string) string {
+	var away []string
+	for _, m := range g.Members {
+		switch {
+		case m.UUID == self || linked.to(m.UUID):
+		case m.Witness:
+			away = append(away, arbitratorNamed(arbitrator, linked[m.UUID] == anotherThere))
+		default:
+			away = append(away, fmt.Sprintf("dnode %d (%s)", m.Dnode, endPoint(m.Dnode)))
+		}
+	}
+	return strings.Join(away, " or ")
+}
+
+// arbitratorNamed names the arbitrator where it is waited for. If it was emptied, the
+// program is there, and what is missed is its directory (R41).
+func arbitratorNamed(endPoint string, emptied bool) string {
+	if emptied {
+		return fmt.Sprintf("the true directory of the arbitrator (%s)", endPoint)
+	}
+	return fmt.Sprintf("the arbitrator (%s)", endPoint)
+}
+
+// cutOff reports whether there are other members and nobody answers where they are.
+func (h *Host) cutOff() bool {
+	at := h.linked()
+	others := false
+	for _, d := range h.View().Live() {
+		if d.UUID.IsZero() || d.UUID == h.Self() {
+			continue
+		}
+		if at[d.UUID] != 0 {
+			return false
+		}
+		others = true
+	}
+	if at[h.View().Arbitrator.UUID] != 0 {
+		return false
+	}
+	return others
+}
+
+// reach is what answers where a member is. Zero: nobody.
+type reach uint8
+
+const (
+	linkedTo     reach = iota + 1 // the member
+	anotherThere                  // a program with another directory: the member's is lost, or elsewhere
+	refusesUs                     // the arbitrator, which does not serve this cluster
+)
+
+// links is who answers for which directory.
+type links map[id.UUID]reach
+
+// to reports whether the directory itself is connected.
+func (l links) to(u id.UUID) bool { return l[u] == linkedTo }
+
+// linked tells where members are whether somebody answers now.
+func (h *Host) linked() links {
+	out := links{}
+	for _, l := range h.net.Links() {
+		switch {
+		case l.State == peer.LinkUp:
+			out[l.Remote.UUID] = linkedTo
+		case !l.Answered.IsZero():
+			out[l.Remote.UUID] = anotherThere
+		case refusal(l.Cause) != nil:
+			out[l.Remote.UUID] = refusesUs
+		}
+	}
+	return out
 }

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -196,4 +197,110 @@ func (h *Host) serveReport(_ context.Context, from id.UUID, _ id.Group, body []b
 		answer.Told = h.cfg.Told()
 	}
 	return json.Marshal(answer)
+}
+
+// meter keeps the mean of what is written to one replica. It is a pure value.
+//
+// Invariant: what a replica applies to catch up is not counted: that was written earlier.
+type meter struct {
+	last reading
+	// Both sums fade alike, so their ratio is right from the first reading on.
+	bytes, seconds float64
+	watched        time.Duration
+}
+
+// reading is one look at a replica.
+type reading struct {
+	at              time.Time
+	stored, applied uint64 // as Shard.Size
+	upToDate        bool
+}
+
+// read takes the next reading. The mean is exponential, of what is as old on average as in
+// a plain mean over the window.
+func (m meter) read(r reading, window time.Duration) meter {
+	if span := r.at.Sub(m.last.at); m.last.upToDate && r.upToDate && r.applied >= m.last.applied && span > 0 {
+		kept := math.Exp(-2 * span.Seconds() / window.Seconds())
+		m.bytes = kept*m.bytes + float64(r.applied-m.last.applied)
+		m.seconds = kept*m.seconds + span.Seconds()
+		m.watched += span
+	}
+	m.last = r
+	return m
+}
+
+func (m meter) usage() mnode.Usage {
+	u := mnode.Usage{Bytes: m.last.stored, Watched: m.watched}
+	if m.seconds > 0 {
+		u.WrittenPerSecond = uint64(math.Round(m.bytes / m.seconds))
+	}
+	return u
+}
+
+// measure reads every replica once an interval. Reports take the last readings: a store
+// may wait for its disk, a report may not.
+func (h *Host) measure(ctx context.Context) error {
+	for {
+		was, meters := *h.meters.Load(), map[id.Group]meter{}
+		for g, s := range h.Shards() {
+			r := reading{at: time.Now(), upToDate: h.UpToDate(g)}
+			r.stored, r.applied = s.Size()
+			meters[g] = was[g].read(r, h.cfg.Balance.Window())
+		}
+		h.meters.Store(&meters)
+		if loop.Pause(ctx, h.cfg.Interval) != nil {
+			return nil
+		}
+	}
+}
+
+// NoteShipped sets what reports say of the split of a vgroup. What clients may wait for is
+// reported at once.
+func (h *Host) NoteShipped(g id.Group, s mnode.Shipped) {
+	was := h.shippedOf(g)
+	if s == (mnode.Shipped{}) {
+		h.shipped.Delete(g)
+	} else {
+		h.shipped.Store(g, s)
+	}
+	if s.Round != was.Round {
+		h.wakeReport.Ring()
+	}
+}
+
+func (h *Host) shippedOf(g id.Group) mnode.Shipped {
+	noted, _ := h.shipped.Load(g)
+	s, _ := noted.(mnode.Shipped)
+	return s
+}
+
+// Others is the other data hosts that this one is connected with.
+func (h *Host) Others() (list []id.UUID) {
+	links := h.linked()
+	for _, d := range h.View().Live() {
+		if d.UUID != h.Self() && links.to(d.UUID) {
+			list = append(list, d.UUID)
+		}
+	}
+	return list
+}
+
+// URLs is where each data host serves clients; empty for one that has not been heard of.
+func (h *Host) URLs() map[id.Host]string {
+	urls := map[id.Host]string{}
+	reports := h.reported(time.Now())
+	for _, d := range h.View().Live() {
+		urls[d.ID] = reports[d.ID].report.URL
+	}
+	urls[h.Dnode()] = h.cfg.URL
+	return urls
+}
+
+// Quotas returns the last reported limits of each host, however old the report is.
+func (h *Host) Quotas() map[id.Host]mnode.Quota {
+	quotas := map[id.Host]mnode.Quota{}
+	for n, k := range h.reported(time.Now()) {
+		quotas[n] = k.report.Quota
+	}
+	return quotas
 }

@@ -2,9 +2,11 @@ package query
 
 import (
 	"cmp"
+	"fmt"
 	"math"
 	"strconv"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
@@ -171,4 +173,193 @@ func compareInts(a, b sql.Value) int {
 		return 1
 	}
 	return -1
+}
+
+// in prepares X [NOT] IN (list). Constants, which is what lists are made of,
+// become a set: a list may have hundreds of thousands of items and is met once
+// for every row.
+func (k *compiler) in(e *sql.In) (operand, error) {
+	x, err := k.compile(e.X)
+	if err != nil {
+		return operand{}, err
+	}
+	if x.member {
+		return operand{}, unsupported("IN with a key of a JSON tag")
+	}
+	set := newValueSet()
+	var rest []test // X = item, for items that are no constants of X's kind
+	fixed := x.fixed
+	for _, item := range e.List {
+		y, err := k.compile(item)
+		if err != nil {
+			return operand{}, err
+		}
+		if y, err = k.alike(item, y, x.column.Type); err != nil {
+			return operand{}, err
+		}
+		if y.fixed && sameKind(x.column.Type, y.column.Type) {
+			set.add(k.value(y))
+			continue
+		}
+		equal, err := k.against(sql.OpEq, e.X, x, item, y)
+		if err != nil {
+			return operand{}, err
+		}
+		rest, fixed = append(rest, equal), fixed && y.fixed
+	}
+	return boolean(func(c *cursor) (is, known bool) {
+		v := x.eval(c)
+		if v.IsNull() {
+			return false, false
+		}
+		found, known := set.has(v), !set.null
+		for i := 0; i < len(rest) && !found; i++ {
+			is, sure := rest[i](v, c)
+			found, known = is && sure, known && sure
+		}
+		return found != e.Not, found || known
+	}, fixed), nil
+}
+
+// sameKind reports whether values of two types are compared as they are.
+func sameKind(a, b sql.Type) bool {
+	return a == sql.TypeNull || b == sql.TypeNull || (a.Storage() == sql.StoreBytes) == (b.Storage() == sql.StoreBytes)
+}
+
+// valueSet holds constants and finds what compareValues takes for equal to one
+// of them.
+type valueSet struct {
+	null    bool // NULL is among them: what is not found is not known
+	texts   map[string]bool
+	ints    map[wholeNumber]bool
+	floats  map[float64]bool
+	rounded map[float64]bool // ints, as a float meets them
+}
+
+func newValueSet() *valueSet {
+	return &valueSet{texts: map[string]bool{}, ints: map[wholeNumber]bool{}, floats: map[float64]bool{}, rounded: map[float64]bool{}}
+}
+
+// wholeNumber is any integer: bits of a BIGINT, or, if large, of a BIGINT
+// UNSIGNED that is not a BIGINT.
+type wholeNumber struct {
+	bits  int64
+	large bool
+}
+
+func wholeOf(v sql.Value) wholeNumber {
+	return wholeNumber{v.Int, v.Type == sql.TypeUBigInt && v.Int < 0}
+}
+
+func (s *valueSet) add(v sql.Value) {
+	switch v.Type.Storage() {
+	case sql.StoreBytes:
+		s.texts[v.Text] = true
+	case sql.StoreInts:
+		f, _ := number(v)
+		s.ints[wholeOf(v)] = true
+		s.rounded[f] = true
+	case sql.StoreFloats:
+		s.floats[v.Float] = true
+	default:
+		s.null = true
+	}
+}
+
+// has reports whether v, which is not NULL, is in the set.
+func (s *valueSet) has(v sql.Value) bool {
+	switch v.Type.Storage() {
+	case sql.StoreBytes:
+		return s.texts[v.Text]
+	case sql.StoreInts:
+		f, _ := number(v)
+		return s.ints[wholeOf(v)] || s.floats[f]
+	}
+	return s.floats[v.Float] || s.rounded[v.Float]
+}
+
+// maxRereadBytes bounds a constant that an expression reads many times: either side of LIKE when it
+// backtracks, and a quoted number or time for each item of IN. Without the bound, their cost
+// would be the square of the statement's length.
+const maxRereadBytes = 256
+
+// likeness is x LIKE y, or NOT LIKE.
+func likeness(e *sql.Binary, x, y operand) (operand, error) {
+	for _, o := range []operand{x, y} {
+		if t := o.column.Type; t != sql.TypeVarchar && t != sql.TypeNChar && t != sql.TypeNull {
+			return operand{}, &sql.Error{Code: sql.CodeOperand, Text: "Invalid operation: " + sql.Brief(e) + ": LIKE is for text, not for " + t.String()}
+		}
+		if o.fixed && o.column.Length > maxRereadBytes {
+			return operand{}, &sql.Error{Code: sql.CodeOperand, Text: fmt.Sprintf("Invalid operation: a constant of LIKE has %d bytes, at most %d", o.column.Length, maxRereadBytes)}
+		}
+	}
+	return boolean(func(c *cursor) (bool, bool) {
+		a, b := x.eval(c), y.eval(c)
+		return like(a.Text, b.Text, c.left) == (e.Op == sql.OpLike), !a.IsNull() && !b.IsNull()
+	}, x.fixed && y.fixed), nil
+}
+
+// stepsAtOnce is how far like goes without asking whether anybody waits: a tenth
+// of a millisecond.
+const stepsAtOnce = 1 << 15
+
+// like reports whether s matches a pattern of LIKE: % is any text, _ any
+// character, a backslash takes the next character as it is. It goes back at
+// most to the last %, so its time is the product of the two lengths at worst;
+// it gives up when gone says so.
+func like(s, pattern string, gone func() bool) bool {
+	at, from := 0, 0             // how far s and pattern match
+	retryAt, retryFrom := -1, -1 // where to go on if they no longer do: after the last %
+	for steps := 1; at < len(s) || from < len(pattern); steps++ {
+		if steps%stepsAtOnce == 0 && gone() {
+			return false
+		}
+		if from < len(pattern) && pattern[from] == '%' {
+			from++
+			if from == len(pattern) {
+				return true
+			}
+			retryAt, retryFrom = at, from
+			continue
+		}
+		if size, width := matchOne(s[at:], pattern[from:]); width > 0 {
+			at += size
+			from += width
+			continue
+		}
+		if retryAt < 0 || retryAt >= len(s) {
+			return false
+		}
+		retryAt++ // % takes one byte more, or all to the next that can begin a match
+		if b := pattern[retryFrom]; b != '_' && b != '\\' {
+			skip := strings.IndexByte(s[retryAt:], b)
+			if skip < 0 {
+				return false
+			}
+			retryAt += skip
+		}
+		at, from = retryAt, retryFrom
+	}
+	return true
+}
+
+// matchOne matches the start of s with one element of a pattern that is no %:
+// how much of both it took, zero width if it does not match.
+func matchOne(s, pattern string) (size, width int) {
+	if s == "" || pattern == "" {
+		return 0, 0
+	}
+	switch {
+	case pattern[0] == '_':
+		_, size = utf8.DecodeRuneInString(s)
+		return size, 1
+	case pattern[0] == '\\' && len(pattern) > 1:
+		if s[0] == pattern[1] {
+			return 1, 2
+		}
+		return 0, 0
+	case s[0] == pattern[0]:
+		return 1, 1
+	}
+	return 0, 0
 }

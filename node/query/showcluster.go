@@ -4,12 +4,15 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/host"
 )
 
@@ -166,4 +169,70 @@ func (e *Engine) showAlarms() *Result {
 		t.add(text(string(a.Code)), text(a.Level.String()), text(a.Object), milliseconds(a.Since), text(a.What), text(a.Next))
 	}
 	return t.result()
+}
+
+// showFailovers lists the changes of master, the newest first.
+func (e *Engine) showFailovers() *Result {
+	t := newTable(column("time", sql.TypeTimestamp), column("from_dnode", sql.TypeSmallInt), column("to_dnode", sql.TypeSmallInt),
+		varchar("cause", 16), column("vgId", sql.TypeInt), column("groups", sql.TypeInt), column("last_contact", sql.TypeTimestamp),
+		column("detection_ms", sql.TypeBigInt), column("vote_ms", sql.TypeBigInt), column("first_write_ms", sql.TypeBigInt),
+		varchar("mode", 12), varchar("info", 256))
+	for _, f := range e.cluster.Failovers() {
+		well, detection, write := f.Times()
+		t.add(milliseconds(f.At), numberOf(f.From), numberOf(f.To), text(f.Cause.String()), integer(int64(f.Name.Group)),
+			integer(int64(f.Groups)), milliseconds(well), integer(detection.Milliseconds()), integer(f.Vote.Milliseconds()),
+			firstWrite(write), mode(f.Mode), text(f.Info()))
+	}
+	return t.result()
+}
+
+// firstWrite is NULL while nobody has written.
+func firstWrite(d time.Duration) sql.Value {
+	if d == 0 {
+		return sql.Value{}
+	}
+	return integer(max(1, d.Milliseconds()))
+}
+
+// showBalancePlan asks the mnode master: nobody else knows the plan.
+func (e *Engine) showBalancePlan(ctx context.Context, s Session) (*Result, error) {
+	rows, err := e.cluster.BalancePlan(ctx)
+	if err != nil {
+		return nil, err
+	}
+	t := newTable(varchar("kind", 8), column("vgroup_id", sql.TypeInt), varchar("db_name", 64), column("from_dnode", sql.TypeSmallInt),
+		column("to_dnode", sql.TypeSmallInt), column("bytes", sql.TypeBigInt), varchar("from_load", 16), varchar("to_load", 16),
+		varchar("reason", 256), varchar("status", 256))
+	v, u := e.cluster.View(), e.userOf(s)
+	for _, r := range rows {
+		var database sql.Value
+		if g, _ := v.Group(r.Group); g.Database != "" && u.MaySee(g.Database, "", "") {
+			database = text(g.Database)
+		}
+		t.add(text(r.Kind), numberOf(r.Group), database, numberOf(r.From), numberOf(r.To), integer(int64(r.Bytes)),
+			text(r.FromLoad), text(r.ToLoad), text(r.Reason), text(r.Status))
+	}
+	return t.result(), nil
+}
+
+// numberOf is the number of something; NULL for zero, which names nothing.
+func numberOf[N id.Group | id.Host | uint64](n N) sql.Value {
+	if n == 0 {
+		return sql.Value{}
+	}
+	return integer(int64(n))
+}
+
+// inForce is the keys of this host with what ALTER CLUSTER BALANCE has said.
+func inForce(list []conf.Variable, s mnode.Switch) []conf.Variable {
+	i := slices.IndexFunc(list, func(v conf.Variable) bool { return v.Name == "balance" })
+	if i < 0 || s == mnode.BalanceAsConfigured {
+		return list
+	}
+	list = slices.Clone(list)
+	list[i].Value, list[i].Info = "0", "set by ALTER CLUSTER BALANCE; this host's configuration says "+list[i].Value
+	if s == mnode.BalanceOn {
+		list[i].Value = "1"
+	}
+	return list
 }

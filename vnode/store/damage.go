@@ -1,19 +1,25 @@
 package store
 
 import (
+	"cmp"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"maps"
 	"math"
+	"os"
 	"slices"
+	"sort"
 	"sync"
 	"sync/atomic"
 	"syscall"
 
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
 // The life of a part that the disk has lost:
@@ -173,4 +179,105 @@ func (v *View) Complete() error {
 		}
 	}
 	return nil
+}
+
+// Gap is a span in which a store may lack rows of a series, because its disk has lost them.
+type Gap struct {
+	Series Series
+	Span
+	Stamp hlc.Stamp // none of them is newer
+}
+
+// united is some gaps in order of series and time. Those that touch have become one.
+func united(gaps []Gap) (list []Gap) {
+	for _, g := range slices.SortedFunc(slices.Values(gaps), func(a, b Gap) int {
+		return cmp.Or(cmp.Compare(a.Series, b.Series), cmp.Compare(a.From, b.From))
+	}) {
+		if n := len(list) - 1; n >= 0 && list[n].Series == g.Series && g.From <= list[n].To {
+			list[n].To, list[n].Stamp = max(list[n].To, g.To), max(list[n].Stamp, g.Stamp)
+		} else {
+			list = append(list, g)
+		}
+	}
+	return list
+}
+
+// gapsOf is those of one series among united gaps.
+func gapsOf(gaps []Gap, of Series) []Gap {
+	gaps = gaps[sort.Search(len(gaps), func(i int) bool { return gaps[i].Series >= of }):]
+	return gaps[:sort.Search(len(gaps), func(i int) bool { return gaps[i].Series > of })]
+}
+
+// appendGaps appends those that the loss of a part leaves in some series, which are in order.
+func (p *part) appendGaps(gaps []Gap, series []Series, newest hlc.Stamp) []Gap {
+	newest = cmp.Or(p.stamp, newest)
+	for i, _ := slices.BinarySearch(series, p.low); i < len(series) && series[i] <= p.high; i++ {
+		gaps = append(gaps, Gap{series[i], Span{p.first, p.last + 1}, newest})
+	}
+	return gaps
+}
+
+func encodeGaps(dst []byte, gaps []Gap) []byte {
+	dst = binary.AppendUvarint(dst, uint64(len(gaps)))
+	for _, g := range gaps {
+		dst = binary.AppendVarint(binary.AppendVarint(binary.AppendUvarint(dst, uint64(g.Series)), g.From), g.To)
+		dst = binary.AppendUvarint(dst, uint64(g.Stamp))
+	}
+	return dst
+}
+
+func decodeGaps(r *unpack.Reader) (gaps []Gap) {
+	const leastBytes = 4
+	for range r.Count(uint64(len(r.Rest())), leastBytes) {
+		g := Gap{Series(r.Uvarint()), Span{r.Varint(), r.Varint()}, hlc.Stamp(r.Uvarint())}
+		if gaps = append(gaps, g); g.Series == 0 || g.From >= g.To {
+			r.Fail(ErrCorrupt)
+		}
+	}
+	return gaps
+}
+
+// markSuffix is that of a file which tells the next start that its namesake is damaged.
+const markSuffix = ".damaged"
+
+var markMagic = checkfile.Magic{'T', 'A', 'R', 'L', 'O', 'S', 'S', '1'}
+
+func parseMark(src []byte) (_ hlc.Stamp, ok bool) {
+	if len(src) != 8 {
+		return 0, false
+	}
+	return hlc.Stamp(binary.BigEndian.Uint64(src)), true
+}
+
+// leaveMark makes an empty mark, unless there is one.
+func (s *Store) leaveMark(f *file) error {
+	mark, err := os.OpenFile(numbered(s.cfg.Dir, f.number, markSuffix), os.O_WRONLY|os.O_CREATE, 0o600)
+	if err != nil {
+		return err
+	}
+	return mark.Close()
+}
+
+// firstStamp is what newest was when a loss of the file was first admitted, in any run. A later one
+// bounds its rows as well, but would open the gaps again that a DELETE has closed since.
+func (s *Store) firstStamp(f *file, newest hlc.Stamp) hlc.Stamp {
+	path := numbered(s.cfg.Dir, f.number, markSuffix)
+	if kept, err := checkfile.Read(path, markMagic); err == nil {
+		if stamp, ok := parseMark(kept); ok {
+			return stamp
+		}
+	}
+	if err := checkfile.Write(path, markMagic, binary.BigEndian.AppendUint64(nil, uint64(newest))); err != nil {
+		s.cfg.Log.Warn("damage can't be noted: after a restart the alarm may name ranges again that were deleted", "err", err)
+	}
+	return newest
+}
+
+// recallMarks has the files examined that a former run has found damaged.
+func (s *Store) recallMarks() {
+	for _, f := range s.files {
+		_, err := os.Stat(numbered(s.cfg.Dir, f.number, markSuffix))
+		info, gone := os.Stat(f.path)
+		f.damaged.Store(err == nil || provesDamage(gone) || gone == nil && info.Size() < f.size)
+	}
 }

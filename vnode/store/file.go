@@ -2,7 +2,11 @@ package store
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
+	"hash/crc32"
+	"math"
+	"os"
 	"path/filepath"
 	"sync/atomic"
 
@@ -107,4 +111,260 @@ func parsePage(blocks []Block, src []byte, offset int64) ([]Block, error) {
 		blocks[i].offset = offset
 	}
 	return blocks, nil
+}
+
+var (
+	// ErrDamaged means that a disk does not return what was written to it.
+	ErrDamaged = errors.New("the disk does not return what was written to it")
+	// ErrCorrupt means that stored or received bytes are not what this version writes.
+	ErrCorrupt = errors.New("corrupt data")
+)
+
+// Series names the rows that were written to one table. Zero is none.
+type Series uint64
+
+// Span is the timestamps From to To-1.
+type Span struct{ From, To int64 }
+
+// Always is all of time.
+var Always = Span{From: math.MinInt64, To: math.MaxInt64}
+
+// meets reports whether s has any of the timestamps first to last.
+func (s Span) meets(first, last int64) bool { return first < s.To && last >= s.From }
+
+// Block is some rows of one series, and what an index says of them.
+type Block struct {
+	Series      Series
+	First, Last int64 // timestamps
+	Rows        int
+	Size        int         // of Data, in bytes
+	Stamp       hlc.Stamp   // of the newest value
+	Origin      id.Cluster  // likewise
+	Oldest      hlc.Stamp   // no value has a smaller stamp
+	Data        []byte      // nil: it is in a file; see Reader.Load
+	Decoded     DecodedSize // set for Add; an index does not keep it
+
+	in      *fileCursor
+	offset  int64
+	sum     uint32
+	gap     *DamageError // it is no block, and stands for this inside a Reader
+	lasting bool         // Data is that of a head: it never changes
+}
+
+// DecodedSize is how much memory a block takes once it is decoded.
+type DecodedSize struct {
+	Bytes     int
+	TextBytes int // the part of Bytes that dictionaries expand to
+}
+
+// maxBlockBytes bounds what is allocated on the word of an index.
+const maxBlockBytes = 64 << 20
+
+// Long reports whether a block is long enough to be left as it is: its head and its entry
+// in an index are less than a tenth of it, and to decode it costs more than to find it.
+func (b *Block) Long() bool { return b.Rows >= 512 || b.Size >= 4<<10 }
+
+// base is what the entry of a block is written as a difference from.
+type base struct {
+	series Series
+	first  int64
+	stamp  hlc.Stamp
+	origin id.Cluster
+}
+
+func (b *Block) base() base { return base{b.Series, b.First, b.Stamp, b.Origin} }
+
+// appendEntry appends all of a block but its data and its place.
+func (b *Block) appendEntry(dst []byte, from base) []byte {
+	dst = binary.AppendUvarint(dst, uint64(b.Series-from.series))
+	dst = binary.AppendVarint(dst, b.First-from.first)
+	dst = binary.AppendUvarint(dst, uint64(b.Last-b.First))
+	dst = binary.AppendUvarint(dst, uint64(b.Rows))
+	dst = binary.AppendUvarint(dst, uint64(b.Size))
+	dst = binary.AppendVarint(dst, int64(b.Stamp-from.stamp))
+	dst = binary.AppendUvarint(dst, uint64(b.Origin^from.origin))
+	return binary.AppendUvarint(dst, uint64(b.Stamp-b.Oldest))
+}
+
+// readEntry reads what appendEntry wrote, and reports whether it can be a block.
+func (b *Block) readEntry(r *unpack.Reader, from base) bool {
+	b.Series = from.series + Series(r.Uvarint())
+	b.First = from.first + r.Varint()
+	b.Last = b.First + int64(r.Uvarint())
+	b.Rows, b.Size = int(r.Uvarint()), int(r.Uvarint())
+	b.Stamp = from.stamp + hlc.Stamp(r.Varint())
+	b.Origin = from.origin ^ id.Cluster(r.Uvarint())
+	b.Oldest = b.Stamp - hlc.Stamp(r.Uvarint())
+	return b.Series > 0 && b.First <= b.Last && b.Rows > 0 && b.Size > 0 && b.Size <= maxBlockBytes
+}
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+func checksum(b []byte) uint32 { return crc32.Checksum(b, castagnoli) }
+
+// Catalog says what blocks mean, as of the records that it was made of. It belongs to one
+// goroutine.
+type Catalog interface {
+	// Kept is the oldest timestamp that exists, and how much time a window covers.
+	Kept() (oldest, window int64)
+	// Garbage is about how many bytes of a block were dropped, or were erased by entries
+	// after an index.
+	Garbage(b *Block, after id.Index) (int, error)
+	// Pack is a Packer that leaves garbage out.
+	Pack(r *Reader, of Series, emit func(*Block) error) error
+}
+
+// Packer reads a series and emits its rows as few blocks, in order of
+// time. Each has its Data, which is valid until emit returns.
+type Packer func(r *Reader, of Series, emit func(*Block) error) error
+
+// gentlePiece is how much is written before the disk has it. It is what a sync of the log may
+// find in front of it.
+const gentlePiece = 64 << 10
+
+// output is a new file, which the disk takes piece by piece: no sync is long.
+type output struct {
+	fd      *os.File
+	written int
+	buffer  []byte
+}
+
+func create(path string) (*output, error) {
+	fd, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	return &output{fd: fd}, nil
+}
+
+func (o *output) size() int64 { return int64(o.written + len(o.buffer)) }
+
+func (o *output) write(b []byte) error {
+	for len(o.buffer)+len(b) >= gentlePiece {
+		n := gentlePiece - len(o.buffer)
+		o.buffer, b = append(o.buffer, b[:n]...), b[n:]
+		if _, err := o.fd.Write(o.buffer); err != nil {
+			return err
+		}
+		if err := writeOut(o.fd, o.written, gentlePiece); err != nil {
+			return err
+		}
+		o.written, o.buffer = o.written+gentlePiece, o.buffer[:0]
+	}
+	o.buffer = append(o.buffer, b...)
+	return nil
+}
+
+// finish writes the last bytes, and makes the file durable except for its name.
+func (o *output) finish(last []byte) error {
+	if err := o.write(last); err != nil {
+		return err
+	}
+	if _, err := o.fd.Write(o.buffer); err != nil {
+		return err
+	}
+	return errors.Join(o.fd.Sync(), o.fd.Close())
+}
+
+// discard removes a file that was not finished.
+func (o *output) discard() error {
+	_ = o.fd.Close() // finish may have
+	return os.Remove(o.fd.Name())
+}
+
+// writer makes files of blocks. After an error only discard may follow.
+type writer struct {
+	dir    string
+	number func() uint64 // of the next file
+	limit  int64         // a file takes no more blocks above so many bytes
+	like   fileInfo      // window, swept and born (zero: its own number) of the next file
+	done   []*file
+
+	// The file at hand:
+	out     *output // nil: there is none
+	info    fileInfo
+	list    []byte
+	page    page
+	entries []byte
+	count   int // of these
+	last    base
+}
+
+// add writes a block with its Data. It must not come before the last one of the file at hand.
+func (w *writer) add(b *Block) error {
+	if w.out == nil {
+		if err := w.begin(b); err != nil {
+			return err
+		}
+	}
+	if b.Series < w.last.series || b.Series == w.last.series && b.First < w.last.first {
+		return fmt.Errorf("%w: block %d of series %d behind block %d of %d", ErrCorrupt, b.First, b.Series, w.last.first, w.last.series)
+	}
+	if w.count == 0 {
+		w.page, w.last = b.part(), base{}
+	}
+	w.page.high, w.page.first, w.page.last = b.Series, min(w.page.first, b.First), max(w.page.last, b.Last)
+	w.info.first, w.info.last = min(w.info.first, b.First), max(w.info.last, b.Last)
+	w.entries = binary.LittleEndian.AppendUint32(b.appendEntry(w.entries, w.last), checksum(b.Data))
+	w.last, w.count = b.base(), w.count+1
+	switch err := w.out.write(b.Data); {
+	case err != nil:
+		return err
+	case w.out.size() >= w.limit:
+		return w.cut()
+	case w.count == pageBlocks:
+		return w.endPage()
+	}
+	return nil
+}
+
+func (w *writer) begin(b *Block) (err error) {
+	w.info, w.list, w.last = w.like, w.list[:0], base{}
+	w.info.number, w.info.first, w.info.last = w.number(), b.First, b.Last
+	if w.info.born == 0 {
+		w.info.born = w.info.number
+	}
+	if w.out, err = create(numbered(w.dir, w.info.number, rowsSuffix)); err != nil {
+		return err
+	}
+	return w.out.write([]byte(fileMagic))
+}
+
+func (w *writer) endPage() error {
+	if w.count == 0 {
+		return nil
+	}
+	entries := w.entries
+	w.page.offset, w.page.size, w.page.sum = w.out.size(), len(entries), checksum(entries)
+	w.list, w.entries, w.count = w.page.append(w.list), entries[:0], 0
+	return w.out.write(entries)
+}
+
+// cut finishes the file at hand, if there is one.
+func (w *writer) cut() error {
+	if w.out == nil {
+		return nil
+	}
+	if err := w.endPage(); err != nil {
+		return err
+	}
+	end := binary.LittleEndian.AppendUint32(w.list, uint32(len(w.list)))
+	if err := w.out.finish(binary.LittleEndian.AppendUint32(end, checksum(w.list))); err != nil {
+		return err
+	}
+	w.info.size, w.out = w.out.size(), nil
+	w.done = append(w.done, newFile(w.dir, w.info))
+	return nil
+}
+
+// discard removes all that was written.
+func (w *writer) discard() (err error) {
+	if w.out != nil {
+		err = w.out.discard()
+	}
+	for _, f := range w.done {
+		err = errors.Join(err, os.Remove(f.path))
+	}
+	w.out, w.done = nil, nil
+	return err
 }

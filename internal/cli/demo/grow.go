@@ -2,10 +2,16 @@ package demo
 
 import (
 	"context"
+	"crypto/rand"
+	"errors"
 	"fmt"
+	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
@@ -136,4 +142,284 @@ func (s *story) sayLatencies(l *steady, phases []phase) {
 		s.say("%-12s %6d %9s %9s %9s   %.2f x", p.name, x.writes, ms(x.p50), ms(x.p99), ms(x.longest), float64(x.p99)/float64(before.p99))
 	}
 	s.say("(from when a write was due; all hosts share this machine's processors and disk)")
+}
+
+// errNoSpread ends the demo with exit code 1.
+var errNoSpread = errors.New("the data did not spread")
+
+// shares is what each host has of the database, in the order of their dnodes.
+type shares [grownHosts]struct {
+	replicas, leaders int
+	rows              uint64 // only a census knows them
+}
+
+// sharesOf reads SHOW VGROUPS. A replica that is on its way does not count yet.
+func sharesOf(groups *client.Rows) (s shares) {
+	for row := range groups.Data {
+		for v := 1; v <= 2; v++ {
+			dnode, _ := groups.Int(row, groups.Index(fmt.Sprintf("v%d_dnode", v)))
+			if dnode < 1 || dnode > grownHosts {
+				continue
+			}
+			s[dnode-1].replicas++
+			if groups.Text(row, groups.Index(fmt.Sprintf("v%d_status", v))) == "master" {
+				s[dnode-1].leaders++
+			}
+		}
+	}
+	return s
+}
+
+func (s shares) String() string {
+	var replicas, leaders string
+	for i, h := range s {
+		replicas += fmt.Sprintf("  %c %d", 'A'+i, h.replicas)
+		leaders += fmt.Sprintf("  %c %d", 'A'+i, h.leaders)
+	}
+	return "replicas" + replicas + "     leaders" + leaders
+}
+
+// spread wants every host to have at least half of an equal share of replicas and leaders.
+// Vgroups differ in size, so equal numbers are not the aim.
+func (s shares) spread() error {
+	const equal = growVgroups / grownHosts // of leaders; of replicas, twice that
+	for _, h := range s {
+		if h.replicas < equal || h.leaders < equal/2 {
+			return fmt.Errorf("%w: %s", errNoSpread, s)
+		}
+	}
+	return nil
+}
+
+// census is what each host says of its own replicas.
+type census [][]client.Vnode
+
+func (c census) shares() (s shares) {
+	for i, own := range c {
+		for _, v := range own {
+			s[i].replicas++
+			s[i].rows += v.Rows
+			if v.Role == "master" {
+				s[i].leaders++
+			}
+		}
+	}
+	return s
+}
+
+func (c census) byGroup() map[uint32][]client.Vnode {
+	groups := map[uint32][]client.Vnode{}
+	for _, own := range c {
+		for _, v := range own {
+			groups[v.Group] = append(groups[v.Group], v)
+		}
+	}
+	return groups
+}
+
+// settled wants two replicas of each vgroup that can be compared, one of them the master.
+func (c census) settled() error {
+	for g, r := range c.byGroup() {
+		if len(r) != 2 || r[0].Applied != r[1].Applied || (r[0].Role == "master") == (r[1].Role == "master") {
+			return fmt.Errorf("the replicas of vgroup %d are %+v", g, r)
+		}
+	}
+	return nil
+}
+
+// judge is the verdict on a settled census, when so many rows were acknowledged and so
+// many of them could not be read back.
+func (c census) judge(acked, lost int64) error {
+	var rows uint64
+	for g, r := range c.byGroup() {
+		if r[0].Digest != r[1].Digest {
+			return fmt.Errorf("%w: the replicas of vgroup %d differ", errLost, g)
+		}
+		rows += r[0].Rows
+	}
+	if lost > 0 || rows != uint64(acked) {
+		return fmt.Errorf("%w: of %d rows %d are stored, %d can't be read", errLost, acked, rows, lost)
+	}
+	return c.shares().spread()
+}
+
+// censusWithin is generous: the hosts read all their rows for it, which is why none is
+// taken while writes are measured.
+const censusWithin = 2 * time.Minute
+
+// census asks hosts for their replicas until the answers are settled.
+func (s *story) census(ctx context.Context, hosts []*process, within time.Duration) (census, error) {
+	c, began := make(census, len(hosts)), time.Now()
+	err := await(ctx, "every vgroup has two replicas in sync", within, func(ctx context.Context) (ok bool, err error) {
+		for i, h := range hosts {
+			if c[i], err = s.client.Vnodes(ctx, h.http); err != nil {
+				return false, err
+			}
+		}
+		err = c.settled()
+		// On a busy machine an election may just have undone what the balancer will do again.
+		early := len(hosts) == grownHosts && c.shares().spread() != nil && time.Since(began) < within/4
+		return err == nil && !early, err
+	})
+	return c, err
+}
+
+// showCensus takes a census and prints the share of each host.
+func (s *story) showCensus(ctx context.Context, hosts []*process) (census, error) {
+	c, err := s.census(ctx, hosts, censusWithin)
+	if err != nil {
+		return nil, err
+	}
+	shares, rows := c.shares(), uint64(0)
+	for _, h := range shares {
+		rows += h.rows
+	}
+	const bar = 60 // characters for all rows
+	for i, p := range hosts {
+		h := shares[i]
+		s.say("%s  replicas %d  leaders %d  rows %6d  %s", p.name, h.replicas, h.leaders, h.rows, strings.Repeat("#", int(bar*h.rows/max(rows, 1))))
+	}
+	return c, nil
+}
+
+// grownVerdict reads every row back, and looks into each host's own replicas.
+func (s *story) grownVerdict(ctx context.Context, l *steady) error {
+	c, err := s.showCensus(ctx, s.rig.hosts)
+	if err != nil {
+		return err
+	}
+	var acked int64
+	var perTable []int64
+	for _, table := range l.tables {
+		acked += table.acked
+		perTable = append(perTable, table.acked)
+	}
+	lost, err := s.missing(ctx, l.base, perTable)
+	if err != nil {
+		return err
+	}
+	s.say("rows acknowledged %d, lost %d", acked, lost)
+	if err := c.judge(acked, lost); err != nil {
+		s.say("VERDICT  FAILED")
+		return err
+	}
+	s.say("VERDICT  nothing lost: every row is on two hosts that agree, and all four hosts hold and lead")
+	return nil
+}
+
+// steady writes counted rows on a timetable. A write takes from when it was due until it
+// is acknowledged, so a stall counts for every write that had to wait behind it.
+type steady struct {
+	client *client.Client
+	base   int64 // timestamp of row 0 of each table
+	// Each is owned by its writer while fill or during goes on.
+	tables [steadyTables]struct {
+		acked  int64 // rows 0 to acked-1 are acknowledged
+		writes []timedWrite
+	}
+}
+
+type timedWrite struct {
+	due  time.Time
+	took time.Duration
+}
+
+const (
+	steadyTables = 100
+	steadyRate   = 100 // statements a second: five processes on two cores have time to spare
+	steadyRows   = 10  // of a statement
+
+	// What is there before: enough that a move takes seconds.
+	fillStatements = 6 // for each table
+	fillRows       = 200
+	noteBytes      = 1000 // of random text in each of these rows
+	fillBytes      = steadyTables * fillStatements * fillRows * noteBytes
+
+	createCounted = "CREATE STABLE demo.counted (ts TIMESTAMP, n BIGINT, note VARCHAR(1000)) TAGS (writer INT)"
+)
+
+// fill makes the tables and writes their past.
+func (l *steady) fill(ctx context.Context) error {
+	all, ctx := errgroup.WithContext(ctx)
+	all.SetLimit(2)
+	for t := range steadyTables {
+		all.Go(func() error {
+			_, err := l.client.Exec(ctx, fmt.Sprintf("CREATE TABLE IF NOT EXISTS "+tableName+" USING demo.counted TAGS (%d)", t, t))
+			for i := 0; i < fillStatements && err == nil; i++ {
+				err = l.insert(ctx, t, fillRows, noteBytes)
+			}
+			return err
+		})
+	}
+	return all.Wait()
+}
+
+// insert adds the next rows to a table, each with a note of so many bytes.
+func (l *steady) insert(ctx context.Context, t int, rows int64, note int) error {
+	statement, noise := fmt.Appendf(nil, "INSERT INTO "+tableName+" VALUES", t), make([]byte, note/2)
+	for i := range rows {
+		n := l.tables[t].acked + i
+		rand.Read(noise) // never fails
+		statement = fmt.Appendf(statement, " (%d, %d, '%x')", l.base+n, n, noise)
+	}
+	if _, err := l.client.Exec(ctx, string(statement)); err != nil {
+		return fmt.Errorf("a write was given up: %w", err)
+	}
+	l.tables[t].acked += rows
+	return nil
+}
+
+// during writes while f runs. What is due by its end is still written.
+func (l *steady) during(ctx context.Context, f func(context.Context) error) error {
+	const step = time.Second / steadyRate
+	all, ctx := errgroup.WithContext(ctx)
+	running, stop := context.WithCancel(ctx)
+	var ended atomic.Pointer[time.Time]
+	began := time.Now()
+	for t := range steadyTables {
+		all.Go(func() error {
+			for due := began.Add(time.Duration(t) * step); ; due = due.Add(steadyTables * step) {
+				_ = loop.Pause(running, time.Until(due)) // cut short at the end, or by an error that insert meets too
+				if end := ended.Load(); end != nil && due.After(*end) {
+					return nil
+				}
+				if err := l.insert(ctx, t, steadyRows, 0); err != nil {
+					return err
+				}
+				l.tables[t].writes = append(l.tables[t].writes, timedWrite{due, time.Since(due)})
+			}
+		})
+	}
+	all.Go(func() error {
+		err := f(ctx)
+		end := time.Now()
+		ended.Store(&end)
+		stop()
+		return err
+	})
+	return all.Wait()
+}
+
+// latency is how long some writes took.
+type latency struct {
+	writes            int
+	p50, p99, longest time.Duration
+}
+
+// between is the latency of the writes that were due in this time.
+func (l *steady) between(from, to time.Time) latency {
+	var took []time.Duration
+	for _, t := range l.tables {
+		for _, w := range t.writes {
+			if !w.due.Before(from) && w.due.Before(to) {
+				took = append(took, w.took)
+			}
+		}
+	}
+	n := len(took)
+	if n == 0 {
+		return latency{}
+	}
+	slices.Sort(took)
+	return latency{writes: n, p50: took[n/2], p99: took[n*99/100], longest: took[n-1]}
 }

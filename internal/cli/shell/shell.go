@@ -5,13 +5,17 @@
 package shell
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"os/signal"
+	"regexp"
+	"slices"
 	"strings"
+	"text/tabwriter"
 	"time"
 	"unicode/utf8"
 
@@ -220,4 +224,138 @@ func (s *Shell) reconnect() {
 		s.client.Close()
 		s.client = c
 	}
+}
+
+// Split takes a text apart at its semicolons, but not at those in quotes and
+// comments, and drops what is empty or only a comment.
+func Split(text string) []string {
+	var statements []string
+	start, said := 0, false
+	end := func(at int) {
+		if said {
+			statements = append(statements, strings.TrimSpace(text[start:at]))
+		}
+		start, said = at+1, false
+	}
+	for i := 0; i < len(text); i++ {
+		switch c := text[i]; {
+		case c == ';':
+			end(i)
+		case c == '\'' || c == '"' || c == '`':
+			i, said = quoted(text, i), true
+		case strings.HasPrefix(text[i:], "--"):
+			i = skip(text, i, "\n")
+		case strings.HasPrefix(text[i:], "/*"):
+			i = skip(text, i+2, "*/")
+			said = said || i == len(text) // the host says that it is not closed
+		case c > ' ':
+			said = true
+		}
+	}
+	end(len(text))
+	return statements
+}
+
+// quoted is the place of the quote that closes the one at i.
+func quoted(text string, i int) int {
+	for j := i + 1; j < len(text); j++ {
+		switch text[j] {
+		case '\\':
+			if text[i] != '`' {
+				j++
+			}
+		case text[i]:
+			return j
+		}
+	}
+	return len(text)
+}
+
+// skip is the last byte of the next end from i on.
+func skip(text string, i int, end string) int {
+	at := strings.Index(text[i:], end)
+	if at < 0 {
+		return len(text)
+	}
+	return i + at + len(end) - 1
+}
+
+// helpWidth is that of the narrowest terminal.
+const helpWidth = 80
+
+const firstSteps = `Where to begin:
+  SHOW DATABASES;  USE d;  SHOW TABLES;  DESCRIBE t;
+  SHOW DNODES;  SHOW VGROUPS;  SHOW ALARMS;  SHOW FAILOVERS;
+A statement may have several lines; its semicolon ends it. Ctrl-C ends the one
+that runs, or drops what was typed; Ctrl-D leaves. "tnode status" shows the
+whole cluster on one screen.
+`
+
+var helpWord = regexp.MustCompile(`\w+`)
+
+// asksHelp reports whether a text begins with a word for help, and what follows that.
+func asksHelp(text string) (about string, ok bool) {
+	first, about, _ := strings.Cut(strings.TrimSpace(text), " ")
+	return about, commands[strings.ToLower(first)] == explain
+}
+
+// help is the topics that have all these words in their name, or else anywhere.
+func help(about string) string {
+	wanted := helpWord.FindAllString(strings.ToUpper(about), -1)
+	has := func(text string) bool {
+		words := helpWord.FindAllString(text, -1)
+		return !slices.ContainsFunc(wanted, func(w string) bool { return !slices.Contains(words, w) })
+	}
+	var names, named, mentioned []string
+	for _, topic := range sql.Grammar {
+		names = append(names, strings.ToLower(topic.Name)+",")
+		if page := helpPage(topic); has(strings.ToUpper(topic.Name)) || slices.Equal(wanted, []string{"ALL"}) {
+			named = append(named, page)
+		} else if has(page) { // keywords only: they stand in capitals
+			mentioned = append(mentioned, page)
+		}
+	}
+	topics := "For syntax, options and examples, type help and one of:\n" + wrap(append(names, "all"))
+	switch {
+	case len(wanted) == 0:
+		return firstSteps + topics
+	case len(named) > 0:
+		return strings.Join(named, "\n")
+	case len(mentioned) > 0:
+		return strings.Join(mentioned, "\n")
+	}
+	return "There is no help on that.\n" + topics
+}
+
+func helpPage(topic sql.Topic) string {
+	var b strings.Builder
+	topic.Syntax = cmp.Or(topic.Syntax, topic.Name)
+	fmt.Fprintf(&b, "%s\n\n%s", topic.Syntax, wrap(strings.Fields(topic.Text)))
+	if topic.Table != nil {
+		b.WriteString("\n")
+		table := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
+		for _, row := range topic.Table() {
+			fmt.Fprintln(table, " ", strings.Join(row, "\t"))
+		}
+		_ = table.Flush() // a Builder takes everything
+	}
+	if topic.Examples != nil {
+		fmt.Fprintf(&b, "\n  For example:\n    %s;\n", strings.Join(topic.Examples, ";\n    "))
+	}
+	if topic.Later != nil {
+		fmt.Fprintf(&b, "  Not in this version:\n    %s;\n", strings.Join(topic.Later, ";\n    "))
+	}
+	return b.String()
+}
+
+// wrap fills indented lines with words.
+func wrap(words []string) string {
+	lines := []string{" "}
+	for _, w := range words {
+		if len(lines[len(lines)-1])+1+len(w) >= helpWidth {
+			lines = append(lines, " ")
+		}
+		lines[len(lines)-1] += " " + w
+	}
+	return strings.Join(lines, "\n") + "\n"
 }

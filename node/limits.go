@@ -1,0 +1,120 @@
+package node
+
+import (
+	"bytes"
+	"log/slog"
+	"math"
+	"os"
+	"path/filepath"
+	"runtime/debug"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// leastMemory is what statements get on the smallest machine.
+const leastMemory = 64 << 20
+
+// statementMemory is how many bytes all statements may take together, given what the
+// configuration says.
+func statementMemory(configured uint64) int64 {
+	if configured > 0 {
+		return int64(max(configured, leastMemory))
+	}
+	return max(usableMemory("/")/4, leastMemory)
+}
+
+// configuredHeapLimit is GOMEMLIMIT, or math.MaxInt64 if that is not set.
+var configuredHeapLimit = debug.SetMemoryLimit(-1)
+
+// LimitHeap makes the garbage collector keep the process within two thirds of its usable
+// memory, unless GOMEMLIMIT is set. Otherwise the heap may grow to twice what is in use.
+func LimitHeap() {
+	if configuredHeapLimit == math.MaxInt64 {
+		debug.SetMemoryLimit(usableMemory("/") / 3 * 2)
+	}
+}
+
+// connectionBytes is the memory of a client connection whose request has the most headers possible.
+const connectionBytes = 512 << 10
+
+// usableMemory is what this process may use: all of the machine's, or less if its
+// cgroup, its data limit (ulimit -d) or GOMEMLIMIT says so. root is where the files of the system are.
+func usableMemory(root string) int64 {
+	const unknown = 4 << 30 // no Linux
+	most := configuredHeapLimit
+	var data unix.Rlimit
+	if unix.Getrlimit(unix.RLIMIT_DATA, &data) == nil {
+		most = int64(min(uint64(most), data.Cur))
+	}
+	if n, ok := memTotal(filepath.Join(root, "proc/meminfo")); ok {
+		most = min(most, n)
+	}
+	for _, file := range limitFiles(root) {
+		if b, err := os.ReadFile(file); err == nil {
+			if n, err := strconv.ParseInt(string(bytes.TrimSpace(b)), 10, 64); err == nil && n > 0 { // not "max"
+				most = min(most, n)
+			}
+		}
+	}
+	if most == math.MaxInt64 {
+		return unknown
+	}
+	return most
+}
+
+// memTotal reads the memory of the machine.
+func memTotal(file string) (int64, bool) {
+	b, err := os.ReadFile(file)
+	if err != nil {
+		return 0, false
+	}
+	for line := range strings.Lines(string(b)) {
+		if f := strings.Fields(line); len(f) >= 2 && f[0] == "MemTotal:" {
+			n, err := strconv.ParseInt(f[1], 10, 64)
+			return n << 10, err == nil
+		}
+	}
+	return 0, false
+}
+
+// limitFiles are where the limits of this process's cgroup may stand, and of those
+// around it; in a container they stand at the top.
+func limitFiles(root string) []string {
+	top := filepath.Join(root, "sys/fs/cgroup")
+	files := []string{filepath.Join(top, "memory/memory.limit_in_bytes")}
+	own := "/"
+	if b, err := os.ReadFile(filepath.Join(root, "proc/self/cgroup")); err == nil {
+		for line := range strings.Lines(string(b)) {
+			if path, ok := strings.CutPrefix(strings.TrimSpace(line), "0::"); ok {
+				own = filepath.Clean("/" + path)
+			}
+		}
+	}
+	for {
+		files = append(files, filepath.Join(top, own, "memory.max"))
+		if own == "/" {
+			return files
+		}
+		own = filepath.Dir(own)
+	}
+}
+
+// leastClients is how many connections of clients there are whatever the limit
+// of open files is: an operator must get in.
+const leastClients = 16
+
+// clients is how many connections of clients there may be, of so many that are
+// wanted: half of the open files that the system allows. The stores and the log
+// need the others, and a replica that can't open a file is stopped for good.
+func clients(wanted int, log *slog.Logger) int {
+	var limit unix.Rlimit
+	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &limit); err != nil || limit.Cur/2 >= uint64(wanted) {
+		return wanted
+	}
+	allowed := max(int(limit.Cur/2), leastClients)
+	log.Warn("few open files are allowed, so few clients may be connected at once: raise the limit (ulimit -n, LimitNOFILE of systemd)",
+		"open_files", limit.Cur, "clients", allowed, "wanted", wanted)
+	return allowed
+}

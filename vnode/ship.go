@@ -1,0 +1,418 @@
+package vnode
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
+)
+
+// successor is what a Shipper knows of one of the groups that it fills.
+type successor struct {
+	*Shipper
+	number    int
+	has       map[item]objectID // with the ids that they have there; nil: it was not asked yet
+	retained  int64             // the oldest timestamp that it was told to store
+	dropsUpTo id.Index          // it was sent the last drops up to this entry
+}
+
+// pass makes a successor equal to its share of a moment.
+func (s *successor) pass(ctx context.Context, m *moment, stables, tables []item) (err error) {
+	rows := s.newCargo(m)
+	defer rows.from.close()
+	due, all := m.changes, slices.Concat(stables, tables)
+	var surplus []objectID
+	if s.has != nil {
+		surplus = s.forget(all)
+	} else if surplus, err = s.meet(ctx, m, all); err != nil {
+		return err
+	} else if err = s.erase(ctx, m, tables); err != nil {
+		return err
+	} else if due, err = rows.survey(ctx, tables); err != nil {
+		return err
+	}
+	if m.retained().From < s.retained { // KEEP is longer now; the successor must not discard older rows
+		if _, err := s.change(ctx, m, tablesShipment{}); err != nil {
+			return err
+		}
+	}
+	for some := range slices.Chunk(surplus, shipmentItems) {
+		if _, err := s.change(ctx, m, tablesShipment{remove: some}); err != nil {
+			return err
+		}
+	}
+	work := s.workOn(tables, due)
+	s.done.Add(int64(len(tables) - len(work)))
+	tables = slices.Collect(maps.Keys(work))
+	sortItems(tables)
+	for _, items := range [][]item{stables, tables} { // a child needs the id of its super table
+		if err := s.add(ctx, m, items); err != nil {
+			return err
+		}
+	}
+	if err := s.shipLastDrops(ctx, m); err != nil {
+		return err
+	}
+	if err := s.erase(ctx, m, slices.DeleteFunc(slices.Clone(tables), func(it item) bool { return !work[it].erased })); err != nil {
+		return err
+	}
+	for _, it := range tables {
+		if err := rows.load(ctx, it, work[it]); err != nil {
+			return err
+		}
+		s.done.Add(1)
+	}
+	if err = rows.send(ctx); err == nil && m.final {
+		_, err = s.change(ctx, m, tablesShipment{closes: true})
+	}
+	return err
+}
+
+// workOn is the rows to be shipped, of those tables that are new or have any.
+func (s *successor) workOn(tables []item, due changes) map[item]*changed {
+	work, everything := map[item]*changed{}, &changed{spans: []Range{Range{}.whole()}, erased: true}
+	for _, it := range tables {
+		if s.has[it] == 0 {
+			work[it] = everything
+		} else if x := due[it.id()]; x != nil {
+			work[it] = x
+		}
+	}
+	return work
+}
+
+// meet shuts former shippers out, and finds which of some items the successor has. It returns
+// what else that has.
+func (s *successor) meet(ctx context.Context, m *moment, items []item) ([]objectID, error) {
+	if _, err := s.change(ctx, m, tablesShipment{}); err != nil {
+		return nil, err
+	}
+	there := map[fingerprint]objectID{}
+	for last, more := objectID(0), true; more; {
+		answer, err := s.route.Send(ctx, s.number, binary.AppendUvarint([]byte{askObjects}, uint64(last)))
+		if err != nil {
+			return nil, err
+		}
+		for d := newDecoder(answer); len(d.rest()) > 0; {
+			last = objectID(d.uvarint())
+			sum := d.take(len(fingerprint{}))
+			if d.err() != nil {
+				return nil, d.err()
+			}
+			there[fingerprint(sum)] = last
+		}
+		more = len(answer) > 0
+	}
+	s.has = make(map[item]objectID, len(items))
+	for _, it := range items {
+		if sum := it.fingerprint(); there[sum] != 0 {
+			s.has[it] = there[sum]
+			delete(there, sum)
+		}
+	}
+	return slices.Sorted(maps.Values(there)), nil
+}
+
+// forget keeps only these items in has, and returns the ids of the others.
+func (s *successor) forget(items []item) []objectID {
+	was, kept := s.has, 0
+	for _, it := range items {
+		if was[it] != 0 {
+			kept++
+		}
+	}
+	if kept == len(was) { // nearly always, and clients may be waiting
+		return nil
+	}
+	s.has = make(map[item]objectID, len(items))
+	for _, it := range items {
+		if as, ok := was[it]; ok {
+			s.has[it] = as
+			delete(was, it)
+		}
+	}
+	return slices.Sorted(maps.Values(was))
+}
+
+// add ships those of some items that the successor lacks, without rows.
+func (s *successor) add(ctx context.Context, m *moment, items []item) error {
+	items = slices.DeleteFunc(slices.Clone(items), func(it item) bool { return s.has[it] != 0 })
+	sortItems(items)
+	for len(items) > 0 {
+		var records [][]byte
+		for size := 0; len(records) < min(len(items), shipmentItems) && size < shipmentBytes; {
+			it := items[len(records)]
+			record := it.record(s.has[it.parent()])
+			records, size = append(records, record), size+len(record)
+		}
+		place, err := s.change(ctx, m, tablesShipment{add: records})
+		if err != nil {
+			return err
+		}
+		for i := range records {
+			s.has[items[i]] = place + 1 + objectID(i)
+		}
+		items = items[len(records):]
+	}
+	return nil
+}
+
+// change sends a shipment of tables, and returns its place in the successor's log.
+func (s *successor) change(ctx context.Context, m *moment, out tablesShipment) (objectID, error) {
+	out.ticket, out.stamp, out.aged, out.horizon = s.ticket(m), m.stamp, m.aged, m.horizon
+	s.retained = m.retained().From
+	answer, err := s.route.Send(ctx, s.number, out.append([]byte{byte(opAdoptTables)}))
+	if err != nil {
+		return 0, err
+	}
+	d := newDecoder(answer)
+	return objectID(d.uvarint()), d.end()
+}
+
+func (s *successor) ticket(m *moment) ticket {
+	return ticket{round: m.round, term: s.term, sequence: s.v.shipments.Add(1)}
+}
+
+// cargo carries the rows of one pass to one successor.
+type cargo struct {
+	to           *successor
+	moment       *moment
+	from         *Export
+	batch        builder
+	blocks       []byte // of the next shipment
+	count        int    // how many these are
+	decodedBytes int    // of the blocks
+	work         int    // bytes since the last pause
+}
+
+const (
+	// pauseBytes is how much work is done between two pauses: about a millisecond's worth.
+	pauseBytes = 32 << 10
+	// shippedCost is how much more than its reading a byte counts that is shipped: it is
+	// packed again, and goes through a log.
+	shippedCost = 2
+	// stretchRows is about how many rows are sent again if one of them is missing.
+	stretchRows = blockRows
+)
+
+func (s *successor) newCargo(m *moment) *cargo {
+	from := &Export{r: newReader(m.view), span: m.retained()}
+	return &cargo{to: s, moment: m, from: from, batch: builder{width: s.v.cfg.window(m.position)}}
+}
+
+// pause gives way to writes after so much work.
+func (c *cargo) pause(ctx context.Context, bytes int) error {
+	if c.work += bytes; c.work < pauseBytes {
+		return nil
+	}
+	bytes, c.work = c.work, 0
+	return c.to.route.Pace(ctx, bytes)
+}
+
+// load ships the rows of a table that a change covers.
+func (c *cargo) load(ctx context.Context, it item, x *changed) error {
+	t := it.frozen()
+	c.batch.begin(store.Series(c.to.has[it]), it.schema, func(b *store.Block) error { return c.pack(ctx, b) })
+	for _, span := range x.spans {
+		if span.From = max(span.From, c.from.span.From); span.From >= span.To {
+			continue
+		}
+		err := c.from.runs(ctx, t, span, func(r run) error {
+			isChanged := func(row int) bool { return r.block.version(row).stamp >= x.oldest }
+			if err := c.batch.addIf(r, isChanged); err != nil {
+				return err
+			}
+			return c.pause(ctx, surveyCost(r))
+		})
+		if err != nil {
+			return fmt.Errorf("ship rows: %w", err)
+		}
+	}
+	return c.batch.flush()
+}
+
+// pack adds a block to the next shipment, and sends that if it is full.
+func (c *cargo) pack(ctx context.Context, b *store.Block) error {
+	shipped := shippedBlock{table: objectID(b.Series), newest: versionOf(b), block: b.Data}
+	c.blocks, c.count, c.decodedBytes = shipped.append(c.blocks), c.count+1, c.decodedBytes+b.Decoded.Bytes
+	if len(c.blocks) < shipmentBytes && c.count < shipmentItems && c.decodedBytes < fullDecodedBytes {
+		return nil
+	}
+	return c.send(ctx)
+}
+
+// send ships the blocks that are packed.
+func (c *cargo) send(ctx context.Context) error {
+	if c.count == 0 {
+		return nil
+	}
+	request := append(c.to.ticket(c.moment).append([]byte{byte(opAdoptRows)}), c.blocks...)
+	c.blocks, c.count, c.decodedBytes = c.blocks[:0], 0, 0
+	if _, err := c.to.route.Send(ctx, c.to.number, request); err != nil {
+		return err
+	}
+	c.to.bytes.Add(int64(len(request)))
+	return c.pause(ctx, shippedCost*len(request))
+}
+
+// comparison carries one survey.
+type comparison struct {
+	to      *successor
+	lacking changes
+
+	// The next question:
+	body   []byte
+	tables []objectID
+	spans  []Range
+	rows   int
+}
+
+// survey finds the rows that the successor lacks in the tables that it has. It has none too many:
+// a table loses rows only by KEEP and by erasures, which it was sent.
+func (c *cargo) survey(ctx context.Context, tables []item) (changes, error) {
+	x := &comparison{to: c.to, lacking: changes{}}
+	sortItems(tables) // as they lie in the store
+	for _, it := range tables {
+		if c.to.has[it] == 0 {
+			continue
+		}
+		s, span := newSummer(it.table.Name, it.schema, allVersions), Range{}
+		err := c.from.runs(ctx, it.frozen(), c.from.span, func(r run) error {
+			if s.rows >= stretchRows {
+				if err := x.add(ctx, it, span, s); err != nil {
+					return err
+				}
+			}
+			if s.rows == 0 {
+				span.From = r.block.rows.Timestamps[r.lo]
+			}
+			span.To = r.block.rows.Timestamps[r.hi-1] + 1
+			s.add(r)
+			return c.pause(ctx, surveyCost(r))
+		})
+		if err == nil && s.rows > 0 {
+			err = x.add(ctx, it, span, s)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("compare rows: %w", err)
+		}
+	}
+	return x.lacking, x.ask(ctx)
+}
+
+// add appends the checksum of a range to the next request, and resets s.
+func (x *comparison) add(ctx context.Context, it item, span Range, s *summer) error {
+	x.tables, x.spans, x.rows = append(x.tables, it.id()), append(x.spans, span), x.rows+int(s.rows)
+	x.body = binary.AppendVarint(binary.AppendVarint(binary.AppendUvarint(x.body, uint64(x.to.has[it])), span.From), span.To)
+	x.body, s.rowSum = s.rowSum.append(x.body), rowSum{}
+	if len(x.spans) < shipmentItems && x.rows < surveyRows {
+		return nil
+	}
+	return x.ask(ctx)
+}
+
+func (x *comparison) ask(ctx context.Context) error {
+	same, err := x.to.route.Send(ctx, x.to.number, append([]byte{askRows}, x.body...))
+	if err != nil {
+		return err
+	}
+	if len(same) != len(x.spans) {
+		return corruptf("%d answers about %d stretches", len(same), len(x.spans))
+	}
+	for i, span := range x.spans {
+		if same[i] == 0 {
+			x.lacking.note(x.tables[i], span, 0)
+		}
+	}
+	*x = comparison{to: x.to, lacking: x.lacking}
+	return nil
+}
+
+// Erasures only accumulate, and to apply one twice changes nothing. So the first
+// pass of a Shipper sends them all, and later ones those of tables that have changed.
+
+// erasuresShipment is the body of opAdoptErasures: docs/format/split.md.
+type erasuresShipment struct {
+	ticket
+	erased []shippedErasure
+}
+
+type shippedErasure struct {
+	table objectID // the successor's
+	Range
+	upTo   version
+	shared bool
+}
+
+func (s *erasuresShipment) append(dst []byte) []byte {
+	dst = s.ticket.append(dst)
+	for _, e := range s.erased {
+		dst = binary.AppendVarint(binary.AppendVarint(binary.AppendUvarint(dst, uint64(e.table)), e.From), e.To)
+		dst = appendBool(appendVersion(dst, e.upTo), e.shared)
+	}
+	return dst
+}
+
+func (d *decoder) erasuresShipment() erasuresShipment {
+	s := erasuresShipment{ticket: d.ticket()}
+	for len(d.rest()) > 0 {
+		s.erased = append(s.erased, shippedErasure{objectID(d.uvarint()), Range{d.varint(), d.varint()}, d.version(), d.byte() != 0})
+	}
+	return s
+}
+
+// erase ships the range tombstones of those tables that the successor already has. The
+// successor keeps all rows of a table in one series, so it gets those of the newest series.
+func (s *successor) erase(ctx context.Context, m *moment, tables []item) error {
+	var out []shippedErasure
+	for _, it := range tables {
+		if s.has[it] == 0 {
+			continue
+		}
+		for _, e := range erasuresOf(m.view.Records, it.table.series) {
+			out = append(out, shippedErasure{s.has[it], e.Range, e.upTo, false})
+		}
+		for _, e := range m.piping.sharedErasures(m.view.Records, it.id()) {
+			out = append(out, shippedErasure{s.has[it], e.Range, e.upTo, true})
+		}
+		for ; len(out) >= shipmentItems; out = out[shipmentItems:] {
+			if err := s.sendErasures(ctx, m, erasuresShipment{erased: out[:shipmentItems]}); err != nil {
+				return err
+			}
+		}
+	}
+	if len(out) == 0 {
+		return nil
+	}
+	return s.sendErasures(ctx, m, erasuresShipment{erased: out})
+}
+
+func (s *successor) sendErasures(ctx context.Context, m *moment, out erasuresShipment) error {
+	out.ticket = s.ticket(m)
+	_, err := s.route.Send(ctx, s.number, out.append([]byte{byte(opAdoptErasures)}))
+	return err
+}
+
+func (a *applier) adoptErasures(d *decoder) (outcome, error) {
+	in := d.erasuresShipment()
+	if err := d.end(); err != nil {
+		return outcome{}, err
+	}
+	if !a.state.split.Load().admits(in.ticket) {
+		return outcome{fault: faultLateShipment}, nil
+	}
+	for _, e := range in.erased {
+		t := a.state.catalog.stored(e.table)
+		if t == nil {
+			return outcome{fault: faultNoTable}, nil
+		}
+		if e.From < e.To {
+			a.erase(t, erasures{{Range: e.Range, upTo: e.upTo}}, e.shared)
+		}
+	}
+	return outcome{}, nil
+}
