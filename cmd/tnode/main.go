@@ -5,15 +5,25 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"io/fs"
+	"log/slog"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"runtime"
 	"syscall"
 
+	"github.com/coreos/go-systemd/v22/daemon"
 	"github.com/urfave/cli/v2"
 
+	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/internal/journal"
+	"github.com/tarbitrator/tarbitrator/internal/keyfile"
 	"github.com/tarbitrator/tarbitrator/internal/logqueue"
+	"github.com/tarbitrator/tarbitrator/internal/owner"
 	"github.com/tarbitrator/tarbitrator/internal/version"
+	"github.com/tarbitrator/tarbitrator/node"
 	"github.com/tarbitrator/tarbitrator/node/query"
 )
 
@@ -114,4 +124,172 @@ func withoutArguments(action cli.ActionFunc) cli.ActionFunc {
 		}
 		return action(c)
 	}
+}
+
+func startCommand() *cli.Command {
+	return &cli.Command{
+		Name: "start", Usage: "run this data host",
+		Flags: []cli.Flag{
+			&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Usage: "configuration `FILE`, or the directory that holds " + conf.FileName, Value: conf.DefaultFile},
+			&cli.BoolFlag{Name: "new-cluster", Usage: "found a cluster although the arbitrator does not answer or knows one with this end point"},
+			&cli.BoolFlag{Name: "trust-directory", Usage: "go on although the arbitrator has taken dataDir for an old copy: rows that it lacks are lost"},
+			&cli.BoolFlag{Name: "print-config", Aliases: []string{"C"}, Usage: "print the configuration in force and exit"},
+		},
+		Action: withoutArguments(start),
+	}
+}
+
+func start(c *cli.Context) error {
+	context.AfterFunc(c.Context, func() { signal.Reset(os.Interrupt, syscall.SIGTERM) }) // a second signal ends the process at once
+	config, warnings, err := readConfig(c.String("config"))
+	if err != nil {
+		return &exitError{exitUsage, err}
+	}
+	if c.Bool("print-config") {
+		fmt.Fprint(c.App.Writer, config)
+		return nil
+	}
+	secrets, err := keyfile.Configured(config)
+	if err != nil {
+		return &exitError{exitUsage, err}
+	}
+	as, err := owner.Become(config.DataDir)
+	if err != nil {
+		return err
+	}
+	if n := threads(runtime.GOMAXPROCS(0), os.Getenv("GOMAXPROCS")); n != runtime.GOMAXPROCS(0) {
+		runtime.GOMAXPROCS(n) // otherwise the runtime goes on following the cgroup's limit
+	}
+	node.LimitHeap()
+	defer runtime.KeepAlive(ballast())
+	log, flush, err := openLog(config)
+	if err != nil && as != "" {
+		return fmt.Errorf("%w (started by root, this goes on as %s, who owns %s)", err, as, config.DataDir)
+	}
+	if err != nil {
+		return err
+	}
+	defer flush()
+	if as != "" {
+		log.Warn("started by root: goes on as the owner of the data directory", "owner", as, "dir", config.DataDir)
+	}
+	for _, w := range warnings {
+		log.Warn("configuration", "warning", w)
+	}
+	if what, next := exposedSecret(c.String("config"), config); what != "" {
+		log.Warn("configuration exposes a key", "what", what, "next", next)
+	}
+	notify := func(state string) { // systemd, if it has started this
+		if _, err := daemon.SdNotify(false, state); err != nil {
+			log.Warn("systemd was not told", "state", state, "err", err)
+		}
+	}
+	defer context.AfterFunc(c.Context, func() { notify(daemon.SdNotifyStopping) })()
+	return node.Run(c.Context, node.Config{
+		Config: config, Secrets: secrets, NewCluster: c.Bool("new-cluster"), TrustDirectory: c.Bool("trust-directory"),
+		Ready: func() { notify(daemon.SdNotifyReady) },
+		Alive: func(activity string) { notify(daemon.SdNotifyWatchdog + "\nSTATUS=" + activity) },
+		Flush: flush,
+	}, log)
+}
+
+// threads is how many threads may run Go code at once, where the runtime has taken now
+// and the environment has said said. On a machine with one processor that is one: a
+// long computation, as for a copy, holds everything else up until Go interrupts it,
+// 10 ms and more at a time. Between two the kernel shares the processor fairly.
+func threads(now int, said string) int {
+	if said != "" {
+		return now
+	}
+	return max(now, 2)
+}
+
+// ballast is memory that is never touched, and so takes none. Go collects garbage whenever the heap
+// has doubled, which a small one does many times a second under load; with this it has 32 MiB more
+// to go. Whoever has tuned the collector gets what they asked for.
+func ballast() []byte {
+	if os.Getenv("GOGC") != "" || os.Getenv("GOMEMLIMIT") != "" {
+		return nil
+	}
+	return make([]byte, 32<<20)
+}
+
+// otherRead is the permission bit that lets every user read a file.
+const otherRead fs.FileMode = 0o004
+
+// configFile returns the configuration file that path names: itself, or the one in it.
+func configFile(path string) string {
+	if info, err := os.Stat(path); err == nil && info.IsDir() {
+		return filepath.Join(path, conf.FileName)
+	}
+	return path
+}
+
+// exposedSecret reports a configuration that holds a secret and that every user can read.
+// It returns the problem and its remedy, or two empty strings.
+func exposedSecret(path string, config conf.Config) (what, next string) {
+	path = configFile(path)
+	info, err := os.Stat(path)
+	if err != nil || !config.HasSecret() || info.Mode()&otherRead == 0 {
+		return "", ""
+	}
+	return fmt.Sprintf("%s holds gossipKey and is world-readable (mode %04o)", path, info.Mode().Perm()),
+		fmt.Sprintf("chgrp %s %s; chmod 640 %[2]s; then set a new gossipKey on all hosts", serviceGroup, path)
+}
+
+// readConfig reads and validates the configuration file.
+func readConfig(path string) (conf.Config, []string, error) {
+	path = configFile(path)
+	f, err := os.Open(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return conf.Config{}, nil, fmt.Errorf("read configuration: %w: tnode init writes it; -c names another file", err)
+	}
+	if err != nil {
+		return conf.Config{}, nil, fmt.Errorf("read configuration: %w", err)
+	}
+	defer f.Close()
+	config, warnings, err := conf.Parse(path, f)
+	if err != nil {
+		return config, warnings, err
+	}
+	name, err := os.Hostname()
+	if err != nil {
+		return config, warnings, fmt.Errorf("read the name of this machine (or set fqdn): %w", err)
+	}
+	config = config.Resolve(name)
+	if err := config.Check(); err != nil {
+		return config, warnings, err
+	}
+	if config.Zone, err = node.Zone(config); err != nil {
+		return config, warnings, fmt.Errorf("%s: %w", path, err)
+	}
+	return config, warnings, nil
+}
+
+// openLog is where messages go: to standard error, or the journal of systemd, and to a file
+// in the directory of logs. Neither can hold the host up, nor the other one, and the death of
+// whoever reads standard error does not end it. Whoever ends the process calls
+// flush before.
+func openLog(config conf.Config) (log *slog.Logger, flush func(), err error) {
+	f, late, err := node.OpenLog(config.LogDir)
+	if errors.Is(err, fs.ErrPermission) {
+		return nil, nil, fmt.Errorf("%w: set logDir", err)
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	signal.Ignore(syscall.SIGPIPE)
+	file, options := logqueue.Start(f), &slog.HandlerOptions{Level: config.LogLevel()}
+	if service := journal.Open(config.LogLevel()); service != nil {
+		log = slog.New(slog.NewMultiHandler(service, slog.NewTextHandler(file, options)))
+		flush = func() { service.Close(); logqueue.Close(file) }
+	} else {
+		stderr := logqueue.Start(os.Stderr)
+		log = slog.New(slog.NewTextHandler(io.MultiWriter(stderr, file), options))
+		flush = func() { logqueue.Close(stderr, file) }
+	}
+	if late {
+		log.Warn("the disk of logDir does not answer: this host starts without its log there", "dir", config.LogDir)
+	}
+	return log, flush, nil
 }

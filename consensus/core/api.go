@@ -175,3 +175,52 @@ type Change struct {
 	// with ErrChanging: two changes that each remove one of two must not both be made.
 	Voters []id.Replica `json:",omitempty"`
 }
+
+// Cause says why a group has another leader.
+type Cause uint8
+
+// The causes. Their numbers are in the metadata: never reused.
+const (
+	CauseUnknown  Cause = 0
+	CauseSilent   Cause = 1  // nothing came from it any more; it has not said why
+	CauseKilled   Cause = 2  // its process ended without a word
+	CauseStopped  Cause = 3  // it was told to stop, and said goodbye
+	CauseFrozen   Cause = 4  // its process stood still
+	CauseCut      Cause = 5  // it was well, and did not reach the others
+	CauseDiskHung Cause = 6  // its disk hung (R43)
+	CauseDiskFull Cause = 7  // its disk was full
+	CauseMoved    Cause = 8  // back to the host that leads the mnode (R44)
+	CauseAsked    Cause = 9  // somebody asked for it
+	CauseMembers  Cause = 10 // it was to leave the group (R21)
+	CauseStart    Cause = 11 // the new leader has just started and knew of none
+	CauseNoQuorum Cause = 12 // it led before, too: nobody answered it for a while
+	causes              = 13
+)
+
+func (c Cause) String() string {
+	if c >= causes {
+		return "unknown"
+	}
+	return [causes]string{
+		"unknown", "silent", "killed", "stopped", "frozen", "cut off", "disk hung", "disk full", "moved back", "asked for",
+		"members changed", "start", "no quorum",
+	}[c]
+}
+
+// panicLogger silences the Raft library, whose lines an operator can't use, but
+// keeps its panics: they mean that an invariant of the group is broken (R5).
+type panicLogger struct{}
+
+func (panicLogger) Debug(...any)            {}
+func (panicLogger) Debugf(string, ...any)   {}
+func (panicLogger) Info(...any)             {}
+func (panicLogger) Infof(string, ...any)    {}
+func (panicLogger) Warning(...any)          {}
+func (panicLogger) Warningf(string, ...any) {}
+func (panicLogger) Error(...any)            {}
+func (panicLogger) Errorf(string, ...any)   {}
+
+func (panicLogger) Fatal(v ...any)                 { panic(fmt.Sprint(v...)) }
+func (panicLogger) Fatalf(format string, v ...any) { panic(fmt.Sprintf(format, v...)) }
+func (panicLogger) Panic(v ...any)                 { panic(fmt.Sprint(v...)) }
+func (panicLogger) Panicf(format string, v ...any) { panic(fmt.Sprintf(format, v...)) }

@@ -1,12 +1,16 @@
 package core
 
 import (
+	"errors"
+	"fmt"
 	"maps"
 	"slices"
 
 	"go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
 // configuration is who belongs to a group from one entry of its log on.
@@ -124,3 +128,138 @@ func (c *configuration) quorum(ok func(Member) bool) bool {
 }
 
 func in(list []id.Replica, r id.Replica) bool { return slices.Contains(list, r) }
+
+// ErrRemovesLeader means that a change would remove the leader that was asked
+// for it: hand the group over first (R21).
+var ErrRemovesLeader = errors.New("the leader can't be removed: transfer leadership first")
+
+// changeMembers proposes a change. The binding of replica ids to directories
+// travels in the change itself (R29).
+func (m *Machine) changeMembers(e ChangeMembers) {
+	g := m.groups[e.Group]
+	err := m.mayPropose(g)
+	if err == nil {
+		m.guard(g, func() { err = m.proposeChange(g, e) })
+	}
+	if err != nil {
+		m.out.refuse(e.Ticket, err)
+	}
+}
+
+func (m *Machine) proposeChange(g *group, e ChangeMembers) error {
+	m.drain(g)
+	switch {
+	case !g.ready():
+		return g.notLeader()
+	case g.conf.joint() || g.conf.proposed > g.applied:
+		return ErrChanging
+	case in(e.Change.Remove, g.self):
+		return ErrRemovesLeader
+	}
+	if g.already(e.Change) {
+		m.out.answers = append(m.out.answers, Accepted{Group: g.id, Ticket: e.Ticket, Index: g.applied, Term: g.term})
+		return nil
+	}
+	if was := e.Change.Voters; len(was) > 0 && !slices.Equal(slices.Sorted(slices.Values(was)), slices.Sorted(slices.Values(g.conf.voters[0]))) {
+		return ErrChanging
+	}
+	cc := &raftpb.ConfChangeV2{Context: encodeMembers(nil, append(slices.Clone(e.Change.AddLearner), e.Change.AddVoter...))}
+	add := func(kind raftpb.ConfChangeType, r id.Replica) {
+		cc.Changes = append(cc.Changes, &raftpb.ConfChangeSingle{Type: kind.Enum(), NodeId: proto.Uint64(uint64(r))})
+	}
+	for _, mem := range e.Change.AddVoter {
+		add(raftpb.ConfChangeAddNode, mem.Replica)
+	}
+	for _, r := range e.Change.Remove {
+		add(raftpb.ConfChangeRemoveNode, r)
+	}
+	if len(cc.Changes) > 0 { // R22: whatever touches voters is entered and left explicitly
+		cc.Transition = raftpb.ConfChangeTransitionJointExplicit.Enum()
+	}
+	for _, mem := range e.Change.AddLearner {
+		add(raftpb.ConfChangeAddLearnerNode, mem.Replica)
+	}
+	if err := g.node.ProposeConfChange(cc); err != nil {
+		return proposalError(g, err)
+	}
+	g.lastIndex++
+	g.conf.proposed = g.lastIndex
+	m.touch(g)
+	m.out.answers = append(m.out.answers, Accepted{Group: g.id, Ticket: e.Ticket, Index: g.lastIndex, Term: g.term})
+	return nil
+}
+
+// already reports whether the configuration is what c asks for: whoever repeats
+// a change until it is done need not know whether it was.
+func (g *group) already(c Change) bool {
+	for _, mem := range c.AddVoter {
+		if !in(g.conf.voters[0], mem.Replica) {
+			return false
+		}
+	}
+	for _, mem := range c.AddLearner {
+		if _, there := g.conf.members[mem.Replica]; !there {
+			return false
+		}
+	}
+	for _, r := range c.Remove {
+		if _, there := g.conf.members[r]; there {
+			return false
+		}
+	}
+	return true
+}
+
+// applyConf applies a committed change of membership. Changes that the record
+// of the group already holds are passed over: after a restart the log is
+// replayed from the state machine's checkpoint, which may be older.
+func (m *Machine) applyConf(g *group, e *raftpb.Entry) {
+	index := id.Index(e.GetIndex())
+	if index <= g.conf.index {
+		return
+	}
+	cc, bound, err := decodeChange(e.GetData())
+	if err != nil {
+		panic(fmt.Sprintf("membership change at entry %d: %v", index, err))
+	}
+	g.reconfigure(index, bound, g.node.ApplyConfChange(cc))
+	m.write(g, wal.Op{Meta: g.record()})
+	m.noteWitnesses(g)
+	if g.leading() {
+		for _, r := range g.conf.dataVoters() {
+			if _, ok := g.heard[r]; !ok {
+				g.heard[r] = m.now // new: give it D_open to answer
+			}
+		}
+		had := len(g.feeders) > 0
+		if m.equipFeeders(g); !had {
+			g.feed = newFeed(m.conf, m.now)
+		}
+		if g.feed.doubt(m.now) {
+			m.out.reports = append(m.out.reports, FeedChange{Group: g.id, From: FeedShut, To: FeedClosing, Index: index})
+		}
+	}
+	m.out.report(g.id, false, "members changed", "index", index,
+		"voters", fmt.Sprint(g.conf.voters[0]), "outgoing", fmt.Sprint(g.conf.voters[1]), "learners", fmt.Sprint(g.conf.learners))
+}
+
+// reconfigure takes over the configuration that the entry at index has made.
+func (g *group) reconfigure(index id.Index, bound []Member, cs *raftpb.ConfState) {
+	g.conf.index = index
+	g.conf.bind(bound)
+	for _, r := range g.conf.set(cs) {
+		delete(g.heard, r)
+		delete(g.progress, r)
+	}
+}
+
+// decodeChange reads a change of members as it stands in the log, with the directories
+// that it binds.
+func decodeChange(b []byte) (*raftpb.ConfChangeV2, []Member, error) {
+	cc := &raftpb.ConfChangeV2{}
+	if err := proto.Unmarshal(b, cc); err != nil {
+		return nil, nil, fmt.Errorf("change of members: %w", err)
+	}
+	bound, err := decodeMembers(cc.Context)
+	return cc, bound, err
+}

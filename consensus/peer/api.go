@@ -2,13 +2,16 @@ package peer
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"net"
 	"net/netip"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
 // Identity says which member of which cluster this process is. The zero
@@ -172,3 +175,17 @@ var (
 
 // MaxBody bounds the request and the answer of a call.
 const MaxBody = 32 << 20
+
+// CallClock asks a host or an arbitrator what its wall clock shows. Older programs say ErrNoMethod.
+const CallClock = "clock"
+
+// AnswerClock is the OpenHandler of CallClock.
+func AnswerClock(context.Context, Remote, []byte) ([]byte, error) {
+	return binary.AppendVarint(nil, time.Now().UnixNano()), nil
+}
+
+// ParseClock reads its answer: the time since 1970.
+func ParseClock(answer []byte) (time.Duration, error) {
+	r := unpack.From(answer)
+	return time.Duration(r.Varint()), r.End()
+}

@@ -2,9 +2,14 @@ package peer
 
 import (
 	"bufio"
+	"crypto/aes"
+	"crypto/cipher"
+	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -296,4 +301,270 @@ func (r countingReader) Read(b []byte) (int, error) {
 	n, err := r.Conn.Read(b)
 	r.n.Add(uint64(n))
 	return n, err
+}
+
+// write sends what is queued until the connection ends. All that waits goes out
+// in one write.
+func (c *conn) write() error {
+	tick := time.NewTicker(c.round)
+	defer tick.Stop()
+	var buf []byte
+	keep := keepBuffer
+	if c.arbitrator {
+		keep = keepSmall
+	}
+	silent, heard := 0, uint64(0)
+	for {
+		var err error
+		if buf, err = c.fill(buf[:0]); err != nil {
+			return err
+		}
+		if len(buf) == 0 {
+			select {
+			case <-c.finishing:
+				return errClosed
+			default:
+			}
+			select {
+			case <-c.finishing:
+				continue // and look once more for what is queued
+			case <-c.wake:
+				continue
+			case <-c.closing:
+				return errClosed
+			case <-tick.C:
+			}
+			if got := c.got.Load(); got != heard {
+				silent, heard = 0, got
+			} else if silent++; silent >= silentRounds {
+				return errSilent
+			}
+			buf, _ = begin(buf, frameNop)
+			buf = c.seal.end(buf, 0)
+		}
+		for piece := range slices.Chunk(buf, pieceBytes) {
+			if err := c.writePiece(piece); err != nil {
+				return fmt.Errorf("write: %w", err)
+			}
+		}
+		if cap(buf) > keep {
+			buf = nil
+		}
+	}
+}
+
+// writePiece writes what the other side takes in time unless it has stopped
+// reading: such a peer is given up like one that stops writing. A whole frame may take a
+// slow wire far longer.
+func (c *conn) writePiece(piece []byte) error {
+	// Setting a deadline is not free, so it is done once a round.
+	if now := time.Now(); c.deadline.Sub(now) < (silentRounds-1)*c.round {
+		c.deadline = now.Add(silentRounds * c.round)
+		if err := c.SetWriteDeadline(c.deadline); err != nil {
+			return err
+		}
+	}
+	n, err := c.Write(piece)
+	c.sent.Add(uint64(n))
+	return err
+}
+
+// fill appends the frames of what is queued, and of calls' bodies one chunk
+// each in turn, up to a batch.
+func (c *conn) fill(buf []byte) ([]byte, error) {
+	queue, small, chunks := c.takeBatch()
+	for _, s := range small {
+		buf = c.appendControl(buf, s)
+	}
+	for _, q := range queue {
+		var err error
+		if buf, err = c.appendMessages(buf, q.msgs); err != nil {
+			return buf, err
+		}
+	}
+	finished := 0
+	for len(buf) < batchBytes && finished < len(chunks) {
+		for _, o := range chunks {
+			if o.sent < len(o.body) || !o.begun {
+				if buf = c.appendChunk(buf, o); o.sent == len(o.body) {
+					finished++
+				}
+			}
+		}
+	}
+	if finished > 0 {
+		c.forgetFinished()
+	}
+	return buf, nil
+}
+
+// takeBatch takes frames of about a batch from the queue.
+func (c *conn) takeBatch() (queue []queued, small []control, chunks []*outgoing) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	n, size := 0, 0
+	for n < len(c.mu.queue) && size < batchBytes {
+		size += c.mu.queue[n].bytes
+		n++
+	}
+	queue = c.mu.queue[:n:n]
+	if c.mu.queue = c.mu.queue[n:]; len(c.mu.queue) == 0 {
+		c.mu.queue = nil
+	}
+	c.mu.bytes -= size
+	c.host.queued.Add(-int64(size))
+	small, c.mu.small = c.mu.small, nil
+	return queue, small, c.mu.chunks
+}
+
+// forgetFinished removes the bodies that are sent, in order. New ones may have
+// been queued behind them meanwhile.
+func (c *conn) forgetFinished() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	var rest []*outgoing
+	for _, o := range c.mu.chunks {
+		if !o.begun || o.sent < len(o.body) {
+			rest = append(rest, o)
+		}
+	}
+	c.mu.chunks = rest
+}
+
+// appendMessages appends msgs as one frame.
+func (c *conn) appendMessages(buf []byte, msgs []Message) ([]byte, error) {
+	buf, start := begin(buf, frameMessages)
+	buf = AppendMessages(buf, msgs)
+	if size := len(buf) - start - headerBytes; size > frameLimit(c.class) {
+		return buf, fmt.Errorf("message to group %d of %d bytes is too large to send", msgs[0].Group, size)
+	}
+	return c.seal.end(buf, start), nil
+}
+
+// appendControl appends a frame without a body.
+func (c *conn) appendControl(buf []byte, s control) []byte {
+	buf, start := begin(buf, s.kind)
+	buf = binary.AppendUvarint(buf, s.id)
+	if s.kind == frameReply {
+		buf = append(buf, pieceFirst|pieceLast, byte(s.fail))
+		buf = binary.AppendUvarint(buf, 0)
+	}
+	return c.seal.end(buf, start)
+}
+
+// frameType says what a frame holds. The numbers are part of the wire format.
+type frameType uint8
+
+const (
+	frameNop      frameType = 1 // nothing: the sender is alive
+	frameMessages frameType = 2 // AppendMessages
+	frameRequest  frameType = 3 // a piece of a call's request
+	frameReply    frameType = 4 // a piece of a call's answer
+	frameCancel   frameType = 5 // the caller gave up
+	frameLineage  frameType = 6 // AppendLineage, in the handshake only
+	frameVerdict  frameType = 7 // on the other's lineage, in the handshake only
+	frameSequence frameType = 8 // how far the sender's log has come
+	frameAlive    frameType = 9 // is your process there?
+	frameLives    frameType = 10
+)
+
+// Header: type, three bytes of zero, length of the payload, little endian.
+// The payload follows, encrypted, and a tag over header and payload.
+const (
+	headerBytes = 8
+	tagBytes    = 16
+	// maxFrame bounds the payload of one frame on Bulk and calls. A Raft
+	// message holds at most 1 MiB of entries, or a single one of up to 8 MiB.
+	maxFrame = 16 << 20
+	// maxBeatsFrame bounds it on Beats, where an arbitrator listens to
+	// clusters that it need not trust with its memory.
+	maxBeatsFrame = 256 << 10
+)
+
+func frameLimit(c Class) int {
+	if c == Beats {
+		return maxBeatsFrame
+	}
+	return maxFrame
+}
+
+// sealer closes frames, or opens them, in order. The number of the frame goes
+// into the nonce and never onto the wire: a frame that is repeated, left out or
+// moved does not open.
+type sealer struct {
+	aead  cipher.AEAD
+	count uint64
+}
+
+func newSealer(key []byte) (*sealer, error) {
+	block, err := aes.NewCipher(key)
+	if err != nil {
+		return nil, fmt.Errorf("make cipher: %w", err)
+	}
+	aead, err := cipher.NewGCM(block)
+	if err != nil {
+		return nil, fmt.Errorf("make cipher: %w", err)
+	}
+	return &sealer{aead: aead}, nil
+}
+
+func (s *sealer) nonce() [12]byte {
+	var n [12]byte
+	binary.LittleEndian.PutUint64(n[:], s.count)
+	s.count++
+	return n
+}
+
+// begin appends room for a frame's header to dst; the caller appends the
+// payload and calls end with the offset that begin returned.
+func begin(dst []byte, t frameType) ([]byte, int) {
+	return append(dst, byte(t), 0, 0, 0, 0, 0, 0, 0), len(dst)
+}
+
+// end closes the frame that starts at offset start of dst, in place.
+func (s *sealer) end(dst []byte, start int) []byte {
+	header := dst[start : start+headerBytes]
+	payload := dst[start+headerBytes:]
+	binary.LittleEndian.PutUint32(header[4:], uint32(len(payload)))
+	nonce := s.nonce()
+	return s.aead.Seal(dst[:start+headerBytes], nonce[:], payload, header)
+}
+
+// readFrame reads and opens the next frame of r. The payload is the caller's.
+func (s *sealer) readFrame(r io.Reader, limit int) (frameType, []byte, error) {
+	var header [headerBytes]byte
+	if _, err := io.ReadFull(r, header[:]); err != nil {
+		return 0, nil, err
+	}
+	n := int(binary.LittleEndian.Uint32(header[4:]))
+	if n > limit {
+		return 0, nil, fmt.Errorf("frame of %d bytes: at most %d", n, limit)
+	}
+	sealed, err := readBytes(r, n+tagBytes)
+	if err != nil {
+		return 0, nil, err
+	}
+	nonce := s.nonce()
+	payload, err := s.aead.Open(sealed[:0], nonce[:], sealed, header[:])
+	if err != nil {
+		return 0, nil, fmt.Errorf("open frame %d: %w", s.count, err)
+	}
+	return frameType(header[0]), payload, nil
+}
+
+// readBytes reads n bytes. What a header announces is not proved yet, so a
+// large amount is allocated only as it arrives.
+func readBytes(r io.Reader, n int) ([]byte, error) {
+	const step = 256 << 10
+	b := make([]byte, min(n, step))
+	for read := 0; ; {
+		if _, err := io.ReadFull(r, b[read:]); err != nil {
+			return nil, err
+		}
+		if read = len(b); read == n {
+			return b, nil
+		}
+		more := min(n-read, read) // twice as much each time
+		b = append(b, make([]byte, more)...)
+	}
 }

@@ -1,6 +1,7 @@
 package wal
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -286,4 +287,132 @@ func (l *Log) poison(err error) error {
 		l.mu.err = fmt.Errorf("the log has failed and this process must stop: %w", err)
 	}
 	return l.mu.err
+}
+
+// Entry is one entry of one group's log. Type is the caller's; the log keeps it.
+type Entry struct {
+	Index id.Index
+	Term  id.Term
+	Type  uint8
+	Data  []byte
+}
+
+// HardState is what a replica must remember before it says anything about it.
+type HardState struct {
+	Term   id.Term
+	Vote   id.Replica // zero: none in this term
+	Commit id.Index
+}
+
+// Position is a place in a group's log.
+type Position struct {
+	Index id.Index
+	Term  id.Term
+}
+
+// Op is one change of one group's log. All Ops of one Append reach the disk
+// together or, after a crash, none of them or a prefix of them, in order.
+// Within an Op the fields take effect in the order in which they stand here.
+type Op struct {
+	Group      id.Group
+	Drop       bool       // forget the group and everything in it
+	Start      *Position  // the log now starts after this position; entries before and after are gone
+	Hard       *HardState // nil: unchanged
+	Meta       []byte     // nil: unchanged; the caller's record of the group, at most MaxMeta bytes
+	Entries    []Entry    // contiguous; replaces the log from Entries[0].Index on
+	Checkpoint id.Index   // zero: unchanged; up to here the state machine needs no log after a power cut
+	Compact    id.Index   // zero: unchanged; entries up to here are no longer needed by anyone
+}
+
+// MaxMeta bounds Op.Meta, in bytes.
+const MaxMeta = 64 << 10
+
+// GroupState is what the log knows about one group.
+type GroupState struct {
+	Group      id.Group
+	Hard       HardState
+	Start      Position // the log starts after it (moved by Start and by Compact)
+	Last       Position // last entry; equals Start in an empty log
+	Checkpoint id.Index
+	Meta       []byte
+}
+
+// group is what the log knows about one group.
+//
+// Invariant: index holds exactly the entries start+1 to last.
+type group struct {
+	id          id.Group
+	hard        HardState
+	start, last Position
+	checkpoint  id.Index
+	meta        []byte
+	index       entryIndex
+}
+
+func (g *group) state() GroupState {
+	return GroupState{Group: g.id, Hard: g.hard, Start: g.start, Last: g.last, Checkpoint: g.checkpoint, Meta: g.meta}
+}
+
+// term returns the term of an entry that the group holds, or of its start.
+func (g *group) term(index id.Index) id.Term {
+	if index == g.start.Index {
+		return g.start.Term
+	}
+	_, e := g.index.at(index)
+	return e.term
+}
+
+// place is where a record stands.
+type place struct {
+	seg        *segment
+	off, bytes int64
+	floor      int64 // an extent does not begin before this
+}
+
+// apply changes the group by one change record that stands at p. It panics
+// when the change does not fit the group: then the caller has broken its
+// promise, and nothing that it says may reach the disk. parts of an Op are in
+// the order of its fields.
+func (g *group) apply(c *change, p place) {
+	if c.flags&hasStart != 0 {
+		g.index.clear()
+		g.start, g.last = c.start, c.start
+	}
+	if c.flags&hasHard != 0 {
+		g.hard = c.hard
+	}
+	if c.flags&hasMeta != 0 {
+		g.meta = bytes.Clone(c.meta)
+	}
+	if c.flags&hasEntries != 0 {
+		e := &c.entries
+		g.index.truncate(e.first)
+		g.index.add(p.seg, e, p.off, p.bytes, p.floor)
+		g.last = Position{Index: e.last(), Term: e.term}
+	}
+	if c.flags&hasCheckpoint != 0 {
+		g.checkpoint = c.checkpoint
+	}
+	if c.flags&hasCompact != 0 && c.compact.Index > g.start.Index {
+		g.index.compact(c.compact.Index)
+		g.start = c.compact
+	}
+}
+
+// check says why c can't be applied to g.
+func (g *group) check(c *change) error {
+	start, last := g.start.Index, g.last.Index
+	if c.flags&hasStart != 0 {
+		start, last = c.start.Index, c.start.Index
+	}
+	if c.flags&hasEntries != 0 {
+		if c.entries.first <= start || c.entries.first > last+1 {
+			return fmt.Errorf("entries of group %d from %d on do not fit a log of %d to %d", g.id, c.entries.first, start+1, last)
+		}
+		last = c.entries.last()
+	}
+	if c.flags&hasCompact != 0 && c.compact.Index > last {
+		return fmt.Errorf("compaction of group %d at %d is behind the last entry %d", g.id, c.compact.Index, last)
+	}
+	return nil
 }

@@ -2,8 +2,12 @@ package wal
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"hash/crc32"
+	"io"
+	"strconv"
+	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
@@ -136,4 +140,193 @@ func appendPosition(b []byte, p Position) []byte {
 
 func appendHard(b []byte, h HardState) []byte {
 	return appendUint64(appendUint64(appendUint64(b, uint64(h.Term)), uint64(h.Vote)), uint64(h.Commit))
+}
+
+// DamageError says that something in the log can't be read that was once
+// acknowledged, so that what is left must not be used.
+type DamageError struct {
+	Path   string
+	Offset int64
+	Reason string
+}
+
+func (e *DamageError) Error() string {
+	return fmt.Sprintf("log file %s is damaged at offset %d: %s; "+
+		"what this host has acknowledged may be lost, so it must not go on with the rest: "+
+		"check the disk, move the data directory away and restore this host from the others",
+		e.Path, e.Offset, e.Reason)
+}
+
+// scanBytes is how much of a segment is read at once.
+const scanBytes = 1 << 20
+
+// scanner reads the records of a segment in order, a window at a time.
+type scanner struct {
+	seg   *segment
+	limit int64 // read no further
+	off   int64 // of the next record
+	buf   []byte
+	base  int64 // place of buf[0]
+	err   error // the disk's
+}
+
+func newScanner(s *segment, limit int64) *scanner {
+	return &scanner{seg: s, limit: limit, off: headerBytes, base: headerBytes}
+}
+
+// window returns the bytes from off on: n of them, and perhaps more. There are
+// fewer only at the limit.
+func (s *scanner) window(n int64) []byte {
+	n = min(n, s.limit-s.off)
+	have := s.base + int64(len(s.buf)) - s.off
+	if have < n && s.err == nil {
+		kept := copy(s.buf, s.buf[len(s.buf)-int(have):])
+		want := int(min(max(n, scanBytes), s.limit-s.off))
+		if cap(s.buf) < want {
+			s.buf = append(make([]byte, 0, want), s.buf[:kept]...)
+		}
+		s.buf, s.base = s.buf[:want], s.off
+		if _, err := s.seg.file.ReadAt(s.buf[kept:], s.base+int64(kept)); err != nil && !errors.Is(err, io.EOF) {
+			s.err = fmt.Errorf("read segment %s at %d: %w", s.seg.name(), s.base+int64(kept), err)
+			s.buf = s.buf[:kept]
+		}
+	}
+	return s.buf[s.off-s.base:]
+}
+
+// next returns the record at off and its place, and moves on. An error says
+// why there is none; if it is the disk's, err is set. The body is valid until
+// the following call.
+func (s *scanner) next() (record, place, error) {
+	size, err := parseLength(s.window(recordHeader))
+	if err == nil && size > s.limit-s.off {
+		err = fmt.Errorf("record of %d bytes, of which %d are there", size, s.limit-s.off)
+	}
+	if s.err != nil {
+		return record{}, place{}, s.err
+	}
+	if err != nil {
+		return record{}, place{}, err
+	}
+	rec, n, err := parseRecord(s.window(size), s.seg.salt, s.off)
+	if err != nil {
+		return record{}, place{}, err
+	}
+	p := place{seg: s.seg, off: s.off, bytes: int64(n)}
+	s.off += int64(n)
+	return rec, p, nil
+}
+
+// commitWord is what stands at byte 4 of every commit mark: length, kind,
+// flags.
+const commitWord = commitBody | uint64(kindCommit)<<32
+
+// findCommit looks behind off for the end of a batch that proves a point.
+func (s *scanner) findCommit(proves func(commitMark) bool) (int64, bool) {
+	for s.off%recordAlign != 0 {
+		s.off++
+	}
+	for s.off+commitSize <= s.limit {
+		b := s.window(scanBytes)
+		if s.err != nil {
+			return 0, false
+		}
+		for at := 0; at+commitSize <= len(b); at += recordAlign {
+			if binary.LittleEndian.Uint64(b[at+4:]) != commitWord {
+				continue
+			}
+			rec, _, err := parseRecord(b[at:], s.seg.salt, s.off+int64(at))
+			if err != nil {
+				continue
+			}
+			if m, err := parseCommit(rec.body); err == nil && proves(m) {
+				return s.off + int64(at), true
+			}
+		}
+		s.off += int64(len(b)-commitSize)/recordAlign*recordAlign + recordAlign
+	}
+	return 0, false
+}
+
+// Every segment starts with a header of its own, written and synced before the
+// file gets its name. It lies within one sector, so it is there whole or not
+// at all:
+//
+//	magic  version  crc32c  log  number  zero
+//	8      4        4       8    8       32
+//
+// The sum covers the header without the sum itself. log is the identity of the
+// log, number that of the segment.
+const (
+	headerBytes = 64
+	magic       = "tarbwal\n"
+	version     = 1
+)
+
+// Names: a segment is called by its number. The file that is being filled with
+// zeros means nothing to Open.
+const (
+	// SegmentSuffix ends the names of a log's files: by it a directory is known to
+	// be one.
+	SegmentSuffix = ".wal"
+	makingName    = "segment.new"
+)
+
+func segmentName(number uint64) string { return fmt.Sprintf("%016x%s", number, SegmentSuffix) }
+
+// parseName returns the number in a segment's name.
+func parseName(name string) (uint64, bool) {
+	digits, ok := strings.CutSuffix(name, SegmentSuffix)
+	if !ok || len(digits) != 16 {
+		return 0, false
+	}
+	n, err := strconv.ParseUint(digits, 16, 64)
+	return n, err == nil && n != 0
+}
+
+// segment is one file of the log.
+//
+// Invariant: nobody reads or writes file once the segment is in pool.dead with
+// no pins, except the goroutine that recycles it.
+type segment struct {
+	number uint64
+	file   File
+	size   int64 // length of the file; past it the file grows
+	end    int64 // the next record goes here
+	live   int64 // bytes of records whose entries are still needed
+	pins   int   // readers that use file without the lock
+	salt   salt
+}
+
+func (s *segment) name() string { return segmentName(s.number) }
+
+func encodeHeader(logID, number uint64) []byte {
+	b := make([]byte, 12, headerBytes)
+	copy(b, magic)
+	binary.LittleEndian.PutUint32(b[8:], version)
+	sum := crc32.Update(crc32.Checksum(b, castagnoli), castagnoli, headerTail(logID, number))
+	return append(appendUint32(b, sum), headerTail(logID, number)...)
+}
+
+func headerTail(logID, number uint64) []byte {
+	b := make([]byte, 0, headerBytes-16)
+	return appendUint64(appendUint64(b, logID), number)[:headerBytes-16]
+}
+
+// errHeader says that the bytes were never written as a header.
+var errHeader = errors.New("the segment header is damaged")
+
+// parseHeader returns the identities in a header.
+func parseHeader(b []byte) (logID, number uint64, err error) {
+	if len(b) < headerBytes || string(b[:8]) != magic {
+		return 0, 0, errHeader
+	}
+	sum := crc32.Update(crc32.Checksum(b[:12], castagnoli), castagnoli, b[16:headerBytes])
+	if sum != binary.LittleEndian.Uint32(b[12:]) {
+		return 0, 0, errHeader
+	}
+	if v := binary.LittleEndian.Uint32(b[8:]); v != version {
+		return 0, 0, fmt.Errorf("format version %d is not known to this program, which reads version %d", v, version)
+	}
+	return binary.LittleEndian.Uint64(b[16:]), binary.LittleEndian.Uint64(b[24:]), nil
 }

@@ -1,13 +1,20 @@
 package store
 
 import (
+	"bytes"
+	"cmp"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io/fs"
 	"log/slog"
 	"math"
 	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -15,6 +22,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
 // Config configures a store. All fields but RecordMemory are required.
@@ -242,4 +250,153 @@ func (s *Store) removeDead(ctx context.Context) (failed error) {
 		}
 	}
 	return failed
+}
+
+const manifestName = "store.manifest"
+
+var manifestMagic = checkfile.Magic{'T', 'A', 'R', 'S', 'T', 'O', 'R', '1'}
+
+// manifest says which files are the store.
+type manifest struct {
+	index   id.Index // they hold the entries up to here, and no others
+	records uint64   // number of their file; zero: nothing was ever flushed
+	files   []fileInfo
+}
+
+func (m *manifest) append(dst []byte) []byte {
+	dst = binary.AppendUvarint(binary.AppendUvarint(dst, uint64(m.index)), m.records)
+	for _, f := range m.files {
+		for _, n := range [...]uint64{f.number, f.born, uint64(f.size), uint64(f.swept)} {
+			dst = binary.AppendUvarint(dst, n)
+		}
+		for _, ts := range [...]int64{f.window.From, f.window.To, f.first, f.last} {
+			dst = binary.AppendVarint(dst, ts)
+		}
+	}
+	return dst
+}
+
+func parseManifest(src []byte) (manifest, error) {
+	r := unpack.From(src)
+	m := manifest{index: id.Index(r.Uvarint()), records: r.Uvarint()}
+	for len(r.Rest()) > 0 && r.Err() == nil {
+		m.files = append(m.files, fileInfo{
+			number: r.Uvarint(), born: r.Uvarint(), size: int64(r.Uvarint()), swept: id.Index(r.Uvarint()),
+			window: Span{r.Varint(), r.Varint()}, first: r.Varint(), last: r.Varint(),
+		})
+	}
+	if r.Err() != nil {
+		return m, fmt.Errorf("%w: manifest: %w", ErrCorrupt, r.Err())
+	}
+	return m, nil
+}
+
+func readManifest(dir string) (manifest, error) {
+	content, err := checkfile.Read(filepath.Join(dir, manifestName), manifestMagic)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return manifest{}, nil
+	case errors.Is(err, checkfile.ErrCorrupt):
+		return manifest{}, fmt.Errorf("%w: %w", ErrDamaged, err)
+	case err != nil:
+		return manifest{}, err
+	}
+	return parseManifest(content)
+}
+
+// errInDoubt says that a start may find the manifest that failed, or the one before. The files
+// of both must stay.
+var errInDoubt = errors.New("the manifest may have been replaced")
+
+// write makes m the manifest of a directory, in which its files are synced.
+func (m *manifest) write(dir string) error {
+	if err := checkfile.SyncDir(dir); err != nil {
+		return err
+	}
+	path, content := filepath.Join(dir, manifestName), m.append(nil)
+	failed := checkfile.Write(path, manifestMagic, content)
+	if failed == nil {
+		return nil
+	}
+	if there, err := checkfile.Read(path, manifestMagic); errors.Is(err, fs.ErrNotExist) || err == nil && !bytes.Equal(there, content) {
+		return failed
+	}
+	return fmt.Errorf("%w: %w", errInDoubt, failed)
+}
+
+// open is the files that m names, in order of their first timestamp.
+func (m *manifest) open(dir string) []*file {
+	files := make([]*file, len(m.files))
+	for i, info := range m.files {
+		files[i] = newFile(dir, info)
+	}
+	slices.SortFunc(files, byFirst)
+	return files
+}
+
+func byFirst(a, b *file) int { return cmp.Compare(a.first, b.first) }
+
+func infos(files []*file) []fileInfo {
+	list := make([]fileInfo, len(files))
+	for i, f := range files {
+		list[i] = f.fileInfo
+	}
+	return list
+}
+
+// orphans is the files of a store in dir that m does not name, and the highest number in use.
+func (m *manifest) orphans(dir string) (paths []string, highest uint64, err error) {
+	named, highest := map[uint64]bool{m.records: true}, m.records
+	for _, f := range m.files {
+		named[f.number], highest = true, max(highest, f.number)
+	}
+	names, err := os.ReadDir(dir)
+	for _, name := range names {
+		suffix := filepath.Ext(name.Name())
+		n, bad := strconv.ParseUint(strings.TrimSuffix(name.Name(), suffix), 10, 64)
+		if bad == nil && (suffix == rowsSuffix || suffix == recordsSuffix || suffix == markSuffix) && !named[n] {
+			paths, highest = append(paths, filepath.Join(dir, name.Name())), max(highest, n)
+		}
+	}
+	return paths, highest, err
+}
+
+// replace puts what w has written in the place of some files, on the disk and then for readers.
+// A flush also names its generation. After an error the store is as it was.
+func (s *Store) replace(gone []*file, w *writer, flushed *generation) error {
+	s.naming <- struct{}{}
+	defer func() { <-s.naming }()
+	s.Lock()
+	files, was := slices.Concat(s.files, w.done), s.saved
+	s.Unlock()
+	files = slices.DeleteFunc(files, func(f *file) bool { return slices.Contains(gone, f) })
+	slices.SortFunc(files, byFirst)
+	now := cmp.Or(flushed, was)
+	m := manifest{index: now.index, records: now.number, files: infos(files)}
+	if err := m.write(s.cfg.Dir); errors.Is(err, errInDoubt) {
+		return err // the next start removes the orphans
+	} else if err != nil {
+		return errors.Join(err, w.discard())
+	}
+	s.cfg.Disk.written.Add(sizeOf(w.done))
+	s.cfg.Disk.lingering.Add(int64(len(gone)))
+	s.Lock()
+	s.files, s.losses = files, s.losses.without(gone)
+	if flushed != nil {
+		saved := *flushed
+		saved.head = nil
+		s.saved, s.frozen = &saved, nil
+	}
+	s.Unlock()
+	if s.release(gone); now.number != was.number && was.number != 0 {
+		s.removeLater(numbered(s.cfg.Dir, was.number, recordsSuffix))
+	}
+	return nil
+}
+
+func sizeOf(files []*file) (bytes int64) {
+	for _, f := range files {
+		bytes += f.size
+	}
+	return bytes
 }
