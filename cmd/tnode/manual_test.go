@@ -3,8 +3,8 @@ package main
 import (
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/internal/cli/manual"
 	"github.com/tarbitrator/tarbitrator/test/golden"
+	"github.com/tarbitrator/tarbitrator/test/manual"
 )
 
 const packaging = "../../../packaging/tnode/"
