@@ -171,6 +171,7 @@ var kinds = map[kind]Command{
 	78: AdoptUser{},
 	79: SetSchemaOwner{},
 	80: SetReadOnly{},
+	81: InheritRestoreMark{},
 	85: AlterRetention{},
 	95: NoteBackup{},
 	96: RestoreUser{},

@@ -59,6 +59,12 @@ type (
 		On       bool
 	}
 
+	// InheritRestoreMark marks a database like the source of a pipe, unless it is marked already.
+	InheritRestoreMark struct {
+		Database  string
+		RestoreID uint64
+	}
+
 	// SetReadOnly says whether a database refuses the writes of clients.
 	SetReadOnly struct {
 		Database string
@@ -289,6 +295,14 @@ func (c SetReplicate) apply(v *View, _ time.Time) Result {
 	return v.changeDatabase(c.Database, func(db *Database) {
 		db.Unpiped = !c.On
 		db.Restored = db.Restored && !c.On
+	})
+}
+
+func (c InheritRestoreMark) apply(v *View, _ time.Time) Result {
+	return v.changeDatabase(c.Database, func(db *Database) {
+		if !db.Restored {
+			db.RestoreMark = RestoreMark{Restored: true, RestoreID: c.RestoreID}
+		}
 	})
 }
 

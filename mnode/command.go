@@ -127,7 +127,7 @@ type (
 		Owner string `json:",omitempty"`
 		// Unpiped creates it with REPLICATE 0, so that no pipe ever sees it.
 		Unpiped bool `json:",omitempty"`
-		// Restored sets Database.Restored.
+		// Restored gives it a new RestoreMark.
 		Restored bool `json:",omitempty"`
 	}
 

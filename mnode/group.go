@@ -133,12 +133,15 @@ func (c CreateDatabase) apply(v *View, now time.Time) Result {
 	if err := c.check(v); err != nil {
 		return refuseWith(err)
 	}
-	db := Database{Name: c.Name, Options: c.Options.normal(), Created: now, Unpiped: c.Unpiped, Restored: c.Restored}
+	db := Database{Name: c.Name, Options: c.Options.normal(), Created: now, Unpiped: c.Unpiped}
 	if len(c.Hosts) != db.Options.Vgroups || !v.has(c.Hosts, db.Options.Replica) {
 		return Result{Err: errStale}
 	}
 	for _, hosts := range c.Hosts {
 		db.Groups = append(db.Groups, v.addGroup(c.Name, hosts, true, now))
+	}
+	if c.Restored { // cluster IDs are random, and vgroup IDs are never reused
+		db.RestoreMark = RestoreMark{Restored: true, RestoreID: uint64(v.Cluster.ID) + uint64(db.Groups[0])}
 	}
 	v.addDatabase(db)
 	if c.Owner != "" {

@@ -24,6 +24,7 @@ func pipeCommands() []Command {
 		SetReplicate{Database: "demo", On: true},
 		SetSchemaOwner{Database: "demo", Owner: SchemaOwner{Term: 1, Created: 2, Cluster: 8, Host: "b1:6030"}},
 		SetReadOnly{Database: "demo", On: true},
+		InheritRestoreMark{Database: "demo", RestoreID: 9},
 		AdoptUser{User{Name: "far", Hash: testHash, Enabled: true, Created: t0, Grants: []Grant{{Read: true}}}},
 		DropPipe{Name: "ab", Lenient: true},
 		Define{Database: "demo", Table: "st", Unite: []byte{1}},

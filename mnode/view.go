@@ -138,9 +138,21 @@ type Database struct {
 	SchemaOwner SchemaOwner `json:",omitzero"` // zero: this cluster; see View.SchemaOwner
 
 	BackedUp time.Time `json:",omitzero"` // when its last complete backup finished
-	// Restored is set if tnode restore created the database. A sink that has an older
-	// database of this name refuses its streams. REPLICATE 1 clears the mark.
+	RestoreMark
+}
+
+// RestoreMark identifies the restore that a database descends from. Restored rows are new writes,
+// so in any other copy of the database they would replace newer values and undo deletions.
+type RestoreMark struct {
+	// Restored is set by tnode restore, or inherited through a pipe. REPLICATE 1 clears it.
 	Restored bool `json:",omitzero"`
+	// RestoreID outlives Restored, so that REPLICATE 1 never separates two databases that matched.
+	RestoreID uint64 `json:",omitzero"`
+}
+
+// Matches reports whether a pipe may join two databases, in either direction.
+func (m RestoreMark) Matches(other RestoreMark) bool {
+	return m.RestoreID == other.RestoreID || !m.Restored && !other.Restored
 }
 
 // Recent is the remembered answer to a Request.

@@ -61,6 +61,7 @@ type status struct {
 	Oldest  int64
 	Newest  id.Group  `json:",omitzero"`
 	Lost    hlc.Stamp `json:",omitzero"`
+	Empty   bool      `json:",omitzero"`
 }
 
 // Greet implements Sink.
@@ -84,7 +85,7 @@ func (r Receiver) Greet(ctx context.Context, h Hello) (Welcome, error) {
 		}
 		w.Direct = slices.DeleteFunc(s.Direct, func(c id.Cluster) bool { return i > 0 && !slices.Contains(w.Direct, c) })
 		w.Receipts, w.Oldest, w.Lost = append(w.Receipts, s.Receipt), max(w.Oldest, s.Oldest), append(w.Lost, s.Lost)
-		w.Newest = max(w.Newest, s.Newest)
+		w.Newest, w.Empty = max(w.Newest, s.Newest), s.Empty && (i == 0 || w.Empty)
 	}
 	w.Clock = r.Host.Now()
 	return w, nil
@@ -135,7 +136,8 @@ func (r Receiver) status(ctx context.Context, v *vnode.Vnode, of vnode.StreamID)
 	if err := v.Read(ctx); err != nil {
 		return status{}, err
 	}
-	s := status{Receipt: v.Receipt(of), Oldest: v.Oldest(0), Lost: v.Lost()}
+	tables, stables := v.Counts()
+	s := status{Receipt: v.Receipt(of), Oldest: v.Oldest(0), Lost: v.Lost(), Empty: tables+stables == 0}
 	for stream, receipt := range v.Receipts() {
 		if stream.Source == of.Source {
 			s.Newest = max(s.Newest, stream.Group)

@@ -34,16 +34,8 @@ type Hello struct {
 	SchemaOwner mnode.SchemaOwner `json:",omitzero"`
 	// To is the only cluster that is to answer, at an address that the pipe was not given; zero: any.
 	To id.Cluster `json:",omitzero"`
-	// Restored is set while the database is marked as restored from a backup.
-	Restored *Restored `json:",omitempty"`
-}
-
-// Restored describes a source database that tnode restore created.
-type Restored struct {
-	// Age is the time since then. Unlike a date, it does not depend on the clock skew between the clusters.
-	Age time.Duration
-	// FirstGroup is the lowest ID of its vgroups. Lower IDs belong to earlier databases of the source.
-	FirstGroup id.Group
+	// Mark is the restore mark of the source's database.
+	Mark mnode.RestoreMark `json:",omitzero"`
 }
 
 // Welcome is what a sink has of a stream.
@@ -57,6 +49,7 @@ type Welcome struct {
 	Lost     []hlc.Stamp     `json:",omitempty"` // see vnode.Sink
 	Newest   id.Group        `json:",omitzero"`  // the last vgroup of the source that has a receipt
 	OneWay   bool            `json:",omitzero"`  // no pipe leaves the database at the sink
+	Empty    bool            `json:"-"`          // the database has no tables or super tables; used only at the sink
 	Clock    time.Time
 	// Hosts is the URL of each of its dnodes; empty: not known now.
 	Hosts map[id.Host]string `json:",omitempty"`

@@ -227,7 +227,7 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Syntax: "ALTER DATABASE db REPLICATE {0 | 1}",
 	Text: "With 0 no pipe takes the database or writes into it, and no log is held. Back at 1, the default, its pipes compare all rows. " +
 		"At the end of CREATE DATABASE, REPLICATE 0 keeps a database out of all pipes from the start. " +
-		"RESTORED, which tnode restore adds, makes a sink with an older database of that name refuse it, until ALTER DATABASE sets REPLICATE 1.",
+		"RESTORED, which tnode restore adds, keeps pipes from joining it to another copy that has tables, until ALTER DATABASE sets REPLICATE 1.",
 	Examples: []string{"ALTER DATABASE plant REPLICATE 0"},
 }, {
 	Name:   "READONLY",

@@ -277,10 +277,8 @@ type streamSink struct {
 // owner but no longer ships the database, this cluster takes ownership.
 func (s streamSink) Greet(ctx context.Context, h replication.Hello) (replication.Welcome, error) {
 	host := s.streams.host
-	h.SchemaOwner = host.View().SchemaOwner(h.Database)
-	if db, _ := host.View().Database(h.Database); db.Restored {
-		h.Restored = &replication.Restored{Age: host.Now().Sub(db.Created), FirstGroup: slices.Min(db.Groups)}
-	}
+	db, _ := host.View().Database(h.Database)
+	h.SchemaOwner, h.Mark = host.View().SchemaOwner(h.Database), db.RestoreMark
 	w, err := s.client.Greet(ctx, h)
 	if err == nil && w.OneWay && w.Cluster == h.SchemaOwner.Cluster && w.Cluster != h.Cluster {
 		ctx, cancel := context.WithTimeout(ctx, learnWithin)

@@ -142,7 +142,8 @@ func (s *Streams) look(view *mnode.View, db mnode.Database, v *vnode.Vnode, duti
 }
 
 func (s *Streams) dutyOf(view *mnode.View, database string, v *vnode.Vnode, p mnode.Pipe) duty {
-	return duty{Key{p.Number, v.Group()}, v, v.Leads(), s.host.Origin(), fmt.Sprint(database, p.Sink, p.OwnOnly, p.Starts, p.Resyncs, len(view.Skips))}
+	db, _ := view.Database(database) // after inheriting a restore mark, a stream must greet again before it delivers
+	return duty{Key{p.Number, v.Group()}, v, v.Leads(), s.host.Origin(), fmt.Sprint(database, p.Sink, p.OwnOnly, p.Starts, p.Resyncs, len(view.Skips), db.RestoreID)}
 }
 
 func numbers(pipes []mnode.Pipe) (list []uint64) {

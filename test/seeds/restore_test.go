@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"testing"
+	"time"
 )
 
 // backUp takes a backup and returns its directory.
@@ -100,6 +101,79 @@ func TestRestoredSourceFillsEmptySink(t *testing.T) {
 	b.write(t, "d", 16, 24)
 	a.replica(t, 0, "start --both -i p -t "+b.Peer)
 	converge(t, a, b, "d", 24)
+}
+
+// outdatedBackup fills database d with 80 rows, backs it up, and then deletes 10 of them.
+func (s *site) outdatedBackup(t *testing.T) string {
+	t.Helper()
+	s.create(t, "d", "VGROUPS 2")
+	s.write(t, "d", 0, 80)
+	backup := s.backUp(t)
+	s.run(t, "DELETE FROM d.m0")
+	return backup
+}
+
+// TestRestoreMarkIgnoresClocks restores while the clock is a day behind, so that the
+// restored database seems older than that of the standby.
+func TestRestoreMarkIgnoresClocks(t *testing.T) {
+	t.Parallel()
+	a, standby := twoSites(t)
+	backup := standby.outdatedBackup(t)
+	a.kill()
+	a.SetClock(-24 * time.Hour)
+	a.boot(t)
+	tnode(t, 0, "restore -h "+a.HTTP+" "+backup)
+	a.kill()
+	a.SetClock(0)
+	a.boot(t)
+	a.replica(t, 1, "start -i p -t "+standby.Peer, "restored from a backup at the source")
+	standby.awaitCount(t, "d", 70)
+}
+
+// TestRestoreMarkIsInherited ships a restored database through an empty cluster, whose
+// pipe to the old standby is already running.
+func TestRestoreMarkIsInherited(t *testing.T) {
+	t.Parallel()
+	a, b := twoSites(t)
+	standby, _ := twoSites(t)
+	tnode(t, 0, "restore -h "+a.HTTP+" "+standby.outdatedBackup(t))
+	b.run(t, "CREATE DATABASE d")
+	b.replica(t, 0, "start -i onward -t "+standby.Peer)
+	a.replica(t, 0, "start -i p -t "+b.Peer)
+	b.awaitCount(t, "d", 80)
+	b.replica(t, 1, "start -i onward", "restored from a backup at the source")
+	standby.awaitCount(t, "d", 70)
+}
+
+// TestRestoredSinkIsRefused seeds a standby from a backup, and follows the advice of the refusal.
+func TestRestoredSinkIsRefused(t *testing.T) {
+	t.Parallel()
+	a, b := twoSites(t)
+	tnode(t, 0, "restore -h "+b.HTTP+" "+a.outdatedBackup(t))
+	a.replica(t, 1, "start -i p -t "+b.Peer, "restored from a backup at the sink")
+	b.run(t, "DROP DATABASE d", "CREATE DATABASE d")
+	a.replica(t, 0, "start -t "+b.Peer+" d")
+	converge(t, a, b, "d", 70)
+}
+
+// TestRestoreMarkAllowsFailback clears the mark on one of two clusters that share it.
+// Pipes in both directions must still run.
+func TestRestoreMarkAllowsFailback(t *testing.T) {
+	t.Parallel()
+	a, b := twoSites(t)
+	backup := a.outdatedBackup(t)
+	a.run(t, "DROP DATABASE d")
+	tnode(t, 0, "restore -h "+a.HTTP+" "+backup)
+	b.run(t, "CREATE DATABASE d")
+	b.replica(t, 0, "start --both -i p -t "+a.Peer) // the empty side greets first
+	converge(t, a, b, "d", 80)
+
+	b.run(t, "DROP PIPE p")
+	a.run(t, "ALTER DATABASE d REPLICATE 0", "ALTER DATABASE d REPLICATE 1")
+	a.write(t, "d", 80, 88)
+	b.write(t, "d", 88, 96)
+	b.replica(t, 0, "start -i back -t "+a.Peer)
+	converge(t, a, b, "d", 96)
 }
 
 // TestRestoredRowsReachBothClusters restores after a wrong statement has been shipped,

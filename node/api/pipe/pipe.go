@@ -141,7 +141,6 @@ func (h *handler) greet(ctx context.Context, s query.Session, body []byte) (any,
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, greetWithin, outcome.ErrWaited)
 	defer cancel()
-	arrived := h.host.Now()
 	if _, ok := h.host.View().Database(hello.Database); !ok {
 		if err := h.create(ctx, s, &hello); err != nil {
 			return nil, err
@@ -154,7 +153,7 @@ func (h *handler) greet(ctx context.Context, s query.Session, body []byte) (any,
 	if err != nil {
 		return nil, err
 	}
-	if err := h.checkRestored(hello, arrived, w.Newest); err != nil {
+	if err := h.checkRestored(ctx, hello, w.Empty); err != nil {
 		return nil, err
 	}
 	h.host.Greeted(hello)
@@ -163,20 +162,29 @@ func (h *handler) greet(ctx context.Context, s query.Session, body []byte) (any,
 	return w, nil
 }
 
-const restoredAdvice = "database %[1]s was restored from a backup at the source, and would replace the newer data of the sink. " +
-	"To keep the sink's data, DROP DATABASE %[1]s at the source (with all writes since the restore), CREATE it empty, and run: tnode replica start -f SINK_HOST -t SOURCE_HOST %[1]s. " +
-	"To let the backup win, at the source: ALTER DATABASE %[1]s REPLICATE 1"
+const restoredAdvice = "database %[1]s holds data restored from a backup at %[2]s, which could replace newer data of the other cluster. " +
+	"To keep one cluster's data, on the other one stop writes, run tnode backup, DROP DATABASE %[1]s and CREATE it empty; then run tnode replica start -f KEPT_HOST -t EMPTY_HOST %[1]s. " +
+	"To merge both and let the restored values win, at %[2]s: ALTER DATABASE %[1]s REPLICATE 1. See docs/operate/backup.md"
 
-// checkRestored refuses a restored source database if the sink's database existed before the
-// restore. Restored rows and tags are new writes, so they would win over newer data and undo
-// deletions. newest is the highest vgroup of the source that has delivered here: once the
-// restored database has delivered, a clock jump must not stop its streams.
-func (h *handler) checkRestored(hello replication.Hello, arrived time.Time, newest id.Group) error {
+// checkRestored refuses a source whose restore mark does not match that of the sink. An empty,
+// unmarked sink first inherits the mark. A marked one does not: a restore may be about to fill it.
+func (h *handler) checkRestored(ctx context.Context, hello replication.Hello, empty bool) error {
 	db, _ := h.host.View().Database(hello.Database)
-	if r := hello.Restored; r != nil && newest < r.FirstGroup && arrived.Sub(db.Created) > r.Age {
-		return fmt.Errorf(restoredAdvice, hello.Database)
+	if empty && !db.Restored && !db.Matches(hello.Mark) {
+		if err := h.host.Exec(ctx, mnode.InheritRestoreMark{Database: hello.Database, RestoreID: hello.Mark.RestoreID}); err != nil {
+			return fmt.Errorf("inherit the restore mark: %w", err)
+		}
+		db, _ = h.host.View().Database(hello.Database)
 	}
-	return nil
+	switch {
+	case db.Matches(hello.Mark):
+		return nil
+	case !db.Restored:
+		return fmt.Errorf(restoredAdvice, hello.Database, "the source")
+	case !hello.Mark.Restored:
+		return fmt.Errorf(restoredAdvice, hello.Database, "the sink")
+	}
+	return fmt.Errorf(restoredAdvice, hello.Database, "both the source and the sink")
 }
 
 // noteSchemaOwner records a newer owner. Shipping must go on while the mnode has no

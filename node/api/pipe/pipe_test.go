@@ -148,28 +148,41 @@ func FuzzBodies(f *testing.F) {
 }
 
 func TestCheckRestored(t *testing.T) {
-	s, now := newSink(), time.Now()
-	s.view.Databases[0].Created = now.Add(-time.Hour)
-	h := &handler{host: s}
+	var none mnode.RestoreMark
+	one, two := mnode.RestoreMark{Restored: true, RestoreID: 1}, mnode.RestoreMark{Restored: true, RestoreID: 2}
+	cleared := mnode.RestoreMark{RestoreID: 1}
 	for name, c := range map[string]struct {
-		restored *replication.Restored
-		newest   id.Group
-		refused  bool
+		source, sink mnode.RestoreMark
+		empty        bool
+		refusal      string
 	}{
-		"not restored":                    {nil, 0, false},
-		"sink is older":                   {&replication.Restored{Age: time.Minute, FirstGroup: 5}, 0, true},
-		"sink is younger":                 {&replication.Restored{Age: 2 * time.Hour, FirstGroup: 5}, 0, false},
-		"an earlier database delivered":   {&replication.Restored{Age: time.Minute, FirstGroup: 5}, 4, true},
-		"the restored database delivered": {&replication.Restored{Age: -time.Minute, FirstGroup: 5}, 5, false},
+		"no marks":                    {none, none, false, ""},
+		"same mark":                   {one, one, false, ""},
+		"source is marked":            {one, none, false, "at the source"},
+		"sink is marked":              {none, one, false, "at the sink"},
+		"different marks":             {one, two, false, "at both"},
+		"empty sink inherits":         {one, none, true, ""},
+		"restore has just begun":      {none, one, true, "at the sink"},
+		"override at the source":      {cleared, none, false, ""},
+		"override at the sink":        {none, cleared, false, ""},
+		"override of a shared mark":   {cleared, one, false, ""},
+		"override of an earlier mark": {two, cleared, false, "at the source"},
 	} {
-		err := h.checkRestored(replication.Hello{Database: "d", Restored: c.restored}, now, c.newest)
-		if (err != nil) != c.refused {
-			t.Errorf("%s: got %v, want refused = %v", name, err, c.refused)
+		s := newSink()
+		s.view.Databases[0].RestoreMark = c.sink
+		err := (&handler{host: s}).checkRestored(t.Context(), replication.Hello{Database: "d", Mark: c.source}, c.empty)
+		if (err != nil) != (c.refusal != "") || err != nil && !strings.Contains(err.Error(), "from a backup "+c.refusal) {
+			t.Errorf("%s: got %v, want refusal %q", name, err, c.refusal)
 		}
 	}
 }
 
-func (*sink) Exec(context.Context, mnode.Command) error { return nil }
+func (s *sink) Exec(_ context.Context, c mnode.Command) error {
+	if c, ok := c.(mnode.InheritRestoreMark); ok {
+		s.view.Databases[0].RestoreMark = mnode.RestoreMark{Restored: true, RestoreID: c.RestoreID}
+	}
+	return nil
+}
 
 func TestNamesThatSQLRefuses(t *testing.T) {
 	s := newSink()
