@@ -220,8 +220,9 @@ type clockGuard struct {
 	path         string
 	log          *slog.Logger
 
-	state atomic.Pointer[hlc.Guard]
-	jump  atomic.Pointer[string] // describes the unconfirmed jump; nil if there is none
+	state    atomic.Pointer[hlc.Guard]
+	jump     atomic.Pointer[string] // describes the unconfirmed jump; nil if there is none
+	trustEnd atomic.Int64           // when JustTrusted ends, in nanoseconds since clock.began
 }
 
 // newClockGuard loads the last trusted time from dir. Without one, the guard
@@ -265,7 +266,13 @@ func (g *clockGuard) Observe(t time.Time) {
 }
 
 // Trust confirms the current time. It implements ALTER CLUSTER TRUST CLOCK.
-func (g *clockGuard) Trust() { g.Observe(g.clock.Now()) }
+func (g *clockGuard) Trust() {
+	g.Observe(g.clock.Now())
+	g.trustEnd.Store(int64(time.Since(g.clock.began) + time.Minute))
+}
+
+// JustTrusted reports whether Trust was called within the last minute, which outlasts an election.
+func (g *clockGuard) JustTrusted() bool { return int64(time.Since(g.clock.began)) < g.trustEnd.Load() }
 
 // step advances the guard with the cluster's median clock and the readings of other clocks.
 func (g *clockGuard) step(median hlc.Setting, others []hlc.Reading) {

@@ -159,7 +159,7 @@ func (a *applier) setKeep(op SetKeep) outcome {
 	case op.Grace == 0:
 		retain = op.Keep
 	case op.Keep < before:
-		h.graceEnd = max(op.wall, a.at.aged) + hlc.Stamp(op.Grace) // the leader's clock may be behind
+		h.graceEnd = max(h.graceEnd, max(op.wall, a.at.aged)+hlc.Stamp(op.Grace)) // the leader's clock may be behind
 	}
 	// Use the earlier of the log's time and the leader's, so that one wrong clock cannot expire rows.
 	now := min(cmp.Or(a.at.aged, op.wall), op.wall)
@@ -190,12 +190,18 @@ func (expired erasures) of(series store.Series) erasures {
 
 // age applies what Age has proposed.
 func (a *applier) age(d *decoder) (outcome, error) {
-	now, diskShort := hlc.Stamp(d.uint64()), d.byte() != 0
+	now, mode := hlc.Stamp(d.uint64()), d.byte()
 	if err := d.end(); err != nil {
 		return outcome{}, err
 	}
 	keep, retain := a.state.cfg.keep(a.at), a.state.cfg.retain(a.at)
-	if a.at.horizon.graceEnds(now, diskShort) {
+	if h := &a.at.horizon; mode == ageJump {
+		// The operator may have confirmed a wrong clock. So the jump only hides rows. They are
+		// deleted when steadyClock would have accepted it.
+		gap := now - min(now, a.at.aged)
+		retain = max(retain, retain+time.Duration(gap)) // the sum may overflow
+		h.graceEnd = max(h.graceEnd, now+gap/catchUpFactor)
+	} else if h.graceEnds(now, mode == ageDiskShort) {
 		retain = keep
 		a.state.store.Litter()
 	}
@@ -242,18 +248,31 @@ func (v *Vnode) Age(ctx context.Context, elapsed time.Duration) error {
 	if c.short += elapsed; !v.cfg.Disk.Tight() && !v.rowsRefused() {
 		c.short = 0
 	}
-	now, diskShort := c.step(hlc.At(v.trustedTime()), at.aged, elapsed), c.short >= lowDiskDelay
+	wall, mode := hlc.At(v.trustedTime()), ageSteady
+	now := c.step(wall, at.aged, elapsed)
+	if now+hlc.Stamp(ageStep(at.horizon.keep)) < wall && v.cfg.ClockConfirmed != nil && v.cfg.ClockConfirmed() {
+		now, mode = wall, ageJump
+	} else if c.short >= lowDiskDelay {
+		mode = ageDiskShort
+	}
 	c.proposed = min(cmp.Or(c.proposed, now), now)
-	if at.horizon.keep != 0 && now < c.due(at) && !at.horizon.graceEnds(now, diskShort) {
+	if at.horizon.keep != 0 && now < c.due(at) && !at.horizon.graceEnds(now, mode == ageDiskShort) {
 		return nil
 	}
 	c.proposed = now
-	_, err := v.propose(ctx, opAge, appendAge(now, diskShort))
+	_, err := v.propose(ctx, opAge, appendAge(now, mode))
 	return err
 }
 
-func appendAge(now hlc.Stamp, diskShort bool) []byte {
-	return appendBool(binary.BigEndian.AppendUint64(nil, uint64(now)), diskShort)
+// The modes of opAge.
+const (
+	ageSteady    byte = iota
+	ageDiskShort      // ends a grace period
+	ageJump           // the operator has confirmed a time that is ahead of steadyClock
+)
+
+func appendAge(now hlc.Stamp, mode byte) []byte {
+	return append(binary.BigEndian.AppendUint64(nil, uint64(now)), mode)
 }
 
 // ageStep returns the maximum lag of the log's time. Rows may outlive KEEP by that much.
@@ -267,7 +286,8 @@ func ageStep(keep time.Duration) time.Duration {
 // A wall clock that is further ahead has either jumped, or the group had no
 // leader for that long. It is accepted once it has stayed ahead for a tenth of
 // the gap: at once after an election, in six hours after a weekend, and in five
-// weeks after a year.
+// weeks after a year. Only the operator can skip that wait (ageJump): node's clock
+// guard also accepts two wrong clocks that agree.
 type steadyClock struct {
 	term     id.Term // in which this host leads
 	now      hlc.Stamp

@@ -50,7 +50,7 @@ func (a *aging) pass(d time.Duration) {
 // ageTo writes a time to the log, as Age does.
 func ageTo(t *testing.T, v *Vnode, now time.Time) {
 	t.Helper()
-	_, err := v.propose(t.Context(), opAge, appendAge(hlc.At(now), false))
+	_, err := v.propose(t.Context(), opAge, appendAge(hlc.At(now), ageSteady))
 	must(t, err)
 }
 
@@ -398,4 +398,49 @@ func TestKeepGraceSurvivesWrongClock(t *testing.T) {
 		write(t, a.Vnode, SetKeep{Keep: time.Hour, Grace: grace})
 		wantKept(t, a.Vnode, 55)
 	})
+}
+
+// confirmClock passes two seconds in which the operator has just confirmed the clock.
+func (a *aging) confirmClock() {
+	a.cfg.ClockConfirmed = func() bool { return true }
+	a.pass(2 * time.Second)
+	a.cfg.ClockConfirmed = nil
+}
+
+// The first row is written while the clock is a year behind. KEEP works again once the corrected
+// clock is confirmed, and the hidden rows are deleted after a tenth of the jump.
+func TestKeepAfterFirstRowWithClockBehind(t *testing.T) {
+	a := &aging{t: t, wall: testNow.AddDate(-1, 0, 0)}
+	a.Vnode, a.log = leader(t, keptAnHour(t))
+	a.now = func() time.Time { return a.wall }
+	write(t, a.Vnode, createSensor("x"))
+	write(t, a.Vnode, insertInto("x", float64(a.wall.Sub(testNow).Milliseconds()), 1, 1))
+	a.pass(time.Minute)
+	a.wall = testNow
+	for minute := range 60 {
+		write(t, a.Vnode, insertInto("x", float64(-30_000-60_000*minute), 1, 1))
+	}
+	a.confirmClock()
+	wantKept(t, a.Vnode, 60)
+	a.pass(2 * time.Minute)
+	wantKept(t, a.Vnode, 58)
+	ageTo(t, a.Vnode, testNow.AddDate(0, 0, 37))
+	if h := a.position().horizon; h.retained != h.oldest {
+		t.Errorf("hidden rows are still retained after 37 days: %+v", h)
+	}
+}
+
+// A wrong clock that the operator confirms hides rows, but does not delete them.
+func TestConfirmedWrongClockDeletesNothing(t *testing.T) {
+	const leap = 365 * 24 * time.Hour
+	a := newAging(t, keptAnHour(t))
+	a.wall = a.wall.Add(leap)
+	a.confirmClock()
+	wantKept(t, a.Vnode, 0)
+	write(t, a.Vnode, SetKeep{Keep: 50 * time.Minute, Grace: time.Second}) // must not shorten the delay
+	a.pass(time.Minute)
+	mergeAll(t, a.Vnode)
+	a.wall = a.wall.Add(-leap)
+	a.pass(10 * time.Second)
+	wantKept(t, a.Vnode, 49)
 }

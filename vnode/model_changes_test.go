@@ -216,7 +216,7 @@ func (g *generator) age() {
 	}
 	g.aged = max(g.aged, 30*time.Second) + time.Duration(g.rng.IntN(3000))*time.Millisecond
 	write(g.t, g.v, SetKeep{Keep: keep})
-	_, err := g.v.propose(g.t.Context(), opAge, appendAge(hlc.At(testNow.Add(g.aged)), false))
+	_, err := g.v.propose(g.t.Context(), opAge, appendAge(hlc.At(testNow.Add(g.aged)), ageSteady))
 	must(g.t, err)
 	g.oldest = testNow.Add(g.aged - keep).UnixMilli()
 	g.expired = max(g.expired, g.oldest)

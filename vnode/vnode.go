@@ -61,6 +61,8 @@ type Config struct {
 	// TrustedTime is the clock for HLC timestamps and KEEP, which must not follow an
 	// unconfirmed jump ahead. Nil: the wall clock that is passed to Open.
 	TrustedTime func() time.Time
+	// ClockConfirmed, if set, reports whether the operator has just confirmed TrustedTime.
+	ClockConfirmed func() bool
 	// Origin is that of what is written here now. It must not wait. Nil: Cluster.
 	Origin func() id.Cluster
 }

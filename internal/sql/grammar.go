@@ -297,7 +297,7 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Name:   "ALTER CLUSTER",
 	Syntax: "ALTER CLUSTER ARBITRATOR {'host:port' | ''}\nALTER CLUSTER SECRET\nALTER CLUSTER TRUST CLOCK",
 	Text: "ARBITRATOR names another arbitrator, or none. SECRET draws a new secret by which the hosts know each other. " +
-		"TRUST CLOCK confirms that the clock of the host that runs the statement is right, and ends its alarm CLOCK_JUMP.",
+		"TRUST CLOCK confirms that the clock of the host that runs the statement is right. It ends that host's alarm CLOCK_JUMP, and KEEP follows its clock at once.",
 	Examples: []string{"ALTER CLUSTER ARBITRATOR 'w2.example.com:6042'", "ALTER CLUSTER SECRET", "ALTER CLUSTER TRUST CLOCK"},
 }}
 

@@ -161,3 +161,40 @@ func TestDropBeforeClockIsConfirmed(t *testing.T) {
 		}
 	}
 }
+
+// A database gets its first row while the clock is a year behind. Confirming the corrected
+// clock makes KEEP work again.
+func TestKeepAfterClockBehind(t *testing.T) {
+	t.Parallel()
+	a := newHost(t, "", "").Start()
+	serving(t, a)
+	bootWithClock(t, a, -365*24*time.Hour)
+	c := dial(t, a)
+	query(t, c, "CREATE DATABASE d VGROUPS 1 KEEP 30")
+	query(t, c, "CREATE TABLE d.t (ts TIMESTAMP, v INT)")
+	query(t, c, "INSERT INTO d.t VALUES (NOW, 1)")
+	bootWithClock(t, a, 0)
+	c = dial(t, a)
+	query(t, c, "INSERT INTO d.t VALUES (NOW, 2)")
+	query(t, c, "ALTER CLUSTER TRUST CLOCK")
+	awaitRowCount(t, c, "d.t", 1)
+}
+
+// KEEP is shortened by mistake after an outage that is longer than dropGrace. Confirming
+// the clock must not end the grace period.
+func TestShorterKeepBeforeClockIsConfirmed(t *testing.T) {
+	t.Parallel()
+	a := newHost(t, "", "").Start()
+	serving(t, a)
+	c := dial(t, a)
+	query(t, c, "CREATE DATABASE d VGROUPS 1 KEEP 365")
+	query(t, c, "CREATE TABLE d.t (ts TIMESTAMP, v INT)")
+	query(t, c, "INSERT INTO d.t VALUES (NOW - 20d, 1) (NOW - 4d, 2) (NOW, 3)")
+	bootWithClock(t, a, 48*time.Hour)
+	c = dial(t, a)
+	query(t, c, "ALTER DATABASE d KEEP 5")
+	query(t, c, "ALTER CLUSTER TRUST CLOCK")
+	awaitRowCount(t, c, "d.t", 1)
+	query(t, c, "ALTER DATABASE d KEEP 365")
+	awaitRowCount(t, c, "d.t", 3)
+}
