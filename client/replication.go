@@ -98,7 +98,7 @@ type PipeMetrics struct {
 	Filtered int64   `json:"filtered_rows"` // not sent: the sink has them, or gets them from their origin
 	Mended   int64   `json:"mended_rows"`   // those of the stored ones that a repair has brought
 	TooOld   int64   `json:"too_old_rows"`  // for the sink's KEEP
-	Dropped  int64   `json:"dropped_rows"`  // their table was
+	Dropped  int64   `json:"dropped_rows"`  // their table was, or one of their columns
 	Skipped  int64   `json:"skipped_rows"`
 	// Overruled ones have found a newer value or DELETE of another cluster at the sink.
 	Overruled int64 `json:"overruled_rows"`

@@ -208,7 +208,7 @@ func (n *Node) collectShipped(t *api.MetricText) {
 		add("filtered", x.Filtered)
 		add("mended", x.Mended)
 		add("too_old", x.TooOld)
-		add("dropped", x.Dropped)
+		add("dropped", x.Dropped+x.Partial)
 		add("skipped", x.Skipped)
 		add("overruled", x.Overruled)
 	}

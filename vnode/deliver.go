@@ -41,6 +41,7 @@ type Tally struct {
 	Stored  int64 `json:",omitzero"`
 	TooOld  int64 `json:",omitzero"` // for its KEEP
 	Dropped int64 `json:",omitzero"` // their table was
+	Partial int64 `json:",omitzero"` // stored without a column that was dropped here but not at the source
 	// Overruled ones have found a newer value or DELETE of another cluster. Shipped ones count as stored, too.
 	Overruled int64 `json:",omitzero"`
 }
@@ -48,7 +49,7 @@ type Tally struct {
 // Add adds another.
 func (t *Tally) Add(o Tally) {
 	t.Stored, t.TooOld, t.Dropped = t.Stored+o.Stored, t.TooOld+o.TooOld, t.Dropped+o.Dropped
-	t.Overruled += o.Overruled
+	t.Overruled, t.Partial = t.Overruled+o.Overruled, t.Partial+o.Partial
 }
 
 // Reception connects Deliver to the cluster of the receiving vgroup.

@@ -470,3 +470,31 @@ func TestInventedStreams(t *testing.T) {
 		t.Errorf("a new stream takes %v allocations, the first ones took %v", later, first)
 	}
 }
+
+// A source that does not know of a DROP COLUMN goes on writing the column. The sink counts the
+// rows that it stores without it, but not those whose column the source has dropped too.
+func TestRowsThatLoseAColumnAreCounted(t *testing.T) {
+	drop := []Op{alterPumps(sql.AlterDrop, false, "v")}
+	for _, c := range []struct {
+		name         string
+		source, sink []Op
+		want         Tally
+	}{
+		{"dropped at the sink", nil, drop, Tally{Stored: 3, Partial: 3}},
+		{"dropped at the source", drop, nil, Tally{Stored: 3}},
+	} {
+		a, b := newSites(t)
+		a.run(createPumps, pump(1, 1, 1))
+		a.must(exchange(a, b))
+		a.run(pump(2, 2, 2), pump(3, 3, 3, 4, 4, 4))
+		a.run(c.source...)
+		b.run(c.sink...)
+		sink := a.sink(b)
+		batch, err := a.Extract(sink.Has[0], a.log.entries[sink.Has[0]:], sink)
+		a.must(err)
+		done, err := b.take(Delivery{Stream: sink.Stream, Receipt: b.Receipt(sink.Stream), Parcel: batch.Parcels[0][0].Bytes})
+		if err != nil || done.Tally != c.want {
+			t.Errorf("%s: got %+v, %v, want %+v", c.name, done.Tally, err, c.want)
+		}
+	}
+}

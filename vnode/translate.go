@@ -58,6 +58,7 @@ type destination struct {
 type conversion struct {
 	theirs, own *Schema
 	reader      *reader // nil until it is needed, and after freeReaders
+	partial     bool    // own has dropped a column that theirs still has; set with reader
 }
 
 func (in *intake) translate(ctx context.Context) (*translation, error) {
@@ -173,6 +174,8 @@ func (x *translation) reader(c *conversion) *reader {
 	}
 	if c.reader == nil {
 		c.reader = readerOf(c.theirs, c.own)
+		dropped := func(f field) bool { return f.role == roleColumn && f.Name == "" }
+		c.partial = len(c.own.naming.retired) > 0 && slices.ContainsFunc(c.own.naming.retired.resolve(c.theirs.fields()), dropped)
 		x.decoded += 16 * len(c.own.all) // a reader's memory for a column, in values
 	}
 	return c.reader
@@ -377,4 +380,7 @@ func (x *translation) emit(to *destination, path []id.Cluster, newest version, b
 	*last = x.last.append(*last, to.table.id, newest, path, block)
 	x.count, x.Stored, x.bytes = x.count+1, x.Stored+int64(rows), x.bytes+len(*last)-before
 	x.lastDecodedBytes += x.dec.sizeOf(block, to.schema).Bytes
+	if to.from.partial {
+		x.Partial += int64(rows)
+	}
 }

@@ -238,8 +238,8 @@ func (t *Totals) add(o Totals) {
 func (t *Totals) metrics() client.PipeMetrics {
 	return client.PipeMetrics{
 		Tasks: t.Tasks, MeanMs: milliseconds(t.Seconds / float64(max(t.Tasks, 1))), LagMs: milliseconds(t.LagSeconds / float64(max(t.Shipped, 1))),
-		Bytes: t.Bytes, Sent: t.Sent, Stored: t.Stored, Filtered: t.Filtered, Mended: t.Mended, TooOld: t.TooOld, Dropped: t.Dropped, Skipped: t.Skipped,
-		Overruled: t.Overruled,
+		Bytes: t.Bytes, Sent: t.Sent, Stored: t.Stored, Filtered: t.Filtered, Mended: t.Mended, TooOld: t.TooOld, Dropped: t.Dropped + t.Partial,
+		Skipped: t.Skipped, Overruled: t.Overruled,
 	}
 }
 

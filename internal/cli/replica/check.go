@@ -222,7 +222,8 @@ type census struct {
 type tableFacts struct {
 	stable string // empty unless it is a child table
 	rows   int
-	tags   string // sorted by name
+	tags   string  // sorted by name
+	fields []field // nil for a child table
 }
 
 // census counts the rows from the timestamp oldest on.
@@ -231,7 +232,7 @@ func (c *cluster) census(ctx context.Context, db string, oldest int64) (census, 
 	r, all := reader{c, err}, census{map[string]tableFacts{}, map[string]bool{}}
 	rows, tags, inDatabase := map[string]int{}, map[string][]string{}, " WHERE db_name = "+literal(db)
 	for name, fields := range defined {
-		all.tables[name] = tableFacts{}
+		all.tables[name] = tableFacts{fields: fields}
 		count := fmt.Sprintf("SELECT tbname, COUNT(*) AS n FROM %s.%s WHERE %s >= %d GROUP BY tbname", quoted(db), quoted(name), quoted(fields[0].name), oldest)
 		for _, t := range r.rows(ctx, count) {
 			rows[t["tbname"]] = t.count("n")
@@ -243,7 +244,7 @@ func (c *cluster) census(ctx context.Context, db string, oldest int64) (census, 
 	for _, t := range r.rows(ctx, "SELECT * FROM information_schema.ins_tables"+inDatabase) {
 		name := t["table_name"]
 		slices.Sort(tags[name])
-		all.tables[name] = tableFacts{t["stable_name"], rows[name], strings.Join(tags[name], ", ")}
+		all.tables[name] = tableFacts{t["stable_name"], rows[name], strings.Join(tags[name], ", "), defined[name]}
 	}
 	for _, t := range r.rows(ctx, "SHOW "+quoted(db)+".DROPPED TABLES") {
 		all.trash[t["name"]] = true
@@ -270,10 +271,18 @@ func (c *comparison) leftovers(db string, sides [2]census, pipes [2]string) {
 		b, inSink := sides[1].tables[name]
 		table, lacks := quoted(db)+"."+quoted(name), slices.Index([]bool{inSource, inSink}, false)
 		r, why := remedy{}, ""
+		defined := cmp.Or(a.stable, name)
+		dropped := slices.IndexFunc(sides[0].tables[defined].fields, func(f field) bool {
+			return pipes[0] != "" && !slices.ContainsFunc(sides[1].tables[defined].fields, func(g field) bool { return f.name == g.name })
+		})
 		switch {
 		case lacks >= 0 && a.stable+b.stable != "" && !sides[lacks].has(a.stable+b.stable): // its super table is reported
 		case lacks >= 0:
 			r, why = c.missing(table, lacks, sides[lacks].trash[name], pipes[1-lacks] != "", own)
+		case dropped >= 0 && a.stable != "": // its super table is reported
+		case dropped >= 0:
+			why = "the sink has a replicated DROP or RENAME of " + a.fields[dropped].name + " that the source does not know. To lift it, run at the source " +
+				renaming(db, name, a.fields[dropped]) + ", and rename it back"
 		case a.rows > b.rows && pipes[0] != "" || b.rows > a.rows && pipes[1] != "":
 			why = c.both(fmt.Sprint(a.rows, " rows"), fmt.Sprint(b.rows, " rows")) + ": the side with fewer rows has a replicated DELETE that is newer than them. " +
 				"Export the missing rows and insert them again"
@@ -287,8 +296,8 @@ func (c *comparison) leftovers(db string, sides [2]census, pipes [2]string) {
 		}
 	}
 	if len(c.findings) == before {
-		c.add(Differs, "rows of "+db, remedy{}, "all tables have the same tags and numbers of rows, so the sink has newer values or columns of its own "+
-			"(checksums do not say in which table); %s", own)
+		c.add(Differs, "rows of "+db, remedy{}, "all tables have the same tags and numbers of rows, so the sink has newer values or columns of its own, "+
+			"or a replicated DROP COLUMN that the source does not know (checksums do not say in which table); %s", own)
 	}
 }
 

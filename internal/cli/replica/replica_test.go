@@ -145,20 +145,32 @@ func TestRightThatAWiderOneGivesIsNotMissing(t *testing.T) {
 }
 
 func TestWhatARepairLeavesIsExplained(t *testing.T) {
-	source := census{tables: map[string]tableFacts{"st": {}, "child": {stable: "st"}, "t": {rows: 2}}}
+	v := []field{{name: "v", kind: "INT"}}
+	source := census{tables: map[string]tableFacts{"st": {}, "child": {stable: "st"}, "t": {rows: 2, fields: v}}}
 	for _, tc := range []struct {
 		name            string
 		sink            census
 		what, statement string
 	}{
-		{"in the trash", census{map[string]tableFacts{"t": {rows: 2}}, map[string]bool{"st": true}}, "in the trash at b", "UNDROP TABLE d.st"},
-		{"hidden", census{tables: map[string]tableFacts{"t": {rows: 2}}}, "DROP TABLE d.st; UNDROP TABLE d.st", ""},
-		{"deleted", census{tables: map[string]tableFacts{"st": {}, "child": {stable: "st"}, "t": {rows: 1}}}, "replicated DELETE", ""},
+		{"in the trash", census{map[string]tableFacts{"t": {rows: 2, fields: v}}, map[string]bool{"st": true}}, "in the trash at b", "UNDROP TABLE d.st"},
+		{"hidden", census{tables: map[string]tableFacts{"t": {rows: 2, fields: v}}}, "DROP TABLE d.st; UNDROP TABLE d.st", ""},
+		{"deleted", census{tables: map[string]tableFacts{"st": {}, "child": {stable: "st"}, "t": {rows: 1, fields: v}}}, "replicated DELETE", ""},
+		{"column dropped", census{tables: map[string]tableFacts{"st": {}, "child": {stable: "st"}, "t": {rows: 2}}}, "RENAME COLUMN v v_2", ""},
 	} {
 		c := comparison{sides: [2]inventory{{host: "a"}, {host: "b"}}}
 		c.leftovers("d", [2]census{source, tc.sink}, [2]string{"ab"})
 		if f := c.findings[0]; len(c.findings) != 1 || f.safe || f.statement != tc.statement || !strings.Contains(f.what, tc.what) {
 			t.Errorf("%s: got %+v, want one finding with %q and the statement %q", tc.name, c.findings, tc.what, tc.statement)
 		}
+	}
+}
+
+func TestDroppedTagIsReportedOnlyForTheSuperTable(t *testing.T) {
+	source := census{tables: map[string]tableFacts{"st": {fields: []field{{name: "x", kind: "INT TAG"}}}, "child": {stable: "st", tags: "x=1"}}}
+	sink := census{tables: map[string]tableFacts{"st": {}, "child": {stable: "st"}}}
+	var c comparison
+	c.leftovers("d", [2]census{source, sink}, [2]string{"ab"})
+	if len(c.findings) != 1 || !strings.Contains(c.findings[0].what, "ALTER TABLE d.st RENAME TAG x x_2") {
+		t.Errorf("got %+v, want one finding that renames the tag", c.findings)
 	}
 }
