@@ -12,6 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
@@ -159,4 +160,19 @@ func TestUndropAsAtCatalogLimit(t *testing.T) {
 	l.script(t, `
 		DROP TABLE tank => 0
 		UNDROP TABLE tank AS back => 0x03B1`)
+}
+
+// The log's time passes over an unconfirmed jump when the jump is confirmed, so the grace
+// period of a shorter KEEP must include it.
+func TestKeepGraceIncludesClockJump(t *testing.T) {
+	const grace, jump = 20 * time.Minute, 31 * time.Minute
+	e := &Engine{config: Config{DropGrace: grace, GraceStart: time.Now, ClockExcess: func() time.Duration { return jump }}}
+	parsed, err := sql.Parse("ALTER DATABASE d KEEP 5")
+	if err != nil {
+		t.Fatal(err)
+	}
+	op, err := ordered(mnode.Order{Grace: e.Grace()}, parsed)
+	if set, _ := op.(vnode.SetKeep); err != nil || set.Grace != grace+jump {
+		t.Errorf("got %+v, %v, want a grace period of %v", op, err, grace+jump)
+	}
 }
