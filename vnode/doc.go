@@ -15,7 +15,7 @@
 // matter in which order blocks arrive or how they were merged since.
 //
 // Package store keeps the blocks and records, and knows nothing of tables: packer.go
-// tells it what is garbage, and packer.go makes long blocks for it.
+// identifies garbage and builds long blocks for it.
 //
 // Invariants:
 //
