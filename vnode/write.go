@@ -213,6 +213,9 @@ func splits(rows *sql.Rows, columns int, maxSpan int64) []int {
 			fixed += 9
 		}
 	}
+	if n := rows.Len(); len(texts) == 0 && n <= blockRows && n*fixed <= roughBlockBytes && rows.Timestamps[n-1]-rows.Timestamps[0] <= maxSpan {
+		return append(splits, n) // the usual case: all rows fit into one block
+	}
 	start, size := 0, 0
 	for i, ts := range rows.Timestamps {
 		more := fixed
