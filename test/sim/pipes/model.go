@@ -20,6 +20,8 @@ type model struct {
 	changes []*change
 	// settled lists the moments at which every cluster had received all statements.
 	settled []uint64
+	// firstPipes lists the moments at which a cluster without pipes got one.
+	firstPipes []event
 	// disturbed says that a cluster has lost entries, or that a pipe was removed.
 	disturbed bool
 	// writer is the only cluster that has taken statements, apart from harm to sinks. It is nil
@@ -319,16 +321,33 @@ func (m *model) forbids(c *change, x *write) bool {
 	}
 	switch {
 	case c.drops(x):
-		return (c.seen[x.value] || c.seen.meets(x.with) && !m.before(c.event, x.event)) && !m.mayReturn(c, x)
+		return (c.seen[x.value] || c.seen.meets(x.with) && !m.before(c.event, x.event)) && !m.mayReturn(c, x) && !m.precedesRelay(c)
 	case c.deletes(x):
 		return x.time != tagTime && (c.seen[x.value] || m.sameTable(c, x)) && !m.mayBeLost(c, x)
 	case c.kind == droppedField && c.seen[x.value]:
-		return !m.mayBeLost(c, x) && !m.any(func(o *change) bool {
+		return !m.mayBeLost(c, x) && !m.precedesRelay(c) && !m.any(func(o *change) bool {
 			local := o.kind == renamed && (!o.binding || o.lost) // the other clusters keep the field under its former name
 			return o.name == c.name && (local || (o.kind == created || o.kind == renamed) && m.concurrent(o.event, c.event))
 		})
 	}
 	return false
+}
+
+// precedesRelay reports whether a name was dropped and used again before a relay got its first pipe
+// to a third cluster. The drop is local at the relay, which may therefore ship the new table or
+// field without it. See "Shared and local removals" in docs/pipes.md.
+func (m *model) precedesRelay(drop *change) bool {
+	return slices.ContainsFunc(m.firstPipes, func(first event) bool {
+		relay := first.cluster
+		if relay == drop.cluster || first.began < drop.began || m.before(drop.event, first) ||
+			!slices.ContainsFunc(relay.pipes, func(p *pipe) bool { return p.sink != drop.cluster }) {
+			return false
+		}
+		return m.any(func(o *change) bool {
+			reuses := o.kind == created && o.field == drop.field || o.kind == renamed && o.to == drop.field
+			return o.name == drop.name && reuses && drop.began < o.began
+		})
+	})
 }
 
 // sameTable reports whether a DELETE is surely about the table of a value that it has not seen.

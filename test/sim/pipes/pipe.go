@@ -39,6 +39,9 @@ func (c *cluster) pipeTo(sink *cluster) *pipe {
 
 func (c *cluster) addPipe(sink *cluster) {
 	c.tell()
+	if len(c.pipes) == 0 {
+		c.w.model.firstPipes = append(c.w.model.firstPipes, event{cluster: c, began: c.w.number()})
+	}
 	p := &pipe{source: c, sink: sink, senders: map[*group]*sender{}}
 	p.Pipe, p.link.p = mnode.Pipe{Name: c.name + ">" + sink.name, Number: c.w.number(), All: true}, p
 	c.pipes, c.joined, sink.joined = append(c.pipes, p), true, true
