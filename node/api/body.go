@@ -20,10 +20,12 @@ var (
 	ErrOverloaded = errors.New("too many requests are being served, try again")
 )
 
-// A body's buffer starts at firstBuffer bytes and doubles whenever it is full. A client must
-// therefore send about as many bytes as it holds, whatever length it has announced.
+// A body's buffer starts at firstBuffer bytes and grows only when it is full. It doubles, or grows
+// by up to maxGrowth towards the announced length, which saves reads and copies. A client therefore
+// holds at most firstBuffer, or maxGrowth times the bytes that it has sent.
 const (
 	firstBuffer = 4 << 10
+	maxGrowth   = 16
 	gzipBytes   = 48 << 10 // the state of a gzip.Reader
 	maxDrained  = 16 << 20 // of a refused body
 )
@@ -86,7 +88,7 @@ func drain(r *http.Request) {
 func (b *Body) read(r *http.Request, limit int) error {
 	switch encoding := r.Header.Get("Content-Encoding"); encoding {
 	case "", "identity":
-		return b.fill(r.Body, limit)
+		return b.fill(r.Body, int(max(r.ContentLength, 0)), limit)
 	case "gzip":
 		if !b.budget.reserve(b.account, gzipBytes) {
 			return ErrOverloaded
@@ -96,15 +98,16 @@ func (b *Body) read(r *http.Request, limit int) error {
 		if err != nil {
 			return fmt.Errorf("%w: gzip: %w", ErrBody, err)
 		}
-		return b.fill(z, limit)
+		return b.fill(z, 0, limit)
 	default:
 		return fmt.Errorf("%w: encoding %.32q is not supported, send gzip or none", ErrBody, encoding)
 	}
 }
 
-// fill reads all of r, which may have at most limit bytes.
-func (b *Body) fill(r io.Reader, limit int) error {
-	for capacity := firstBuffer; ; capacity *= 2 {
+// fill reads all of r, which may have at most limit bytes. announced is its length, or zero if unknown.
+func (b *Body) fill(r io.Reader, announced, limit int) error {
+	enough := 1 << bits.Len(uint(announced)) // a power of two, like the pooled buffers
+	for capacity := firstBuffer; ; capacity = max(2*capacity, min(maxGrowth*capacity, enough)) {
 		if !b.grow(min(capacity, limit+1)) {
 			return ErrOverloaded
 		}

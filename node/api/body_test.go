@@ -90,3 +90,25 @@ func TestSilentBodiesHoldLittle(t *testing.T) {
 		}
 	})
 }
+
+func TestPartialBodyHoldsInProportion(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := open(t, nil)
+		body, client := io.Pipe()
+		defer client.Close()
+		r := httptest.NewRequest(http.MethodPost, "/", body)
+		r.ContentLength = s.config.MaxBodyBytes
+		go func() {
+			if b, err := s.ReadBody(r, "joe"); err == nil {
+				b.Release()
+			}
+		}()
+		for sent := int64(firstBuffer); sent < r.ContentLength; sent += firstBuffer {
+			client.Write(make([]byte, firstBuffer))
+			synctest.Wait()
+			if held := s.portBodies.held["joe"]; held > maxGrowth*sent {
+				t.Fatalf("after %d bytes the client holds %d", sent, held)
+			}
+		}
+	})
+}
