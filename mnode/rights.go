@@ -2,6 +2,7 @@ package mnode
 
 import (
 	"cmp"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -119,6 +120,30 @@ func (u User) MaySee(database, table, of string) bool {
 	return u.Super || slices.ContainsFunc(u.Grants, func(g Grant) bool {
 		return g.covers(database, table, of) || table == "" && g.Database == database
 	})
+}
+
+// nameWord matches the name of a database in a text, or a part of one that has spaces or punctuation.
+var nameWord = regexp.MustCompile("[^\\s.,:;()'\"`]+")
+
+// Masker returns a function that replaces with *** the names of the databases that user may not see.
+// It is for free text, such as alarms, that every account with SYSINFO may read.
+func (v *View) Masker(user string) func(text string) string {
+	account, _ := v.User(user)
+	names := slices.Clone(v.DroppedNames)
+	for _, g := range v.Groups {
+		names = append(names, g.Database)
+	}
+	masks := map[string]string{}
+	for _, name := range slices.Compact(names) {
+		if !account.MaySee(name, "", "") {
+			for _, w := range nameWord.FindAllString(name, -1) {
+				masks[w] = "***"
+			}
+		}
+	}
+	return func(text string) string {
+		return nameWord.ReplaceAllStringFunc(text, func(w string) string { return cmp.Or(masks[w], w) })
+	}
 }
 
 // ByTable reports whether an account has rights in a database that are about

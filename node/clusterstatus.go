@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"regexp"
 	"slices"
 	"strconv"
 	"time"
@@ -33,31 +32,8 @@ func (n overall) Cluster(user string) client.Status {
 // Safe implements api.Judge.
 func (n overall) Safe(ctx context.Context, user, machine string) (host.Verdict, error) {
 	v, err := n.host.Safe(ctx, machine)
-	v.Reasons = maskAll(v.Reasons, masker(n.host.View(), user))
+	v.Reasons = maskAll(v.Reasons, n.host.View().Masker(user))
 	return v, err
-}
-
-// word matches a name of a database in a text, or a part of one that has spaces or punctuation.
-var word = regexp.MustCompile("[^\\s.,:;()'\"`]+")
-
-// masker returns a function that replaces with *** the names of the databases that user may not see.
-func masker(v *mnode.View, user string) func(text string) string {
-	account, _ := v.User(user)
-	names := slices.Clone(v.DroppedNames)
-	for _, g := range v.Groups {
-		names = append(names, g.Database)
-	}
-	masks := map[string]string{}
-	for _, name := range slices.Compact(names) {
-		if !account.MaySee(name, "", "") {
-			for _, w := range word.FindAllString(name, -1) {
-				masks[w] = "***"
-			}
-		}
-	}
-	return func(text string) string {
-		return word.ReplaceAllStringFunc(text, func(w string) string { return cmp.Or(masks[w], w) })
-	}
 }
 
 func maskAll(texts []string, mask func(string) string) (masked []string) {
@@ -72,7 +48,7 @@ func maskAll(texts []string, mask func(string) string) (masked []string) {
 func restrict(s client.Status, v *mnode.View, user string) client.Status {
 	account, _ := v.User(user)
 	hidden := func(database string) bool { return database != "" && !account.MaySee(database, "", "") }
-	mask := masker(v, user)
+	mask := v.Masker(user)
 	s.Databases = slices.DeleteFunc(s.Databases, func(d client.Database) bool { return hidden(d.Name) })
 	for i := range s.Machines {
 		m := &s.Machines[i]

@@ -52,7 +52,7 @@ func (e *Engine) show(ctx context.Context, s Session, q *sql.Show, text string) 
 		sql.ShowReplicationSkips, sql.ShowReplicationDatabases, sql.ShowReplicationSources:
 		return e.showReplication(ctx, s, q)
 	case sql.ShowAlarms:
-		return e.showAlarms(), nil
+		return e.showAlarms(s), nil
 	case sql.ShowUsers:
 		return e.showUsers(s), nil
 	case sql.ShowGrants:

@@ -127,7 +127,7 @@ func (e *Engine) showTransactions(s Session) *Result {
 	t := newTable(column("id", sql.TypeInt), column("create_time", sql.TypeTimestamp), varchar("stage", 12), varchar("oper", 20),
 		varchar("db", 64), varchar("stable", 192), column("failed_times", sql.TypeInt), column("last_exec_time", sql.TypeTimestamp),
 		varchar("last_action_info", 256), column("vgId", sql.TypeInt), column("dnode", sql.TypeSmallInt))
-	o, u := e.cluster.Overview(), e.userOf(s)
+	o, u, mask := e.cluster.Overview(), e.userOf(s), e.cluster.View().Masker(s.User)
 	for _, task := range o.Tasks {
 		stage := "running"
 		if task.Waiting != "" {
@@ -137,11 +137,11 @@ func (e *Engine) showTransactions(s Session) *Result {
 		if g, ok := o.View.Group(task.Group); ok && g.Database != "" && u.MaySee(g.Database, "", "") {
 			database = text(g.Database)
 		}
-		if task.Table != "" {
+		if task.Table != "" && u.MaySee(task.Database, task.Table, "") {
 			database, stable = text(task.Database), text(task.Table)
 		}
 		t.add(numberOf(task.ID), milliseconds(task.Since), text(stage), text(task.What), database, stable, sql.Value{}, sql.Value{},
-			text(task.Waiting), numberOf(task.Group), numberOf(task.Dnode))
+			text(mask(task.Waiting)), numberOf(task.Group), numberOf(task.Dnode))
 	}
 	return t.result()
 }
@@ -162,11 +162,12 @@ func (e *Engine) tableCounts() map[id.Group]int64 {
 }
 
 // showAlarms is a statement of ours; others of this dialect have none like it.
-func (e *Engine) showAlarms() *Result {
+func (e *Engine) showAlarms(s Session) *Result {
 	t := newTable(varchar("code", 32), varchar("level", 8), varchar("object", 96), column("since", sql.TypeTimestamp),
 		varchar("what", 512), varchar("next_step", 512))
+	mask := e.cluster.View().Masker(s.User)
 	for _, a := range e.cluster.Alarms() {
-		t.add(text(string(a.Code)), text(a.Level.String()), text(a.Object), milliseconds(a.Since), text(a.What), text(a.Next))
+		t.add(text(string(a.Code)), text(a.Level.String()), text(mask(a.Object)), milliseconds(a.Since), text(mask(a.What)), text(mask(a.Next)))
 	}
 	return t.result()
 }
@@ -203,14 +204,14 @@ func (e *Engine) showBalancePlan(ctx context.Context, s Session) (*Result, error
 	t := newTable(varchar("kind", 8), column("vgroup_id", sql.TypeInt), varchar("db_name", 64), column("from_dnode", sql.TypeSmallInt),
 		column("to_dnode", sql.TypeSmallInt), column("bytes", sql.TypeBigInt), varchar("from_load", 16), varchar("to_load", 16),
 		varchar("reason", 256), varchar("status", 256))
-	v, u := e.cluster.View(), e.userOf(s)
+	v, u, mask := e.cluster.View(), e.userOf(s), e.cluster.View().Masker(s.User)
 	for _, r := range rows {
 		var database sql.Value
 		if g, _ := v.Group(r.Group); g.Database != "" && u.MaySee(g.Database, "", "") {
 			database = text(g.Database)
 		}
 		t.add(text(r.Kind), numberOf(r.Group), database, numberOf(r.From), numberOf(r.To), integer(int64(r.Bytes)),
-			text(r.FromLoad), text(r.ToLoad), text(r.Reason), text(r.Status))
+			text(r.FromLoad), text(r.ToLoad), text(mask(r.Reason)), text(mask(r.Status)))
 	}
 	return t.result(), nil
 }

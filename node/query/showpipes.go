@@ -71,23 +71,24 @@ func (e *Engine) showReplication(ctx context.Context, s Session, q *sql.Show) (*
 	case sql.ShowReplicationMetrics:
 		t = listMetrics(survey().Pipes)
 	default:
-		t = listPipes(survey().Pipes, view, u.Super)
+		t = listPipes(survey().Pipes, view, u)
 	}
 	return t.result(), nil
 }
 
-// listPipes shows the account at the sink only to a super user.
-func listPipes(pipes []client.Pipe, view *mnode.View, super bool) *part {
+// listPipes shows the account at the sink only to a super user, and masks the databases that u may not see.
+func listPipes(pipes []client.Pipe, view *mnode.View, u mnode.User) *part {
+	mask := view.Masker(u.Name)
 	t := newTable(varchar("name", sql.MaxPipeName), stateColumn, statusColumn, sinkColumn, varchar("sink_cluster", 20), varchar("databases", 4096),
 		refusalsColumn, bigint("runway_seconds"), noteColumn, createTime, varchar("sink_user", 24), column("copies_users", sql.TypeTinyInt))
 	for _, p := range pipes {
 		stored, _ := view.Pipe(p.Name)
 		var user sql.Value
-		if super {
+		if u.Super {
 			user = text(stored.Sink.User)
 		}
-		t.add(text(p.Name), text(p.State), text(p.Status), text(strings.Join(p.Sink, ",")), text(p.SinkCluster), text(strings.Join(p.Databases, ",")),
-			text(p.Refused()), integerOrNull(p.RunwaySeconds), text(p.Note), milliseconds(p.Created), user, zeroOrOne(stored.Users))
+		t.add(text(p.Name), text(p.State), text(p.Status), text(strings.Join(p.Sink, ",")), text(p.SinkCluster), text(mask(strings.Join(p.Databases, ","))),
+			text(p.Refused()), integerOrNull(p.RunwaySeconds), text(mask(p.Note)), milliseconds(p.Created), user, zeroOrOne(stored.Users))
 	}
 	return t
 }

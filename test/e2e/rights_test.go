@@ -314,7 +314,7 @@ func TestTokenCannotKeepAccount(t *testing.T) {
 
 func TestStatusNamesNoHiddenDatabase(t *testing.T) {
 	t.Parallel()
-	h, root := single(t)
+	h, root := single(t, "backupMaxAge 1s") // the alarm BACKUP_OVERDUE names all databases
 	for _, s := range []string{
 		"CREATE DATABASE plant", "CREATE DATABASE payroll", "CREATE USER tenant PASS 'something'", "GRANT ALL ON plant.* TO tenant",
 	} {
@@ -326,6 +326,15 @@ func TestStatusNamesNoHiddenDatabase(t *testing.T) {
 			if err != nil || !strings.Contains(answer, "plant") || strings.Contains(answer, "payroll") != (user == "root") {
 				t.Errorf("%s, %s: got %s, %v", user, path, answer, err)
 			}
+		}
+	}
+
+	query(t, root, "CREATE PIPE ab WITH SOURCE ('source.databases'='plant,payroll') WITH SINK ('sink.node-urls'='127.0.0.1:1')")
+	tenant := as(t, h, "tenant", "something")
+	for _, statement := range []string{"SHOW PIPES", "SHOW ALARMS"} {
+		await(t, statement+" names payroll for root", func() bool { return strings.Contains(fmt.Sprint(query(t, root, statement)), "payroll") })
+		if answer := fmt.Sprint(query(t, tenant, statement)); strings.Contains(answer, "payroll") {
+			t.Errorf("%s, tenant: got %s", statement, answer)
 		}
 	}
 }
