@@ -60,11 +60,11 @@ sim: ## seeded simulations of quorum and pipes: FROM= SEEDS= for a range, else 2
 	$(GO) run ./test/sim/pipes $(if $(SEEDS),-from $(or $(FROM),1) -seeds $(SEEDS),-for 40s)
 
 # New inputs are shortened ten times only: Go's minute for each would be all of TIME.
-fuzz: ## every fuzz test in turn, for TIME=10s each; "make test" runs their seeds
-	@grep -roE --include='*_test.go' '^func Fuzz\w+' . | sort | { while IFS=: read -r file name; do \
-		echo "$${name#func } $$(dirname $$file)"; \
-		$(GO) test -run='^$$' -fuzz="^$${name#func }$$" -fuzzminimizetime=10x -fuzztime=$(or $(TIME),10s) $$(dirname $$file) || bad=1; \
-	done; exit $${bad:-0}; }
+fuzz: ## every fuzz test for TIME=10s, JOBS= at a time (default: one for each core); "make test" runs their seeds
+	@grep -roE --include='*_test.go' '^func Fuzz\w+' . | sed -E 's|/[^/]*:func | |' | sort | \
+		xargs -L1 -P$(or $(JOBS),$(shell nproc)) sh -c \
+		'out=$$($(GO) test -run="^$$" -fuzz="^$$1$$" -parallel=1 -fuzzminimizetime=10x -fuzztime=$(or $(TIME),10s) -timeout=0 $$0 2>&1) && \
+		echo "ok   $$0 $$1: $$(echo "$$out" | grep execs: | tail -1)" || { echo "FAIL $$0 $$1"; echo "$$out" | tail -40; exit 1; }'
 
 powercut: ## cut the power of a real file system under the log and the stores (root)
 	@if [ "$$(id -u)" = 0 ]; then $(GO) test -count=1 -run PowerCut ./internal/wal/... ./vnode/...; \
