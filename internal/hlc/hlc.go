@@ -177,7 +177,7 @@ func (g Guard) Step(now Setting, others []Reading) Guard {
 // Excess returns the size of the unconfirmed jump in a setting, which the caller
 // subtracts from the time. It is zero for jumps of at most MaxJump.
 func (g Guard) Excess(now Setting) time.Duration {
-	if g.known && now > g.trusted+MaxJump {
+	if g.known && now > g.trusted && now-g.trusted > MaxJump { // a sum could overflow
 		return now - g.trusted
 	}
 	return 0
