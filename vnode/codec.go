@@ -64,6 +64,15 @@ func (d *decoder) count(size int) int {
 	return int(n)
 }
 
+// countUpTo is count for a list that has at most limit elements.
+func (d *decoder) countUpTo(limit, size int) int {
+	if n := d.count(size); n <= limit {
+		return n
+	}
+	d.fail("list is too long")
+	return 0
+}
+
 // size reads how long a part of a block is.
 func (d *decoder) size() int {
 	n := d.uvarint()
@@ -120,12 +129,7 @@ func appendColumns(dst []byte, columns []sql.Column) []byte {
 const columnBytes = 5
 
 func (d *decoder) columns(most int) []sql.Column {
-	n := d.count(columnBytes)
-	if n > most {
-		d.fail("too many columns")
-		return nil
-	}
-	columns := make([]sql.Column, n)
+	columns := make([]sql.Column, d.countUpTo(most, columnBytes))
 	for i := range columns {
 		columns[i] = d.column()
 	}

@@ -62,29 +62,28 @@ type Reception struct {
 	Define func(ctx context.Context, stable string, definition []byte) error
 	// Keep, if set, is given what is overruled, before the delivery has effect. It may get a row twice.
 	Keep func([]Overruled) error
-	// Audit, if set, is called before the delivery drops tables or changes their definitions.
-	// action is "drop" or "define". New child tables, tags and rows are not reported.
+	// Audit, if set, is called before the delivery drops tables, changes their definitions or deletes rows.
+	// action is "drop", "define" or "delete from". New child tables, tags and rows are not reported.
 	Audit func(action string, tables []string)
 }
 
-// changedTables collects the names of tables for Reception.Audit.
-type changedTables struct{ dropped, defined []string }
+// changedTables collects the names of tables for Reception.Audit, by action.
+type changedTables map[string][]string
 
 // add notes the step of a merge. redefines reports whether any other step than a drop changes a schema.
-func (c *changedTables) add(name string, step mergeStep, redefines bool) {
+func (c changedTables) add(name string, step mergeStep, redefines bool) {
 	if step == stepDrop {
-		c.dropped = append(c.dropped, name)
+		c["drop"] = append(c["drop"], name)
 	} else if redefines {
-		c.defined = append(c.defined, name)
+		c["define"] = append(c["define"], name)
 	}
 }
 
-func (c *changedTables) report(audit func(action string, tables []string)) {
-	if audit != nil && len(c.dropped) > 0 {
-		audit("drop", c.dropped)
-	}
-	if audit != nil && len(c.defined) > 0 {
-		audit("define", c.defined)
+func (c changedTables) report(audit func(action string, tables []string)) {
+	for _, action := range []string{"drop", "define", "delete from"} {
+		if audit != nil && len(c[action]) > 0 {
+			audit(action, c[action])
+		}
 	}
 }
 
@@ -192,7 +191,7 @@ func (in *intake) define(ctx context.Context, f *definition, p stablePlan) error
 		return err
 	}
 	defer release()
-	var changed changedTables
+	changed := changedTables{}
 	changed.add(f.name, p.step, true)
 	changed.report(in.Audit)
 	return in.Define(ctx, f.name, f.append(nil))
@@ -205,15 +204,16 @@ func (in *intake) planStable(f *definition) (stablePlan, error) {
 }
 
 // uniteRounds bounds how often the tables of a delivery are proposed. One round is enough unless
-// a client changes a table meanwhile.
-const uniteRounds = 4
+// the work exceeds maxMergeBytes, or a client changes a table meanwhile. After the last round the
+// source sends the delivery again, and the tables that were merged need no more work.
+const uniteRounds = 16
 
 // uniteTables proposes the states of tables until they contain nothing new.
 func (in *intake) uniteTables(ctx context.Context) error {
 	for range uniteRounds {
 		news, conflict, growth := &parcelWriter{}, in.conflict, int64(0)
-		var changed changedTables
-		for i := range in.tables {
+		changed := changedTables{}
+		for i, work := 0, 0; i < len(in.tables) && work < maxMergeBytes; i++ {
 			t := &in.tables[i]
 			if !t.described {
 				continue
@@ -225,14 +225,17 @@ func (in *intake) uniteTables(ctx context.Context) error {
 				return err
 			} else if p.step == stepDrop || p.step != stepNone && in.conflict == nil {
 				news.add(t)
-				growth += p.growth(t, in.state.catalog.stable(t.def.name))
+				work, growth = work+p.work, growth+p.growth(t, in.state.catalog.stable(t.def.name))
 				changed.add(t.name, p.step, t.def.name == "" && (p.step != stepUnite || p.next != nil))
+				if p.erased != nil || p.step == stepCreate && t.erased != nil {
+					changed["delete from"] = append(changed["delete from"], t.name)
+				}
 			}
 		}
 		if news.tables.count == 0 {
 			return conflict
 		}
-		if err := in.proposeTables(ctx, news, growth, &changed); err != nil {
+		if err := in.proposeTables(ctx, news, growth, changed); err != nil {
 			return err
 		}
 	}
@@ -240,7 +243,7 @@ func (in *intake) uniteTables(ctx context.Context) error {
 }
 
 // proposeTables reserves the growth of the catalog, and proposes the states of tables.
-func (in *intake) proposeTables(ctx context.Context, news *parcelWriter, growth int64, changed *changedTables) error {
+func (in *intake) proposeTables(ctx context.Context, news *parcelWriter, growth int64, changed changedTables) error {
 	release, err := in.v.reserve(growth, false)
 	if err != nil {
 		return err

@@ -149,15 +149,21 @@ func (a *applier) erase(t *Table, more erasures, shared bool) {
 	s.Litter()
 }
 
-// putErasures stores the union of two lists under a key, without what KEEP has overtaken.
+// putErasures stores the union of two lists under a key, without the ranges that are older than KEEP.
+// It takes linear time, and overwrites list.
 func (a *applier) putErasures(key []byte, list, more erasures) {
+	var done erasures // before list, and before all that is left of more
 	for _, e := range more {
 		first := sort.Search(len(list), func(i int) bool { return list[i].To > e.From })
 		met := list.within(e.From, e.To-1)
 		e.index = a.index()
-		list = slices.Replace(list, first, first+len(met), met.with(e)...)
+		done = append(append(done, list[:first]...), met.with(e)...)
+		if list = list[first:]; len(met) > 0 { // the last one may reach into the next of more
+			list = list[len(met)-1:]
+			list[0], done = done[len(done)-1], done[:len(done)-1]
+		}
 	}
-	a.state.store.Set(key, list.within(a.at.retained().From, math.MaxInt64).append(nil))
+	a.state.store.Set(key, append(done, list...).within(a.at.retained().From, math.MaxInt64).append(nil))
 }
 
 // A table starts with one series, whose id is the table's. It gets another when a pipe

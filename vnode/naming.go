@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"slices"
+	"sort"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -140,31 +141,40 @@ func (list retirements) with(more retirements) retirements {
 }
 
 // follow applies the retirements to a field. The result has no name if the field was dropped.
-func (list retirements) follow(f field) field {
-	for _, r := range list {
-		if r.covers(f) {
-			f.Name, f.incarnation = r.to, r.next
+// byName has the indexes of the retirements of each name. steps is the number that were examined.
+func (list retirements) follow(f field, byName map[string][]int) (_ field, steps int) {
+	for from := 0; ; {
+		candidates := byName[f.Name]
+		first, _ := slices.BinarySearch(candidates, from)
+		n := slices.IndexFunc(candidates[first:], func(i int) bool { return list[i].covers(f) })
+		if n < 0 {
+			return f, steps + len(candidates) - first
 		}
+		i := candidates[first+n]
+		f.Name, f.incarnation, from, steps = list[i].to, list[i].next, i+1, steps+n+1
 	}
-	return f
 }
 
 // resolve applies the retirements to all fields of one table. If a RENAME would give two fields
 // the same name, it is withheld: the field keeps its name, and counts as named at the time of
-// the RENAME. That can cause further collisions. After maxRounds, which bounds the work for a
-// crafted list, all fields keep their names.
+// the RENAME. That can cause further collisions. After maxRounds or maxSteps, which bound the
+// work for a crafted list, all fields keep their names.
 func (list retirements) resolve(fields []field) []field {
-	const maxRounds = 16
+	const maxRounds, maxSteps = 16, 1 << 18
+	byName := map[string][]int{}
+	for i := range list {
+		byName[list[i].Name] = append(byName[list[i].Name], i)
+	}
 	fields, next := slices.Clone(fields), slices.Clone(fields)
-	for round, again := 0, len(list) > 0; again; round++ {
-		if again = false; round == maxRounds {
-			for i := range fields {
-				fields[i].since = max(fields[i].since, list[len(list)-1].next.since)
-			}
-		}
+	for round, total, again := 0, 0, len(list) > 0; again; round++ {
+		again = false
 		bearers := map[string]int{}
 		for i, f := range fields {
-			next[i] = list.follow(f)
+			var steps int
+			next[i], steps = list.follow(f, byName)
+			if total += steps; round == maxRounds || total > maxSteps {
+				return list.withholdAll(fields)
+			}
 			bearers[next[i].Name]++
 		}
 		for i, f := range next {
@@ -176,19 +186,34 @@ func (list retirements) resolve(fields []field) []field {
 	return next
 }
 
+// withholdAll changes fields so that no retirement covers them, and returns them.
+func (list retirements) withholdAll(fields []field) []field {
+	for i := range fields {
+		fields[i].since = max(fields[i].since, list[len(list)-1].next.since)
+	}
+	return fields
+}
+
 // onlyDropsFollow reports whether another cluster's list continues this one with DROPs that
 // leave no field of their name in kept, and has no RENAME. Such a DROP removes the same values
 // in every cluster, whatever rows were in transit.
 func (list retirements) onlyDropsFollow(theirs retirements, kept []field) bool {
 	isRename := func(r retirement) bool { return r.to != "" }
-	survives := func(r retirement) bool { return slices.ContainsFunc(kept, r.like) }
+	places := placesOf(kept)
+	survives := func(r retirement) bool {
+		i, ok := places[r.Name]
+		return ok && r.like(kept[i])
+	}
 	return len(theirs) > len(list) && slices.Equal(list, theirs[:len(list)]) &&
 		!slices.ContainsFunc(theirs, isRename) && !slices.ContainsFunc(theirs[len(list):], survives)
 }
 
 // withheld reports whether resolve has withheld a RENAME of a field, here or in another cluster.
 func (list retirements) withheld(f field) bool {
-	return slices.ContainsFunc(list, func(r retirement) bool { return r.to != "" && r.next.since == f.since && r.to != f.Name })
+	first := sort.Search(len(list), func(i int) bool { return list[i].next.since >= f.since })
+	end := sort.Search(len(list), func(i int) bool { return list[i].next.since > f.since })
+	// Only a crafted list has many retirements with one timestamp.
+	return end-first > MaxClusters || slices.ContainsFunc(list[first:end], func(r retirement) bool { return r.to != "" && r.to != f.Name })
 }
 
 func (r retirement) append(dst []byte) []byte {
@@ -213,7 +238,9 @@ func (d *decoder) naming(s *Schema) {
 	for _, f := range s.fields() {
 		n.set(f.Name, incarnation{generation: hlc.Stamp(d.uvarint()), since: n.born + hlc.Stamp(d.varint())})
 	}
-	for range d.count(columnBytes + 3) {
+	count := d.countUpTo(maxRetirements, columnBytes+3)
+	n.retired = make(retirements, 0, count)
+	for range count {
 		r := retirement{field{d.column(), role(d.byte()), d.incarnation()}, d.text(), d.incarnation()}
 		if r.to != "" && checkColumnName(r.to) != nil || r.role == roleTime && r.to == "" || r.next.undropped {
 			d.fail("bad retirement")

@@ -56,7 +56,7 @@ func appendSchema(dst []byte, s *Schema) []byte {
 
 func (d *decoder) schema() *Schema {
 	s := &Schema{Version: uint32(d.uvarint()), changed: objectID(d.uvarint()), Time: d.column()}
-	s.Columns = make([]Column, d.count(columnBytes+3))
+	s.Columns = make([]Column, d.countUpTo(MaxColumns, columnBytes+3))
 	for i := range s.Columns {
 		s.Columns[i] = Column{
 			Column: d.column(), ID: uint16(d.uvarint()),
@@ -64,7 +64,7 @@ func (d *decoder) schema() *Schema {
 		}
 	}
 	s.tags = d.columns(MaxTags)
-	for range d.count(1) {
+	for range d.countUpTo(maxTagSlots, 1) {
 		s.vacant = append(s.vacant, int(d.uvarint()%maxTagSlots))
 	}
 	s.incarnation = d.incarnation()

@@ -23,6 +23,7 @@ type parcel struct {
 	blocks      []byte       // see pipedBlock
 	// oldest and newestRow bound the stamps of the values in the blocks.
 	oldest, newestRow hlc.Stamp
+	decodedBytes      int // of definitions and tables
 }
 
 const (
@@ -165,12 +166,18 @@ func (d *decoder) parcel() *parcel {
 		}
 		return n
 	}
+	count := func(bytes int) {
+		p.decodedBytes += bytes
+		d.stop(checkDecoded(p.decodedBytes))
+	}
 	for n := below(d.uvarint(), 2*maxParcelItems); n > 0 && d.err() == nil; n-- {
 		p.definitions = append(p.definitions, d.definition())
+		count(p.definitions[len(p.definitions)-1].schema.decodedBytes())
 	}
 	for n := below(d.uvarint(), 2*maxParcelItems); n > 0 && d.err() == nil; n-- {
 		if def := below(d.uvarint(), len(p.definitions)); d.err() == nil {
 			p.tables = append(slices.Grow(p.tables, min(n, len(d.rest()))), d.tableState(p.definitions[def]))
+			count(p.tables[len(p.tables)-1].decodedBytes())
 		}
 	}
 	for n := below(d.uvarint(), 2*maxParcelItems); n > 0 && d.err() == nil; n-- {
@@ -297,6 +304,7 @@ func (p *parcelWriter) define(f *definition) int {
 		}
 		n = p.definitions.added(f.append(p.definitions.bytes))
 		p.numbers[f] = n
+		p.decodedBytes += f.schema.decodedBytes()
 	}
 	return n
 }

@@ -168,6 +168,9 @@ type tablePlan struct {
 	step mergeStep
 	own  *Table   // of the same identity; nil if there is none
 	last lastDrop // merged
+	// work estimates the cost of the step, as the decoded bytes of all that it merges. A short
+	// definition can name a wide table, so the size of a delivery does not bound it.
+	work int
 
 	// Of stepUnite:
 	union
@@ -196,9 +199,14 @@ func (s *state) liveLocked(in *tableState, last lastDrop, own *Table) bool {
 // belongs to another kind of table or the schemas conflict.
 func (s *state) planTableLocked(in *tableState, at position) (tablePlan, error) {
 	known, namesake := s.lastDropLocked(in.identity()), s.catalog.table(in.name)
-	p := tablePlan{last: known.merge(in.lastDrop)}
+	p := tablePlan{last: known.merge(in.lastDrop), work: in.decodedBytes()}
 	if namesake != nil && namesake.identity() == in.identity() {
 		p.own = namesake
+	}
+	if parent := s.catalog.stable(in.def.name); parent != nil && in.def.sourcesOf != parent.Schema() {
+		p.work += parent.Schema().decodedBytes() + in.def.schema.decodedBytes() // see setTags
+	} else if p.own != nil && parent == nil {
+		p.work += p.own.Schema().decodedBytes()
 	}
 	switch stable := s.catalog.stable(in.name); {
 	case p.last != known:
@@ -230,6 +238,9 @@ func (s *state) planUnionLocked(p tablePlan, in *tableState, at position) (_ tab
 			p.erased = append(p.erased, e)
 		}
 	}
+	if p.work += valueBytes * len(erased); p.erased != nil && len(erased)+len(p.erased) > maxDeliveredErasures {
+		return p, fmt.Errorf("%w: table %s would have more than %d deleted ranges; DELETE one range that covers many of them", ErrTooLarge, in.name, maxDeliveredErasures)
+	}
 	if p.next != nil || p.tags != nil || p.erased != nil || p.own.incarnation.merge(in.incarnation) != p.own.incarnation {
 		p.step = stepUnite
 	}
@@ -255,27 +266,28 @@ func (t *tableState) setTags(schema *Schema, tags []tagState) (changed bool) {
 
 // uniteTables merges the table definitions of a delivery. It must be alone in its
 // log entry, because the tables that it creates use the object ids after its own.
+// It stops after maxMergeBytes of work; the master proposes the rest again.
 func (a *applier) uniteTables(d *decoder) (outcome, error) {
 	grace, in := d.grace(), d.parcel()
 	if err := d.end(); err != nil {
 		return outcome{}, err
 	}
 	a.state.piping.used, a.at.stamp = true, max(a.at.stamp, in.newest())
-	for i := range in.tables {
+	for i, work := 0, 0; i < len(in.tables) && work < maxMergeBytes; i++ {
 		if in.tables[i].described {
-			a.uniteTable(&in.tables[i], grace)
+			work += a.uniteTable(&in.tables[i], grace)
 		}
 	}
 	return outcome{}, nil
 }
 
 // uniteTable runs each merge step at most once, in order. It ignores conflicts: the master
-// detects them, and any remaining work, when it plans again.
-func (a *applier) uniteTable(in *tableState, grace Grace) {
+// detects them, and any remaining work, when it plans again. It returns the work of the largest step.
+func (a *applier) uniteTable(in *tableState, grace Grace) (work int) {
 	for done := stepNone; done < stepUnite; {
 		p, err := a.state.planTableLocked(in, a.at)
-		if err != nil || p.step <= done {
-			return
+		if work = max(work, p.work); err != nil || p.step <= done {
+			break
 		}
 		switch done = p.step; done {
 		case stepDrop:
@@ -286,6 +298,7 @@ func (a *applier) uniteTable(in *tableState, grace Grace) {
 			a.takeUnion(in, p)
 		}
 	}
+	return work
 }
 
 // takeDrop records a drop of another cluster, and hides the table that it covers.

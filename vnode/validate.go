@@ -35,6 +35,10 @@ const (
 	// fullDecodedBytes is the decoded size at which a sender ends a batch. One more block
 	// of the largest size stays below maxDecodedBytes.
 	fullDecodedBytes = maxDecodedBytes / 2
+	// maxMergeBytes bounds the work of merging a delivery's tables in one entry. See tablePlan.work.
+	maxMergeBytes = 4 << 20
+	// maxDeliveredErasures is the number of range tombstones beyond which a table accepts no more from pipes.
+	maxDeliveredErasures = 1 << 20
 )
 
 // newWaiter validates a statement and encodes it for the batcher.
@@ -78,7 +82,12 @@ func (x *validator) release() {
 
 // add counts decoded bytes against the limit.
 func (x *validator) add(bytes int) error {
-	if x.decodedBytes += bytes; x.decodedBytes > maxDecodedBytes {
+	x.decodedBytes += bytes
+	return checkDecoded(x.decodedBytes)
+}
+
+func checkDecoded(bytes int) error {
+	if bytes > maxDecodedBytes {
 		return fmt.Errorf("%w: it decodes to more than %d MiB; send smaller batches", ErrTooLarge, maxDecodedBytes>>20)
 	}
 	return nil
@@ -160,9 +169,7 @@ func (x *validator) delivery(d *decoder) {
 // parcel decodes a batch from another cluster, and bounds its decoded size.
 func (x *validator) parcel(d *decoder) *parcel {
 	p := d.parcel()
-	for i := 0; i < len(p.tables) && d.err() == nil; i++ {
-		d.stop(x.add(p.tables[i].decodedBytes()))
-	}
+	d.stop(x.add(p.decodedBytes))
 	blocks := newDecoder(p.blocks)
 	for b := (pipedBlock{}); d.err() == nil && blocks.pipedBytes(&b); {
 		if b.block[0]&flagOneRow == 0 {
@@ -174,14 +181,25 @@ func (x *validator) parcel(d *decoder) *parcel {
 	return p
 }
 
-// decodedBytes estimates the memory for the columns of a plain table. Tables may share a
-// definition on the wire, but each gets its own record.
-func (t *tableState) decodedBytes() int {
-	const columnBytes = 128
-	if s := t.def.schema; s != nil && t.def.name == "" {
-		return columnBytes * (len(s.Columns) + len(s.naming.retired))
+// fieldBytes estimates the memory of a decoded column, tag or retirement.
+const fieldBytes = 128
+
+// decodedBytes estimates the memory of a schema, which may be nil.
+func (s *Schema) decodedBytes() int {
+	if s == nil {
+		return 0
 	}
-	return 0
+	return fieldBytes * (len(s.Columns) + s.slots() + len(s.naming.retired))
+}
+
+// decodedBytes estimates the memory of a table. Plain tables may share a definition on the
+// wire, but each gets its own record.
+func (t *tableState) decodedBytes() int {
+	bytes := valueBytes * (len(t.tags) + len(t.erased))
+	if t.def.name == "" {
+		bytes += t.def.schema.decodedBytes()
+	}
+	return bytes
 }
 
 // shippedTables checks the tables that a split adds to a successor.

@@ -311,3 +311,85 @@ func TestLongBlockIsCutForAWiderSink(t *testing.T) {
 		t.Errorf("got %+v, %v and %d rows, want 400", done, err, len(got))
 	}
 }
+
+// retiredSchema returns a schema with n retirements of columns that it does not have.
+func retiredSchema(columns []sql.Column, n int) *Schema {
+	s := newSchema(columns, nil, 0, hlc.At(testNow))
+	for i := range n {
+		gone := field{sql.Column{Name: fmt.Sprint("r", i), Type: sql.TypeInt, Length: 4}, roleColumn, incarnation{since: 1}}
+		s.naming.retired = append(s.naming.retired, retirement{field: gone, next: incarnation{since: hlc.Stamp(2 + i)}})
+	}
+	return s
+}
+
+// describedAs returns a batch that names the plain table t once for each schema.
+func describedAs(schemas ...*Schema) []byte {
+	var p parcelWriter
+	for _, s := range schemas {
+		p.add(&tableState{name: "t", def: &definition{schema: s}, incarnation: incarnation{since: hlc.At(testNow)}, described: true})
+	}
+	return p.append(nil)
+}
+
+func TestDefinitionsAreBoundedWhileDecoding(t *testing.T) {
+	var many parcelWriter
+	for range 200 {
+		many.define(&definition{schema: retiredSchema(widestColumns()[:2], maxRetirements)})
+	}
+	for name, batch := range map[string][]byte{
+		"retirements": describedAs(retiredSchema(widestColumns()[:2], 100*maxRetirements)),
+		"definitions": many.append(nil),
+	} {
+		_, sink := newSites(t)
+		bytes := allocated(func() {
+			wantRefused(t, sink, name, func() error {
+				_, err := sink.take(Delivery{Parcel: batch})
+				return err
+			})
+		})
+		if bytes > 3*maxDecodedBytes {
+			t.Errorf("%s: allocated %d bytes", name, bytes)
+		}
+	}
+}
+
+// Each mention of a wide table costs Apply a merge of the whole schema, however short it is.
+func TestMergeOfOneEntryIsBounded(t *testing.T) {
+	_, sink := newSites(t)
+	const mentions = 40
+	_, err := sink.take(Delivery{Parcel: describedAs(retiredSchema(widestColumns()[:MaxColumns-2*mentions], maxRetirements))})
+	must(t, err)
+	var narrow []*Schema
+	for i := range mentions {
+		narrow = append(narrow, retiredSchema([]sql.Column{tableColumns()[0], {Name: fmt.Sprint("x", i), Type: sql.TypeInt, Length: 4}}, 0))
+	}
+	width := func() int { return len(sink.Table("t").Schema().Columns) }
+	before := width()
+
+	_, err = sink.propose(t.Context(), opUniteTables, append(appendGrace(nil, Grace{}), describedAs(narrow...)...))
+	if merged := width() - before; err != nil || merged == 0 || merged > mentions/4 {
+		t.Errorf("one entry merged %d of %d definitions: %v", merged, mentions, err)
+	}
+	_, err = sink.take(Delivery{Receipt: Receipt{Count: 1}, Parcel: describedAs(narrow...)})
+	if merged := width() - before; err != nil || merged != mentions {
+		t.Errorf("the delivery merged %d of %d definitions: %v", merged, mentions, err)
+	}
+}
+
+func TestDeliveredDeleteIsAudited(t *testing.T) {
+	_, sink := newSites(t)
+	var p parcelWriter
+	now := version{hlc.At(testNow), testCluster + 5}
+	p.add(&tableState{
+		name: "t", def: &definition{schema: retiredSchema(widestColumns()[:2], 0)}, incarnation: incarnation{since: now.stamp}, described: true,
+		erased: erasures{{Range: Range{From: 0, To: testNow.UnixMilli()}, upTo: now}},
+	})
+	var actions []string
+	audit := func(action string, tables []string) { actions = append(actions, fmt.Sprint(action, tables)) }
+	_, err := sink.take(craftedDelivery(widestColumns()[:2], []string{"t"}))
+	must(t, err)
+	_, err = sink.Deliver(t.Context(), Delivery{Receipt: Receipt{Count: 1}, Parcel: p.append(nil)}, Reception{Owns: ownsAll, Audit: audit})
+	if err != nil || !slices.Equal(actions, []string{"delete from[t]"}) {
+		t.Errorf("got %q, %v, want the DELETE", actions, err)
+	}
+}
