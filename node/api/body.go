@@ -22,7 +22,7 @@ var (
 
 // A body's buffer starts at firstBuffer bytes and grows only when it is full. It doubles, or grows
 // by up to maxGrowth towards the announced length, which saves reads and copies. A client therefore
-// holds at most firstBuffer, or maxGrowth times the bytes that it has sent.
+// holds at most firstBuffer, or maxGrowth times the bytes that it has sent, after decompression.
 const (
 	firstBuffer = 4 << 10
 	maxGrowth   = 16
@@ -59,7 +59,9 @@ func (s *Server) ReadBody(r *http.Request, account string) (*Body, error) {
 func (s *Server) ReadBodyUpTo(r *http.Request, account string, limit int64) (*Body, error) {
 	defer waits(r.Context())()
 	if r.ContentLength > limit {
-		drain(r)
+		if r.Header.Get("Expect") == "" { // otherwise the client waits for "100 Continue", and has sent nothing
+			drain(r)
+		}
 		return nil, ErrBodyTooLong
 	}
 	b := &Body{budget: s.portBodies, account: account}
@@ -77,12 +79,9 @@ func (s *Server) ReadBodyUpTo(r *http.Request, account string, limit int64) (*Bo
 }
 
 // drain discards the rest of a refused body. A client that writes everything before it
-// reads would otherwise find its connection reset, and no answer. A client that waits
-// for "100 Continue" has sent nothing.
+// reads would otherwise find its connection reset, and no answer.
 func drain(r *http.Request) {
-	if r.Header.Get("Expect") == "" {
-		_, _ = io.CopyN(io.Discard, r.Body, maxDrained) // the answer reports the refusal, not this
-	}
+	_, _ = io.CopyN(io.Discard, r.Body, maxDrained) // the answer reports the refusal, not this
 }
 
 func (b *Body) read(r *http.Request, limit int) error {
