@@ -23,6 +23,7 @@ import (
 type Archiver interface {
 	Shards(ctx context.Context, s query.Session, databases []string) ([]backup.Shard, error)
 	Users(s query.Session) []backup.User
+	AdmitList(ctx context.Context, s query.Session) (leave func(), err error)
 	RestoreUser(ctx context.Context, s query.Session, u backup.User) error
 	NoteBackup(ctx context.Context, s query.Session, databases []string) error
 	Backup(ctx context.Context, s query.Session, g id.Group, known backup.Known, to io.Writer, cut func()) error
@@ -34,12 +35,7 @@ type backupHandler struct {
 	server   *Server
 	archiver Archiver
 	disk     func() backup.Disk
-	decoding chan struct{} // holds a token for each request in acknowledged
 }
-
-// maxDecoding bounds the requests whose bodies are lists. One of 1 MiB can decode to 50 MiB,
-// and the rights that it needs are known only then.
-const maxDecoding = 2
 
 // Backups hangs the paths on a server by which backups are taken and put back:
 //
@@ -49,7 +45,7 @@ const maxDecoding = 2
 //	POST /api/v1/backup/7                       one of them, without the days whose digests are the body
 //	POST /api/v1/restore/a[?overwrite]          a frame with tables
 func Backups(server *Server, auth *Authenticator, archiver Archiver, disk func() backup.Disk) {
-	k := &backupHandler{server, archiver, disk, make(chan struct{}, maxDecoding)}
+	k := &backupHandler{server, archiver, disk}
 	server.Handle("/api/v1/backup", auth.guard(http.MethodGet, k.shards))
 	server.Handle("/api/v1/backup/done", auth.guard(http.MethodPost, k.acknowledged(k.done)))
 	server.Handle("/api/v1/backup/", auth.guard(http.MethodPost, k.part))
@@ -101,12 +97,11 @@ func (k *backupHandler) acknowledged(do func(context.Context, query.Session, []b
 			return err
 		}
 		defer body.Release()
-		select {
-		case k.decoding <- struct{}{}:
-			defer func() { <-k.decoding }()
-		case <-r.Context().Done():
-			return r.Context().Err()
+		leave, err := k.archiver.AdmitList(r.Context(), s)
+		if err != nil {
+			return err
 		}
+		defer leave()
 		if err := do(r.Context(), s, body.Bytes()); err != nil {
 			return err
 		}

@@ -110,7 +110,7 @@ func uniqueNames(objects []string) (list []string) {
 func (e *Engine) awaitAudit(ctx context.Context, s Session, bytes int) (release func(), err error) {
 	release = func() { e.audit.charge(s.User, -bytes) }
 	wait := e.audit.charge(s.User, bytes)
-	if u, _ := e.cluster.View().User(s.User); wait <= 0 || u.Super {
+	if wait <= 0 || e.userOf(s).Super {
 		return release, nil
 	}
 	select {
@@ -120,6 +120,33 @@ func (e *Engine) awaitAudit(ctx context.Context, s Session, bytes int) (release 
 		release()
 		return nil, &sql.Error{Code: memory.CodeBusy, Text: "Sync write stall: the account makes changes faster than the audit log allows: try again later"}
 	}
+}
+
+// enterAudited enters a gate for a request whose audit records are counted only as it runs. It
+// returns once the account is in the gate and within its audit rate, and never waits for the
+// rate while it occupies the gate. It waits for at most MaxWait.
+func (e *Engine) enterAudited(ctx context.Context, g *memory.Gate, s Session, what string) (leave func(), err error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, e.config.MaxWait, outcome.ErrWaited)
+	defer cancel()
+	for {
+		if leave, err = enter(ctx, g, s, 1, what); err != nil || e.audit.charge(s.User, 0) <= 0 || e.userOf(s).Super {
+			return leave, err
+		}
+		leave()
+		if _, err := e.awaitAudit(ctx, s, 0); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// AdmitPipe waits until a request of a pipe may be unpacked. The caller must call leave when it is done.
+func (e *Engine) AdmitPipe(ctx context.Context, s Session) (leave func(), err error) {
+	return e.enterAudited(ctx, e.deliveries, s, "requests of pipes")
+}
+
+// AdmitList is AdmitPipe for a list of users or databases, which can decode to 50 times its length.
+func (e *Engine) AdmitList(ctx context.Context, s Session) (leave func(), err error) {
+	return e.enterAudited(ctx, e.lists, s, "lists of users or databases")
 }
 
 // changed logs a change of some objects. If it is idempotent, it is left out when the client

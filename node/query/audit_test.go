@@ -8,14 +8,17 @@ import (
 	"log/slog"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/backup"
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/outcome"
 )
 
 // auditor returns a function that audits a statement by joe with a result, and returns what was logged.
@@ -192,9 +195,28 @@ func TestAuditBytesOfAnAccountAreLimited(t *testing.T) {
 			e.AuditChange(s, string(statement))
 		}
 		began := time.Now()
-		if err := e.NoteBackup(t.Context(), s, []string{"d"}); err != nil || time.Since(began) < 20*time.Second {
-			t.Errorf("got %v after %v, want a delay", err, time.Since(began))
+		var waiting sync.WaitGroup
+		for range 100 {
+			for _, admit := range []func(context.Context, Session) (func(), error){e.AdmitPipe, e.AdmitList} {
+				waiting.Go(func() {
+					leave, err := admit(t.Context(), s)
+					if err == nil {
+						leave()
+					}
+					if time.Since(began) < 20*time.Second {
+						t.Errorf("got %v after %v, want a delay", err, time.Since(began))
+					}
+				})
+			}
 		}
+		// The requests that wait occupy no gate.
+		synctest.Wait()
+		for _, user := range []string{"ann", "bob"} {
+			if _, err := e.AdmitList(t.Context(), Session{User: user}); err != nil || time.Since(began) > 0 {
+				t.Errorf("%s: got %v after %v, want no delay", user, err, time.Since(began))
+			}
+		}
+		waiting.Wait()
 	})
 }
 
@@ -224,4 +246,57 @@ func TestAuditNamesTablesThatARestoreCreates(t *testing.T) {
 	if got := log.String(); strings.Count(got, "objects=d.a") != 1 || strings.Count(got, "objects=d.b") != 1 {
 		t.Errorf("want each table once in:\n%s", got)
 	}
+}
+
+func TestAuditOmitsInvalidNamesOfARestore(t *testing.T) {
+	e, log := audited(t)
+	table := backup.Table{Name: strings.Repeat("\x01", 150), Time: sql.Column{Name: "ts", Type: sql.TypeTimestamp, Length: 8}}
+	table.Rows = sql.NewRows([]sql.Column{{Name: "v", Type: sql.TypeInt, Length: 4}}, 0)
+	frame, err := backup.Pack([]backup.Table{table})
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, err = e.Restore(t.Context(), Session{User: "joe"}, Restored{Database: "d", Frame: frame.Append(nil)})
+	if err == nil || strings.Contains(log.String(), "objects=") {
+		t.Errorf("got %v, want a refusal and no table in:\n%s", err, log)
+	}
+}
+
+// stuckMnode counts the commands that it gets, and finishes none.
+type stuckMnode struct {
+	laggard
+	commands atomic.Int64
+}
+
+func (m *stuckMnode) Define(ctx context.Context, _ mnode.Define) error {
+	m.commands.Add(1)
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+func TestAccountLeavesDefinitionsToOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		all := []mnode.Grant{{Read: true, Write: true}}
+		cluster := &stuckMnode{laggard: laggard{view: &mnode.View{
+			Users:     []mnode.User{{Name: "ann", Enabled: true, Grants: all}, {Name: "joe", Enabled: true, Grants: all}},
+			Databases: []mnode.Database{{Name: "d", Ready: true, Groups: []id.Group{2}}},
+		}}}
+		e := New(Config{}, cluster, slog.New(slog.DiscardHandler))
+		var clients sync.WaitGroup
+		send := func(user string, n int) int64 {
+			for range n {
+				clients.Go(func() {
+					if _, err := e.Run(t.Context(), Session{User: user}, []byte("DROP STABLE d.s")); err == nil || outcome.Coded(err).Code == CodeDenied {
+						t.Errorf("got %v, want a timeout", err)
+					}
+				})
+			}
+			synctest.Wait()
+			return cluster.commands.Swap(0)
+		}
+		if joe, ann := send("joe", 2000), send("ann", 1); joe != 32 || ann != 1 {
+			t.Errorf("the mnode got %d statements of joe and %d of ann, want 32 and 1", joe, ann)
+		}
+		clients.Wait()
+	})
 }

@@ -107,6 +107,9 @@ type Engine struct {
 	statements *memory.Gate // in bytes; see reserve.go
 	hashing    *memory.Gate // in passwords, each of which costs a core and 19 MiB
 	transfers  *memory.Gate // in requests of backups, restores and summaries
+	deliveries *memory.Gate // in requests of pipes, each of which decodes to at most 32 MiB
+	lists      *memory.Gate // in requests; see AdmitList
+	changing   *memory.Gate // in audited statements, so that no account fills the mnode's queue of definitions
 	describing *memory.Gate // in statements that build the definition of a table, up to 2 MiB each
 	compiling  *memory.Gate // in cores; see compileInTurn
 	deletions  plannedDeletions
@@ -126,6 +129,7 @@ func New(config Config, cluster Cluster, log *slog.Logger) *Engine {
 	return &Engine{
 		config: config, cluster: cluster, log: log, audit: auditLog{log: log, refilled: map[string]time.Time{}},
 		memory: memory.New(config.Memory), statements: memory.NewGate(config.Memory / 2), hashing: memory.NewGate(2), transfers: memory.NewGate(16),
+		deliveries: memory.NewGate(16), lists: memory.NewGate(2), changing: memory.NewGate(64),
 		describing: memory.NewGate(64), compiling: memory.NewGate(int64(max(2, runtime.GOMAXPROCS(0)))),
 	}
 }
@@ -157,7 +161,12 @@ func (e *Engine) Run(ctx context.Context, s Session, statement []byte) (*Result,
 		defer cancel()
 	}
 	err = e.routed(waiting, func() error { return e.Allow(waiting, s, parsed, parsed.Needs()...) })
-	if err == nil && isAudited(parsed) {
+	if err == nil && isAudited(parsed) && !e.userOf(s).Super {
+		leave, err := enter(waiting, e.changing, s, 1, "changes of schemas or deletions")
+		if err != nil {
+			return nil, err
+		}
+		defer leave()
 		release, err := e.awaitAudit(waiting, s, auditBytes(parsed.String(), uniqueNames(objectsOf(s, parsed))))
 		if err != nil {
 			return nil, err

@@ -48,7 +48,7 @@ func (e *Engine) Restore(ctx context.Context, s Session, r Restored) (rows int64
 func (e *Engine) restore(ctx context.Context, s Session, r Restored) (rows int64, err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, e.config.MaxWait, outcome.ErrWaited)
 	defer cancel()
-	leave, err := enter(ctx, e.transfers, s, 1, "backups and restores")
+	leave, err := e.enterAudited(ctx, e.transfers, s, "backups and restores")
 	if err != nil {
 		return 0, err
 	}
@@ -82,6 +82,9 @@ func (e *Engine) restoreFrame(ctx context.Context, s Session, r Restored) (rows 
 	var missing []string // plain tables that this host has no replica of
 	for i := range tables {
 		t := &tables[i]
+		if err := sql.CheckTableName(t.Name); err != nil { // the audit log takes only valid names
+			return 0, err
+		}
 		g := shardOf(t.Name, db.Groups)
 		if !slices.Contains(groups, g) {
 			groups = append(groups, g)

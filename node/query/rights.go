@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
@@ -35,15 +34,7 @@ func (e *Engine) Allow(ctx context.Context, s Session, what fmt.Stringer, needs 
 		err = e.checkAgain(ctx, s, what, needs, err)
 		e.auditRefusal(s, what, needs, err)
 	}
-	if err == nil && slices.ContainsFunc(needs, changesWithoutSQL) {
-		_, err = e.awaitAudit(ctx, s, 0) // the size of its records is known only afterwards
-	}
 	return err
-}
-
-// changesWithoutSQL reports whether n is the need of a pipe, a restore or the record of a backup.
-func changesWithoutSQL(n sql.Need) bool {
-	return n.Right == sql.RightReplicate || n.Right == sql.RightImportUsers
 }
 
 // checkAgain repeats a check that has failed with err, if there is newer metadata.

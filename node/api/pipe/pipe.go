@@ -23,10 +23,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/replication"
 )
 
-// maxAtOnce bounds the requests that are unpacked and served, each of replication.MaxRequestBytes at
-// most. Further ones wait, with their bodies counted among those of the server.
-const maxAtOnce = 16
-
 // Host is what the paths need of their host.
 type Host interface {
 	replication.Host
@@ -38,8 +34,10 @@ type Host interface {
 	Greeted(replication.Hello)
 }
 
-// Rights checks what an account may do, and logs what it has done. *query.Engine implements it.
+// Rights admits and authorizes the requests of an account, and logs its changes. *query.Engine implements it.
 type Rights interface {
+	AdmitPipe(ctx context.Context, s query.Session) (leave func(), err error)
+	AdmitList(ctx context.Context, s query.Session) (leave func(), err error)
 	AuditChange(s query.Session, action string, objects ...string)
 	Allow(ctx context.Context, s query.Session, what fmt.Stringer, needs ...sql.Need) error
 }
@@ -50,14 +48,11 @@ type handler struct {
 	rights Rights
 	host   Host
 	log    *slog.Logger
-	slots  chan struct{} // a token for each request that is served
-	// importing admits one list of users at a time: its JSON can decode to fifty times its length.
-	importing chan struct{}
 }
 
 // Serve hangs the paths on a server.
 func Serve(server *api.Server, auth *api.Authenticator, rights Rights, host Host, log *slog.Logger) {
-	h := &handler{server, auth, rights, host, log, make(chan struct{}, maxAtOnce), make(chan struct{}, 1)}
+	h := &handler{server, auth, rights, host, log}
 	server.Handle(pipes.PathGreet, h.answering(h.greet))
 	server.Handle(pipes.PathDeliver, h.answering(h.deliver))
 	server.Handle(pipes.PathUsers, h.answering(h.users))
@@ -96,12 +91,11 @@ func (h *handler) admit(r *http.Request, run method) (any, error) {
 		return nil, &replication.Failure{Cause: replication.Silent, Text: err.Error()}
 	}
 	defer packed.Release()
-	select {
-	case h.slots <- struct{}{}:
-		defer func() { <-h.slots }()
-	case <-ctx.Done():
-		return nil, ctx.Err()
+	leave, err := h.rights.AdmitPipe(ctx, s)
+	if err != nil {
+		return nil, &replication.Failure{Cause: replication.Silent, Text: err.Error()}
 	}
+	defer leave()
 	body, err := replication.Decompress(packed.Bytes())
 	if err != nil {
 		return nil, err
@@ -153,7 +147,7 @@ func (h *handler) greet(ctx context.Context, s query.Session, body []byte) (any,
 	if err != nil {
 		return nil, err
 	}
-	if err := h.checkRestored(ctx, hello, w.Empty); err != nil {
+	if err := h.checkRestored(ctx, s, hello, w.Empty); err != nil {
 		return nil, err
 	}
 	h.host.Greeted(hello)
@@ -168,12 +162,13 @@ const restoredAdvice = "database %[1]s holds data restored from a backup at %[2]
 
 // checkRestored refuses a source whose restore mark does not match that of the sink. An empty,
 // unmarked sink first inherits the mark. A marked one does not: a restore may be about to fill it.
-func (h *handler) checkRestored(ctx context.Context, hello replication.Hello, empty bool) error {
+func (h *handler) checkRestored(ctx context.Context, s query.Session, hello replication.Hello, empty bool) error {
 	db, _ := h.host.View().Database(hello.Database)
 	if empty && !db.Restored && !db.Matches(hello.Mark) {
 		if err := h.host.Exec(ctx, mnode.InheritRestoreMark{Database: hello.Database, RestoreID: hello.Mark.RestoreID}); err != nil {
 			return fmt.Errorf("inherit the restore mark: %w", err)
 		}
+		h.rights.AuditChange(s, "pipe: inherit the restore mark", hello.Database)
 		db, _ = h.host.View().Database(hello.Database)
 	}
 	switch {
@@ -275,12 +270,11 @@ func (h *handler) users(ctx context.Context, s query.Session, body []byte) (any,
 	if err := h.rights.Allow(ctx, s, into("the list of users"), sql.Need{Right: sql.RightImportUsers}); err != nil {
 		return nil, err
 	}
-	select {
-	case h.importing <- struct{}{}:
-		defer func() { <-h.importing }()
-	case <-ctx.Done():
-		return nil, ctx.Err()
+	leave, err := h.rights.AdmitList(ctx, s)
+	if err != nil {
+		return nil, err
 	}
+	defer leave()
 	var offer pipes.Offer
 	if err := json.Unmarshal(body, &offer); err != nil {
 		return nil, fmt.Errorf("read users: %w", err)

@@ -49,7 +49,9 @@ func (s *sink) CreateDatabase(_ context.Context, _ string, o mnode.Options, _ st
 	return nil
 }
 
-func (*sink) AuditChange(query.Session, string, ...string) {}
+func (*sink) AuditChange(query.Session, string, ...string)             {}
+func (*sink) AdmitPipe(context.Context, query.Session) (func(), error) { return func() {}, nil }
+func (*sink) AdmitList(context.Context, query.Session) (func(), error) { return func() {}, nil }
 
 func (*sink) Allow(_ context.Context, s query.Session, _ fmt.Stringer, _ ...sql.Need) error {
 	if s.User != "root" {
@@ -108,7 +110,7 @@ func TestWhoIsLetIn(t *testing.T) {
 
 func TestRequestForAnotherClusterChangesNothing(t *testing.T) {
 	s := newSink()
-	h := &handler{rights: s, host: s, log: quiet, importing: make(chan struct{}, 1)}
+	h := &handler{rights: s, host: s, log: quiet}
 	for _, run := range []method{h.greet, h.users} {
 		_, err := run(t.Context(), query.Session{User: "root"}, []byte(`{"To":9,"Database":"new","Users":[{"Name":"u"}]}`))
 		if err == nil || replication.FailureOf(err).Cause != replication.Silent || s.created != nil {
@@ -120,7 +122,7 @@ func TestRequestForAnotherClusterChangesNothing(t *testing.T) {
 func TestWhatEvenRootIsRefused(t *testing.T) {
 	s := newSink()
 	s.view.Databases[0].Unpiped = true
-	h := &handler{rights: s, host: s, log: quiet, importing: make(chan struct{}, 1)}
+	h := &handler{rights: s, host: s, log: quiet}
 	for want, padding := range map[string]int{"REPLICATE 0 at the sink": 0, "bytes of JSON": 64 << 10} {
 		for _, run := range []method{h.greet, h.deliver} {
 			_, err := run(t.Context(), query.Session{User: "root"}, []byte(`{"Database":"d"}`+strings.Repeat(" ", padding)))
@@ -138,7 +140,7 @@ func FuzzBodies(f *testing.F) {
 	f.Add([]byte(`{"Database":"d","Group":2,"Stream":{"Sink":2}}`))
 	f.Fuzz(func(t *testing.T, body []byte) {
 		s := newSink()
-		h := &handler{rights: s, host: s, log: quiet, importing: make(chan struct{}, 1)}
+		h := &handler{rights: s, host: s, log: quiet}
 		for _, run := range []method{h.greet, h.deliver, h.users} {
 			if _, err := run(t.Context(), query.Session{User: "guest"}, body); err == nil || replication.FailureOf(err).Cause != replication.Refused && err.Error() != h.isMeant(9).Error() || s.created != nil {
 				t.Errorf("got %v", err)
@@ -170,7 +172,7 @@ func TestCheckRestored(t *testing.T) {
 	} {
 		s := newSink()
 		s.view.Databases[0].RestoreMark = c.sink
-		err := (&handler{host: s}).checkRestored(t.Context(), replication.Hello{Database: "d", Mark: c.source}, c.empty)
+		err := (&handler{rights: s, host: s}).checkRestored(t.Context(), query.Session{}, replication.Hello{Database: "d", Mark: c.source}, c.empty)
 		if (err != nil) != (c.refusal != "") || err != nil && !strings.Contains(err.Error(), "from a backup "+c.refusal) {
 			t.Errorf("%s: got %v, want refusal %q", name, err, c.refusal)
 		}
@@ -186,7 +188,7 @@ func (s *sink) Exec(_ context.Context, c mnode.Command) error {
 
 func TestNamesThatSQLRefuses(t *testing.T) {
 	s := newSink()
-	h := &handler{rights: s, host: s, log: quiet, importing: make(chan struct{}, 1)}
+	h := &handler{rights: s, host: s, log: quiet}
 	root := query.Session{User: "root"}
 	if err := h.create(t.Context(), root, &replication.Hello{Database: "a\nb", Options: mnode.DefaultOptions()}); err == nil {
 		t.Error("a database with a newline in its name was created")
