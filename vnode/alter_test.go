@@ -138,3 +138,18 @@ func TestDeleteOfManyTables(t *testing.T) {
 		t.Errorf("got %d rows after a repetition, want %d", rows, len(in.Tables))
 	}
 }
+
+// BenchmarkManyDrops is the time of DROP and UNDROP of a super table of which 100,000 children were dropped singly.
+func BenchmarkManyDrops(b *testing.B) {
+	v, _ := leader(b, testConfig(b.TempDir()))
+	write(b, v, createPumps)
+	must(b, v.SetPipes(b.Context(), []uint64{1}))
+	for n := range 100_000 {
+		in := pump(1, 1, 1)
+		in.Tables[0].Table = fmt.Sprint("p", n)
+		writeEach(b, v, in, Trash{Name: in.Tables[0].Table, Grace: Grace{1, 2}})
+	}
+	for b.Loop() {
+		writeEach(b, v, Trash{Name: "st", Stable: true, Grace: Grace{1, 2}}, Undrop{Name: "st", Dropped: 1})
+	}
+}

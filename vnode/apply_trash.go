@@ -2,8 +2,8 @@ package vnode
 
 import "github.com/tarbitrator/tarbitrator/internal/hlc"
 
-// This file applies the statements that drop tables and bring them back. None of them
-// changes a row, a tag or a range tombstone.
+// This file applies DROP, UNDROP and PURGE of tables. DROP and UNDROP change no row, tag or
+// range tombstone. PURGE deletes all records of a table, and compaction then discards its rows.
 
 // trash applies DROP TABLE and DROP STABLE. With a zero Grace nothing is kept.
 func (a *applier) trash(op Trash) outcome {
@@ -113,7 +113,7 @@ func (a *applier) undrop(op Undrop) outcome {
 }
 
 // undropStable brings a super table and its children back under an incarnation. It drops the
-// children whose names are in use.
+// children whose names are in use, and those that another cluster has dropped meanwhile.
 func (a *applier) undropStable(t *Trashed, as incarnation) {
 	s := t.Stable
 	// A child that got its name after this time is not one of the children in the trash.
@@ -124,20 +124,21 @@ func (a *applier) undropStable(t *Trashed, as incarnation) {
 	for _, child := range a.showStable(s, as) {
 		a.hideTable(child, t.Grace, a.recordDrop(child.identity(), child.since))
 	}
-	for _, child := range a.coveredChildren(s) {
+	drops := a.dropsUnder(s)
+	for _, child := range a.coveredChildren(s, drops) {
 		if last := a.state.lastDropLocked(child.identity()); last.of > max(child.since, hidden) { // a later table of that name was dropped
 			a.showTable(child, a.undropIncarnation(child.identity(), s, child.incarnation, true))
 		} else {
 			a.hideTable(child, t.Grace, last.at)
 		}
 	}
-	a.showUndroppedChildren(s)
+	a.showUndroppedChildren(drops)
 }
 
 // showUndroppedChildren applies the UNDROPs of children that arrived while their super table
 // was in the trash.
-func (a *applier) showUndroppedChildren(s *Stable) {
-	for _, r := range a.dropsUnder(s) {
+func (a *applier) showUndroppedChildren(drops []dropRecord) {
+	for _, r := range drops {
 		a.showUndroppedChild(r.identity, r.lastDrop)
 	}
 }
@@ -156,7 +157,8 @@ func (a *applier) showUndroppedChild(who identity, last lastDrop) {
 }
 
 // undropIncarnation returns the incarnation that UNDROP gives a table. After a local drop no other
-// cluster has a copy in its trash, so for them the table is a new one.
+// cluster has a copy in its trash, so for them the table is a new one. After the shared drop of a
+// child, it also adds the UNDROP to the drop record.
 func (a *applier) undropIncarnation(who identity, under *Stable, old incarnation, shared bool) incarnation {
 	next := a.newIncarnation(who, under)
 	if shared {
@@ -194,8 +196,8 @@ func (a *applier) setIncarnation(s *Stable, as incarnation) {
 
 // coveredChildren returns the children of a super table that drops have covered while the
 // super table was in the trash.
-func (a *applier) coveredChildren(s *Stable) (list []*Table) {
-	for _, r := range a.dropsUnder(s) {
+func (a *applier) coveredChildren(s *Stable, drops []dropRecord) (list []*Table) {
+	for _, r := range drops {
 		if t := a.table(r.name); t != nil && t.Stable == s && r.covers(t.incarnation) {
 			list = append(list, t)
 		}
@@ -203,7 +205,10 @@ func (a *applier) coveredChildren(s *Stable) (list []*Table) {
 	return list
 }
 
-// dropsUnder returns the records of the shared drops of children of a super table.
+// dropsUnder returns the records of the shared drops of children of a super table. It leaves out
+// those that can have no effect, because the name is free and was never undropped.
 func (a *applier) dropsUnder(s *Stable) []dropRecord {
-	return a.state.piping.sharedDrops(a.state.store.Records(), allDrops, func(r dropRecord) bool { return r.under == s.Name })
+	return a.state.piping.sharedDrops(a.state.store.Records(), allDrops, func(r dropRecord) bool {
+		return r.under == s.Name && (r.undone != incarnation{} || a.table(r.name) != nil)
+	})
 }

@@ -108,7 +108,7 @@ func (c *catalog) addStable(s *Stable) (displaced []*Table) {
 	for _, of := range s.unnamed {
 		switch t := c.children[s.id][of]; {
 		case t == nil:
-		case visible(c.tables[t.Name]) != nil || c.stables[t.Name] != nil:
+		case c.inUseLocked(t.Name):
 			displaced = append(displaced, t)
 		default:
 			c.claimLocked(t.Name)
@@ -119,6 +119,23 @@ func (c *catalog) addStable(s *Stable) (displaced []*Table) {
 	s.dropped.Store(false)
 	slices.SortFunc(displaced, byObject)
 	return displaced
+}
+
+func (c *catalog) inUseLocked(name string) bool {
+	return visible(c.tables[name]) != nil || c.stables[name] != nil
+}
+
+// NamesInUse returns how many children of a super table in the trash have a name that is in use again.
+func (v *Vnode) NamesInUse(s *Stable) (n int) {
+	c := v.current.Load().catalog
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	for _, of := range s.unnamed {
+		if t := c.children[s.id][of]; t != nil && c.inUseLocked(t.Name) {
+			n++
+		}
+	}
+	return n
 }
 
 // claimLocked takes a name away from the hidden child that has it, if any.

@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
-	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -69,7 +68,7 @@ func (i incarnation) after(undrop incarnation) incarnation {
 	return undrop
 }
 
-// includes reports whether the table is of a generation, or was merged with a table of it.
+// includes reports whether generation is the oldest or the newest of those that were merged into i.
 func (i incarnation) includes(generation hlc.Stamp) bool {
 	return generation == i.generation || generation == i.oldestGeneration()
 }
@@ -248,8 +247,10 @@ func (s *state) lastDropLocked(who identity) lastDrop {
 
 // walkDrops calls do for the drop records whose keys have a prefix, from a key on.
 func walkDrops(records store.Records, from, prefix []byte, do func(dropRecord) error) error {
+	var record []byte
 	return records.WalkFrom(from, prefix, func(key, value []byte) error {
-		d := newDecoder(slices.Concat(key, value))
+		record = append(append(record[:0], key...), value...)
+		d := newDecoder(record)
 		r := d.dropRecord()
 		if err := d.end(); err != nil {
 			return err

@@ -545,8 +545,9 @@ func (a *applier) createPipedStable(in *definition, grace Grace) {
 	for _, child := range a.showStable(old.Stable, as) {
 		a.hideTable(child, old.Grace, old.shared)
 	}
-	for _, child := range a.coveredChildren(old.Stable) {
+	drops := a.dropsUnder(old.Stable)
+	for _, child := range a.coveredChildren(old.Stable, drops) {
 		a.hideTable(child, cmp.Or(grace, old.Grace), a.state.lastDropLocked(child.identity()).at)
 	}
-	a.showUndroppedChildren(old.Stable)
+	a.showUndroppedChildren(drops)
 }

@@ -66,7 +66,7 @@ func (l *laggard) Define(ctx context.Context, d mnode.Define) error {
 
 // carryOut has a group carry a definition out, as the mnode's master does.
 func carryOut(ctx context.Context, leader *Engine, g id.Group, number uint64, d mnode.Define) error {
-	body, err := json.Marshal(mnode.Order{Number: number, Floor: number, Lenient: d.Lenient, Text: d.Text, Moment: d.Delete})
+	body, err := json.Marshal(mnode.Order{Number: number, Floor: number, Lenient: d.Lenient, Text: d.Text, Moment: d.Delete, Grace: d.Grace})
 	if err != nil {
 		return err
 	}

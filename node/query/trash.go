@@ -134,6 +134,13 @@ func (e *Engine) untrashDatabase(ctx context.Context, u sql.Untrash) error {
 	}
 }
 
+// maxDisplaced bounds the children that UNDROP STABLE moves to the trash in one vgroup, at about
+// 20 µs each. Only one vgroup checks it: names are hashed, so the others have about as many.
+const maxDisplaced = 1000
+
+var errNamesInUse = fmt.Errorf("%w: other tables have the names of more than 1,000 children of this super table. "+
+	"DROP those tables or their super table, which keeps them in the trash, and then repeat the UNDROP", vnode.ErrTableExists)
+
 // untrashPart runs the statement in the group that the name hashes to. The answer has the id in
 // affected. Nothing is changed if the statement has no id or names a super table.
 func (e *Engine) untrashPart(ctx context.Context, v *vnode.Vnode, r *request, u sql.Untrash) (*part, error) {
@@ -156,6 +163,8 @@ func (e *Engine) untrashPart(ctx context.Context, v *vnode.Vnode, r *request, u 
 	switch {
 	case p.super && u.As != "":
 		return nil, errUndropStableAs
+	case p.super && !u.Purge && v.Stable(u.Of.Name) == nil && v.NamesInUse(last.Stable) > maxDisplaced:
+		return nil, errNamesInUse
 	case p.super || u.ID == 0:
 	case u.As != "":
 		return batchPart(ctx, v, u, r.after)

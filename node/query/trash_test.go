@@ -176,3 +176,20 @@ func TestKeepGraceIncludesClockJump(t *testing.T) {
 		t.Errorf("got %+v, %v, want a grace period of %v", op, err, grace+jump)
 	}
 }
+
+func TestUndropStableRefusesManyNamesInUse(t *testing.T) {
+	_, l := withTrash(t)
+	children := func(stable string) string {
+		var text strings.Builder
+		for i := range 5 * maxDisplaced {
+			fmt.Fprintf(&text, " c%d USING %s TAGS (1)", i, stable)
+		}
+		return fmt.Sprintf("CREATE STABLE %s (ts TIMESTAMP, v INT) TAGS (n INT); CREATE TABLE%s", stable, text.String())
+	}
+	l.all(t, children("first")+"; DROP STABLE first; "+children("second"))
+	l.script(t, `
+		UNDROP STABLE first => 0x0603
+		DROP STABLE second => 0
+		UNDROP STABLE first => 0
+		UNDROP STABLE first => 0x2603`)
+}
