@@ -234,8 +234,8 @@ const lowDiskDelay = 5 * time.Second
 func (v *Vnode) rowsRefused() bool { return v.cfg.RoomForRows != nil && v.cfg.RoomForRows() != nil }
 
 // Age tells the replica how much time has passed since the last call, by a clock that does
-// not leap. If it leads, and the log's time is behind or a grace period is over, it proposes
-// another. One goroutine calls it at a time.
+// not leap. If it leads, and the log's time is behind, a grace period is over, or a clock that was
+// ahead has hidden rows, it proposes a new time. One goroutine calls it at a time.
 func (v *Vnode) Age(ctx context.Context, elapsed time.Duration) error {
 	term, at := v.Leads(), v.position()
 	if term == 0 || at.aged == 0 || v.Sealed() != 0 {
@@ -256,7 +256,9 @@ func (v *Vnode) Age(ctx context.Context, elapsed time.Duration) error {
 		mode = ageDiskShort
 	}
 	c.proposed = min(cmp.Or(c.proposed, now), now)
-	if at.horizon.keep != 0 && now < c.due(at) && !at.horizon.graceEnds(now, mode == ageDiskShort) {
+	// A clock that was ahead has hidden rows that KEEP covers. Show them again without delay.
+	hidesTooMuch := at.horizon.oldest > max(at.horizon.retained, v.cfg.Precision.Of(now.Time().Add(-at.horizon.keep)))
+	if at.horizon.keep != 0 && now < c.due(at) && !hidesTooMuch && !at.horizon.graceEnds(now, mode == ageDiskShort) {
 		return nil
 	}
 	c.proposed = now

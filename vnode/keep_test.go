@@ -444,3 +444,41 @@ func TestConfirmedWrongClockDeletesNothing(t *testing.T) {
 	a.pass(10 * time.Second)
 	wantKept(t, a.Vnode, 49)
 }
+
+// The rows that a confirmed wrong clock has hidden return as soon as the clock is corrected, even
+// with a KEEP for which the time is logged only every ten minutes.
+func TestCorrectedClockShowsRowsAtOnce(t *testing.T) {
+	const leap = 365 * 24 * time.Hour
+	for _, newLeader := range []bool{false, true} {
+		t.Run(fmt.Sprintf("newLeader=%t", newLeader), func(t *testing.T) {
+			a := newAging(t, keptAnHour(t))
+			write(t, a.Vnode, SetKeep{Keep: 30 * 24 * time.Hour})
+			a.wall = a.wall.Add(leap)
+			a.confirmClock()
+			wantKept(t, a.Vnode, 0)
+			a.wall = a.wall.Add(-leap)
+			if newLeader {
+				a.steady = steadyClock{}
+			}
+			before := a.Applied()
+			a.pass(time.Second)
+			wantKept(t, a.Vnode, 60)
+			write(t, a.Vnode, insertInto("x", 0, 1, 1))
+			if a.pass(time.Minute); a.Applied()-before != 2 {
+				t.Errorf("got %d entries, want one for the time and one for the row", a.Applied()-before)
+			}
+		})
+	}
+}
+
+// A clock that is behind cannot bring deleted rows back, so it causes no extra log entries.
+func TestClockBehindDeletedRowsLogsNothing(t *testing.T) {
+	a := newAging(t, keptAnHour(t))
+	a.pass(3 * time.Minute)
+	a.wall = a.wall.Add(-time.Hour)
+	before := a.Applied()
+	if a.pass(3 * time.Second); a.Applied() != before {
+		t.Errorf("got %d entries, want none", a.Applied()-before)
+	}
+	wantKept(t, a.Vnode, 57)
+}
