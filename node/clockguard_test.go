@@ -74,6 +74,44 @@ func TestSecondClockConfirmsJump(t *testing.T) {
 	}
 }
 
+// After a wrong clock was confirmed and then corrected, the next confirmation lowers the
+// saved time, so that a restart detects the same jump again.
+func TestLowerTrustedTimeIsSaved(t *testing.T) {
+	const year = 365 * 24 * time.Hour
+	for name, confirm := range map[string]func(*clockGuard){
+		"operator": (*clockGuard).Trust, // saved before it returns
+		"second clock": func(g *clockGuard) {
+			g.Observe(time.Now())
+			time.Sleep(2 * checkClockEvery)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				dir := t.TempDir()
+				runGuard(t, dir, 0, nil, func(*clockGuard) {})
+				runGuard(t, dir, year, nil, (*clockGuard).Trust)
+				runGuard(t, dir, year, nil, func(g *clockGuard) {
+					if excess := g.Excess(); excess != 0 {
+						t.Errorf("the confirmation was lost: excess %v", excess)
+					}
+				})
+				runGuard(t, dir, 0, nil, func(g *clockGuard) {
+					time.Sleep(checkClockEvery / 2) // between two checks of run
+					confirm(g)
+					if ahead := time.Until(g.Trusted()); ahead > time.Minute {
+						t.Errorf("the trusted time is still %v ahead", ahead)
+					}
+				})
+				runGuard(t, dir, year, nil, func(g *clockGuard) {
+					if len(g.findings("a")) == 0 {
+						t.Error("the second jump raised no alarm")
+					}
+				})
+			})
+		})
+	}
+}
+
 // FuzzClockFile: no content of the clock file keeps a host from starting.
 func FuzzClockFile(f *testing.F) {
 	f.Add([]byte{})
