@@ -223,8 +223,6 @@ type clockGuard struct {
 	state    atomic.Pointer[hlc.Guard]
 	jump     atomic.Pointer[string] // describes the unconfirmed jump; nil if there is none
 	trustEnd atomic.Int64           // when JustTrusted ends, in nanoseconds since clock.began
-
-	saveMu sync.Mutex // serializes writes of the file, so that an older time cannot replace a newer one
 }
 
 // newClockGuard loads the last trusted time from dir. Without one, the guard
@@ -267,11 +265,10 @@ func (g *clockGuard) Observe(t time.Time) {
 	g.step(g.clock.settingOf(g.clock.Now()), []hlc.Reading{{Least: other, Most: other}})
 }
 
-// Trust confirms the current time and saves it. It implements ALTER CLUSTER TRUST CLOCK.
+// Trust confirms the current time; run saves it within checkClockEvery. It implements ALTER CLUSTER TRUST CLOCK.
 // It also lowers a trusted time that is ahead, which undoes the confirmation of a wrong clock.
 func (g *clockGuard) Trust() {
 	g.Observe(g.clock.Now())
-	g.save()
 	g.trustEnd.Store(int64(time.Since(g.clock.began) + time.Minute))
 }
 
@@ -302,23 +299,15 @@ func (g *clockGuard) run(ctx context.Context) error {
 		// The trusted time moves as time passes, and in either direction when a jump is confirmed.
 		if trusted := g.Trusted().Round(0); changed || trusted.Sub(saved).Abs() >= saveClockEvery {
 			saved = trusted
-			g.save()
+			if err := checkfile.Write(g.path, clockMagic, binary.BigEndian.AppendUint64(nil, uint64(hlc.At(trusted)))); err != nil {
+				g.log.Warn("cannot save the last trusted time; the next start may report a clock jump", "err", err)
+			}
 		}
 		if changed {
 			g.report(now, excess)
 		}
 	}
 	return nil
-}
-
-// save writes the trusted time to disk. It only logs a failure, so that a full disk does not
-// prevent a confirmation.
-func (g *clockGuard) save() {
-	g.saveMu.Lock()
-	defer g.saveMu.Unlock()
-	if err := checkfile.Write(g.path, clockMagic, binary.BigEndian.AppendUint64(nil, uint64(hlc.At(g.Trusted())))); err != nil {
-		g.log.Warn("cannot save the last trusted time; the next start may report a clock jump", "err", err)
-	}
 }
 
 // report raises the CLOCK_JUMP alarm if excess is positive, and clears it otherwise. It logs the change.

@@ -79,17 +79,17 @@ func TestSecondClockConfirmsJump(t *testing.T) {
 func TestLowerTrustedTimeIsSaved(t *testing.T) {
 	const year = 365 * 24 * time.Hour
 	for name, confirm := range map[string]func(*clockGuard){
-		"operator": (*clockGuard).Trust, // saved before it returns
-		"second clock": func(g *clockGuard) {
-			g.Observe(time.Now())
-			time.Sleep(2 * checkClockEvery)
-		},
+		"operator":     (*clockGuard).Trust,
+		"second clock": func(g *clockGuard) { g.Observe(time.Now()) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				dir := t.TempDir()
 				runGuard(t, dir, 0, nil, func(*clockGuard) {})
-				runGuard(t, dir, year, nil, (*clockGuard).Trust)
+				runGuard(t, dir, year, nil, func(g *clockGuard) {
+					g.Trust()
+					time.Sleep(2 * checkClockEvery)
+				})
 				runGuard(t, dir, year, nil, func(g *clockGuard) {
 					if excess := g.Excess(); excess != 0 {
 						t.Errorf("the confirmation was lost: excess %v", excess)
@@ -98,6 +98,7 @@ func TestLowerTrustedTimeIsSaved(t *testing.T) {
 				runGuard(t, dir, 0, nil, func(g *clockGuard) {
 					time.Sleep(checkClockEvery / 2) // between two checks of run
 					confirm(g)
+					time.Sleep(2 * checkClockEvery)
 					if ahead := time.Until(g.Trusted()); ahead > time.Minute {
 						t.Errorf("the trusted time is still %v ahead", ahead)
 					}
