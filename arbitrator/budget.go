@@ -177,8 +177,8 @@ type intake struct {
 type queue struct {
 	cluster id.Cluster
 	frames  []frame
-	queued  int           // messages in frames
-	room    chan struct{} // closed at the next take; nil: nobody waits
+	queued  int         // messages in frames
+	room    loop.Signal // notified by every take
 }
 
 func newIntake() *intake {
@@ -213,10 +213,7 @@ func (in *intake) offer(f frame) (room <-chan struct{}) {
 		in.mu.order = append(in.mu.order, q)
 	}
 	if len(q.frames) >= maxFrames || q.queued > 0 && (q.queued+len(f.messages) > maxQueued || in.mu.waiting > maxWaiting) {
-		if q.room == nil {
-			q.room = make(chan struct{})
-		}
-		return q.room
+		return q.room.Watch()
 	}
 	q.frames = append(q.frames, f)
 	q.queued += len(f.messages)
@@ -235,10 +232,7 @@ func (in *intake) take() []frame {
 	most := min(maxMessages, max(minMessages, maxWaiting/max(1, len(in.mu.order))))
 	for _, q := range in.mu.order {
 		out = q.take(out, most)
-		if q.room != nil {
-			close(q.room)
-			q.room = nil
-		}
+		q.room.Notify()
 		if len(q.frames) > 0 {
 			rest = append(rest, q)
 		} else {

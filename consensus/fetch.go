@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus/core"
@@ -177,15 +176,12 @@ func (h *Host) receive(ctx context.Context, f core.Fetch, o openedCopy, c Copy) 
 // asked for what follows the last piece now and then: it lets the log behind its
 // snapshot go when it hears nothing.
 func (h *Host) finish(ctx context.Context, f core.Fetch, at atCopy, c Copy, digest []byte) error {
-	asking, stop := context.WithCancel(ctx)
-	var wait sync.WaitGroup
-	wait.Go(func() {
+	stop := loop.Go(ctx, func(asking context.Context) {
 		for range loop.Every(asking, readIdle/3) {
 			// If the call fails, the source may drop a part of its log, which is then copied again.
 			_, _ = h.fetchCall(asking, f.From, callReadCopy, at.encode(), 0)
 		}
 	})
-	defer wait.Wait()
 	defer stop()
 	return c.Finish(ctx, digest)
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/core"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
@@ -59,6 +60,7 @@ type Host struct {
 	copies  progresses
 	pace    pace        // of what is sent as copies
 	tight   atomic.Bool // the disk is
+	changed loop.Signal // see Changed
 
 	shared struct {
 		sync.Mutex
@@ -68,7 +70,6 @@ type Host struct {
 		diskHung time.Duration             // Machine.DiskHung at the last tick
 		tooFar   bool                      // Machine.WitnessTooFar then
 		heard    map[id.UUID]time.Duration // when, by the host's clock
-		changed  chan struct{}             // closed at the next change of a role
 		history  History
 		ended    bool
 	}
@@ -96,7 +97,6 @@ func New(conf Config, self id.UUID, log Log, net Transport, logger *slog.Logger)
 	h.replies.init()
 	h.shared.replicas = map[id.Group]*replica{}
 	h.shared.heard = map[id.UUID]time.Duration{}
-	h.shared.changed = make(chan struct{})
 	h.machine = core.NewMachine(conf, self, log)
 	h.toFetch = make(chan core.Fetch, fetchers)
 	h.pace.bytesPerSecond = conf.CopyBytesPerSecond
@@ -277,13 +277,12 @@ func (h *Host) publish(now time.Duration, changed bool) {
 	statuses := h.machine.Status()
 	h.copies.addTo(statuses)
 	h.shared.Lock()
-	defer h.shared.Unlock()
 	h.shared.ticked = now
 	h.shared.statuses, h.shared.diskHung, h.shared.tooFar = statuses, h.machine.DiskHung(), h.machine.WitnessTooFar()
 	maps.Insert(h.shared.heard, h.machine.Heard())
+	h.shared.Unlock()
 	if changed {
-		close(h.shared.changed)
-		h.shared.changed = make(chan struct{})
+		h.changed.Notify()
 	}
 }
 
@@ -325,9 +324,8 @@ func (h *Host) end() {
 	replicas := h.shared.replicas
 	h.shared.replicas = map[id.Group]*replica{}
 	h.shared.ended = true
-	close(h.shared.changed)
-	h.shared.changed = make(chan struct{})
 	h.shared.Unlock()
+	h.changed.Notify()
 	for _, r := range replicas {
 		r.close(h.log)
 	}
@@ -459,9 +457,7 @@ func (h *Host) WitnessTooFar() bool {
 // Changed returns a channel that is closed at the next change of any role,
 // leader or feed, and when History has more.
 func (h *Host) Changed() <-chan struct{} {
-	h.shared.Lock()
-	defer h.shared.Unlock()
-	return h.shared.changed
+	return h.changed.Watch()
 }
 
 // Heard returns how long ago anything arrived from a directory.

@@ -15,7 +15,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
@@ -127,12 +126,9 @@ func (s *story) tell(ctx context.Context) error {
 	s.load = &load{client: s.client, base: time.Now().UnixMilli()}
 	s.machine = &machine{client: s.client}
 	s.journal.watch(s.load)
-	sampling, stop := context.WithCancel(ctx)
-	var sampler sync.WaitGroup
-	sampler.Go(func() { s.machine.run(sampling, "this machine") })
+	stop := loop.Go(ctx, func(ctx context.Context) { s.machine.run(ctx, "this machine") })
 	err := s.load.during(ctx, s.blows)
 	stop()
-	sampler.Wait()
 	if err != nil {
 		return err
 	}
