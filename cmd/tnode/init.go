@@ -216,10 +216,7 @@ func replace(path, text string, secret bool) error {
 	if err := errors.Join(err, f.Chmod(mode), f.Sync(), f.Close()); err != nil {
 		return err
 	}
-	if err := os.Rename(f.Name(), path); err != nil {
-		return err
-	}
-	return checkfile.SyncDir(filepath.Dir(path))
+	return checkfile.Rename(f.Name(), path)
 }
 
 // serviceGroup is the group that the packaged services run with.

@@ -122,6 +122,14 @@ func writeSynced(path string, b []byte) error {
 	return cmp.Or(err, f.Close())
 }
 
+// Rename is os.Rename followed by a sync of the directory that contains to.
+func Rename(from, to string) error {
+	if err := os.Rename(from, to); err != nil {
+		return err
+	}
+	return SyncDir(filepath.Dir(to))
+}
+
 // SyncDir makes the names in dir survive a power cut.
 func SyncDir(dir string) error {
 	d, err := os.Open(dir)

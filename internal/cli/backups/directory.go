@@ -62,7 +62,7 @@ func (t *Tool) keep(dir, name string, write func(io.Writer) error) error {
 	if err = finish(f, err); err != nil {
 		return err
 	}
-	return rename(f.Name(), filepath.Join(dir, name))
+	return checkfile.Rename(f.Name(), filepath.Join(dir, name))
 }
 
 // guard returns a writer for f. If f is on the file system of the host's data directory, the
@@ -89,14 +89,6 @@ func (g *guardedFile) Write(b []byte) (int, error) {
 			g.disk.DataDir, g.disk.ReserveBytes>>20)
 	}
 	return g.file.Write(b)
-}
-
-// rename is durable when it returns.
-func rename(from, to string) error {
-	if err := os.Rename(from, to); err != nil {
-		return err
-	}
-	return checkfile.SyncDir(filepath.Dir(to))
 }
 
 // claim makes a directory if need be, and keeps other backups out until the lock is closed. What it
@@ -234,7 +226,7 @@ func (t *Tool) SaveNext(ctx context.Context, databases []string, dir string, cou
 		number += sequence(older[len(older)-1])
 	}
 	path := filepath.Join(dir, fmt.Sprintf("%06d-%s", number, time.Now().UTC().Format(seriesLayout)))
-	if err := rename(next, path); err != nil {
+	if err := checkfile.Rename(next, path); err != nil {
 		return fmt.Errorf("name backup: %w", err)
 	}
 	t.say("It is in %s.", path)
@@ -270,7 +262,7 @@ func remove(path string) error {
 	if err := os.RemoveAll(removed); err != nil {
 		return err
 	}
-	if err := rename(path, removed); err != nil {
+	if err := checkfile.Rename(path, removed); err != nil {
 		return err
 	}
 	return os.RemoveAll(removed)
