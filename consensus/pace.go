@@ -213,12 +213,7 @@ func (p *progress) add(n int) { p.done.Add(uint64(n)) }
 func (p *progress) end() {
 	p.of.mu.Lock()
 	defer p.of.mu.Unlock()
-	for i, q := range p.of.mu.list {
-		if q == p {
-			p.of.mu.list = append(p.of.mu.list[:i:i], p.of.mu.list[i+1:]...)
-			return
-		}
-	}
+	p.of.mu.list = slices.DeleteFunc(p.of.mu.list, func(q *progress) bool { return q == p })
 }
 
 // addTo notes in the statuses, which are ordered by group, who is being copied to.

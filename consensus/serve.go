@@ -449,9 +449,7 @@ func decodeOpenCopy(b []byte) (openCopy, error) {
 
 func (o openedCopy) encode() []byte {
 	b := append([]byte(nil), o.snapshot[:]...)
-	for _, v := range []uint64{uint64(o.image.Index), uint64(o.image.Term), o.bytes} {
-		b = binary.AppendUvarint(b, v)
-	}
+	b = appendUvarints(b, uint64(o.image.Index), uint64(o.image.Term), o.bytes)
 	return append(b, o.image.Record...)
 }
 

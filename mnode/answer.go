@@ -220,11 +220,8 @@ func (s *Master) stillThere(n id.Host) (Dnode, bool) {
 // what was acknowledged. by is its directory.
 func (v *View) GoneText(d Dnode, by id.UUID) string {
 	helper := "another host"
-	for _, other := range v.Live() {
-		if other.ID != d.ID && !other.UUID.IsZero() {
-			helper = other.EndPoint
-			break
-		}
+	if other, ok := find(v.Live(), func(x Dnode) bool { return x.ID != d.ID && !x.UUID.IsZero() }); ok {
+		helper = other.EndPoint
 	}
 	return GoneText(d.ID, v.Cluster.ID, Introduction(d.EndPoint, by), helper)
 }

@@ -214,11 +214,7 @@ func inSync(line GroupReport, m Member) bool {
 
 // successor picks the voter that may take a group over.
 func (p *planner) successor(keep []Member, line GroupReport) (Member, bool) {
-	i := slices.IndexFunc(keep, func(m Member) bool { return inSync(line, m) && p.answers(m) && !p.v.Drained(m.Dnode) })
-	if i < 0 {
-		return Member{}, false
-	}
-	return keep[i], true
+	return find(keep, func(m Member) bool { return inSync(line, m) && p.answers(m) && !p.v.Drained(m.Dnode) })
 }
 
 // caughtUp leads a joining data replica to the point where it may vote.

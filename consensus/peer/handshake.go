@@ -35,9 +35,8 @@ import (
 //
 // Lineages and the verdicts on them (R42) are encrypted. A guest is spared them.
 const (
-	secretBytes = 32
-	proofBytes  = 16
-	keyBytes    = 16
+	proofBytes = 16
+	keyBytes   = 16
 )
 
 // session is the outcome of a handshake.

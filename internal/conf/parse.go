@@ -148,10 +148,7 @@ func quote(s string) string {
 // clip is the start of s, as much as an error should show.
 func clip(s string) string {
 	const most = 40
-	if len(s) > most {
-		return s[:most]
-	}
-	return s
+	return s[:min(len(s), most)]
 }
 
 // nearest is the key of ours that is most like an unknown one, or empty if none

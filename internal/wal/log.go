@@ -2,9 +2,11 @@ package wal
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"sync"
 
@@ -29,15 +31,9 @@ type Options struct {
 }
 
 func (o Options) withDefaults() Options {
-	if o.SegmentBytes == 0 {
-		o.SegmentBytes = 64 << 20
-	}
-	if o.Reserve == 0 {
-		o.Reserve = 2
-	}
-	if o.CacheBytes == 0 {
-		o.CacheBytes = 4 << 20
-	}
+	o.SegmentBytes = cmp.Or(o.SegmentBytes, 64<<20)
+	o.Reserve = cmp.Or(o.Reserve, 2)
+	o.CacheBytes = cmp.Or(o.CacheBytes, 4<<20)
 	return o
 }
 
@@ -220,12 +216,7 @@ func (l *Log) Groups() []GroupState {
 
 // groupsLocked returns all groups, ordered by group.
 func (l *Log) groupsLocked() []*group {
-	list := make([]*group, 0, len(l.mu.groups))
-	for _, g := range l.mu.groups {
-		list = append(list, g)
-	}
-	slices.SortFunc(list, func(a, b *group) int { return int(int64(a.id) - int64(b.id)) })
-	return list
+	return slices.SortedFunc(maps.Values(l.mu.groups), func(a, b *group) int { return cmp.Compare(a.id, b.id) })
 }
 
 // Sequence is the number of the last durable batch. It grows with every one,
