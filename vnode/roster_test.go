@@ -70,7 +70,10 @@ func FuzzSingleRow(f *testing.F) {
 			rows.Columns = append(rows.Columns, sql.Values{Column: c})
 		}
 		err := decodeOneRow(&rows, nil, &head, columns, project([]int{0, 1, 2}, 3))
-		if got := fits(head.body, columns); got != (err == nil && len(rows.Columns[2].Bytes(0)) <= 2) {
+		for i := 0; i < len(columns) && err == nil; i++ {
+			_, err = columns[i].CheckValues(&rows.Columns[i], 0, 1)
+		}
+		if got := fits(head.body, columns); got != (err == nil) {
 			t.Errorf("fits: got %v of %+v, %v", got, rows, err)
 		}
 	})
