@@ -282,7 +282,7 @@ func (p *aggregatePlan) run(ctx context.Context, v *vnode.Vnode, of slice, taken
 	if err := request.Memory(int64(bytes)); err != nil {
 		return nil, err
 	}
-	result.startAt = len(p.keys) + partStart
+	result.startAt, result.aggregates = len(p.keys)+partStart, true
 	for _, g := range groups {
 		for i := range g.Windows {
 			p.add(result, keys.values[g.Key].values, &g.Windows[i])

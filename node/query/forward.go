@@ -143,14 +143,19 @@ func (e *Engine) Handlers() map[string]host.Handler {
 // forwarder's own.
 const maxAnswer = peer.MaxBody - 1<<10
 
+var errAnswerTooLarge = &sql.Error{Code: sql.CodeInvalid, Text: "Invalid parameters: the answer of one vgroup exceeds 32 MiB: " +
+	"narrow the statement with LIKE or WHERE, or split the database with ALTER DATABASE ... VGROUPS"}
+
 // answering gives the refusals of a handler the codes that clients know.
 func answering(run func(context.Context, id.Group, []byte) (*part, error)) host.Handler {
 	return func(ctx context.Context, _ id.UUID, g id.Group, body []byte) ([]byte, error) {
 		p, err := run(ctx, g, body)
 		var answer []byte
 		if err == nil {
-			if answer = p.encode(); len(answer) > maxAnswer {
+			if answer = p.encode(); len(answer) > maxAnswer && p.aggregates {
 				answer = p.tooWide().encode()
+			} else if len(answer) > maxAnswer {
+				return nil, errAnswerTooLarge
 			}
 		}
 		if err != nil && outcome.Of(err) == outcome.Refused {

@@ -285,3 +285,18 @@ func TestResultsAndMemory(t *testing.T) {
 		t.Errorf("some memory did not come back: %v", err)
 	}
 }
+
+// Only aggregates can be halved. Any other part that exceeds one message, such as that of
+// SHOW TABLES, must be an error, and neither a panic nor an empty result.
+func TestOversizedPartThatIsNoAggregate(t *testing.T) {
+	for _, first := range []sql.Value{text("name"), integer(1)} {
+		p := newTable(sql.Column{Name: "a", Type: first.Type, Length: 8}, varchar("b", 1<<20))
+		for range 1 + maxAnswer>>20 {
+			p.add(first, text(strings.Repeat("x", 1<<20)))
+		}
+		handler := answering(func(context.Context, id.Group, []byte) (*part, error) { return p, nil })
+		if _, err := handler(t.Context(), id.UUID{}, 2, nil); err == nil || !strings.Contains(err.Error(), "LIKE") {
+			t.Errorf("%v: got %v, want a refusal with a remedy", first.Type, err)
+		}
+	}
+}

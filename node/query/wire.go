@@ -47,7 +47,8 @@ type part struct {
 	more      *place // where the group goes on; nil: these are the last rows of it
 	cut       *int64 // where to halve the windows, which were too many for one answer; noCut: by tables
 	// startAt is the column of the windows' starts, in a part that aggregates; not sent.
-	startAt int
+	startAt    int
+	aggregates bool // it has partial aggregates, so tooWide can halve it; not sent
 }
 
 // place is how far a group has got in its rows.
