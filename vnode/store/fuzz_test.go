@@ -11,6 +11,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
 var someBlock = Block{Series: 3, First: -5, Last: 9, Rows: 2, Size: 4, Stamp: 7, Origin: 1, Oldest: 6, Data: []byte("rows")}
@@ -111,6 +112,16 @@ type noCatalog struct{ Catalog }
 
 func (noCatalog) Kept() (oldest, window int64) { return 0, 1 }
 
+// withShortestVarints encodes a valid block of a dump again. A varint may be padded with zeros,
+// which the store does not preserve.
+func withShortestVarints(value []byte) []byte {
+	var b Block
+	r := unpack.From(value)
+	window := binary.AppendVarint(binary.AppendVarint(nil, r.Varint()), r.Varint())
+	b.readEntry(&r, base{})
+	return append(b.appendEntry(window, base{}), r.Rest()...)
+}
+
 // FuzzCopy: a pair is refused, or makes a store that opens and gives it back; no position does harm.
 func FuzzCopy(f *testing.F) {
 	f.Add([]byte("key"), []byte("value"), []byte{dumpStart})
@@ -125,6 +136,9 @@ func FuzzCopy(f *testing.F) {
 		defer l.Close()
 		if l.Add(key, value) != nil {
 			return
+		}
+		if key[0] == dumpBlock {
+			value = withShortestVarints(value)
 		}
 		if err := l.Finish(t.Context(), 1); err != nil {
 			t.Fatal(err)
