@@ -200,7 +200,7 @@ func (s *Shell) run(ctx context.Context, statement string) error {
 		fmt.Fprintln(s.out, "Database changed.")
 		return nil
 	case *sql.AlterUser:
-		if q.Name == s.config.User {
+		if q.Name == s.config.User && q.Password != "" {
 			s.config.Password = q.Password
 			s.reconnect()
 		}

@@ -107,7 +107,7 @@ func TestSession(t *testing.T) {
 	if err := s.Execute(t.Context(), "SHOW TABLES"); err == nil || !strings.Contains(err.Error(), "SHOW DATABASES") {
 		t.Errorf("without a database: %v, want the next step", err)
 	}
-	if err := s.Execute(t.Context(), "ALTER USER other PASS 'of another'; USE `plant`; ALTER USER root PASS 'a better one'; SHOW TABLES"); err != nil {
+	if err := s.Execute(t.Context(), "ALTER USER other PASS 'of another'; USE `plant`; ALTER USER root PASS 'a better one'; ALTER USER root CREATEDB 1; SHOW TABLES"); err != nil {
 		t.Error(err)
 	}
 }
