@@ -19,19 +19,19 @@ import (
 // maxWindows bounds the windows of one request.
 const maxWindows = 1 << 21
 
-// What the windows of a request take in memory, with the maps that they are in.
+// Estimated memory of one window, including its map entries.
 const (
 	windowBytes    = 200
 	aggregateBytes = 250 // for each column
 )
 
-// tablesAtOnce is how many tables one goroutine takes at a time.
+// tablesAtOnce is the number of tables in one unit of work for an Aggregate goroutine.
 const tablesAtOnce = 16
 
-// Aggregate answers a request from the aggregates in the heads of blocks where
-// a block lies in one window and overlaps no other, else from its rows. The
-// groups come in order of their keys. Like Scan it shows what this replica has
-// applied.
+// Aggregate computes the aggregates of a request and returns the groups, sorted by key. If a
+// block lies within one window and overlaps no other block, Aggregate uses the precomputed
+// aggregates in its header where possible. Otherwise it decodes the rows. Like Scan, it reads
+// the state that this replica has applied.
 func (v *Vnode) Aggregate(ctx context.Context, req AggregateRequest) ([]Group, error) {
 	if req.Columns == nil {
 		req.Columns = []string{}
@@ -72,21 +72,21 @@ func (s *state) aggregate(ctx context.Context, req AggregateRequest) ([]Group, e
 	return gather(found), nil
 }
 
-// aggregation is the work of one goroutine of Aggregate.
+// aggregation is the state of one worker goroutine of Aggregate.
 type aggregation struct {
 	req    *AggregateRequest
 	r      *reader
 	span   Range
 	groups map[string]map[int64]*Window
 	total  int
-	// textBytes is by how much the texts in the windows have grown since the last reserveTexts.
+	// textBytes is the growth of the windows' text values that reserveTexts has not yet reserved.
 	textBytes int
 
-	windows map[int64]*Window // of the group at hand
-	now     *Window           // the last one used, nil if none
-	rows    *sql.Rows         // filtered copies
+	windows map[int64]*Window // of the current group
+	now     *Window           // the last window used, or nil
+	rows    *sql.Rows         // scratch copy of the rows, for filtering
 	filter  rowFilter
-	keys    []string // of rows
+	keys    []string // the group key of each row in rows
 }
 
 // addTables adds tables until work is empty, and then closes the reader.
@@ -114,10 +114,10 @@ func (a *aggregation) table(ctx context.Context, t *Table) error {
 	return a.r.readTable(ctx, t, a.span, func(r run) error { return a.run(t, r) })
 }
 
-// everyRow reports whether rows are looked at one by one.
+// everyRow reports whether the request filters or groups individual rows.
 func (a *aggregation) everyRow() bool { return a.req.Filter != nil || a.req.GroupRows != nil }
 
-// group makes a group the one at hand.
+// group selects the current group, and creates it if necessary.
 func (a *aggregation) group(key string) {
 	a.now = nil
 	if a.windows = a.groups[key]; a.windows == nil {
@@ -151,7 +151,7 @@ func (a *aggregation) addDecoded(t *Table, r run) error {
 	return a.addGroups(t)
 }
 
-// addGroups adds the rows at hand, each to its group.
+// addGroups adds each row of a.rows to its group.
 func (a *aggregation) addGroups(t *Table) error {
 	a.keys = resize(a.keys, a.rows.Len())
 	a.req.GroupRows(t, a.rows, a.keys)
@@ -167,7 +167,7 @@ func (a *aggregation) addGroups(t *Table) error {
 	return nil
 }
 
-// window makes now the window of ts.
+// window sets a.now to the window that contains ts, and creates it if necessary.
 func (a *aggregation) window(ts int64) error {
 	if a.now != nil && ts >= a.now.Start && ts < a.now.End {
 		return nil
@@ -207,7 +207,8 @@ func (a *aggregation) reserveWindow() error {
 	return nil
 }
 
-// head adds a whole block from what its head says, if that is enough.
+// head adds a whole block using only its header and directory. If they are not sufficient, it
+// returns false and the caller must decode the block.
 func (a *aggregation) head(c *cursor) (done bool, err error) {
 	if err := a.window(c.First); err != nil || c.Last >= a.now.End {
 		return false, err
@@ -228,7 +229,7 @@ func (a *aggregation) head(c *cursor) (done bool, err error) {
 			continue
 		}
 		h := &dir.columns[place]
-		// With a NULL in it nobody knows the time of the first and last value.
+		// If the column has NULLs, the timestamps of its first and last values are unknown.
 		if !h.exact || h.nulls > 0 {
 			return false, nil
 		}
@@ -287,8 +288,9 @@ func (a *Aggregate) textBytes() int {
 	return len(a.min.text) + len(a.max.text) + len(a.first.text) + len(a.last.text)
 }
 
-// reserveTexts accounts for the texts of the windows, 64 KiB or more at a time. The caller
-// copies each text into its result and again into its answer.
+// reserveTexts reserves memory for the text values of the windows, 64 KiB or more at a time. It
+// reserves three times their size, because the caller copies each text into its result and again
+// into its response.
 func (a *aggregation) reserveTexts() error {
 	if a.req.Memory == nil || a.textBytes < 64<<10 {
 		return nil
@@ -325,7 +327,7 @@ func (a *Aggregate) addValues(times []int64, c *sql.Values, lo, hi int) {
 	}
 	values := c.Floats[lo:hi]
 	low, high, sum := floatStats(values)
-	if math.IsNaN(sum) { // perhaps only infinities; order them with care
+	if math.IsNaN(sum) { // a NaN or opposite infinities: min and max may be wrong
 		a.Count = 0
 		a.addSlowly(times, c, lo, hi)
 		return
@@ -334,7 +336,8 @@ func (a *Aggregate) addValues(times []int64, c *sql.Values, lo, hi int) {
 	a.first.float, a.last.float = values[0], values[len(values)-1]
 }
 
-// addSlowly is addValues one by one, for NULLs, texts and what is no number.
+// addSlowly is the slow path of addValues. It adds one value at a time, and handles NULLs, texts,
+// BIGINT UNSIGNED and NaN.
 func (a *Aggregate) addSlowly(times []int64, c *sql.Values, lo, hi int) {
 	for i := lo; i < hi; i++ {
 		if c.Nulls.Get(i) {
@@ -354,7 +357,8 @@ func (a *Aggregate) addSlowly(times []int64, c *sql.Values, lo, hi int) {
 	}
 }
 
-// gather merges what the goroutines found, and puts it in order.
+// gather merges the results of the workers. It sorts groups by key and windows by start time, and
+// omits empty ones.
 func gather(found []*aggregation) []Group {
 	all := found[0].groups
 	for _, p := range found[1:] {
@@ -390,17 +394,17 @@ func gather(found []*aggregation) []Group {
 	return groups
 }
 
-// A sum of integers has 128 bits: SumInt, as an unsigned number, and SumOver times
-// 2^64. So AVG is right where SUM, which is a BIGINT, has run over: eight times in
-// nanoseconds are enough for that.
+// Integer sums have 128 bits: the value is SumOver*2^64 + uint64(SumInt). AVG is therefore
+// correct even if SUM, which is a BIGINT, overflows. Eight nanosecond timestamps are enough to
+// cause that overflow.
 
-// addSum adds another sum.
+// addSum adds the 128-bit number over*2^64 + uint64(low) to the sum.
 func (a *Aggregate) addSum(over, low int64) {
 	sum, carry := bits.Add64(uint64(a.SumInt), uint64(low), 0)
 	a.SumInt, a.SumOver = int64(sum), a.SumOver+over+int64(carry)
 }
 
-// overOf is SumOver of a single value.
+// overOf returns the upper 64 bits of v when it is extended to 128 bits.
 func overOf(t sql.Type, v int64) int64 {
 	if v < 0 && !unsigned(t) {
 		return -1
@@ -408,24 +412,24 @@ func overOf(t sql.Type, v int64) int64 {
 	return 0
 }
 
-// sumWithin finds SumOver of count values from low to high from their sum modulo
-// 2^64. It is false if the values lie too far apart to tell.
+// sumWithin returns the upper 64 bits of the sum of count values in [low, high], given their sum
+// modulo 2^64. ok is false if the range is too wide to determine them.
 func sumWithin(t sql.Type, count, low, high, sum int64) (over int64, ok bool) {
 	if far, _ := bits.Mul64(uint64(count), uint64(high-low)); far != 0 {
 		return 0, false
 	}
-	// The sum is count*low, and what the values are above low: that fits into 64
-	// bits.
+	// The sum is count*low plus the offsets of the values from low. The total of the offsets
+	// fits into 64 bits.
 	least, rest := bits.Mul64(uint64(count), uint64(low))
 	least += uint64(count * overOf(t, low))
 	_, carry := bits.Add64(rest, uint64(sum)-rest, 0)
 	return int64(least + carry), true
 }
 
-// Mean is the mean of count integers with this sum.
+// Mean returns the mean of count integers whose 128-bit sum is over*2^64 + uint64(sum).
 func Mean(over, sum, count int64) float64 {
 	high, low, sign := uint64(over), uint64(sum), 1.0
-	if over < 0 { // a small number below zero is a large one with a large negative
+	if over < 0 { // negate first: the halves of a small negative sum would cancel as floats
 		var borrow uint64
 		low, borrow = bits.Sub64(0, low, 0)
 		high, _ = bits.Sub64(0, high, borrow)

@@ -43,7 +43,7 @@ func parseStableState(src []byte) (r dropRecord, o object, err error) {
 func PlanAlignment(groups [][][]byte, grace Grace) (plan [][]byte, err error) {
 	var (
 		newest    = map[uint64]*object{} // by serial
-		revisions = map[string]uint64{}  // the largest of each name
+		revisions = map[string]uint64{}  // the largest revision of each name
 		drops     = map[string]lastDrop{}
 		holders   = map[any]int{} // how many vgroups have a drop record, or a serial and revision
 	)
@@ -53,7 +53,7 @@ func PlanAlignment(groups [][][]byte, grace Grace) (plan [][]byte, err error) {
 			return nil, err
 		}
 		if o.name == "" {
-			r.index = 0 // it differs among vgroups
+			r.index = 0 // the index differs among vgroups
 			drops[r.name] = drops[r.name].merge(r.lastDrop)
 			holders[r]++
 			continue
@@ -69,11 +69,11 @@ func PlanAlignment(groups [][][]byte, grace Grace) (plan [][]byte, err error) {
 			plan = append(plan, append(r.key(), r.value()...))
 		}
 	}
-	var live [][]byte // last, when their names are free
+	var live [][]byte // planned last, when their names are free
 	for i, serial := range slices.Sorted(maps.Keys(newest)) {
 		o := newest[serial]
 		if last := drops[o.name]; o.trashed == nil && (o.schema.revision < revisions[o.name] || last.covers(o.schema.incarnation)) {
-			o.trashed = &Trashed{Grace: Grace{grace.Dropped + 1 + int64(i), grace.Until}} // namesakes need distinct ids
+			o.trashed = &Trashed{Grace: Grace{grace.Dropped + 1 + int64(i), grace.Until}} // tables of the same name need distinct ids
 			if last.covers(o.schema.incarnation) {
 				o.trashed.shared = last.at
 			}
@@ -93,8 +93,8 @@ func PlanAlignment(groups [][][]byte, grace Grace) (plan [][]byte, err error) {
 // AlignStable adopts one state of PlanAlignment. It is idempotent, and does nothing after a
 // statement with a larger Number. All states of an alignment have the same Number.
 type AlignStable struct {
-	State []byte // if empty, the statement only updates whether pipes leave the database
-	Grace        // of a table that holds the name of a live super table
+	State []byte // if empty, the statement only updates whether the database has outgoing pipes
+	Grace        // for a table that is dropped because it has the name of a live super table
 	Numbered
 }
 

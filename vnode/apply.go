@@ -14,32 +14,32 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// outcome is the result of one statement, as Apply hands it to the batcher.
+// outcome is the result of one statement. Apply returns it to the batcher.
 type outcome struct {
 	result  Result
 	fault   fault
-	place   objectID // of a shipment of tables
+	place   objectID // log position of a statement that adopts tables in a split
 	version version  // of the statement; set by the batcher
 }
 
-// applier carries one call of Apply.
+// applier holds the state of one call of applySome.
 type applier struct {
 	state     *state
 	at        position
 	head      entryHead
-	pos       objectID // of the statement at hand
-	me        version  // its stamp and origin
-	date      Date     // of a Dated one
-	number    uint64   // of a Numbered one
-	ids       []byte   // record of the ids of the entry at hand
+	pos       objectID // log position of the current statement
+	me        version  // version of the current statement
+	date      Date     // set if the current statement is Dated
+	number    uint64   // set if the current statement is Numbered
+	ids       []byte   // dedup record of the current entry
 	last      StatementID
 	redefined bool // the catalog has changed
 }
 
-// Apply implements consensus.StateMachine. The result of an entry is a
-// []outcome, one for each of its statements. Its errors are *consensus.ApplyError.
+// Apply implements consensus.StateMachine. The result of an entry is a []outcome with one
+// element per statement. Errors have type *consensus.ApplyError.
 func (v *Vnode) Apply(entries []consensus.Entry) ([]any, error) {
-	s := v.current.Load() // Install and Close are not called while it runs
+	s := v.current.Load() // Install and Close are not called concurrently with Apply
 	results := make([]any, len(entries))
 	for done := 0; done < len(entries); {
 		s.store.Throttle()
@@ -51,7 +51,7 @@ func (v *Vnode) Apply(entries []consensus.Entry) ([]any, error) {
 	return results, nil
 }
 
-// applySome applies entries until the head of the store is full, and returns their number.
+// applySome applies entries until the store's head is full, and returns how many it consumed.
 func (v *Vnode) applySome(s *state, entries []consensus.Entry, results []any) (n int, err error) {
 	s.store.Lock()
 	defer s.store.Unlock()
@@ -64,7 +64,7 @@ func (v *Vnode) applySome(s *state, entries []consensus.Entry, results []any) (n
 	a, weight := applier{state: s, at: s.position()}, 0
 	for ; n < len(entries) && (weight == 0 || !s.store.HeadFull()); n++ {
 		e := entries[n]
-		if e.Index <= s.openedAt { // a replay: nobody waits for outcomes
+		if e.Index <= s.openedAt { // replayed and already in the store; no caller waits for it
 			continue
 		}
 		if v.skips[e.Index] {
@@ -81,13 +81,14 @@ func (v *Vnode) applySome(s *state, entries []consensus.Entry, results []any) (n
 	return n, nil
 }
 
-// index is that of the entry at hand.
+// index returns the index of the current entry.
 func (a *applier) index() id.Index { return dedup.Place(a.pos).Index() }
 
-// entryWeight is what an entry costs a replay beside its data, counted in bytes of data.
+// entryWeight is the fixed cost of replaying an entry, expressed in bytes of entry data.
 const entryWeight = 256
 
-// commit ends a call of Apply.
+// commit stores and publishes the applied position, deletes expired dedup records, and commits
+// the changes to the store. weight is the replay cost of the applied entries.
 func (a *applier) commit(weight int) {
 	s := a.state
 	s.store.Set([]byte{keyApplied}, a.at.append(nil))
@@ -114,7 +115,7 @@ func (a *applier) entry(e consensus.Entry) ([]outcome, error) {
 	if a.head.skips != a.at.skips {
 		return nil, errSkipsDiffer
 	}
-	// An entry built before a change of leader may refer to statement ids that were since forgotten.
+	// An entry built before a leader change may refer to statement ids that have since expired.
 	a.head.dedupFrom = max(a.head.dedupFrom, a.at.dedupFrom)
 	outcomes := make([]outcome, a.head.count)
 	a.ids, a.last = nil, StatementID{}
@@ -144,7 +145,7 @@ func (a *applier) entry(e consensus.Entry) ([]outcome, error) {
 		if outcomes[i] = out; out.fault != faultNone {
 			a.void(kind, i)
 		}
-		if !who.IsZero() && out.fault != faultSealed { // that one comes again
+		if !who.IsZero() && out.fault != faultSealed { // a statement refused by a seal is retried
 			a.record(place, who, out)
 		}
 	}
@@ -163,10 +164,10 @@ func (a *applier) entry(e consensus.Entry) ([]outcome, error) {
 	return outcomes, nil
 }
 
-// places is how many places in the log a statement takes.
+// places returns the number of log positions that a statement occupies.
 func places(kind opKind, body []byte) objectID {
 	if kind == opAdoptRows {
-		return 1 + objectID(len(body)) // more than it has blocks
+		return 1 + objectID(len(body)) // an upper bound on its number of blocks
 	}
 	if kind != opInsert {
 		return 1
@@ -175,7 +176,7 @@ func places(kind opKind, body []byte) objectID {
 	return 1 + objectID(d.count(3))
 }
 
-// record adds a statement to the ids of its entry and to the dedup window.
+// record adds a statement's outcome to the dedup record of its entry and to the dedup window.
 func (a *applier) record(place objectID, who StatementID, out outcome) {
 	if a.ids == nil {
 		a.ids = binary.BigEndian.AppendUint64(nil, uint64(a.head.first))
@@ -186,11 +187,11 @@ func (a *applier) record(place objectID, who StatementID, out outcome) {
 	a.state.dedup.Add(a.head.first, who, r)
 }
 
-// forgetAtOnce bounds how many more records of ids one Apply deletes than it may have added.
+// forgetAtOnce bounds how many more dedup records one commit deletes than it may have added.
 const forgetAtOnce = 256
 
-// statement carries one statement out. A statement that can't be carried out is
-// an outcome; an error means that the entry is not what this version writes.
+// statement applies one statement. If the statement is refused, the outcome has a fault. An
+// error is a failure of Apply itself, such as an entry that this version cannot decode.
 func (a *applier) statement(kind opKind, body []byte) (outcome, error) {
 	d := newDecoder(body)
 	switch {
@@ -230,7 +231,7 @@ func (a *applier) statement(kind opKind, body []byte) (outcome, error) {
 	return a.op(op), nil
 }
 
-// op carries out a statement about tables.
+// op applies a decoded statement about tables.
 func (a *applier) op(op Op) outcome {
 	switch op := op.(type) {
 	case CreateStable:
@@ -273,32 +274,31 @@ func (a *applier) op(op Op) outcome {
 	panic("vnode: statement of an unknown kind")
 }
 
-// position is how far a log is applied.
+// position describes how far the log has been applied.
 type position struct {
 	index     id.Index
-	stamp     hlc.Stamp // the largest stamp given to a statement up to here
-	dedupFrom id.Index  // ids in older entries count no more (R46)
-	aged      hlc.Stamp // the moment that says how old rows are (KEEP): see age
+	stamp     hlc.Stamp // the largest HLC timestamp applied so far
+	dedupFrom id.Index  // statement ids in older entries have expired (R46)
+	aged      hlc.Stamp // the reference time for KEEP; see age
 	horizon   horizon
-	skips     uint64 // checksum of the skipped entries; it has a record of its own
+	skips     uint64 // checksum of the skipped entries; stored in a separate record
 }
 
-// longestPause is what the time between two neighbouring entries counts at most
-// when rows grow old.
+// longestPause caps the time between two consecutive entries that counts towards retention.
 const longestPause = 6 * time.Hour
 
-// age brings aged nearer to the stamp, which was before when the entry began. That is
-// how rows grow old until the log has a horizon, which then gives the time (keep.go).
+// age advances p.aged towards p.stamp. before is the value of p.stamp before the current entry.
+// This drives retention until the log has a horizon, which then supplies the time (keep.go).
 //
-// Stamps leap when a host leads whose clock is wrong: one that starts years ahead
-// and is set right a second later. If rows grew old with them, that second would
-// remove everything. So rows do not grow old by more than two pauses at once. A
-// log that was not written for longer catches up, at twice the pace.
+// HLC timestamps jump if the leader's clock is wrong, for example if it starts years ahead and is
+// corrected a second later. If retention followed the jump, it would delete all rows. One entry
+// therefore advances p.aged by at most twice longestPause. A log that was idle for longer catches
+// up at twice the speed of the clock.
 func (p *position) age(before hlc.Stamp) {
 	if p.horizon.keep != 0 {
 		return
 	}
-	if before == 0 && p.aged == 0 { // a successor is told the age of its rows in its first entry
+	if before == 0 && p.aged == 0 { // the successor of a split receives p.aged in its first entry
 		p.aged = p.stamp
 		return
 	}
@@ -320,7 +320,7 @@ func parsePosition(src []byte) (position, error) {
 	return p, d.end()
 }
 
-// readPosition is how far some records are applied.
+// readPosition returns the applied position stored in records, or zero if there is none.
 func readPosition(records store.Records) (position, error) {
 	if record := records.Get([]byte{keyApplied}); record != nil {
 		return parsePosition(record)

@@ -9,10 +9,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// What inserts do: the blocks of the log become those of the store.
+// This file applies inserts. Blocks go from the log into the store without being re-encoded.
 
-// insert stores the blocks of an insert, all of them or none: a caller that is refused may
-// then repeat the statement as it is.
+// insert stores all blocks of an insert or none, so the caller can retry a refused statement
+// unchanged.
 func (a *applier) insert(d *decoder) (outcome, error) {
 	n := d.count(3)
 	if rows := a.singleRows(*d, n); len(rows) > 0 {
@@ -100,7 +100,7 @@ func (a *applier) block(t *Table, in *insertTable, block []byte) (rows int, err 
 	}
 	v := a.me
 	if in.foreign {
-		// What is written here from now on must win over these rows.
+		// Later local writes must win over these rows.
 		v = in.own
 		a.at.stamp = max(a.at.stamp, v.stamp)
 	}
@@ -108,7 +108,8 @@ func (a *applier) block(t *Table, in *insertTable, block []byte) (rows int, err 
 	return h.rows, a.putRows(t, v, v.stamp, block, &h)
 }
 
-// putRows stores a block. No value of it is newer than v, or has a stamp below oldest.
+// putRows stores a block. v is an upper bound on the versions of its values, and oldest is a
+// lower bound on their HLC timestamps.
 func (a *applier) putRows(t *Table, v version, oldest hlc.Stamp, block []byte, h *blockHead) error {
 	b := store.Block{
 		Series: t.series, First: h.first, Last: h.last, Rows: h.rows,
@@ -120,7 +121,7 @@ func (a *applier) putRows(t *Table, v version, oldest hlc.Stamp, block []byte, h
 	return a.state.store.Add(&b, a.packTail)
 }
 
-// packTail is the store.Packer of a table that has just got rows.
+// packTail is the store.Packer for a table that has just received rows.
 func (a *applier) packTail(r *store.Reader, of store.Series, emit func(*store.Block) error) error {
 	s := a.state
 	schema := s.catalog.stored(s.owners.table(of)).Schema()
@@ -154,21 +155,21 @@ func checkTailWidth(r *store.Reader, of store.Series, s *Schema) error {
 	}
 }
 
-// Most sites write one row of each of many tables, with all its values. Here are the short cuts
-// for such rows; whatever else goes the long way, which gives the same.
+// Most workloads write one complete row to each of many tables. The following functions are a
+// fast path for such inserts. The general path handles all others, and gives the same result.
 
-// plainRow is the first byte of a block of one row in which nothing is NULL or absent.
+// plainRow is the first byte of a single-row block without NULL or absent values.
 const plainRow = blockVersion | flagOneRow
 
-// singleRow is one table of an insert.
+// singleRow is the row that an insert writes to one table.
 type singleRow struct {
 	table *Table
 	time  int64
 	block []byte
 }
 
-// cutSingle reads the table of an insert that src begins with, if that is given by its id and has one
-// block. Otherwise block is nil.
+// cutSingle reads the next table of an insert from src, if the table is referenced by id and has
+// exactly one block. Otherwise block is nil.
 func cutSingle(src []byte) (table objectID, block, rest []byte) {
 	if len(src) == 0 || src[0] != refID {
 		return 0, nil, nil
@@ -181,7 +182,7 @@ func cutSingle(src []byte) (table objectID, block, rest []byte) {
 	return objectID(of), block, rest
 }
 
-// cutBlock reads a length and as many bytes. block is nil if they are none, or not there.
+// cutBlock reads a length-prefixed block. block is nil if it is empty or truncated.
 func cutBlock(src []byte) (block, rest []byte) {
 	size, n := binary.Uvarint(src)
 	if n <= 0 || size == 0 || size > uint64(len(src)-n) {
@@ -191,7 +192,7 @@ func cutBlock(src []byte) (block, rest []byte) {
 	return src[n:end:end], src[end:]
 }
 
-// parse is parseHead in place, and quick for a plain row.
+// parse is like parseHead, but fills h in place and has a fast path for a plainRow block.
 func (h *blockHead) parse(block []byte) (err error) {
 	if len(block) > 2 && block[0] == plainRow && block[1] > 0 && block[1] < 0x80 {
 		if time, n := binary.Varint(block[2:]); n > 0 {
@@ -204,7 +205,7 @@ func (h *blockHead) parse(block []byte) (err error) {
 	return err
 }
 
-// fits reports whether the body of a plain row is one valid value for each of these columns.
+// fits reports whether the body of a plainRow block has exactly one valid value per column.
 func fits(body []byte, columns []sql.Column) bool {
 	d := newDecoder(body)
 	for i := range columns {
@@ -226,13 +227,14 @@ func fits(body []byte, columns []sql.Column) bool {
 	return d.err() == nil && len(d.rest()) == 0
 }
 
-// singleRows takes the n tables of an insert apart, if all exist and each gets a plain row.
+// singleRows decodes the n tables of an insert. It returns nil unless every table exists and
+// receives one plainRow block of its current schema version.
 func (a *applier) singleRows(d decoder, n int) (rows []singleRow) {
 	rows = a.state.single[:0]
 	var head blockHead
 	for range n {
 		table, block, rest := cutSingle(d.rest())
-		t := visible(a.state.catalog.byID[table]) // only Apply changes it
+		t := visible(a.state.catalog.byID[table]) // no lock: only Apply writes byID
 		if t == nil || block == nil || block[0] != plainRow || head.parse(block) != nil || head.schema != t.Schema().Version {
 			return nil
 		}
@@ -245,7 +247,7 @@ func (a *applier) singleRows(d decoder, n int) (rows []singleRow) {
 	return rows
 }
 
-// insertSingle stores what singleRows has found.
+// insertSingle stores the rows that singleRows returned.
 func (a *applier) insertSingle(rows []singleRow) (outcome, error) {
 	b := store.Block{Rows: 1, Stamp: a.me.stamp, Origin: a.me.origin, Oldest: a.me.stamp}
 	for i := range rows {
@@ -261,14 +263,15 @@ func (a *applier) insertSingle(rows []singleRow) (outcome, error) {
 	return outcome{result: Result{Rows: int64(len(rows))}}, nil
 }
 
-// addSingle takes rows into an empty builder, if all are plain and of its schema.
+// addSingle adds rows to an empty builder, if all are plainRow blocks of the builder's schema
+// version. Otherwise it leaves the builder empty and returns false.
 func (b *builder) addSingle(rows []store.Row, origin id.Cluster) (ok bool) {
 	for i := range rows {
 		d := newDecoder(rows[i].Data)
 		if d.byte() != plainRow || d.uvarint() != uint64(b.schema.Version) {
 			d.stop(errEnough)
 		}
-		for d.byte() >= 0x80 { //nolint:revive // it passes over the timestamp, which is known
+		for d.byte() >= 0x80 { //nolint:revive // skip the timestamp; rows[i].Time has it
 		}
 		for j := range b.rows.Columns {
 			switch c := &b.rows.Columns[j]; c.Type.Storage() {

@@ -27,7 +27,7 @@ func (a *applier) table(name string) *Table { return a.state.catalog.table(name)
 
 func (a *applier) stable(name string) *Stable { return a.state.catalog.stable(name) }
 
-// taken reports whether a table or a super table already has the name.
+// taken returns a fault if a table or super table already has the name.
 func (a *applier) taken(name string) fault {
 	switch {
 	case a.table(name) != nil:
@@ -110,12 +110,12 @@ func (s *state) creation(t *Table) version {
 	return version{hlc.At(t.Created), cmp.Or(t.origin, s.cfg.Cluster)}
 }
 
-// Alter changes a column or tag. It writes one record, however many rows and child tables
-// there are: blocks name the version of their columns, and values of tags have fixed slots. So an
-// insert that was encoded before it means the same after it.
+// Alter changes a column or tag. It writes one record, however many rows and child tables there
+// are, because blocks carry their schema version and tag values have fixed slots. An insert that
+// was encoded before an Alter therefore keeps its meaning after it.
 type Alter struct {
 	Name   string
-	Stable bool // it is a super table, not a plain one
+	Stable bool // Name is a super table, not a plain table
 	sql.Alteration
 	Numbered
 }
@@ -136,7 +136,7 @@ func (d *decoder) alter() Alter {
 	return op
 }
 
-// check refuses what fits no table.
+// check returns an error if the alteration is invalid for any table.
 func (op Alter) check() error {
 	err := ErrBadStatement
 	switch op.Action {
@@ -180,8 +180,8 @@ func (a *applier) alter(op Alter) outcome {
 	return outcome{}
 }
 
-// with is the schema after an alteration. The refusals depend on the schema alone, so all
-// vgroups that have a super table agree on them.
+// with returns the schema after an alteration, or the fault that refuses it. The fault depends
+// only on s and x, so all vgroups of a super table reach the same result.
 func (s *Schema) with(x sql.Alteration) (*Schema, fault) {
 	next := *s
 	next.Columns, next.tags = slices.Clone(s.Columns), slices.Clone(s.tags)
@@ -214,7 +214,7 @@ func (s *Schema) with(x sql.Alteration) (*Schema, fault) {
 	return &next, refusal
 }
 
-// find is the live column or tag of a name, or nil.
+// find returns the live column or tag with the given name, or nil.
 func (s *Schema) find(name string, tag bool) *sql.Column {
 	if tag {
 		if i := indexOf(s.tags, name); i >= 0 {
@@ -231,7 +231,7 @@ func (s *Schema) find(name string, tag bool) *sql.Column {
 	return nil
 }
 
-// names reports whether a column or tag has a name.
+// names reports whether a live column or tag has the given name.
 func (s *Schema) names(name string) bool {
 	return s.find(name, false) != nil || s.find(name, true) != nil
 }
@@ -240,7 +240,7 @@ func indexOf(columns []sql.Column, name string) int {
 	return slices.IndexFunc(columns, func(c sql.Column) bool { return c.Name == name })
 }
 
-// drop takes a column or tag out of a schema that nobody sees yet.
+// drop removes a column or tag. s must not be shared yet.
 func (s *Schema) drop(name string, tag bool) fault {
 	switch {
 	case name == s.Time.Name, tag && len(s.tags) == 1, !tag && len(s.Live()) == 1:
@@ -258,12 +258,13 @@ func (s *Schema) drop(name string, tag bool) fault {
 	return faultNone
 }
 
-// widens reports whether a text column becomes a longer one of its type.
+// widens reports whether to is a longer text column of the same type as from.
 func widens(from, to sql.Column) bool {
 	return from.Type == to.Type && from.Type.Storage() == sql.StoreBytes && from.Type != sql.TypeDecimal && bytesOf(to) > bytesOf(from)
 }
 
-// withinLimits reports whether CREATE would make such a table: a restore has to.
+// withinLimits reports whether CREATE would accept the schema. A restore must be able to
+// recreate every table.
 func (s *Schema) withinLimits() bool {
 	return len(s.Columns) < MaxColumns && len(s.tags) <= MaxTags && s.slots() <= maxTagSlots &&
 		len(s.naming.retired) <= maxRetirements && sql.CheckTable(s.all, s.tags) == nil

@@ -112,7 +112,7 @@ func (a *applier) undrop(op Undrop) outcome {
 	return outcome{}
 }
 
-// undropStable brings a super table and its children back under an incarnation. It drops the
+// undropStable restores a super table and its children with the incarnation as. It drops the
 // children whose names are in use, and those that another cluster has dropped meanwhile.
 func (a *applier) undropStable(t *Trashed, as incarnation) {
 	s := t.Stable
@@ -194,8 +194,8 @@ func (a *applier) setIncarnation(s *Stable, as incarnation) {
 	a.doubt()
 }
 
-// coveredChildren returns the children of a super table that drops have covered while the
-// super table was in the trash.
+// coveredChildren returns the children of s that are covered by drops received while s was in
+// the trash.
 func (a *applier) coveredChildren(s *Stable, drops []dropRecord) (list []*Table) {
 	for _, r := range drops {
 		if t := a.table(r.name); t != nil && t.Stable == s && r.covers(t.incarnation) {

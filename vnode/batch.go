@@ -12,37 +12,37 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
-// batcher packs the statements that wait into log entries. One entry is under
-// way at a time: what arrives meanwhile goes into the next one, so the busier
-// the group the fewer syncs a statement takes. (Measured: two under way are no
-// faster, sixteen slower.) It also keeps stamps in the order of the log.
+// batcher packs queued statements into log entries (group commit). One entry is in flight at a
+// time, and statements that arrive meanwhile go into the next one. The busier the group, the
+// fewer syncs each statement needs. In measurements, two entries in flight were no faster and
+// sixteen were slower. A single entry in flight also keeps HLC timestamps in log order.
 //
-// While this host does not lead, or the queue is full, statements are refused:
-// nothing waits here for a leader.
+// Statements are refused if this host is not the leader or the queue is full. The batcher never
+// waits for a leader.
 type batcher struct {
 	v *Vnode
 
 	mu struct {
 		sync.Mutex
 		leads  bool
-		leader id.UUID // zero: none known
+		leader id.UUID // zero if unknown
 		queue  []*waiter
 		bytes  int
-		floor  hlc.Stamp // see lift
+		floor  hlc.Stamp // lower bound for new HLC timestamps; see lift
 	}
-	some loop.Bell // the queue may have something
+	some loop.Bell // signals that the queue may be non-empty
 
-	// ---- owned by run ----
+	// Owned by run.
 	clock hlc.Clock
 }
 
-// waiter is a statement on its way that has passed the validator.
+// waiter is a validated statement that is queued or in flight.
 type waiter struct {
 	statement    []byte
 	decodedBytes int
-	ctx          context.Context //nolint:containedctx // the caller waits beside it; see nextEntry
-	proposed     bool            // guarded by batcher.mu: too late to take it back
-	done         chan answer     // one answer, never blocks
+	ctx          context.Context //nolint:containedctx // the waiting caller's; see nextEntry
+	proposed     bool            // guarded by batcher.mu; once set, withdraw fails
+	done         chan answer     // receives one answer; the send never blocks
 }
 
 type answer struct {
@@ -54,7 +54,7 @@ func newBatcher(v *Vnode) *batcher {
 	return &batcher{v: v, some: loop.NewBell()}
 }
 
-// notLeader is the error of a statement that this host can't propose.
+// notLeader returns a *consensus.NotLeaderError unless this host is the leader.
 func (b *batcher) notLeader() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -68,7 +68,7 @@ func (b *batcher) notLeaderLocked() error {
 	return &consensus.NotLeaderError{Group: b.v.cfg.Group, Leader: b.mu.leader}
 }
 
-// leaderChanged fails everything that waits, unless this host leads.
+// leaderChanged records the leader. If it is not this host, all queued statements fail.
 func (b *batcher) leaderChanged(leader id.UUID, self bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -93,7 +93,7 @@ func (b *batcher) await(ctx context.Context, w *waiter) (outcome, error) {
 	if b.withdraw(w) {
 		return outcome{}, fmt.Errorf("statement not proposed: %w", context.Cause(ctx))
 	}
-	select { // it may have been answered in the same moment
+	select { // the answer may have arrived at the same time
 	case a := <-w.done:
 		return a.out, a.err
 	default:
@@ -121,8 +121,9 @@ func (b *batcher) push(waiters ...*waiter) error {
 	return nil
 }
 
-// lift makes the stamps of all further entries larger than one of another cluster, also those of
-// statements that share an entry with what brings it. It returns the largest so far.
+// lift makes the HLC timestamps of all later entries larger than floor, which comes from another
+// cluster. This includes statements that share an entry with the one that carries floor. It
+// returns the largest floor so far.
 func (b *batcher) lift(floor hlc.Stamp) hlc.Stamp {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -130,15 +131,15 @@ func (b *batcher) lift(floor hlc.Stamp) hlc.Stamp {
 	return b.mu.floor
 }
 
-// withdraw takes a statement back that was not proposed yet. It stays in the
-// queue, where nextEntry passes over it.
+// withdraw reports whether w has not been proposed yet. The context of w must be done. The
+// statement stays in the queue, and nextEntry skips it.
 func (b *batcher) withdraw(w *waiter) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return !w.proposed
 }
 
-// run proposes until ctx ends.
+// run proposes queued statements until ctx is done.
 func (b *batcher) run(ctx context.Context) {
 	defer b.leaderChanged(id.UUID{}, false)
 	for {
@@ -157,8 +158,8 @@ func (b *batcher) run(ctx context.Context) {
 	}
 }
 
-// nextEntry takes the statements of the next entry from the queue. Those whose caller
-// has gone are dropped: they are never run.
+// nextEntry removes the statements of the next entry from the queue and returns them. It discards
+// statements whose context is done; they are never executed.
 func (b *batcher) nextEntry() []*waiter {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -190,11 +191,11 @@ func (b *batcher) nextEntry() []*waiter {
 	return entry
 }
 
-// propose makes an entry of waiters, and gives each of them its answer.
+// propose proposes the statements of waiters as one entry, and sends each waiter its result.
 func (b *batcher) propose(ctx context.Context, waiters []*waiter) {
 	at := b.v.position()
-	// The clock is rounded down, and counts from there: stamps with small
-	// lower parts take little room in merged blocks.
+	// Round the clock down and count from there. HLC timestamps with small low bits compress
+	// well in compacted blocks.
 	wall := b.v.trustedTime().UnixNano() &^ (1<<stampShift - 1)
 	head := entryHead{
 		first:     b.clock.Next(wall, b.lift(at.stamp)),
@@ -209,7 +210,7 @@ func (b *batcher) propose(ctx context.Context, waiters []*waiter) {
 	for _, w := range waiters {
 		size += len(w.statement)
 	}
-	// The log may keep the bytes, so every entry has memory of its own.
+	// The log may retain the bytes, so each entry gets a new buffer.
 	entry := appendEntryHead(make([]byte, 0, size), head)
 	for _, w := range waiters {
 		entry = append(entry, w.statement...)
@@ -217,8 +218,8 @@ func (b *batcher) propose(ctx context.Context, waiters []*waiter) {
 	result, err := b.v.rep.Propose(ctx, b.v.cfg.Group, entry)
 	outcomes, ok := result.([]outcome)
 	if err == nil && (!ok || len(outcomes) != len(waiters)) {
-		// The place in the log is passed and nobody here has applied it: a copy
-		// took its place, or an entry of another leader without data.
+		// The log has passed the entry's index, but Apply did not see the entry on this host.
+		// A snapshot or another leader's empty entry has replaced it.
 		err = fmt.Errorf("%w: the entry of %d statements has result %T", consensus.ErrUnknownOutcome, len(waiters), result)
 	}
 	if err != nil {
@@ -235,8 +236,8 @@ func (b *batcher) propose(ctx context.Context, waiters []*waiter) {
 	}
 }
 
-// notCanceled says of a proposal that this host gave up waiting for, as it
-// stops, what that means to a client.
+// notCanceled wraps err in consensus.ErrUnknownOutcome if the proposal was canceled because this
+// host is stopping. The entry may still commit.
 func notCanceled(ctx context.Context, err error) error {
 	if ctx.Err() != nil && errors.Is(err, context.Canceled) && !errors.Is(err, consensus.ErrUnknownOutcome) {
 		return fmt.Errorf("%w: %w", consensus.ErrUnknownOutcome, err)

@@ -9,33 +9,30 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// A block is rows of one table as bytes: what a statement carries through the
-// log and what the store keeps. docs/format/block.md describes the bytes.
+// A block is an encoded sequence of rows of one table. The log and the store use the same
+// encoding, which docs/format/block.md describes.
 //
-// Invariant: timestamps rise strictly within a block. (The decoder does not
-// prove it for bytes that somebody made up; it then only gives rows in a wrong
-// order.)
+// Invariant: timestamps are strictly increasing within a block. The decoder does not check this.
+// For a forged block it only returns rows in the wrong order.
 const (
 	blockVersion = 1
-	// partialVersion is that of a block with absent values, or older ones than their row.
+	// partialVersion marks a block with absent values, or with values older than their row.
 	partialVersion = 2
 	versionMask    = 0x0f
 
 	flagOneRow = 0x10 // a single row, without directory
-	flagStamps = 0x20 // rows carry stamps of their own: a merged block
+	flagStamps = 0x20 // each row has its own version: a compacted block
 	flagNulls  = 0x40 // one row only: some column is NULL
 
-	// maxBlockRows bounds what a decoder allocates for a block, maxBlockBytes
-	// a block in the log, and each part of any.
+	// maxBlockRows bounds the decoder's allocations for a block. maxBlockBytes bounds the size of
+	// a block in the log, and of each section of any block.
 	maxBlockRows  = 1 << 13
 	maxBlockBytes = 512 << 10
 
-	// blockRows is how many rows rows are split at when it is written or
-	// merged.
+	// blockRows is the number of rows at which writes and compactions start a new block.
 	blockRows = 4096
 
-	// aggregateRows is from how many rows on a block's directory has
-	// aggregates.
+	// aggregateRows is the minimum number of values for which the directory stores aggregates.
 	aggregateRows = 16
 )
 
@@ -46,7 +43,7 @@ const (
 	codecDecimals   = 3 // doubles as packed decimals
 	codecGorilla    = 4 // doubles as XORs
 	codecTexts      = 5 // packed lengths, bytes
-	codecDictionary = 6 // distinct texts, packed numbers
+	codecDictionary = 6 // distinct texts, packed indexes
 	codecNothing    = 7 // all NULL
 	codecAbsent     = 8 // all absent
 
@@ -56,7 +53,7 @@ const (
 	codecNulls     = 0x80
 )
 
-// blockHead is what can be known of a block from its first bytes.
+// blockHead is the decoded header of a block.
 type blockHead struct {
 	schema      uint32
 	rows        int
@@ -67,12 +64,12 @@ type blockHead struct {
 	nulls       bool // one row only
 
 	size        int    // of the whole block, in bytes
-	body        []byte // what follows
+	body        []byte // the bytes after the header
 	stampsBytes int
 	timesBytes  int
 }
 
-// parseHead reads the head of a block, and proves of it what blockHead says.
+// parseHead decodes and validates the header of a block. It does not read the body.
 func parseHead(src []byte) (blockHead, error) {
 	d := newDecoder(src)
 	flags := d.byte()
@@ -88,7 +85,7 @@ func parseHead(src []byte) (blockHead, error) {
 		partial: flags&versionMask == partialVersion,
 		nulls:   flags&flagNulls != 0,
 	}
-	if h.oneRow && h.stamped { // nobody writes it: its stamp would be nowhere
+	if h.oneRow && h.stamped { // never written: the format has no field for the version
 		return blockHead{}, corruptf("merged block of the short form")
 	}
 	schema := d.uvarint()
@@ -116,12 +113,12 @@ func parseHead(src []byte) (blockHead, error) {
 	return h, d.err()
 }
 
-// columnHead is one column of a block's directory.
+// columnHead is the entry of one column in a block's directory.
 type columnHead struct {
 	codec     uint8
 	nulls     int  // how many values are NULL
-	exact     bool // aggregates are there
-	cells     bool // values have versions of their own
+	exact     bool // the aggregates below are set
+	cells     bool // values have their own versions
 	min, max  scalar
 	first     scalar
 	lastValue scalar
@@ -130,18 +127,18 @@ type columnHead struct {
 	body      []byte
 }
 
-// directory is the columns of a block that has more than one row.
+// directory describes the columns of a block that is not in the single-row form.
 type directory struct {
 	columns []columnHead
-	rest    []byte // what follows the directory: the values
+	rest    []byte // the encoded data after the directory
 
-	// See find:
+	// Set by find.
 	times  []byte
 	stamps []byte
 }
 
-// parse reads the directory that follows h. columns are those of the schema
-// version that the block names.
+// parse decodes the directory that follows h. columns are the columns of the block's schema
+// version.
 func (dir *directory) parse(h *blockHead, columns []sql.Column) error {
 	d := newDecoder(h.body)
 	if n := d.uvarint(); n != uint64(len(columns)) {
@@ -169,7 +166,7 @@ func (dir *directory) parse(h *blockHead, columns []sql.Column) error {
 	return d.err()
 }
 
-// find finds the values of the block behind its directory, which was parsed.
+// find locates the timestamps, versions and column bodies of the block. Call parse first.
 func (dir *directory) find(h *blockHead) error {
 	d := newDecoder(dir.rest)
 	dir.times = d.take(h.timesBytes)
@@ -180,7 +177,7 @@ func (dir *directory) find(h *blockHead) error {
 	return d.end()
 }
 
-// aggregate reads what appendIntAggregate or appendFloatAggregate wrote.
+// aggregate decodes the output of appendIntAggregate or appendFloatAggregate.
 func (d *decoder) aggregate(c *columnHead, t sql.Type) {
 	switch t.Storage() {
 	case sql.StoreInts:
@@ -210,11 +207,11 @@ func appendIntAggregate(dst []byte, values []int64, low, high int64) []byte {
 	return binary.AppendVarint(dst, sum)
 }
 
-// appendFloatAggregate appends the aggregates of values, unless one of them is
-// not a number: then ok is false.
+// appendFloatAggregate appends the aggregates of values. If their sum is NaN, it appends nothing
+// and ok is false.
 func appendFloatAggregate(dst []byte, values []float64) (_ []byte, ok bool) {
 	low, high, sum := floatStats(values)
-	if sum != sum { // some value, or the sum of infinities, is not a number
+	if sum != sum { // a value is NaN, or there are opposite infinities
 		return dst, false
 	}
 	for _, v := range [...]float64{low, high, values[0], values[len(values)-1], sum} {
@@ -239,9 +236,9 @@ func floatStats(values []float64) (low, high, sum float64) {
 	return low, high, sum
 }
 
-// A block of a few bytes can decode to megabytes: a constant or absent column takes no space
-// for each row, and a dictionary stores a long text once. The following functions compute the decoded size
-// of a block without decoding its values.
+// A block of a few bytes can decode to megabytes: a constant or absent column takes no space per
+// row, and a dictionary stores a long text once. The following functions compute the decoded
+// size of a block without decoding its values.
 
 const (
 	decodedValueBytes = 8  // a number, or the offset of a text
@@ -301,10 +298,10 @@ func (b *blockDecoder) measure(h *blockHead, s *Schema) (size store.DecodedSize,
 	return store.DecodedSize{Bytes: total + text, TextBytes: text}, nil
 }
 
-// leastRowBytes is what splits counts for a row in which all columns are absent.
+// leastRowBytes returns the size that splits counts for a row in which all columns are absent.
 func leastRowBytes(columns int) int { return 8 + 2*columns }
 
-// plainSize is the decoded size of a block without dictionaries and absent values.
+// plainSize returns the decoded size of a block without dictionaries and absent values.
 func plainSize(h *blockHead, columns int) int { return h.size + h.rows*(1+columns)*decodedValueBytes }
 
 // dictionaryBytes returns the total length of the texts of a dictionary column.
@@ -337,8 +334,8 @@ func (b *blockDecoder) dictionaryBytes(c *columnHead, rows int) (total int, err 
 	return total, d.err()
 }
 
-// sizeOf is measure for a block that was encoded here or has passed the validator. It reads
-// the directory only if the block can have dictionaries or absent values.
+// sizeOf is like measure, for a block that was encoded locally or has passed the validator. It
+// reads the directory only if the block can have dictionaries or absent values.
 func (b *blockDecoder) sizeOf(block []byte, s *Schema) store.DecodedSize {
 	if len(block) == 0 || block[0]&flagOneRow != 0 {
 		return store.DecodedSize{}

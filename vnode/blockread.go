@@ -6,24 +6,24 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// blockDecoder turns blocks into rows. It holds scratch memory only.
+// blockDecoder decodes blocks into rows. It holds only scratch memory.
 type blockDecoder struct {
 	dir      directory
 	ints     []int64
 	floats   []float64
 	texts    [][]byte
-	unpacked int // bytes of texts that dictionaries of the block at hand have given
+	unpacked int // bytes of text expanded from dictionaries in the current block
 }
 
-// projection says which columns of a block are wanted and where.
+// projection maps the columns of a block to the columns of the decoded rows.
 type projection struct {
-	// from[j] is the place, in the version of the schema that the block names,
-	// of what goes to column j of the rows; -1 if that version does not have it.
+	// from[j] is the index of output column j in the block's schema version, or -1 if that
+	// version lacks the column.
 	from []int
-	to   []int // the other way round; -1: not wanted
+	to   []int // the inverse of from; -1 if the column is not wanted
 }
 
-// project makes the projection with this from for a version of n columns.
+// project returns the projection with the given from, for a schema version with n columns.
 func project(from []int, n int) projection {
 	p := projection{from: from, to: make([]int, n)}
 	for i := range p.to {
@@ -37,9 +37,9 @@ func project(from []int, n int) projection {
 	return p
 }
 
-// decode replaces what is in dst by the rows of a block. dst has the projected
-// columns; columns are those of the block's schema version. stamps has the version
-// of the block, and gets those of rows and values that have their own.
+// decode replaces the contents of dst with the rows of a block. dst must have the projected
+// columns, and columns must be those of the block's schema version. On entry, stamps holds the
+// version of the block. decode adds the versions of rows and values that have their own.
 func (b *blockDecoder) decode(dst *sql.Rows, stamps *rowStamps, h *blockHead, columns []sql.Column, want projection) error {
 	dst.Reset()
 	stamps.reset()
@@ -215,8 +215,8 @@ func (b *blockDecoder) decimals(d *decoder, dst []float64, single bool) {
 	}
 }
 
-// maxTextBytes bounds the texts of one block when they are
-// unpacked, so that a dictionary can't blow up.
+// maxTextBytes bounds the text that the dictionaries of one block may expand to. It protects
+// against decompression bombs.
 const maxTextBytes = 64 << 20
 
 func (b *blockDecoder) textColumn(d *decoder, v *sql.Values, codec uint8, rows, present int) {
@@ -261,8 +261,8 @@ func (b *blockDecoder) textColumn(d *decoder, v *sql.Values, codec uint8, rows, 
 	}
 }
 
-// decodeOneRow appends the row of a block of one row to dst. stamps, those of this row alone, are
-// needed if a wanted value may be absent.
+// decodeOneRow appends the row of a single-row block to dst. If a wanted value may be absent,
+// stamps must be non-nil and describe only this row.
 func decodeOneRow(dst *sql.Rows, stamps *rowStamps, h *blockHead, columns []sql.Column, want projection) error {
 	d := newDecoder(h.body)
 	dst.Timestamps = append(dst.Timestamps, h.first)
@@ -323,7 +323,7 @@ func spread[T int64 | float64](values []T, n int, nulls sql.Bitmap) {
 	}
 }
 
-// resize is s with length n; what is in it does not matter.
+// resize returns a slice of length n, reusing s if possible. The contents are unspecified.
 func resize[T any](s []T, n int) []T {
 	if cap(s) < n {
 		return make([]T, n, max(n, 2*cap(s)))

@@ -9,25 +9,26 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// encoder makes blocks. It holds scratch memory only.
+// encoder encodes rows into blocks. It holds only scratch memory.
 type encoder struct {
 	steps     []int64
 	ints      []int64
 	floats    []float64
 	directory []byte
 	bodies    []byte
-	block     []byte           // for who splits rows into several blocks
-	numbers   map[string]int64 // of the texts of a dictionary
+	block     []byte           // buffer for callers that split rows into several blocks
+	numbers   map[string]int64 // dictionary index of each text
 }
 
-// appendBlock appends rows [from, to) as one block. They are at least one, at
-// most maxBlockRows, in strictly rising order of time, and have the columns of
-// that version of the schema. stamps, unless nil, are those of the block's rows.
+// appendBlock appends rows [from, to) as one block. There must be 1 to maxBlockRows rows, with
+// strictly increasing timestamps and the columns of the given schema version. stamps holds the
+// versions of these rows, or is nil.
 func (e *encoder) appendBlock(dst []byte, rows *sql.Rows, from, to int, schema uint32, stamps *rowStamps) []byte {
 	return e.appendPlaced(dst, &placed{rows: rows}, len(rows.Columns), from, to, schema, stamps)
 }
 
-// appendPlaced is appendBlock for rows that have some of so many columns.
+// appendPlaced is like appendBlock, for rows that may have only some of the schema's columns.
+// columns is the number of columns in the schema.
 func (e *encoder) appendPlaced(dst []byte, p *placed, columns, from, to int, schema uint32, stamps *rowStamps) []byte {
 	if stamps == nil {
 		stamps = &rowStamps{}
@@ -72,9 +73,9 @@ func (e *encoder) appendPlaced(dst []byte, p *placed, columns, from, to int, sch
 	return append(dst, e.bodies...)
 }
 
-// stampShift splits stamps: the leader rounds the clock to 2^stampShift
-// nanoseconds and counts below that, so the upper part rises as time does and
-// the lower part is small.
+// stampShift is the bit at which HLC timestamps are split for encoding. The leader rounds the
+// clock down to 2^stampShift nanoseconds and uses the low bits as a counter, so the high part
+// follows the clock and the low part is small.
 const stampShift = 20
 
 func (e *encoder) appendStamps(dst []byte, s *rowStamps) []byte {
@@ -110,7 +111,7 @@ func (e *encoder) appendValues(v *sql.Values, from, to int, stamps *rowStamps, j
 	codecAt := len(e.directory)
 	e.directory = append(e.directory, 0)
 	var codec byte
-	var tail [80]byte // aggregates, which stand behind the length
+	var tail [80]byte // aggregates, which follow the length in the directory
 	extra := tail[:0]
 	switch storage := v.Type.Storage(); {
 	case nulls == to-from:
@@ -140,7 +141,7 @@ func (e *encoder) appendValues(v *sql.Values, from, to int, stamps *rowStamps, j
 	e.directory = append(e.directory, extra...)
 }
 
-// appendAbsent appends directory entries for columns that no row names.
+// appendAbsent appends directory entries for columns that are absent in all rows.
 func (e *encoder) appendAbsent(columns, rows int) {
 	for range columns {
 		e.directory = append(e.directory, codecAbsent|codecNulls, 0)
@@ -148,8 +149,8 @@ func (e *encoder) appendAbsent(columns, rows int) {
 	}
 }
 
-// present is the values of rows [from, to) that are not NULL: those of the
-// batch itself where none is NULL, else copied to scratch.
+// present returns the non-NULL values of rows [from, to). missing is the number of NULLs. If it
+// is zero, the result is a subslice of values. Otherwise it is a copy in scratch.
 func present[T int64 | float64](scratch *[]T, values []T, nulls sql.Bitmap, from, to, missing int) []T {
 	if missing == 0 {
 		return values[from:to]
@@ -166,7 +167,7 @@ func present[T int64 | float64](scratch *[]T, values []T, nulls sql.Bitmap, from
 
 func (e *encoder) appendIntColumn(values []int64, extra []byte, t sql.Type) (codec byte, _ []byte) {
 	low, high := extent(values)
-	// The bits of a BIGINT UNSIGNED sort as signed numbers only within a half.
+	// BIGINT UNSIGNED values sort correctly as int64 only if all have the same top bit.
 	sorted := t != sql.TypeUBigInt || low >= 0 || high < 0
 	if len(values) >= aggregateRows && sorted {
 		extra = appendIntAggregate(extra, values, low, high)
@@ -174,8 +175,8 @@ func (e *encoder) appendIntColumn(values []int64, extra []byte, t sql.Type) (cod
 	return e.appendIntsOrSteps(values, low, high), extra
 }
 
-// appendIntsOrSteps appends values, which lie between low and high, as they are
-// or as steps, whichever takes fewer bits, and says which.
+// appendIntsOrSteps appends values, which lie in [low, high], directly or as deltas, whichever
+// takes fewer bits. It returns the codec that it used.
 func (e *encoder) appendIntsOrSteps(values []int64, low, high int64) (codec byte) {
 	if len(values) > 2 && uint64(high-low) > 1 {
 		steps := e.stepsOf(values)
@@ -202,8 +203,8 @@ func (e *encoder) appendFloatColumn(values []float64, extra []byte, single bool)
 	return codecGorilla, extra
 }
 
-// digitsOf is the least number of digits, from least on, with which v is a
-// decimal.
+// digitsOf returns the smallest number of decimal places, not less than least, that represents v
+// exactly. ok is false if there is none.
 func digitsOf(v float64, least int, single bool) (digits int, ok bool) {
 	for digits = least; digits < len(powers); digits++ {
 		if single {
@@ -218,14 +219,14 @@ func digitsOf(v float64, least int, single bool) (digits int, ok bool) {
 	return 0, false
 }
 
-// decimalSteps marks decimals of which the differences are packed.
+// decimalSteps flags decimals that are delta-encoded.
 const decimalSteps = 0x40
 
-// appendDecimals appends values as packed decimals, or reports false if too
-// many of them are none. Those that are none stand in a list.
+// appendDecimals appends values as scaled integers, followed by a list of the exceptions that
+// cannot be scaled. If there are too many exceptions, it appends nothing and returns false.
 func (e *encoder) appendDecimals(values []float64, single bool) bool {
 	digits := 0
-	// A few samples settle the number of digits nearly always.
+	// A few samples almost always determine the number of digits.
 	for i := 0; i < len(values); i += len(values)/8 + 1 {
 		if n, ok := digitsOf(values[i], digits, single); ok {
 			digits = n
@@ -295,7 +296,7 @@ func scaleAll(dst []int64, values []float64, digits int, single bool) int {
 	return len(values)
 }
 
-// maxDictionary is the most distinct texts that are worth a dictionary.
+// maxDictionary is the largest number of distinct texts for which a dictionary is used.
 const maxDictionary = 64
 
 func (e *encoder) appendTextColumn(v *sql.Values, from, to int) (codec byte) {
@@ -322,8 +323,8 @@ func (e *encoder) appendTextColumn(v *sql.Values, from, to int) (codec byte) {
 	return codecTexts
 }
 
-// appendDictionary appends the texts as numbers of a dictionary, if there are
-// few different ones.
+// appendDictionary appends the texts with dictionary encoding. If there are too many distinct
+// texts, it appends nothing and returns false.
 func (e *encoder) appendDictionary(v *sql.Values, from, to int) bool {
 	if e.numbers == nil {
 		e.numbers = make(map[string]int64)
@@ -392,7 +393,7 @@ func appendOneRow(dst []byte, p *placed, columns, row int, schema uint32) []byte
 	return dst
 }
 
-// countNulls is how many of the rows [from, to) are in the set.
+// countNulls returns the number of NULLs in rows [from, to).
 func countNulls(nulls sql.Bitmap, from, to int) int {
 	if len(nulls) == 0 {
 		return 0
@@ -406,7 +407,7 @@ func countNulls(nulls sql.Bitmap, from, to int) int {
 	return n
 }
 
-// appendNulls appends the set of rows [from, to) as one bit each.
+// appendNulls appends the NULL bitmap of rows [from, to), one bit per row.
 func appendNulls(dst []byte, nulls sql.Bitmap, from, to int) []byte {
 	at := len(dst)
 	dst = append(dst, make([]byte, (to-from+7)/8)...)

@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 )
 
-// catalog holds the tables of a vgroup in memory. Only Apply changes it, and may
-// read it without the lock. What it points to is changed through atomics only.
+// catalog holds the tables of a vgroup in memory. Only Apply modifies it, so Apply may read it
+// without the lock. The tables that it points to are modified only through atomics.
 //
 // The children of a super table in the trash stay in the maps and are skipped by
 // lookups, so that DROP and UNDROP of a super table do not visit them.
@@ -18,8 +18,8 @@ type catalog struct {
 	tables   map[string]*Table                // a visible table takes precedence over a hidden child
 	byID     map[objectID]*Table              // all tables that are not in the trash themselves
 	children map[objectID]map[objectID]*Table // the same, by super table
-	plain    int                              // how many of them are plain tables
-	stables  map[string]*Stable               // not those in the trash
+	plain    int                              // the number of plain tables in byID
+	stables  map[string]*Stable               // excludes those in the trash
 	trash    map[objectID]*Trashed
 	// removals changes whenever a table is hidden or replaced. See Roster.
 	removals atomic.Uint64
@@ -97,8 +97,8 @@ func (c *catalog) stable(name string) *Stable {
 	return c.stables[name]
 }
 
-// addStable adds a new super table, or brings one back from the trash. It returns, in order
-// of id, the children that cannot have their names back; the caller moves them to the trash.
+// addStable adds a new super table, or restores one from the trash. It returns the children whose
+// names are now in use, sorted by id. The caller moves them to the trash.
 func (c *catalog) addStable(s *Stable) (displaced []*Table) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -138,7 +138,7 @@ func (v *Vnode) NamesInUse(s *Stable) (n int) {
 	return n
 }
 
-// claimLocked takes a name away from the hidden child that has it, if any.
+// claimLocked removes a name from the hidden child that holds it, if any.
 func (c *catalog) claimLocked(name string) {
 	if t := c.tables[name]; t != nil && t.hidden() {
 		delete(c.tables, name)
@@ -146,7 +146,7 @@ func (c *catalog) claimLocked(name string) {
 	}
 }
 
-// putTable adds a table, replaces the one with its id, or brings it back from the trash.
+// putTable adds a table, replaces the table with the same id, or restores it from the trash.
 func (c *catalog) putTable(t *Table) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -188,7 +188,7 @@ func (c *catalog) removeLocked(of objectID) {
 	t.Stable.children.Add(-1)
 }
 
-// childrenOf is the child tables of s in order of id.
+// childrenOf returns the visible child tables of s, sorted by id.
 func (c *catalog) childrenOf(s *Stable) []*Table {
 	c.mu.RLock()
 	list := slices.DeleteFunc(slices.Collect(maps.Values(c.children[s.id])), (*Table).hidden)
@@ -207,28 +207,28 @@ func (c *catalog) all() []*Table {
 	return list
 }
 
-// Table is the table of that name as this replica knows it, nil if it knows
-// none. The caller takes the read barrier (Read) if that matters.
+// Table returns the table with the given name, or nil. It reads this replica's applied state;
+// call Read first if the result must be up to date.
 func (v *Vnode) Table(name string) *Table { return v.current.Load().catalog.table(name) }
 
-// Stable is the super table of that name, or nil.
+// Stable returns the super table with the given name, or nil.
 func (v *Vnode) Stable(name string) *Stable { return v.current.Load().catalog.stable(name) }
 
-// Tables is all tables that hold rows, by name.
+// Tables returns all plain and child tables, sorted by name.
 func (v *Vnode) Tables() []*Table {
 	list := v.current.Load().catalog.all()
 	slices.SortFunc(list, func(a, b *Table) int { return cmp.Compare(a.Name, b.Name) })
 	return list
 }
 
-// Children is the child tables of a super table, by name.
+// Children returns the child tables of s, sorted by name.
 func (v *Vnode) Children(s *Stable) []*Table {
 	list := v.current.Load().catalog.childrenOf(s)
 	slices.SortFunc(list, func(a, b *Table) int { return cmp.Compare(a.Name, b.Name) })
 	return list
 }
 
-// Stables is all super tables, by name.
+// Stables returns all super tables, sorted by name.
 func (v *Vnode) Stables() []*Stable {
 	c := v.current.Load().catalog
 	c.mu.RLock()
@@ -238,7 +238,7 @@ func (v *Vnode) Stables() []*Stable {
 	return list
 }
 
-// Counts is how many tables and super tables there are.
+// Counts returns the number of tables and of super tables, excluding the trash.
 func (v *Vnode) Counts() (tables, stables int) {
 	c := v.current.Load().catalog
 	c.mu.RLock()

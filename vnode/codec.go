@@ -53,8 +53,8 @@ func (d *decoder) uint64() uint64  { return bits.ReverseBytes64(d.r.Uint64()) }
 func (d *decoder) uvarint() uint64 { return d.r.Uvarint() }
 func (d *decoder) varint() int64   { return d.r.Varint() }
 
-// count reads a number of things of which each takes at least size bytes, and
-// refuses one that the rest can't hold.
+// count reads the length of a list whose elements take at least size bytes each. It fails if the
+// remaining input is too short for that many.
 func (d *decoder) count(size int) int {
 	n := d.uvarint()
 	if n > uint64(len(d.rest())/size) {
@@ -64,7 +64,7 @@ func (d *decoder) count(size int) int {
 	return int(n)
 }
 
-// countUpTo is count for a list that has at most limit elements.
+// countUpTo is like count, but also fails if the length exceeds limit.
 func (d *decoder) countUpTo(limit, size int) int {
 	if n := d.count(size); n <= limit {
 		return n
@@ -73,7 +73,7 @@ func (d *decoder) countUpTo(limit, size int) int {
 	return 0
 }
 
-// size reads how long a part of a block is.
+// size reads the length of a section of a block.
 func (d *decoder) size() int {
 	n := d.uvarint()
 	if n > maxBlockBytes {
@@ -83,12 +83,12 @@ func (d *decoder) size() int {
 	return int(n)
 }
 
-// bytes is a length and as many bytes, not copied.
+// bytes reads a length-prefixed byte string without copying it.
 func (d *decoder) bytes() []byte { return d.take(d.count(1)) }
 
 func (d *decoder) text() string { return string(d.bytes()) }
 
-// end is the error so far, or that something is left over.
+// end returns the first error, or an ErrCorrupt if unread input remains.
 func (d *decoder) end() error {
 	if d.err() == nil && len(d.rest()) > 0 {
 		d.fail("has a tail")
@@ -125,7 +125,7 @@ func appendColumns(dst []byte, columns []sql.Column) []byte {
 	return dst
 }
 
-// columnBytes is the least that a column takes.
+// columnBytes is the minimum encoded size of a column.
 const columnBytes = 5
 
 func (d *decoder) columns(most int) []sql.Column {

@@ -16,28 +16,31 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// A comparison finds what a sink lacks of the time before a stream's anchor. It goes through the
-// drops, then through the tables in order of id, a bounded step at a time: Survey sends their states
-// and a sum for each stretch of rows, and Fetch the rows of the stretches that differ.
+// This file implements the source side of a resync, which finds the data that a sink lacks from
+// before the stream's resync start (the anchor). A resync visits the table tombstones and then
+// the tables in order of id, in bounded steps. Survey sends the state of each table and a
+// checksum for each row range. Fetch sends the rows of the ranges that differ.
 
-// Cursor is how far a walk through a vgroup has come, on any of its replicas. Zero is the beginning.
+// Cursor is the position of an incremental scan of a vgroup. It is valid on any replica of the
+// vgroup. The zero value is the start.
 type Cursor struct {
-	Drop   []byte `json:",omitempty"` // the key of the next last drop
-	Table  uint64 `json:",omitzero"`  // the id of the next table, or less
-	Begun  bool   `json:",omitzero"`  // its rows before Time are done
+	Drop   []byte `json:",omitempty"` // the key of the next table tombstone
+	Table  uint64 `json:",omitzero"`  // a lower bound on the id of the next table
+	Begun  bool   `json:",omitzero"`  // that table's rows before Time are done
 	Time   int64  `json:",omitzero"`
-	Tables int    `json:",omitzero"` // that are done
+	Tables int    `json:",omitzero"` // the number of tables that are done
 	End    bool   `json:",omitzero"`
 }
 
-// Stretch is neighbouring rows of a table.
+// Stretch is a range of consecutive rows of one table.
 type Stretch struct {
 	table objectID
 	Range
 }
 
-// Survey makes the batch of the next step of a comparison, and moves the cursor. It reads about so
-// many bytes at most, and says how many. It fails with ErrGap if the comparison has to begin again.
+// Survey returns the batch for the next step of a resync, and advances the cursor. It stops after
+// reading approximately the given number of bytes, and returns the amount read. It returns ErrGap
+// if the resync must restart.
 func (v *Vnode) Survey(ctx context.Context, at *Cursor, anchor Position, bytes int, to Sink) (b *Batch, read int, err error) {
 	err = v.reading(ctx, func(ctx context.Context, s *state) (err error) {
 		x := s.newDispatch(to)
@@ -67,7 +70,8 @@ func (x *dispatch) addStretch(t tableAs, span Range, sum rowSum) {
 	p.addStretch(n, Stretch{t.id, span}, sum)
 }
 
-// Fetch makes a batch of the rows of some stretches.
+// Fetch returns a batch with the rows in the given ranges, as of the resync start anchor. It
+// returns ErrGap if the resync must restart.
 func (v *Vnode) Fetch(ctx context.Context, stretches []Stretch, anchor Position, to Sink) (b *Batch, err error) {
 	err = v.reading(ctx, func(ctx context.Context, s *state) (err error) {
 		x, tables := s.newDispatch(to), map[objectID]*Table{}
@@ -96,7 +100,8 @@ func (v *Vnode) Fetch(ctx context.Context, stretches []Stretch, anchor Position,
 	return b, err
 }
 
-// fetch adds the rows of a range that have a version up to a cut. The log brings the others.
+// fetch adds the rows in span that have a version at or before cut. Newer rows are shipped from
+// the log.
 func (x *dispatch) fetch(ctx context.Context, from *Export, build *builder, t tableAs, span Range, cut hlc.Stamp) error {
 	path := []id.Cluster{foundAt | id.Cluster(x.state.position().stamp), x.Stream.Source}
 	build.begin(store.Series(t.id), t.schema, func(b *store.Block) error {
@@ -109,33 +114,34 @@ func (x *dispatch) fetch(ctx context.Context, from *Export, build *builder, t ta
 	return cmp.Or(err, build.flush())
 }
 
-// allAbove reports whether a row and all its values are newer than a stamp.
+// allAbove reports whether a row and all its values are newer than cut.
 func (s *rowStamps) allAbove(row int, cut hlc.Stamp) bool {
 	older := func(cells []version) bool { return len(cells) > 0 && cells[row] != absent && cells[row].stamp <= cut }
 	return s.at(row).stamp > cut && !slices.ContainsFunc(s.cells, older)
 }
 
-// walk is one step through what a vgroup had at an anchor.
+// walk is one bounded step of a scan of the data that a vgroup had at the position anchor.
 type walk struct {
 	Cursor
 	state  *state
 	span   Range
 	anchor Position
-	left   int // bytes
+	left   int // remaining budget in bytes
 
 	stable  func(*Stable)
-	table   func(tableAs) // before its first stretch
+	table   func(tableAs) // called before the table's first row range
 	stretch func(tableAs, Range, rowSum)
 }
 
 const (
-	// tableCost is what a table or a drop counts, in bytes of rows; a plain table brings its columns.
+	// tableCost is the budget, in bytes, charged for a table or table tombstone. A plain table
+	// is also charged columnCost for each column.
 	tableCost, columnCost = 512, 32
-	// walkTables bounds how many tables a step opens while Apply waits.
+	// walkTables bounds how many tables a step opens while it blocks Apply.
 	walkTables = 1024
 )
 
-// drops goes on through the last drops, and reports whether they are done.
+// drops resumes the scan of the table tombstones, and reports whether it is complete.
 func (w *walk) drops(mention func(name string)) bool {
 	if len(w.Drop) == 0 {
 		w.Drop = allDrops
@@ -150,13 +156,13 @@ func (w *walk) drops(mention func(name string)) bool {
 	}) == nil
 }
 
-// step goes on through the tables.
+// step resumes the scan of the tables.
 func (w *walk) step(ctx context.Context) error {
 	s, stables := w.state, w.state.catalog.stablesByID()
 	var ids []objectID
 	tables := map[objectID]*Table{}
 	s.store.Lock()
-	_ = s.store.Records().WalkFrom(objectKey(keyObject, objectID(w.Table)), []byte{keyObject}, func(key, _ []byte) error { // it ends with errEnough
+	_ = s.store.Records().WalkFrom(objectKey(keyObject, objectID(w.Table)), []byte{keyObject}, func(key, _ []byte) error { // the only error is errEnough
 		of := objectID(binary.BigEndian.Uint64(key[1:]))
 		if len(ids) == walkTables || dedup.Place(of).Index() > w.anchor.Index {
 			return errEnough
@@ -193,7 +199,7 @@ func (w *walk) step(ctx context.Context) error {
 	return nil
 }
 
-// rows goes on through a table. It leaves Begun set if there are more.
+// rows resumes the scan of one table. It leaves w.Begun set if rows remain.
 func (w *walk) rows(ctx context.Context, from *Export, t tableAs, span Range) error {
 	if w.Begun {
 		span.From = max(span.From, w.Time)
@@ -212,7 +218,9 @@ func (w *walk) rows(ctx context.Context, from *Export, t tableAs, span Range) er
 		if w.Time = times[r.lo]; w.left <= 0 {
 			return errEnough
 		}
-		if sum.add(r); sum.rowSum == before { // newer than the anchor: if they counted, the walk could chase a writer for ever
+		// Rows newer than the anchor cost no budget. Otherwise the scan might never catch up
+		// with a writer.
+		if sum.add(r); sum.rowSum == before {
 			return nil
 		}
 		if before == (rowSum{}) {

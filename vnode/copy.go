@@ -19,18 +19,19 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// progressName is the file in a copy that says of what it is, and how far.
+// progressName is the file in an incoming snapshot's directory that identifies the snapshot and
+// records how much of it was received.
 const progressName = "progress"
 
 var progressMagic = checkfile.Magic{'T', 'A', 'R', 'C', 'O', 'P', 'Y', '5'}
 
-// progress says what of a snapshot is in a copy, durably.
+// progress records the part of a snapshot that is durable on the receiver.
 type progress struct {
 	snapshot consensus.SnapshotID
 	image    consensus.Image
-	files    []byte // that hold it: see store.Loader.Cut
-	hashed   []byte // the state of its digest
-	after    []byte // every record up to this key
+	files    []byte // the files written so far; see store.Loader.Cut
+	hashed   []byte // the marshaled state of the hash
+	after    []byte // the key of the last record received
 }
 
 func (p progress) append(dst []byte) []byte {
@@ -53,8 +54,8 @@ func parseProgress(src []byte) (progress, error) {
 	return p, d.end()
 }
 
-// readProgress is how far the copy in a directory is; errNoCopy if there is none
-// that could go on.
+// readProgress returns the progress of the incoming snapshot in dir. It returns errNoCopy if
+// there is no snapshot to resume.
 func readProgress(dir string) (progress, error) {
 	content, err := checkfile.Read(filepath.Join(dir, progressName), progressMagic)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, checkfile.ErrCorrupt) {
@@ -70,19 +71,19 @@ func readProgress(dir string) (progress, error) {
 	return p, nil
 }
 
-// errNoCopy says that there is nothing that a copy could go on from.
+// errNoCopy means that there is no partial snapshot to resume.
 var errNoCopy = errors.New("no such copy here")
 
-// incoming is a copy on its way in: what becomes a store of its own, beside that
-// of the current state.
+// incoming is a snapshot that is being received. It builds a separate store next to the store of
+// the current state.
 type incoming struct {
 	v   *Vnode
 	dir string
 	progress
 	hash   resumableHash // of every record up to after
-	load   *store.Loader // nil: nothing can be written any more
-	kept   []byte        // position that is noted in the directory
-	failed error         // it can't go on; Receive may, from what is kept
+	load   *store.Loader // nil once closed
+	kept   []byte        // the value of after in the progress file
+	failed error         // sticky error; a new Receive may resume from kept
 }
 
 type resumableHash interface {
@@ -111,7 +112,8 @@ func (v *Vnode) Receive(snapshot consensus.SnapshotID, image consensus.Image) (c
 	return c, nil
 }
 
-// resume takes the copy up where it was left.
+// resume continues a partial transfer of the same snapshot. It returns errNoCopy if there is no
+// usable one.
 func (c *incoming) resume() error {
 	p, err := readProgress(c.dir)
 	if err != nil {
@@ -121,7 +123,7 @@ func (c *incoming) resume() error {
 		return errNoCopy
 	}
 	c.load, err = store.NewLoader(c.dir, c.v.cfg.Disk, p.files)
-	if err = errors.Join(err, c.hash.UnmarshalBinary(p.hashed)); err != nil { // nothing that is worth a repair: it is fetched again
+	if err = errors.Join(err, c.hash.UnmarshalBinary(p.hashed)); err != nil { // not worth repairing: fetch it again
 		c.v.log.Warn("copy can't go on and begins again", "index", c.image.Index, "err", err)
 		return errNoCopy
 	}
@@ -129,7 +131,7 @@ func (c *incoming) resume() error {
 	return nil
 }
 
-// begin makes an empty copy in place of what is there.
+// begin discards any partial snapshot and starts an empty one.
 func (c *incoming) begin() (err error) {
 	if err := c.v.dirs.discardCopy(); err != nil {
 		return err
@@ -158,7 +160,7 @@ func (c *incoming) Write(piece, _ []byte) error {
 	return c.fail(eachRecord(piece, c.after, c.add))
 }
 
-// add takes one record. The copy is noted after each file.
+// add loads one record. It saves the progress after each file.
 func (c *incoming) add(key, value, whole []byte) error {
 	if c.load.EndsFile(key) || c.kept == nil {
 		if err := c.sync(); err != nil {
@@ -170,7 +172,7 @@ func (c *incoming) add(key, value, whole []byte) error {
 	return c.load.Add(key, value)
 }
 
-// fail notes that the copy can't go on, if err says so.
+// fail marks the transfer as failed if err is not nil, and returns the wrapped error.
 func (c *incoming) fail(err error) error {
 	if err == nil {
 		return nil
@@ -179,7 +181,7 @@ func (c *incoming) fail(err error) error {
 	return c.failed
 }
 
-// sync makes the blocks durable that were written, and notes it.
+// sync makes the blocks written so far durable, and updates the progress file.
 func (c *incoming) sync() (err error) {
 	if c.files, err = c.load.Cut(); c.files == nil || bytes.Equal(c.after, c.kept) {
 		return err
@@ -203,15 +205,16 @@ func (c *incoming) Finish(ctx context.Context, digest []byte) error {
 	if ctx.Err() == nil && errors.Is(err, ErrCorrupt) {
 		err = errors.Join(err, c.end(), c.v.dirs.discardCopy())
 	}
-	return err // after any other one Receive goes on with what is there
+	return err // after any error but ErrCorrupt, Receive resumes the partial snapshot
 }
 
-// complete compares what has come with the digest, makes it last, and gives it its name.
+// complete verifies the received data against digest, makes it durable, and marks the snapshot
+// as finished.
 func (c *incoming) complete(ctx context.Context, digest []byte) error {
 	if got := c.hash.Sum(nil); !bytes.Equal(got, digest) {
 		return corruptf("the copy has digest %x, the original %x", got, digest)
 	}
-	if err := c.sync(); err != nil { // so that a finished copy says what it is
+	if err := c.sync(); err != nil { // the progress file identifies a finished snapshot too
 		return err
 	}
 	err := errors.Join(c.load.Finish(ctx, c.image.Index), c.end())
@@ -226,7 +229,8 @@ func (c *incoming) complete(ctx context.Context, digest []byte) error {
 	return c.v.dirs.keep(c.image)
 }
 
-// check proves that the copy can be a state: once the log has named it there is no other.
+// check verifies that the snapshot can be opened as a state. Once the log refers to it, there is
+// no other state to fall back to.
 func (c *incoming) check() error {
 	s, err := c.v.openState(c.dir, c.image.Index)
 	if err != nil {
@@ -251,7 +255,7 @@ func (c *incoming) Close() error {
 	return nil
 }
 
-// end gives up what was not synced.
+// end closes the loader and discards unsynced data.
 func (c *incoming) end() (err error) {
 	if c.load != nil {
 		err, c.load = c.load.Close(), nil

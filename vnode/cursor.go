@@ -13,34 +13,34 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// cursor is one block on its way through a reader: what the index says of it, its bytes once
-// somebody has asked for them, and then its rows.
+// cursor is a reader's handle on one block. It starts with the block's index entry. The bytes are
+// loaded, and the rows decoded, on demand.
 //
-// A block is bounded in decoded size only with the columns of its own schema version. If that
+// A block's decoded size is bounded only for the columns of its own schema version. If that
 // version lacks most wanted columns, the cursor is therefore narrow: it has only the oldest of
 // them, in order of ID, and all others are absent. decodeRun widens its rows for the caller.
 type cursor struct {
 	store.Block
 	source *store.Reader
-	erased erasures // that may touch it
+	erased erasures // range tombstones that may affect the block
 
-	raw  []byte // memory
+	raw  []byte // buffer for the block's bytes
 	head blockHead
-	from *plan // nil until it is loaded
+	from *plan // nil until the block is loaded
 
-	rows    *sql.Rows // the wanted columns, unless it is narrow; nil until it is decoded
+	rows    *sql.Rows // the wanted columns, or fewer if narrow; nil until decoded
 	stamps  rowStamps
-	at, end int // the rows that were not given out
+	at, end int // rows [at, end) have not been returned yet
 }
 
-// width is the number of columns of a decoded block.
+// width returns the number of columns of a decoded block.
 func (c *cursor) width() int { return len(c.rows.Columns) }
 
-// version is that of a row of a decoded block.
+// version returns the version of a row of a decoded block.
 func (c *cursor) version(row int) version { return c.stamps.at(row) }
 
-// value is a number for a value of a decoded block. Of two with one version that with the larger exists:
-// they meet if two clusters have renamed different columns to one name.
+// value returns a hash of a value of a decoded block. If two values have equal versions, the
+// larger hash wins. That happens if two clusters have renamed different columns to the same name.
 func (c *cursor) value(column, row int) uint64 {
 	switch v := &c.rows.Columns[column]; {
 	case v.Nulls.Get(row):
@@ -54,19 +54,19 @@ func (c *cursor) value(column, row int) uint64 {
 	}
 }
 
-// notNull keeps zero from being taken for NULL: 2^64 by the golden ratio.
+// notNull makes the hash of zero differ from that of NULL. It is 2^64 divided by the golden ratio.
 const notNull = 0x9e3779b97f4a7c15
 
-// time is that of the next row.
+// time returns the timestamp of the next row.
 func (c *cursor) time() int64 { return c.rows.Timestamps[c.at] }
 
-// plan is how blocks of one schema version give the wanted columns.
+// plan maps the columns of one schema version to the wanted columns.
 type plan struct {
 	version uint32
 	columns []sql.Column
 	want    projection
-	held    projection // the columns of its cursors: want, unless they are narrow
-	lacking bool       // that version does not have them all
+	held    projection // the columns that cursors hold; equals want unless they are narrow
+	lacking bool       // the schema version lacks some wanted column
 }
 
 func (r *reader) planOf(version uint32) (*plan, error) {
@@ -79,7 +79,7 @@ func (r *reader) planOf(version uint32) (*plan, error) {
 		return nil, corruptf("schema version %d", version)
 	}
 	p, from := &plan{version: version}, slices.Repeat([]int{-1}, len(r.ids))
-	var ids []uint16 // rising
+	var ids []uint16 // ascending
 	for c := range r.schema.of(version) {
 		p.columns, ids = append(p.columns, c.Column), append(ids, c.ID)
 	}
@@ -134,7 +134,7 @@ func (r *reader) place(dst, src *cursor, j int) (int, bool) {
 	return j, j < src.width()
 }
 
-// maxFree bounds the cursors, the rows and the plans that are kept for later.
+// maxFree bounds how many cursors, row buffers and plans a reader keeps for reuse.
 const maxFree = 64
 
 func (r *reader) acquire() *cursor {
@@ -162,7 +162,7 @@ func (r *reader) acquireRows(c *cursor, width int) {
 	c.rows = sql.NewRows(columns, 0)
 }
 
-// scratch is a cursor without a block, for rows that are put together.
+// scratch returns a cursor without a block, for assembling rows.
 func (r *reader) scratch(width int) *cursor {
 	c := r.acquire()
 	r.acquireRows(c, width)
@@ -170,7 +170,7 @@ func (r *reader) scratch(width int) *cursor {
 	return c
 }
 
-// release takes the memory of a cursor back. Nobody looks at its rows again.
+// release recycles a cursor. The caller must not use it or its rows afterwards.
 func (r *reader) release(c *cursor) {
 	if c.rows != nil && len(r.unused) < maxFree {
 		r.unused = append(r.unused, c.rows)
@@ -180,7 +180,7 @@ func (r *reader) release(c *cursor) {
 	}
 }
 
-// load makes sure that the bytes of a block are there, and checked.
+// load reads and checks the bytes of a block, unless they are already loaded.
 func (r *reader) load(c *cursor) error {
 	if c.from != nil {
 		return nil
@@ -198,7 +198,7 @@ func (r *reader) load(c *cursor) error {
 	return c.failed(err)
 }
 
-// failed says which block an error is of, if there is one.
+// failed wraps err with the identity of the block. It returns nil if err is nil.
 func (c *cursor) failed(err error) error {
 	if err == nil {
 		return nil
@@ -206,7 +206,7 @@ func (c *cursor) failed(err error) error {
 	return fmt.Errorf("read block %d of table %d: %w", c.First, c.Series, err)
 }
 
-// decode makes sure that the rows of a block are there.
+// decode loads and decodes a block, unless it is already decoded.
 func (r *reader) decode(c *cursor) error {
 	if c.rows != nil {
 		return nil
@@ -277,7 +277,7 @@ func (r *reader) decodeReceived(b *shippedBlock) (c *cursor, err error) {
 	return c, nil
 }
 
-// withoutErased takes from a decoded block what its erasures erase.
+// withoutErased removes from a decoded block the rows and values that its range tombstones cover.
 func (r *reader) withoutErased(c *cursor) {
 	left, times, row := r.scratch(c.width()), c.rows.Timestamps, 0
 	keep := func(end int) {

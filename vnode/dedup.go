@@ -12,31 +12,29 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// DedupFor is how long, in the time of the log, a statement's id is known
-// (R46).
+// DedupFor is how long a statement id is remembered, measured by the log's HLC timestamps (R46).
 const DedupFor = dedup.For
 
-// dedupWindow knows the statements of the last 30 seconds of the log by their ids
-// (R46), so that one that is proposed again is answered with its first result.
-// Beside each entry with ids the store has a record of them, so that a restart
-// knows them, too.
+// dedupWindow holds the statements of the last 30 seconds of the log by id (R46), so that a
+// retried statement returns its first result. The store has a record for each entry with ids,
+// from which the window is rebuilt after a restart.
 type dedupWindow = dedup.Window[StatementID, firstOutcome]
 
 func newDedupWindow() *dedupWindow { return dedup.New[StatementID, firstOutcome]() }
 
-// firstOutcome is the first outcome of a statement.
+// firstOutcome is the outcome of the first execution of a statement.
 type firstOutcome struct {
-	pos   objectID // where it stands in the log
+	pos   objectID // log position of the statement
 	rows  uint32
 	fault fault
 	extra bool // Result.Existed
 }
 
-// Place is where the statement stands in the log.
+// Place returns the log position of the statement.
 func (r firstOutcome) Place() dedup.Place { return dedup.Place(r.pos) }
 
-// Outcome is the result of a statement that this replica has applied lately
-// (R46), if it was carried out.
+// Outcome returns the result of a statement that this replica has recently applied (R46). It
+// returns false if the statement is not in the dedup window or was refused.
 func (v *Vnode) Outcome(who StatementID) (Result, bool) {
 	r, ok := v.current.Load().dedup.Seen(who, math.MaxUint64, 0)
 	return r.result(), ok && r.fault == faultNone
@@ -90,27 +88,27 @@ func loadOutcomes(w *dedupWindow, index id.Index, record []byte) error {
 	return d.end()
 }
 
-// Numbered marks a statement that all groups of a database carry out, each once,
-// however often and however late it comes. Numbers are given out for the whole
-// cluster and never again; zero is none. (The ids of statements are known for half a
-// minute: a group may be away for days.)
+// Numbered marks a statement that every vgroup of a database executes exactly once, however often
+// and however late it arrives. Numbers are unique in the cluster and never reused; zero means
+// that the statement is not numbered. Statement ids are not sufficient, because they expire after
+// 30 seconds and a vgroup may be unavailable for days.
 type Numbered struct {
 	Number uint64
-	// Floor says that every number below it has ended in all groups: it is never
-	// carried out from here on, and need not be remembered.
+	// Floor is a low-water mark: all statements with smaller numbers have finished in all
+	// vgroups. They are never executed again, and their records can be deleted.
 	Floor uint64
 }
 
-// executed is a numbered statement that the log holds, and what came of it.
+// executed is a numbered statement that was applied, with its outcome.
 type executed struct {
 	Numbered
-	place objectID // in the log
+	place objectID // log position
 	outcome
 }
 
 const executedVersion = 1
 
-// append appends the record of one: docs/format/vnode.md.
+// append appends the record of the statement. See docs/format/vnode.md.
 func (d *executed) append(dst []byte) []byte {
 	dst = binary.AppendUvarint(append(dst, executedVersion), d.Floor)
 	dst = binary.AppendUvarint(dst, uint64(d.place))
@@ -137,7 +135,8 @@ func loadExecuted(records store.Records) (list []executed, err error) {
 	return list, err
 }
 
-// executedBefore returns the outcome of a numbered statement that was applied earlier in the log, or has ended.
+// executedBefore returns the outcome of a numbered statement that was applied earlier in the log,
+// or is below a floor. done is false if the statement has yet to run.
 func (a *applier) executedBefore(n Numbered) (_ outcome, done bool) {
 	for _, d := range a.state.executed {
 		switch {
@@ -166,7 +165,7 @@ func (a *applier) once(n Numbered, run func() outcome) outcome {
 	return out
 }
 
-// addExecuted notes what was executed, and forgets those below its floor.
+// addExecuted records an executed statement, and deletes the records below its floor.
 func (a *applier) addExecuted(d executed) {
 	a.state.executed = slices.DeleteFunc(a.state.executed, func(x executed) bool {
 		gone := x.Number == d.Number || x.Number < d.Floor

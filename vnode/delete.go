@@ -9,16 +9,16 @@ import (
 	"slices"
 )
 
-// Delete erases the rows of a range that are older than itself, also those that come later from
-// another cluster.
+// Delete deletes the rows in a time range that were written before it, including rows that
+// arrive later from another cluster.
 type Delete struct {
 	Table  string
-	Stable bool // it is a super table, whose children are meant
-	// Tables, if set, picks among the tables as they are when Pick or Write is called.
+	Stable bool // Table is a super table; delete from its children
+	// Tables, if set, filters the tables. It is evaluated when Pick or Write is called.
 	Tables func(*Table) bool
 	Shape  Shape // as in ScanRequest
-	Range  Range // as it stands: the zero Range has no rows
-	Rows   int64 // its result, so that a repetition has the same: see Count
+	Range  Range // taken literally: the zero Range is empty
+	Rows   int64 // the row count to report, fixed so that retries agree; see Count
 	Numbered
 
 	some   bool       // Tables has been evaluated
@@ -31,7 +31,7 @@ func (Delete) kind() opKind { return opDelete }
 // deleteTablesPerEntry bounds how many tables one log entry of a DELETE covers, about 10 ms of Apply.
 const deleteTablesPerEntry = 2048
 
-// Count is how many rows op would erase now.
+// Count returns the number of rows that op would delete now.
 func (v *Vnode) Count(ctx context.Context, op Delete) (rows int64, err error) {
 	if op.Range.From >= op.Range.To {
 		return 0, nil
@@ -41,7 +41,7 @@ func (v *Vnode) Count(ctx context.Context, op Delete) (rows int64, err error) {
 	}
 	req := AggregateRequest{Table: op.Table, Tables: op.Tables, Range: op.Range}
 	groups, err := v.Aggregate(ctx, req)
-	if errors.Is(err, ErrDamaged) { // DELETE is the way out of that
+	if errors.Is(err, ErrDamaged) { // DELETE must work on damaged ranges: it is how they are cleared
 		req.ignoreGaps = true
 		groups, err = v.Aggregate(ctx, req)
 	}
@@ -76,9 +76,10 @@ func (v *Vnode) Pick(ctx context.Context, op Delete) (Delete, error) {
 	return op, checkName(op.Table)
 }
 
-// deleteInParts picks the tables of a DELETE. If they are many, it deletes the rows of all but the
-// last few in entries of their own, so that other writes get their turn. It returns the rest.
-// After an error the caller repeats the whole statement; the mnode does that for a super table.
+// deleteInParts selects the tables of a DELETE. If there are more than deleteTablesPerEntry, it
+// proposes all parts but the last as separate entries, so that other writes can run between them.
+// It returns the last part. After an error the caller retries the whole statement; the mnode does
+// that for a super table.
 func (v *Vnode) deleteInParts(ctx context.Context, op Delete) (rest Delete, err error) {
 	if s := v.Stable(op.Table); op.Tables == nil && s != nil && s.Children() > deleteTablesPerEntry {
 		op.Tables = func(*Table) bool { return true }
@@ -109,8 +110,8 @@ func (op Delete) targets(c *catalog) (tables []*Table, ok bool) {
 	return tables, true
 }
 
-// named is a table, or the children of a super table in order of id. Without such a one there
-// is no schema.
+// named returns the table with the given name or, if stable is set, the children of that super
+// table, sorted by id. The schema is nil if there is no such table or super table.
 func (c *catalog) named(name string, stable bool) ([]*Table, *Schema) {
 	if s := c.stable(name); s != nil && stable {
 		return c.childrenOf(s), s.Schema()

@@ -12,41 +12,42 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// Delivery is one parcel of a stream on its way into a vgroup of the sink.
+// Delivery is a request that carries one batch of a stream's changes to one vgroup of the sink.
 type Delivery struct {
 	Stream StreamID
-	// Receipt is that which the vgroup has, as far as the source knows, with the position and the
-	// omissions that it is to get.
+	// Receipt is the stream checkpoint. Its Count is the value that the source expects the vgroup
+	// to have. Its Position, Horizon and Omitted are the new values to store.
 	Receipt
-	// Cut is set in a comparison: only versions up to this stamp count, and only rows that are
-	// lacking are stored.
+	// Cut is set during a resync. Only versions up to this HLC timestamp are compared, and only
+	// missing rows are stored.
 	Cut hlc.Stamp `json:",omitzero"`
-	// Again is set in the later passes of a comparison. The first pass has counted the conflicts.
+	// Again is set in the later passes of a resync. The first pass has counted the conflicts.
 	Again bool `json:",omitzero"`
-	// SourceLost reports that the source may have lost rows which it has delivered. In a ring
-	// their origin may have lost them too, and only this vgroup's streams can bring them back.
+	// SourceLost reports that the source may have lost rows that it has delivered. In a ring
+	// their origin may have lost them too, and only this vgroup's streams can restore them.
 	SourceLost bool   `json:",omitzero"`
-	Parcel     []byte `json:"-"` // empty: the receipt alone changes
+	Parcel     []byte `json:"-"` // if empty, only the checkpoint changes
 }
 
 // Delivered is the result of a delivery.
 type Delivered struct {
 	Receipt Receipt
 	Tally
-	Differ []int `json:",omitempty"` // those of the parcel's stretches that are not so here
+	Differ []int `json:",omitempty"` // indexes of the row ranges whose checksums differ here
 }
 
 // Tally counts rows that have reached a sink (P9).
 type Tally struct {
 	Stored  int64 `json:",omitzero"`
-	TooOld  int64 `json:",omitzero"` // for its KEEP
-	Dropped int64 `json:",omitzero"` // their table was
+	TooOld  int64 `json:",omitzero"` // older than the sink's KEEP
+	Dropped int64 `json:",omitzero"` // their table was dropped
 	Partial int64 `json:",omitzero"` // stored without a column that was dropped here but not at the source
-	// Overruled ones have found a newer value or DELETE of another cluster. Shipped ones count as stored, too.
+	// Overruled counts conflicts: rows that lost to a newer value or DELETE of another cluster.
+	// Rows shipped from the log are also counted in Stored.
 	Overruled int64 `json:",omitzero"`
 }
 
-// Add adds another.
+// Add adds the counts of o to t.
 func (t *Tally) Add(o Tally) {
 	t.Stored, t.TooOld, t.Dropped = t.Stored+o.Stored, t.TooOld+o.TooOld, t.Dropped+o.Dropped
 	t.Overruled, t.Partial = t.Overruled+o.Overruled, t.Partial+o.Partial
@@ -54,13 +55,14 @@ func (t *Tally) Add(o Tally) {
 
 // Reception connects Deliver to the cluster of the receiving vgroup.
 type Reception struct {
-	Piped bool                    // a pipe leaves the database
-	Grace Grace                   // of tables that are dropped now
-	Owns  func(table string) bool // the name hashes to this vgroup
-	// Define returns once all vgroups of the database have carried out a UniteStable.
+	Piped bool                    // the database has an outgoing pipe
+	Grace Grace                   // for tables that the delivery drops
+	Owns  func(table string) bool // reports whether the name hashes to this vgroup
+	// Define returns once all vgroups of the database have applied a UniteStable.
 	// It returns ErrTableExists if a table has the name.
 	Define func(ctx context.Context, stable string, definition []byte) error
-	// Keep, if set, is given what is overruled, before the delivery has effect. It may get a row twice.
+	// Keep, if set, receives the values that lost a conflict, before the delivery takes effect.
+	// It may receive a row more than once.
 	Keep func([]Overruled) error
 	// Audit, if set, is called before the delivery drops tables, changes their definitions or deletes rows.
 	// action is "drop", "define" or "delete from". New child tables, tags and rows are not reported.
@@ -70,7 +72,7 @@ type Reception struct {
 // changedTables collects the names of tables for Reception.Audit, by action.
 type changedTables map[string][]string
 
-// add notes the step of a merge. redefines reports whether any other step than a drop changes a schema.
+// add records the step of a merge. redefines is true if a step other than a drop changes a schema.
 func (c changedTables) add(name string, step mergeStep, redefines bool) {
 	if step == stepDrop {
 		c["drop"] = append(c["drop"], name)
@@ -87,9 +89,10 @@ func (c changedTables) report(audit func(action string, tables []string)) {
 	}
 }
 
-// Deliver takes a delivery in, on the host that leads the group: first the definitions, if they say
-// anything new, then the rows with the receipt. It may be repeated. Beside the errors of Write it
-// returns ErrStaleDelivery, ErrUndescribed, ErrAhead, ErrCatalogFull and *ConflictError.
+// Deliver applies a delivery. It must be called on the group's leader. It first merges any
+// changed definitions, and then stores the rows together with the stream checkpoint. It is safe
+// to retry. In addition to the errors of Write, it returns ErrStaleDelivery, ErrUndescribed,
+// ErrAhead, ErrCatalogFull and *ConflictError.
 func (v *Vnode) Deliver(ctx context.Context, d Delivery, r Reception) (Delivered, error) {
 	if err := v.batcher.notLeader(); err != nil {
 		return Delivered{}, err
@@ -117,11 +120,11 @@ type intake struct {
 	Delivery
 	Reception
 	*parcel
-	conflict error // of a super table: a table that the parcel drops may end it
+	conflict error // a super table conflict; a drop in this delivery may resolve it
 	done     Delivered
 }
 
-// open checks a delivery, and makes the group ready for it.
+// open validates the delivery, and updates the group's pipe state for it.
 func (in *intake) open(ctx context.Context) error {
 	if in.v.superseded.Load() {
 		return ErrStaleDelivery
@@ -162,7 +165,7 @@ func (in *intake) unpack() error {
 	return nil
 }
 
-// stables has the mnode apply changed definitions of super tables in all vgroups.
+// stables asks the mnode to apply changed definitions of super tables in all vgroups.
 func (in *intake) stables(ctx context.Context) error {
 	for _, f := range in.definitions {
 		if f.name == "" {
@@ -184,7 +187,8 @@ func (in *intake) stables(ctx context.Context) error {
 	return nil
 }
 
-// define reserves the growth of a super table in all vgroups, and has the mnode apply it.
+// define reserves catalog memory for a super table in all vgroups, and asks the mnode to apply
+// its definition.
 func (in *intake) define(ctx context.Context, f *definition, p stablePlan) error {
 	release, err := in.v.reserve(p.growth(f), true)
 	if err != nil {
@@ -269,8 +273,8 @@ func (in *intake) propose(ctx context.Context, kind opKind, body []byte) error {
 	return err
 }
 
-// rows stores the rows, and moves the receipt. Only if they are too many for one statement can a
-// failure leave some that come again.
+// rows stores the rows and advances the stream checkpoint. This is atomic if the rows fit into one
+// statement. Otherwise a failure may leave some rows stored, and the source sends them again.
 func (in *intake) rows(ctx context.Context) error {
 	var x *translation
 	err := in.state.despiteDamage(ctx, func() (err error) {
@@ -296,51 +300,53 @@ func (in *intake) rows(ctx context.Context) error {
 	return nil
 }
 
-// When two clusters write one row, the older value loses on both. The cluster of the newer one sees that
-// when the older arrives, and counts it (P9). Nothing here decides what is stored.
+// The following code detects write conflicts. When two clusters write the same row, the older
+// value loses on both. The cluster with the newer value detects and counts the conflict when the
+// older value arrives (P9). Detection does not affect which value is stored.
 //
-// To see it takes a read, which Table.written spares unless this cluster has written to the table
-// later than the other.
+// Detection requires a read. Table.written avoids that read unless this cluster has written to
+// the table later than the other cluster.
 
-// Overruled is what a row of another cluster has lost: the values that differ from newer ones here,
-// or that a newer DELETE has erased.
+// Overruled holds the values of a remote row that lost a conflict: they differ from newer local
+// values, or a newer DELETE covers them.
 type Overruled struct {
 	Table   string
 	Columns []string // the timestamp is the first
 	Values  []sql.Value
-	Written time.Time // by the clock of its cluster
+	Written time.Time // by the clock of the origin cluster
 }
 
-// losers is those that Reception.Keep has yet to get.
+// losers buffers conflicts until they are passed to Reception.Keep.
 type losers struct {
 	rows  []Overruled
-	bytes int // about
+	bytes int // approximate memory use
 }
 
 const (
-	// keepBytes of them are kept at a time.
+	// keepBytes is the size at which losers is flushed.
 	keepBytes = 1 << 20
 	// valueBytes is the memory of a value and its name, without text.
 	valueBytes = 64
 )
 
-// raise says that a table has got a row or an erasure of a version.
+// raise updates t.written for a row or range tombstone with the version v.
 func (a *applier) raise(t *Table, v version) {
 	t.written = max(cmp.Or(t.written, max(a.at.stamp, a.me.stamp)), v.stamp)
 }
 
-// writtenUpTo says so of all tables of a catalog that was just loaded.
+// writtenUpTo initializes Table.written for all tables of a newly loaded catalog.
 func (c *catalog) writtenUpTo(newest hlc.Stamp) {
 	for t := range c.storedLocked {
 		t.written = newest
 	}
 }
 
-// countLosers counts those of the taken rows of a decoded block that are overruled.
+// countLosers counts the conflicts among the rows of a decoded block that x.take selects.
 func (x *translation) countLosers(ctx context.Context, c *cursor, to *destination) error {
 	times, erased := c.rows.Timestamps, erasuresOf(x.own.r.view.Records, to.table.series)
-	next := 0 // the first row that is not judged
-	// The last of them meets row at of own, unless that is nil.
+	next := 0 // the first row that has not been checked
+	// judgeUpTo checks the rows before end. If own is not nil, its row at has the same timestamp
+	// as the last of them.
 	judgeUpTo := func(end int, own *cursor, at int) (err error) {
 		for ; next < end && err == nil; next++ {
 			switch {
@@ -361,20 +367,21 @@ func (x *translation) countLosers(ctx context.Context, c *cursor, to *destinatio
 		}
 		return err
 	})
-	if err != nil && !errors.Is(err, ErrDamaged) { // rows that a disk has lost overrule nothing, and must not stop a pipe
+	if err != nil && !errors.Is(err, ErrDamaged) { // damaged local rows cause no conflict, and must not stop a pipe
 		return err
 	}
 	return judgeUpTo(len(times), nil, 0)
 }
 
-// judge looks at one row. own, unless it is nil, has a row of that time at.
+// judge checks one row for a conflict. If own is not nil, its row at is the local row with the
+// same timestamp.
 func (x *translation) judge(c *cursor, row int, to *destination, erased erasures, own *cursor, at int) error {
 	ts := c.rows.Timestamps[row]
 	deleted, lost := erased.within(ts, ts).newest(), Overruled{Table: to.table.Name, Written: c.version(row).stamp.Time()}
 	for j := range c.rows.Columns {
 		v, winner := c.stamps.cell(j, row), deleted
 		if own != nil && own.stamps.cell(j, at) != absent {
-			if winner = own.stamps.cell(j, at); own.value(j, at) == c.value(j, row) { // as when a client repeats an INSERT here
+			if winner = own.stamps.cell(j, at); own.value(j, at) == c.value(j, row) { // for example, a client retried its INSERT here
 				continue
 			}
 		}
@@ -404,7 +411,7 @@ func (x *translation) keepLosers() error {
 	if x.losers = (losers{}); len(rows) == 0 {
 		return nil
 	}
-	if err := x.v.roomFor(Insert{}); err != nil { // or each of the tries that are refused would keep them
+	if err := x.v.roomFor(Insert{}); err != nil { // otherwise every refused retry would save them again
 		return err
 	}
 	return x.Keep(rows)

@@ -28,7 +28,7 @@ type Digest struct {
 
 // Digest reads a snapshot of the replica and hashes the name, columns, tags and row checksum
 // (see summer) of each table. The result does not depend on how rows are laid out in blocks.
-// If Digest meets damage that is then repaired, it starts again.
+// If Digest encounters damage that is then repaired, it starts again.
 func (v *Vnode) Digest(ctx context.Context) (Digest, error) {
 	for {
 		sum, err := v.digest(ctx)
@@ -116,7 +116,7 @@ func summaryOf(who identity, s *Schema, t *Table) Summary {
 	return sum
 }
 
-// rowSum is the number of some rows and their checksum.
+// rowSum is a row count with the checksum of those rows.
 type rowSum struct{ rows, sum uint64 }
 
 func (s rowSum) append(dst []byte) []byte {
@@ -129,12 +129,12 @@ func (s rowSum) append(dst []byte) []byte {
 // detects accidents, not forgeries. docs/format/pipe.md has the formula.
 type summer struct {
 	rowSum
-	cut     hlc.Stamp // newer versions are left out
+	cut     hlc.Stamp // newer versions are excluded
 	table   uint64    // hash of the name
 	columns []uint64  // hashes of the names
 }
 
-// allVersions is the cut that leaves nothing out.
+// allVersions is the cut that excludes no version.
 const allVersions hlc.Stamp = math.MaxUint64
 
 // checksum returns the row checksum of a table in a range.

@@ -8,61 +8,64 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// Sink says for whom a batch is made.
+// Sink describes the destination of a batch.
 type Sink struct {
 	Stream StreamID
-	// Has says for each of its vgroups up to which entry it has this log.
+	// Has holds, for each vgroup of the sink, the last entry of this log that it has received.
 	Has []id.Index
-	// Of is the place among them of the vgroup that a name hashes to.
+	// Of returns the index in Has of the vgroup that a name hashes to.
 	Of func(name string) int
-	// Direct is the origins that have pipes of their own to it: their rows are left out.
+	// Direct lists the origins that have their own pipes to the sink. Their rows are omitted.
 	Direct []id.Cluster
-	// OwnOnly leaves out all rows that another pipe has brought.
+	// OwnOnly omits all rows that arrived through another pipe.
 	OwnOnly bool
-	// Oldest is the smallest timestamp that it keeps.
+	// Oldest is the smallest timestamp that the sink retains.
 	Oldest int64
-	// Lost is the Vnode.Lost of each of its vgroups.
+	// Lost holds the result of Vnode.Lost for each vgroup of the sink.
 	Lost []hlc.Stamp
-	// Describe sends the state of every table that has rows, and of every super table that was dropped.
+	// Describe includes the full state of every table that has rows in the batch, and of every
+	// dropped super table.
 	Describe bool
-	// Skips reports whether an operator has had a table or super table left out of an entry.
+	// Skips, if set, reports whether an operator has excluded a table or super table from an entry.
 	Skips func(name string, entry id.Index) bool
-	// Roster, if set, is that of the stream's last batch.
+	// Roster, if set, is the table cache that the stream's previous batch used.
 	Roster *Roster
 }
 
-// Batch is what a stream has under way.
+// Batch is the set of changes that a stream sends to its sink in one round.
 type Batch struct {
-	Parcels [][]Parcel // for each vgroup of the sink, in the order in which it is to get them
-	// Upto is the last entry that concerns pipes, and Since the stamp of the first; zero: none does.
+	Parcels [][]Parcel // for each vgroup of the sink, in delivery order
+	// Since is the HLC timestamp of the first entry that is relevant to pipes, and Upto is the
+	// position of the last. Both are zero if there is none.
 	Since   hlc.Stamp
 	Upto    Position
-	Omitted []id.Cluster // those of Sink.Direct that had rows
+	Omitted []id.Cluster // the origins in Sink.Direct whose rows were omitted
 	// Horizon is zero unless the rows of a dropped table were left out. It is then an entry at
 	// or after the DROP, which may be later than Upto.
 	Horizon id.Index
-	// Rows are in the parcels. Filtered ones the sink has, or gets from their origin.
+	// Rows counts the rows in Parcels. Filtered counts rows that the sink already has or receives
+	// from their origin, or that Sink.OwnOnly omits. Skipped counts rows that Sink.Skips excludes.
 	Rows, Filtered, Skipped int64
 }
 
-// Parcel is a Delivery.Parcel, with what it asks the sink to compare.
+// Parcel is the encoded payload of one Delivery, with the row ranges that the sink must compare.
 type Parcel struct {
 	Bytes     []byte
 	Stretches []Stretch
 }
 
-// dispatch fills the parcels of one batch. It does not stop Apply, so it may see a table that is
-// dropped a moment later. It reads the last drop after the table: a table never travels with an
-// older drop than the one that it has outlived.
+// dispatch builds the payloads of one batch. It does not block Apply, so it may see a table that
+// is dropped a moment later. It reads the table tombstone after the table, so a table is never
+// sent with an older tombstone than the one that it has outlived.
 type dispatch struct {
 	Sink
 	Batch
 	state *state
-	entry id.Index // at hand; in a comparison the anchor
-	// erasedAfter leaves out erasures that earlier batches had.
+	entry id.Index // the current entry; during a resync, the resync start
+	// erasedAfter excludes range tombstones up to this index, which earlier batches have sent.
 	erasedAfter id.Index
 	comparing   bool
-	leftOut     bool // the rows of a dropped table
+	leftOut     bool // the rows of a dropped table were omitted
 
 	open        []*parcelWriter // by vgroup
 	definitions map[*Schema]*definition
@@ -70,7 +73,7 @@ type dispatch struct {
 	dec         blockDecoder
 }
 
-// tableAs is a table with the columns that it had when its rows were read.
+// tableAs is a table with the schema that it had when its rows were read.
 type tableAs struct {
 	*Table
 	schema *Schema
@@ -78,7 +81,7 @@ type tableAs struct {
 
 func asItIs(t *Table) tableAs { return tableAs{t, t.Schema()} }
 
-// frozen is the table for a reader.
+// frozen returns a copy of the table whose schema is fixed at t.schema, for use by a reader.
 func (t tableAs) frozen() *Table {
 	frozen := t.clone()
 	frozen.Stable = nil
@@ -95,7 +98,7 @@ func (s *state) newDispatch(to Sink) *dispatch {
 	}
 }
 
-// due is the vgroup of a name, unless that has the entry at hand.
+// due returns the sink vgroup of a name, and whether that vgroup still needs the current entry.
 func (x *dispatch) due(name string) (vgroup int, ok bool) {
 	vgroup = x.Of(name)
 	return vgroup, x.comparing || x.entry > x.Has[vgroup]
@@ -105,7 +108,8 @@ func (x *dispatch) skips(who identity) bool {
 	return x.Skips != nil && (x.Skips(who.name, x.entry) || who.under != "" && x.Skips(who.under, x.entry))
 }
 
-// room is the parcel of a vgroup that takes one more thing.
+// room returns a writer for the vgroup with space for one more item. It starts a new payload if
+// the current one is full.
 func (x *dispatch) room(vgroup int) *parcelWriter {
 	p := x.open[vgroup]
 	if p != nil && !p.full() {
@@ -114,7 +118,7 @@ func (x *dispatch) room(vgroup int) *parcelWriter {
 	x.seal(vgroup)
 	x.Roster.parcels++
 	x.open[vgroup] = newParcelWriter(x.Roster.parcels)
-	if p == nil && x.Describe { // a child of one of them may stand in the way of a namesake
+	if p == nil && x.Describe { // a child of a dropped super table may block a new table of its name
 		for _, r := range x.state.piped.Load().sharedDrops(x.state.records(), allDrops, func(r dropRecord) bool { return r.stable && !x.skips(r.identity) }) {
 			x.room(vgroup).define(&definition{name: r.name, lastDrop: r.lastDrop})
 		}
@@ -130,7 +134,8 @@ func (x *dispatch) seal(vgroup int) {
 	}
 }
 
-// end gives the batch, or ErrGap if what follows an entry may be missing in it.
+// end finishes the batch and returns it. It returns ErrGap if changes that follow the entry
+// after may be missing from it.
 func (x *dispatch) end(after id.Index) (*Batch, error) {
 	for vgroup := range x.open {
 		x.seal(vgroup)
@@ -155,7 +160,8 @@ func (x *dispatch) stableDefinition(s *Stable, schema *Schema) *definition {
 	return x.definitions[schema]
 }
 
-// describe adds the state of a table to the parcel of its vgroup, with its erasures after an entry.
+// describe adds the state of a table to the payload for its vgroup, including the range
+// tombstones written after the entry erasedAfter.
 func (x *dispatch) describe(vgroup int, t tableAs, erasedAfter id.Index) {
 	var def *definition
 	if t.Stable != nil {
@@ -175,7 +181,8 @@ func (x *dispatch) describe(vgroup int, t tableAs, erasedAfter id.Index) {
 	}
 }
 
-// place is the parcel that takes rows of a table, and its number there.
+// place returns the writer for the rows of a table, and the table's number in that payload. It
+// adds the table to the payload if necessary.
 func (x *dispatch) place(vgroup int, t tableAs) (*parcelWriter, int) {
 	p, at := x.room(vgroup), x.Roster.enrol(x.state, t.Table, vgroup)
 	switch {
@@ -190,7 +197,7 @@ func (x *dispatch) place(vgroup int, t tableAs) (*parcelWriter, int) {
 	return x.open[vgroup], at.number
 }
 
-// name adds a child to a parcel, without its state.
+// name adds a child table to a payload by name, without its full state.
 func (x *dispatch) name(p *parcelWriter, child *seat, schema *Schema) {
 	if p.child.schema != schema {
 		p.child.schema, p.child.definition = schema, p.define(x.stableDefinition(child.stable, schema))
@@ -205,7 +212,7 @@ func (x *dispatch) addBlock(vgroup int, t tableAs, b pipedBlock) {
 	x.Rows += int64(b.head.rows)
 }
 
-// mention adds all that there is under a name now: drops, and a table or super table.
+// mention adds the current state of a name: its table tombstones, and its table or super table.
 func (x *dispatch) mention(name string) {
 	vgroup, due := x.due(name)
 	t, s := x.state.catalog.table(name), x.state.catalog.stable(name)
@@ -233,31 +240,33 @@ func (x *dispatch) mention(name string) {
 	}
 }
 
-// Roster is what a stream remembers of its tables from one batch to the next, so that a row costs no
-// search in the catalog and no hash of a name. It belongs to one goroutine. Its zero value is empty.
+// Roster caches a stream's tables between batches, so that a row needs no catalog lookup and no
+// hash of its table name. The zero value is an empty cache. It is not safe for concurrent use.
 //
-// Invariant: it begins each batch with no table that the catalog does not have, which also bounds it.
-// So it changes no batch, except that a drop which is applied meanwhile counts as a later one.
+// Invariant: at the start of a batch it holds only tables that are in the catalog, which also
+// bounds its size. The cache therefore does not affect the contents of a batch, except that a
+// concurrent drop is treated as if it came after the batch.
 type Roster struct {
 	validFor rosterKey
-	seats    []seat // in the order in which the tables first came
+	seats    []seat // in order of first use
 	places   map[objectID]int
-	next     int    // behind the seat that was last found
-	parcels  uint64 // how many were begun
+	next     int    // the index after the last entry found
+	parcels  uint64 // the number of payloads started
 }
 
-// rosterKey is all that a seat depends on.
+// rosterKey holds everything that cached entries depend on. A change invalidates the cache.
 type rosterKey struct {
 	catalog  *catalog
 	removals uint64
 	vgroups  int // of the sink
 }
 
-// seat is a table, and where it last stood.
+// seat is the Roster entry of a table. It includes the table's number in the last payload that
+// contained it.
 type seat struct {
 	table       objectID
 	name        string
-	stable      *Stable // nil: it is a plain table
+	stable      *Stable // nil for a plain table
 	vgroup      int
 	incarnation incarnation
 	lastDrop    lastDrop
@@ -267,7 +276,7 @@ type seat struct {
 	schema *Schema
 }
 
-// begin comes before a batch reads the catalog.
+// begin clears the cache if it is stale. It must be called before a batch reads the catalog.
 func (r *Roster) begin(c *catalog, vgroups int) {
 	if key := (rosterKey{c, c.removals.Load(), vgroups}); key != r.validFor {
 		clear(r.seats)
@@ -275,9 +284,9 @@ func (r *Roster) begin(c *catalog, vgroups int) {
 	}
 }
 
-// find is the seat of a table, or nil. It is valid until the next enrol.
+// find returns the entry of a table, or nil. The pointer is valid until the next call of enrol.
 func (r *Roster) find(table objectID) *seat {
-	at := r.next // a collector names its tables in the same order each time
+	at := r.next // collectors write their tables in the same order each time
 	if at == len(r.seats) || r.seats[at].table != table {
 		var known bool
 		if at, known = r.places[table]; !known {
@@ -288,7 +297,7 @@ func (r *Roster) find(table objectID) *seat {
 	return &r.seats[at]
 }
 
-// enrol is find for a table that may be new.
+// enrol is like find, but adds the table if it is not cached.
 func (r *Roster) enrol(in *state, t *Table, vgroup int) *seat {
 	if s := r.find(t.id); s != nil {
 		return s

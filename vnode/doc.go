@@ -1,28 +1,33 @@
-// Package vnode is one replica of one shard of a database: a state machine that
-// consensus feeds with log entries, over a store of its own.
+// Package vnode implements one replica of one shard (vgroup) of a database. A [Vnode] is a
+// state machine: package consensus passes it committed log entries, and it applies them to its
+// own store.
 //
-// It does not parse SQL, know other shards or talk to other hosts: whoever calls
-// it picks the shard by the table's name, takes the read barrier and forwards
-// what another host leads.
+// The package does not parse SQL, access other shards or communicate with other hosts. The
+// caller selects the shard by table name, takes the read barrier, and forwards requests if
+// another host is the leader.
 //
-// The life of a write: Write turns rows into blocks in the caller's goroutine,
-// the validator checks the statement (validate.go), the batcher packs the statements
-// that wait into one log entry, Apply stores the very same block bytes on every replica.
+// # Writes
 //
-// The life of a row: every value has a version, the (stamp, origin) of its write. Where
-// blocks of a table overlap, the value with the larger version exists, column by column,
-// unless an erasure covers it. That is decided on every read (reader.go), so it does not
-// matter in which order blocks arrive or how they were merged since.
+// Write encodes rows into blocks in the caller's goroutine, and the validator checks the
+// statement (validate.go). The batcher packs the queued statements into one log entry
+// (batch.go). Apply then stores the same block bytes on every replica (apply.go).
 //
-// Package store keeps the blocks and records, and knows nothing of tables: packer.go
-// identifies garbage and builds long blocks for it.
+// # Versions
 //
-// Invariants:
+// Every value has a version: the hybrid logical clock (HLC) timestamp and the origin cluster of
+// the write. Where blocks of a table overlap, the value with the larger version wins, column by
+// column, unless a range tombstone covers it. Every read resolves this (reader.go), so the result
+// does not depend on the order in which blocks arrived or on how they were compacted.
 //
-//   - Apply depends on nothing but the entries: no clock, no random number, no
-//     order of a map, and it reads no file. Two replicas that applied the same log
-//     have the same Digest, however their blocks are laid out.
-//   - The disk holds the state as of one entry, and a replay begins behind it.
-//   - There is always one whole state that the log's checkpoint belongs to: a copy
-//     from another replica grows beside it, and takes its place at once.
+// Package store holds blocks and key-value records, and has no concept of tables. The code in
+// packer.go identifies garbage for it and combines small blocks into large ones.
+//
+// # Invariants
+//
+//   - Apply depends only on the entries. It does not use the clock, random numbers or map
+//     order, and it reads no file. Two replicas that applied the same log have the same Digest,
+//     however their blocks are laid out.
+//   - The disk holds the state as of one log entry, and replay starts after that entry.
+//   - The log's checkpoint always belongs to one complete state. A snapshot from another replica
+//     is received into a separate directory and replaces the state atomically.
 package vnode

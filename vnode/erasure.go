@@ -13,20 +13,21 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// erasure is what a DELETE leaves: values of a series in a range of time do not exist if their
-// version is upTo or older, whenever they arrive. Nor does a row all of whose writes are so old.
+// erasure is a range tombstone, written by DELETE. It hides the values of a series in a time range
+// whose version is upTo or older, whenever they arrive. It hides a whole row if all writes to the
+// row are that old.
 type erasure struct {
 	Range
 	upTo  version
-	index id.Index // of the entry: files that were written after it hold no such value
+	index id.Index // of the log entry; files written after it hold no covered value
 }
 
-// erasures are those of one series, in order of time. They do not overlap.
+// erasures holds the range tombstones of one series. They are sorted by time and do not overlap.
 type erasures []erasure
 
 const erasuresVersion = 1
 
-// append appends their record: docs/format/vnode.md.
+// append appends the record of the list. See docs/format/vnode.md.
 func (list erasures) append(dst []byte) []byte {
 	dst = append(dst, erasuresVersion)
 	for _, e := range list {
@@ -53,11 +54,11 @@ func parseErasures(src []byte) (list erasures, err error) {
 }
 
 func erasuresOf(records store.Records, of store.Series) erasures {
-	list, _ := parseErasures(records.Get(objectKey(keyErased, objectID(of)))) // state.load has read them all
+	list, _ := parseErasures(records.Get(objectKey(keyErased, objectID(of)))) // state.load has checked all records
 	return list
 }
 
-// within is those that cover any of the timestamps first to last.
+// within returns the tombstones that overlap the timestamps [first, last].
 func (list erasures) within(first, last int64) erasures {
 	if len(list) == 0 {
 		return nil
@@ -66,7 +67,7 @@ func (list erasures) within(first, last int64) erasures {
 	return list[:sort.Search(len(list), func(i int) bool { return list[i].From > last })]
 }
 
-// newest is the largest version that they erase.
+// newest returns the largest version that any tombstone in the list covers.
 func (list erasures) newest() (newest version) {
 	for _, e := range list {
 		newest = newest.max(e.upTo)
@@ -74,24 +75,24 @@ func (list erasures) newest() (newest version) {
 	return newest
 }
 
-// touch reports whether they may erase a value of a block that they are within.
+// touch reports whether the tombstones may cover a value of b. They must all overlap b.
 func (list erasures) touch(b *store.Block) bool {
 	return slices.ContainsFunc(list, func(e erasure) bool { return e.upTo.stamp >= b.Oldest })
 }
 
-// cover reports whether they erase all of a block that they are within.
+// cover reports whether a single tombstone covers all of b. The tombstones must all overlap b.
 func (list erasures) cover(b *store.Block) bool {
 	return len(list) == 1 && list[0].From <= b.First && b.Last < list[0].To && !versionOf(b).above(list[0].upTo)
 }
 
-// with is the list and one more. Where two meet, the newer version holds.
+// with returns a new list that includes e. Where two tombstones overlap, the newer version wins.
 func (list erasures) with(e erasure) (next erasures) {
 	add := func(x erasure, from, to int64) {
 		if x.From, x.To = max(x.From, from), min(x.To, to); x.From < x.To {
 			next = append(next, x)
 		}
 	}
-	done := e.From // up to where e is in next
+	done := e.From // the part of e before this timestamp is handled
 	for _, old := range list {
 		if e.upTo.above(old.upTo) {
 			add(old, old.From, e.From)
@@ -106,7 +107,7 @@ func (list erasures) with(e erasure) (next erasures) {
 	return next
 }
 
-// union returns the erasures of both lists. The result may share memory with either.
+// union returns the tombstones of both lists. The result may share memory with either.
 func (list erasures) union(other erasures) erasures {
 	if len(list) == 0 {
 		return other
@@ -152,13 +153,13 @@ func (a *applier) erase(t *Table, more erasures, shared bool) {
 // putErasures stores the union of two lists under a key, without the ranges that are older than KEEP.
 // It takes linear time, and overwrites list.
 func (a *applier) putErasures(key []byte, list, more erasures) {
-	var done erasures // before list, and before all that is left of more
+	var done erasures // the result so far; it precedes list and the rest of more
 	for _, e := range more {
 		first := sort.Search(len(list), func(i int) bool { return list[i].To > e.From })
 		met := list.within(e.From, e.To-1)
 		e.index = a.index()
 		done = append(append(done, list[:first]...), met.with(e)...)
-		if list = list[first:]; len(met) > 0 { // the last one may reach into the next of more
+		if list = list[first:]; len(met) > 0 { // the last one may overlap the next element of more
 			list = list[len(met)-1:]
 			list[0], done = done[len(done)-1], done[:len(done)-1]
 		}

@@ -7,8 +7,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// The reasons why a statement can't be carried out. Nothing of it was stored
-// unless the error says otherwise.
+// Errors that a statement can return. Nothing was stored unless the error documents otherwise.
 var (
 	ErrNoTable      = errors.New("table does not exist")
 	ErrTableExists  = errors.New("table already exists")
@@ -19,20 +18,20 @@ var (
 	ErrNoTag        = errors.New("tag does not exist")
 	// ErrOtherStable means that USING names a super table that an existing table does not belong to.
 	ErrOtherStable = errors.New("table already exists and does not belong to that super table: correct USING, or choose another table name")
-	// The refusals of Alter.
+	// Errors of Alter.
 	ErrMustStay   = errors.New("the timestamp, the only other column and the only tag can't be dropped: ADD another one first, or RENAME it")
 	ErrNotWider   = errors.New("MODIFY only makes a text longer: for another type or a shorter text, ADD a new column or tag")
 	ErrTableLimit = errors.New("a table has at most 4096 columns, dropped ones included, of 64 KiB together, " +
 		"and 128 tags (1024 with dropped ones) of 16 KiB; JSON is for a single tag only")
-	// The refusals of Undrop and Purge.
+	// Errors of Undrop and Purge.
 	ErrNotInTrash    = errors.New("no such dropped table is kept: see SHOW DROPPED TABLES; the children of a dropped super table return with UNDROP STABLE")
 	ErrStableInTrash = errors.New("its super table is dropped, too: UNDROP that first")
 	ErrNameTaken     = errors.New("another table has that name now: copy the dropped table with UNDROP TABLE ... AS; for a super table, see docs/operate/undo.md")
-	// ErrExpiredHere is the refusal of Restore.
+	// ErrExpiredHere is returned by Restore for rows that expired here under a shorter KEEP.
 	ErrExpiredHere = errors.New("these rows expired here under a shorter KEEP, and a pipe would carry the restored values over newer ones " +
 		"on the other cluster. A pipe from that cluster refills them; otherwise restore with --as, or leave them out with --from")
-	// ErrSchemaChanged means that the table's columns were altered while the
-	// statement was on its way. It is safe to repeat it.
+	// ErrSchemaChanged means that the table's columns were altered while the statement was in
+	// flight. It is safe to retry.
 	ErrSchemaChanged = errors.New("table was altered meanwhile")
 	ErrOutOfRange    = errors.New("timestamp out of range")
 	ErrTooLong       = errors.New("value too long")
@@ -40,39 +39,41 @@ var (
 	ErrBadStatement  = errors.New("statement can't be carried out")
 	// ErrTooLarge means that the statement exceeds MaxStatementBytes.
 	ErrTooLarge = errors.New("statement too large")
-	// ErrNoRoom means that a disk has room only for statements that do not fill it further.
+	// ErrNoRoom means that a disk is low on space, so statements that add data are refused.
 	ErrNoRoom = errors.New("no room for rows")
 	// ErrCatalogFull means that a host has no memory left for more tables, columns or tags.
 	ErrCatalogFull = errors.New("not enough memory for tables")
 	// ErrClosed means that the replica was closed. Nothing was proposed.
 	ErrClosed = errors.New("replica closed")
-	// ErrReplaced means that the replica's state was replaced by a copy of another
-	// one's while it was read. The read can be retried.
+	// ErrReplaced means that a snapshot from another replica replaced the state during a read.
+	// The read can be retried.
 	ErrReplaced = errors.New("state was replaced while it was read")
-	// ErrSuperseded means that the vgroup was split: the statement is for its successors.
+	// ErrSuperseded means that the vgroup was split. Send the statement to its successors.
 	ErrSuperseded = errors.New("the database has new vgroups")
-	// ErrSealed means that it is about to be. Repeat the statement here, under the same ID.
+	// ErrSealed means that a split is about to supersede the vgroup. Retry the statement on this
+	// vgroup with the same ID.
 	ErrSealed       = errors.New("the database is switching to new vgroups: see SHOW TRANSACTIONS")
 	errLateShipment = errors.New("shipment was overtaken by a later one")
-	// ErrGap means that the log does not tell all that a pipe has missed: it has to compare rows.
+	// ErrGap means that the log lacks some changes that a pipe has missed. The pipe must resync.
 	ErrGap = errors.New("the log has a gap, or a statement requires a comparison of all rows")
-	// ErrStaleDelivery means that the receipt or the tables are no longer those that a delivery was made for.
+	// ErrStaleDelivery means that the stream checkpoint or the tables have changed since the
+	// delivery was built.
 	ErrStaleDelivery = errors.New("the delivery was overtaken")
-	// ErrUndescribed means that a parcel has rows of a table that is not known: see Sink.Describe.
+	// ErrUndescribed means that a delivery has rows of an unknown table. See Sink.Describe.
 	ErrUndescribed = errors.New("rows of a table that was not described")
-	// ErrAhead means that a delivery has to wait: what is written after it would get its stamps.
+	// ErrAhead means that a delivery must wait, because its HLC timestamps are too far in the
+	// future and later local writes would inherit them.
 	ErrAhead = errors.New("the stamps of the source are more than an hour ahead")
 
-	// ErrCorrupt means that stored or received bytes are not what this version
-	// writes.
+	// ErrCorrupt means that stored or received bytes are malformed.
 	ErrCorrupt = store.ErrCorrupt
-	// ErrDamaged means that a disk does not return what was written to it.
+	// ErrDamaged means that a disk returned different data than was written.
 	ErrDamaged = store.ErrDamaged
-	// ErrDiskFails means that a read has met a file system that gives nothing at all. No row need
-	// be lost: repeat it, on another host if there is one.
+	// ErrDiskFails means that a read failed because the whole file system is failing. The rows
+	// are not necessarily lost. Retry the read, on another host if there is one.
 	ErrDiskFails = errors.New("the file system of a replica fails: see SHOW ALARMS")
-	// ErrNewer means that a newer version wrote what this one can't read. Its
-	// replica stops: going on without it would make it differ from the others.
+	// ErrNewer means that the data was written by a newer version in a format that this version
+	// cannot read. The replica stops, because skipping the data would make it diverge.
 	ErrNewer = errors.New("a newer version of tnode wrote it: upgrade this host")
 )
 
@@ -81,8 +82,8 @@ func OtherStableError(table, stable string) error {
 	return fmt.Errorf("%s USING %s: %w", table, stable, ErrOtherStable)
 }
 
-// fault is the outcome of a statement as the dedup window keeps it (R46): zero
-// is success. The numbers are part of the format of the store.
+// fault is the result code of a statement, as stored in the dedup window (R46). Zero is success.
+// The numbers are part of the on-disk format.
 type fault uint8
 
 const (
@@ -104,7 +105,7 @@ const (
 	faultMustStay
 	faultNotWider
 	faultTableLimit
-	_ // never given
+	_ // unused
 	faultStaleDelivery
 )
 
@@ -130,7 +131,7 @@ var faultErrors = [...]error{
 	faultStaleDelivery: ErrStaleDelivery,
 }
 
-// err is the error that a caller sees, nil for faultNone.
+// err returns the error for the caller, or nil for faultNone.
 func (f fault) err() error {
 	if int(f) >= len(faultErrors) {
 		return fmt.Errorf("%w (outcome %d)", ErrBadStatement, f)
@@ -138,8 +139,8 @@ func (f fault) err() error {
 	return faultErrors[f]
 }
 
-// checkVersion is the error of something whose format has a version that this one
-// does not know.
+// checkVersion returns nil if the format version got equals known. It returns an ErrNewer if got
+// is larger, and an ErrCorrupt if it is smaller.
 func checkVersion(what string, got, known byte) error {
 	switch {
 	case got == known:
@@ -150,7 +151,7 @@ func checkVersion(what string, got, known byte) error {
 	return corruptf("%s of version %d", what, got)
 }
 
-// corruptf is an ErrCorrupt with what is wrong.
+// corruptf returns an error that wraps ErrCorrupt, with a formatted description.
 func corruptf(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", ErrCorrupt, fmt.Sprintf(format, args...))
 }

@@ -18,9 +18,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// Export is everything that a replica holds, as of one index of the log: what is written
-// meanwhile is not in it. Its memory does not grow with the number of rows. It belongs to one
-// goroutine.
+// Export is a consistent view of a replica's tables and rows at one log index. Later writes are
+// not visible. Its memory use does not grow with the number of rows. It is not safe for
+// concurrent use.
 type Export struct {
 	Index   id.Index
 	Stamp   hlc.Stamp // no row is newer
@@ -30,16 +30,18 @@ type Export struct {
 	r     *reader
 	local id.Cluster
 	group id.Group
-	day   int64     // its length, in the precision of the database
-	span  Range     // what is kept
-	spans []Range   // where each of Tables has rows, once Days has looked
-	cut   hlc.Stamp // if set, runs may leave out blocks that are all newer
+	day   int64     // the length of a day, in the database's precision
+	span  Range     // the time range within KEEP
+	spans []Range   // the time range with rows for each of Tables; set by Days
+	cut   hlc.Stamp // if set, runs may skip blocks that are entirely newer
 }
 
-// Export calls read with an export, which is valid until it returns. Its ctx ends when the
-// replica has to close: whoever waits there minds it. No other replica has the rows of that
-// very moment, so one that meets damage fails: with a *store.DamageError if that is repaired
-// by now, and the next one gets further.
+// Export calls read with an Export that is valid until read returns. The context passed to read is
+// canceled when the replica closes, and read must honor it when it blocks.
+//
+// An export fails if it encounters damage, because no other replica has the rows at exactly that
+// index. If the damage has been repaired by then, the error is a *store.DamageError and a new
+// export will get past it.
 func (v *Vnode) Export(ctx context.Context, read func(context.Context, *Export) error) error {
 	return v.withState(ctx, func(ctx context.Context, on *state) error { return on.export(ctx, read) })
 }
@@ -54,7 +56,7 @@ func (s *state) export(ctx context.Context, read func(context.Context, *Export) 
 	if err != nil {
 		return err
 	}
-	// The tables of the view: those in memory may be altered or dropped by now.
+	// Load the tables from the view. Those in memory may have been altered or dropped since.
 	tables, err := loadCatalog(view.Records)
 	if err != nil {
 		return err
@@ -66,7 +68,7 @@ func (s *state) export(ctx context.Context, read func(context.Context, *Export) 
 	}
 	defer e.close()
 	err = read(ctx, e)
-	if met, ok := errors.AsType[*store.DamageError](err); ok { // a backup begins anew only a few times
+	if met, ok := errors.AsType[*store.DamageError](err); ok { // repair now: a backup restarts only a few times
 		_, err = s.repaired(ctx, cmp.Or(s.store.Examine(ctx, met), err))
 	}
 	return err
@@ -85,15 +87,15 @@ func (e *Export) runs(ctx context.Context, t *Table, span Range, take func(run) 
 	})
 }
 
-// VersionedRows is rows with when and where each was written.
+// VersionedRows holds rows with the HLC timestamp and origin cluster of each.
 type VersionedRows struct {
 	Rows    *sql.Rows
 	Stamps  []hlc.Stamp
 	Origins []id.Cluster
 }
 
-// Rows gives the rows of a day that Days has found, table by table and in order of time. They
-// are valid until take returns.
+// Rows passes the rows of one day to take, table by table and in timestamp order. Days must be
+// called first. The rows are valid until take returns.
 func (e *Export) Rows(ctx context.Context, day int64, take func(*Table, *VersionedRows) error) error {
 	span := Range{From: max(day*e.day, e.span.From), To: (day + 1) * e.day}
 	b := &exportBatch{take: take}
@@ -113,7 +115,7 @@ func (e *Export) Rows(ctx context.Context, day int64, take func(*Table, *Version
 	return nil
 }
 
-// exportBatch collects the rows that are handed over at once.
+// exportBatch collects rows for one call of take.
 type exportBatch struct {
 	VersionedRows
 	table *Table
@@ -155,13 +157,13 @@ func (b *exportBatch) flush() error {
 	return err
 }
 
-// Newest is the largest stamp that this replica has applied. It tells two replicas
-// apart where Applied does not: entries of elections have an index and no stamp.
+// Newest returns the largest HLC timestamp that this replica has applied. Unlike Applied, it is
+// not advanced by the empty entries of elections, so it shows which of two replicas has newer data.
 func (v *Vnode) Newest() hlc.Stamp { return v.position().stamp }
 
-// Day is the rows of all tables whose timestamps lie in one day.
+// Day summarizes the rows of all tables whose timestamps lie in one day.
 type Day struct {
-	Number int64 // counts days of UTC from 1970
+	Number int64 // days since 1970-01-01 UTC
 	Rows   uint64
 	// Digest covers the timestamps, versions and values of the rows (see summer), and the
 	// identity, columns and tags of their tables. It does not depend on how rows are laid
@@ -193,8 +195,9 @@ func (e *Export) Days(ctx context.Context, read func(bytes int) error) ([]Day, e
 	return days, nil
 }
 
-// surveyCost is a run's share of the bytes of its block. Rows that pack into next to nothing,
-// and blocks of a single row, cost more than that.
+// surveyCost returns the approximate cost in bytes of reading a run. It is the run's share of the
+// block's size, with a minimum per row for highly compressed rows and a fixed overhead per run
+// for single-row blocks.
 func surveyCost(r run) int {
 	const eachRun, eachRow = 64, 3
 	rows := r.hi - r.lo
@@ -227,7 +230,7 @@ func (s *survey) begin(t *Table, span *Range) {
 	s.table, s.span, s.sum = appendDefinition(b, t, t.Schema()), span, newSummer(t.Name, t.Schema(), allVersions)
 }
 
-// add splits a run at day boundaries and sums up each piece.
+// add splits a run at day boundaries and adds each part to the checksum of its day.
 func (s *survey) add(r run) {
 	times := r.block.rows.Timestamps[:r.hi]
 	for r.lo < len(times) {

@@ -11,16 +11,17 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// Extract makes a batch of the entries that follow after, which this replica has applied. Rows are not
-// decoded. Those of a table that is gone by now are left out: its drop stands behind them in the log.
-// It fails with ErrGap if the log does not tell all that has happened since.
+// Extract builds a batch for a pipe from log entries. The entries must follow the index after, and
+// this replica must have applied them. Rows are copied without decoding. Rows of a table that has
+// since been dropped are omitted; the DROP follows them in the log. Extract returns ErrGap if the
+// log does not record all changes since after.
 func (v *Vnode) Extract(after id.Index, entries []consensus.Entry, to Sink) (*Batch, error) {
 	s, err := v.enter()
 	if err != nil {
 		return nil, err
 	}
 	defer s.leave()
-	if after < s.piped.Load().gap { // before the entries are read: one may have been skipped
+	if after < s.piped.Load().gap { // check first: Apply may have skipped one of the entries
 		return nil, ErrGap
 	}
 	x := &extraction{dispatch: s.newDispatch(to), own: []id.Cluster{to.Stream.Source}}
@@ -39,11 +40,11 @@ func (v *Vnode) Extract(after id.Index, entries []consensus.Entry, to Sink) (*Ba
 	return x.end(after)
 }
 
-// extraction carries one Extract.
+// extraction holds the state of one call of Extract.
 type extraction struct {
 	*dispatch
-	own   []id.Cluster   // the path of what was written here
-	voids *store.Records // nil: there are none
+	own   []id.Cluster   // the path of locally written rows
+	voids *store.Records // marks statements whose rows were not stored; nil if none
 }
 
 func (x *extraction) add(e consensus.Entry) error {
@@ -72,7 +73,7 @@ func (x *extraction) add(e consensus.Entry) error {
 			for _, t := range statement.parcel().tables {
 				x.mention(t.name)
 			}
-		case opAdoptTables, opAdoptRows, opAdoptErasures, opAdoptDrops: // late, and refused
+		case opAdoptTables, opAdoptRows, opAdoptErasures, opAdoptDrops: // these arrived late and were refused
 		default:
 			x.op(statement.op(kind))
 		}
@@ -81,7 +82,7 @@ func (x *extraction) add(e consensus.Entry) error {
 	return d.end()
 }
 
-// insert adds the rows of an insert whose places in the log end before end.
+// insert adds the rows of an insert. end is the first log position after the statement.
 func (x *extraction) insert(d *decoder, own version, end objectID) {
 	row := pipedBlock{shippedBlock{newest: own}, x.own}
 	for n := d.count(3); n > 0 && d.err() == nil; n-- {
@@ -92,7 +93,7 @@ func (x *extraction) insert(d *decoder, own version, end objectID) {
 		t := x.state.catalog.tableOf(in.id)
 		if in.id == 0 {
 			x.mention(in.name)
-			if t = x.state.catalog.table(in.name); t != nil && t.id >= end { // a later namesake
+			if t = x.state.catalog.table(in.name); t != nil && t.id >= end { // a later table of the same name
 				t = nil
 			}
 		}
@@ -104,7 +105,8 @@ func (x *extraction) insert(d *decoder, own version, end objectID) {
 	}
 }
 
-// singleRow is a short cut for the next table of an insert, if that is in the roster and gets one row.
+// singleRow is the fast path for the next table of an insert, if the table is in the Roster and
+// receives one row. It reports whether it has consumed the table.
 func (x *extraction) singleRow(d *decoder, row *pipedBlock) bool {
 	table, block, rest := cutSingle(d.rest())
 	if block == nil || block[0]&flagOneRow == 0 {
@@ -128,14 +130,15 @@ func (x *extraction) singleRow(d *decoder, row *pipedBlock) bool {
 	return true
 }
 
-// forward adds rows that a pipe has brought, unless the sink has them or gets them from their origin.
-// A path grows with each hop and names no cluster twice, so they come to rest (P5).
+// forward adds rows that arrived through a pipe, unless the sink already has them or receives them
+// from their origin. A block's path grows with each hop and contains no cluster twice, so
+// forwarding terminates (P5).
 func (x *extraction) forward(d *decoder) {
 	d.deliveryHead()
 	for read := (pipedBlock{}); d.pipedBlock(&read); {
 		b := read
 		if x.mayHaveLost(&b) {
-			d.stop(ErrGap) // they have come round a ring, and our comparison may have been before them
+			d.stop(ErrGap) // the rows came around a ring, and our resync may have missed them
 			return
 		}
 		switch {
@@ -151,7 +154,8 @@ func (x *extraction) forward(d *decoder) {
 	}
 }
 
-// mayHaveLost reports whether the sink may lack a block that set out from there, and has come by another cluster.
+// mayHaveLost reports whether the sink may have lost a block that it sent itself, and that arrived
+// here through another cluster.
 func (x *extraction) mayHaveLost(b *pipedBlock) bool {
 	path, sent := b.path, b.newest.stamp
 	if path[0] >= foundAt {
@@ -164,7 +168,8 @@ func (x *extraction) mayHaveLost(b *pipedBlock) bool {
 	return t != nil && sent < x.Lost[x.Of(t.Name)]
 }
 
-// mayBeLost is a path that says so of its beginning: it has set out before anything was lost there.
+// mayBeLost returns path with the earliest possible send time, so that mayHaveLost treats the
+// block as sent before any data loss in the path's first cluster.
 func mayBeLost(path []id.Cluster) []id.Cluster {
 	if path[0] >= foundAt {
 		return slices.Concat([]id.Cluster{foundAt}, path[1:])
@@ -189,7 +194,7 @@ func (x *extraction) block(t *Table, b pipedBlock) {
 	}
 }
 
-// op adds what a statement is about, whatever came of it.
+// op adds the current state of the tables that a statement names, regardless of its outcome.
 func (x *extraction) op(op Op) {
 	switch op := op.(type) {
 	case Dated:
@@ -207,7 +212,7 @@ func (x *extraction) op(op Op) {
 	case SetTags:
 		x.mention(op.Table)
 	case UniteStable:
-		f, _ := op.definition() // the decoder has read it
+		f, _ := op.definition() // the decoder has validated it
 		x.mention(f.name)
 	case Delete:
 		tables, _ := op.targets(x.state.catalog)

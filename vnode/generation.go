@@ -14,11 +14,11 @@ import (
 // A name can be dropped and reused, so it may refer to several tables over time. Clusters must
 // agree on which table a DROP refers to, although their statements have no common order.
 //
-// Each table has an incarnation, and each name a lastDrop. Both only grow when two
-// clusters merge them, so the result does not depend on the order of deliveries. A
-// table is visible unless the lastDrop of its name covers its incarnation. UNDROP takes
-// no drop back: it gives the table a new incarnation of the same generation, and every
-// cluster that receives it shows its own copy of that generation again.
+// Each table has an incarnation, and each name has a table tombstone (lastDrop). Both only grow
+// when two clusters merge them, so the result does not depend on the order of deliveries. A
+// table is visible unless the lastDrop of its name covers its incarnation. UNDROP does not
+// remove the tombstone. It gives the table a new incarnation of the same generation, and every
+// cluster that receives it restores its own copy of that generation.
 //
 //	time 10  A creates t   incarnation {generation 0, since 10}, shipped to B
 //	time 20  A drops t     lastDrop {of 10, at 20} covers it
@@ -31,8 +31,8 @@ import (
 // incarnation identifies a table, column or tag from its CREATE, ADD, RENAME or
 // UNDROP until the next DROP or RENAME.
 type incarnation struct {
-	// generation is the time of the last shared drop of the name that the creating
-	// cluster knew, or zero. Tables that two clusters create concurrently are one table.
+	// generation is the time of the last shared drop of the name that the creating cluster had
+	// recorded, or zero. Tables that two clusters create concurrently are one table.
 	generation hlc.Stamp
 	since      hlc.Stamp // when it got the name; always after generation
 	undropped  bool      // it got the name from UNDROP
@@ -104,8 +104,9 @@ func (d *decoder) incarnation() incarnation {
 	return i
 }
 
-// lastDrop summarises all shared drops of a name. The zero value covers nothing. After
-// concurrent drops the two fields may come from different ones; see Limits in docs/pipes.md.
+// lastDrop is the table tombstone of a name, and summarises all its shared drops. The zero value
+// covers nothing. After concurrent drops, of and at may come from different drops; see Limits in
+// docs/pipes.md.
 type lastDrop struct {
 	of hlc.Stamp // incarnation.since of the dropped table
 	at hlc.Stamp // when it was dropped
@@ -134,7 +135,7 @@ func (l lastDrop) covers(i incarnation) bool {
 
 // admits reports whether to accept a remote table with the incarnation in. own is the local
 // table's incarnation, or zero. A covered table is still accepted if this cluster has undropped
-// it: with a one-way pipe, the source never learns of the DROP or the UNDROP.
+// it: with a one-way pipe, the source never receives the DROP or the UNDROP.
 func (l lastDrop) admits(in, own incarnation) bool {
 	return !l.covers(in) || own.revives(in) && !l.covers(own)
 }
@@ -318,8 +319,8 @@ func (a *applier) newIncarnation(who identity, stable *Stable) incarnation {
 	return last.next(a.now().Stamp)
 }
 
-// shipLastDrops sends the successor of a split the drop records that it lacks, and
-// whether pipes leave the database.
+// shipLastDrops sends the successor of a split the drop records that it lacks, and whether the
+// database has outgoing pipes.
 func (s *successor) shipLastDrops(ctx context.Context, m *moment) error {
 	list := m.piping.sharedDrops(m.view.Records, allDrops, func(r dropRecord) bool {
 		return r.index > s.dropsUpTo && (r.stable || s.route.Of(r.name) == s.number)
@@ -355,7 +356,7 @@ func (a *applier) adoptDrops(d *decoder) (outcome, error) {
 	if !piped {
 		a.setPiped(false)
 	}
-	a.state.piping.used, a.state.piping.on = true, piped // not setPiped: what was adopted so far is shared
+	a.state.piping.used, a.state.piping.on = true, piped // bypass setPiped: records adopted so far stay shared
 	for _, r := range list {
 		a.mergeDrop(r.identity, r.lastDrop)
 	}

@@ -10,43 +10,43 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// inserter makes the body of one insert. Sites send a row of each of thousands of tables, so
-// what is the same for all is found once, and such a table allocates nothing.
+// inserter encodes the body of one insert. A typical insert has one row for each of thousands of
+// tables, so shared values are computed once, and a table with one row allocates nothing.
 type inserter struct {
 	v             *Vnode
 	tables        []TableRows
-	oldest        int64 // timestamp that is kept
+	oldest        int64 // the smallest accepted timestamp
 	newestAllowed int64
-	window        int64 // the most time that a block covers
+	window        int64 // the longest time span of a block
 	last          arrangement
 	*insertMemory
 }
 
-// arrangement is where the columns of rows stand in a schema.
+// arrangement caches the positions of a batch's columns in a schema.
 type arrangement struct {
 	of *sql.Rows
 	by *Schema
 	placed
 }
 
-// insertMemory is used again by the next insert.
+// insertMemory holds the buffers that are reused between inserts.
 type insertMemory struct {
 	encoder
 	body     []byte
-	newest   map[string]int // mention of each name
+	newest   map[string]int // index of the latest mention of each table name
 	mentions []mention
-	own      sql.Rows // of a table that shares its Rows with others
+	own      sql.Rows // scratch copy for a table that shares its Rows with others
 }
 
-// mention links the places at which an insert names one table.
+// mention is one occurrence of a table in an insert. The mentions of a table form a linked list.
 type mention struct {
-	repeats bool // it is not the first
-	next    int  // zero: it is the last
+	repeats bool // an earlier mention names the same table
+	next    int  // index of the next mention; zero for the last
 }
 
 var insertMemories = sync.Pool{New: func() any { return &insertMemory{newest: map[string]int{}} }}
 
-// newInserter makes one with an empty body, to be released.
+// newInserter returns an inserter with an empty body. The caller must call release.
 func (v *Vnode) newInserter(tables []TableRows) inserter {
 	memory, _ := insertMemories.Get().(*insertMemory)
 	memory.body = memory.body[:0]
@@ -58,8 +58,8 @@ func (v *Vnode) newInserter(tables []TableRows) inserter {
 
 func (m *insertMemory) release() { insertMemories.Put(m) }
 
-// prepareInsert encodes the rows of an insert, once: the bytes of its blocks
-// are those that every replica stores.
+// prepareInsert encodes the body of an insert. The rows are encoded only once: every replica
+// stores these block bytes unchanged.
 func (v *Vnode) prepareInsert(op Insert) ([]byte, error) {
 	if len(op.Tables) == 0 {
 		return nil, fmt.Errorf("%w: no tables", ErrBadStatement)
@@ -81,8 +81,8 @@ func (v *Vnode) prepareInsert(op Insert) ([]byte, error) {
 	return slices.Clone(in.body), nil
 }
 
-// link fills mentions, and counts the tables. Each stands in the body once: twice, it could
-// write the same timestamp under the same stamp.
+// link fills in.mentions and returns the number of distinct tables. Each table must appear only
+// once in the body. Otherwise it could get two values for one timestamp with the same version.
 func (in *inserter) link() (tables int) {
 	in.mentions = append(in.mentions[:0], make([]mention, len(in.tables))...)
 	if len(in.tables) == 1 {
@@ -98,7 +98,7 @@ func (in *inserter) link() (tables int) {
 	return len(in.newest)
 }
 
-// table appends the table of a first mention, with the rows of all its mentions.
+// table appends the table whose first mention is at index first, with the rows of all its mentions.
 func (in *inserter) table(first int) error {
 	var p target
 	t := &in.tables[first]
@@ -130,7 +130,7 @@ func (in *inserter) once(p *target, t *TableRows) error {
 	return in.rows(p, rows.cut(from, to, &in.own))
 }
 
-// repeatedly appends a table that has several.
+// repeatedly appends a table that has several mentions.
 func (in *inserter) repeatedly(p *target, first int) error {
 	var list []placed
 	for i := first; i != 0 || list == nil; i = in.mentions[i].next {
@@ -155,8 +155,8 @@ func (in *inserter) repeatedly(p *target, first int) error {
 	return in.rows(p, all)
 }
 
-// arrange checks the rows of a mention against a schema. It returns all that share its Rows,
-// valid until the next call.
+// arrange checks the rows of a mention against a schema. It returns the whole of t.Rows, including
+// the rows of other tables that share it. The result is valid until the next call.
 func (in *inserter) arrange(s *Schema, t *TableRows) (*placed, error) {
 	if !t.Shape.fits(s) {
 		return nil, ErrSchemaChanged
@@ -172,7 +172,7 @@ func (in *inserter) arrange(s *Schema, t *TableRows) (*placed, error) {
 	return &in.last.placed, in.last.checkValues(s, from, to)
 }
 
-// rows appends a table with rows in any order.
+// rows sorts the rows of a table and appends them.
 func (in *inserter) rows(p *target, all placed) error {
 	if p.skipNulls {
 		all.unnamed = make([]sql.Bitmap, len(all.rows.Columns))
@@ -184,7 +184,8 @@ func (in *inserter) rows(p *target, all placed) error {
 	return in.blocks(p, &all, splits(all.rows, len(p.schema.Live()), in.window))
 }
 
-// blocks appends a table with rising rows, a block from each split to the next.
+// blocks appends a table whose rows are in ascending order, with one block between each pair of
+// adjacent splits.
 func (in *inserter) blocks(p *target, all *placed, splits []int) error {
 	if p.blocks = len(splits) - 1; p.blocks > 0 {
 		first, last := all.rows.Timestamps[splits[0]], all.rows.Timestamps[splits[p.blocks]-1]
@@ -211,10 +212,11 @@ type target struct {
 	skipNulls bool // see TableRows
 }
 
-// maxAhead is how far the clock of another cluster may be ahead of ours.
+// maxAhead is how far the clock of another cluster may be ahead of the local clock.
 const maxAhead = time.Hour
 
-// findTarget finds the table that rows are for.
+// findTarget sets p to the table that receives the rows. If the table does not exist, p describes
+// the child table to create.
 func (v *Vnode) findTarget(p *target, in *TableRows) error {
 	p.name, p.own, p.foreign = in.Table, version{in.Stamp, in.Origin}, in.Origin != 0
 	p.skipNulls = in.skipNulls

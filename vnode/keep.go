@@ -25,7 +25,7 @@ const (
 	opAge     opKind = 26 // internal; it has no Op type
 )
 
-// SetKeep says how long rows are kept from now on.
+// SetKeep sets the retention period (KEEP) of the vgroup.
 type SetKeep struct {
 	Keep time.Duration
 	// Grace is how long the rows that a shorter Keep hides stay on disk. Until then a longer
@@ -33,7 +33,7 @@ type SetKeep struct {
 	Grace time.Duration
 	Numbered
 
-	wall hlc.Stamp // the clock of the leader
+	wall hlc.Stamp // the leader's wall clock
 }
 
 func (SetKeep) kind() opKind { return opSetKeep }
@@ -77,7 +77,7 @@ type horizon struct {
 	expired erasures
 }
 
-// append appends nothing for the zero horizon.
+// append encodes h. It appends nothing for the zero horizon.
 func (h horizon) append(dst []byte) []byte {
 	if h.keep == 0 && !h.written {
 		return dst
@@ -91,7 +91,7 @@ func (h horizon) append(dst []byte) []byte {
 	return dst
 }
 
-// horizon reads one from the end of a record.
+// horizon decodes a horizon, which must be the last field of its record.
 func (d *decoder) horizon() (h horizon) {
 	if len(d.rest()) == 0 {
 		return h
@@ -109,13 +109,13 @@ func (d *decoder) horizon() (h horizon) {
 	return h
 }
 
-// keep is how long rows are visible at a position of the log.
+// keep returns how long rows are visible at a log position.
 func (c *Config) keep(at position) time.Duration { return cmp.Or(at.horizon.keep, c.Keep) }
 
-// retain is how long rows stay on disk at a position of the log.
+// retain returns how long rows stay on disk at a log position.
 func (c *Config) retain(at position) time.Duration { return cmp.Or(at.horizon.retain, c.Keep) }
 
-// oldest is the smallest timestamp that is visible at a position of the log, whether or not older
+// oldest returns the smallest timestamp that is visible at a log position, whether or not older
 // rows are still in the store.
 func (*Config) oldest(at position) int64 {
 	if at.horizon.keep == 0 {
@@ -124,8 +124,8 @@ func (*Config) oldest(at position) int64 {
 	return at.horizon.oldest
 }
 
-// retained is the range of timestamps that are visible or may become visible again. Flushes,
-// merges, repairs and splits must preserve its rows and its range tombstones.
+// retained returns the range of timestamps that are visible or may become visible again. Flushes,
+// compactions, repairs and splits must preserve its rows and its range tombstones.
 func (p position) retained() Range {
 	r := Range{}.whole()
 	if p.horizon.keep != 0 {
@@ -144,7 +144,7 @@ func (v *Vnode) Oldest(in time.Duration) int64 {
 // noteRow records that a row with timestamp ts is stored.
 func (a *applier) noteRow(ts int64) {
 	h := &a.at.horizon
-	if !h.written { // no row can expire yet, so a clock that has leapt ahead is believed
+	if !h.written { // no row can expire yet, so it is safe to accept a forward clock jump
 		h.written, h.first, a.at.aged = true, ts, max(a.at.aged, a.me.stamp)
 	}
 	h.first = min(h.first, ts)
@@ -161,7 +161,7 @@ func (a *applier) setKeep(op SetKeep) outcome {
 	case op.Keep < before:
 		h.graceEnd = max(h.graceEnd, max(op.wall, a.at.aged)+hlc.Stamp(op.Grace)) // the leader's clock may be behind
 	}
-	// Use the earlier of the log's time and the leader's, so that one wrong clock cannot expire rows.
+	// Use the earlier of the log's and the leader's time, so one wrong clock cannot expire rows.
 	now := min(cmp.Or(a.at.aged, op.wall), op.wall)
 	if cfg.Precision.Of(now.Time().Add(-retain)) < a.at.retained().From {
 		a.reopen()
@@ -182,13 +182,13 @@ func (a *applier) reopen() {
 	a.doubt() // pipes refill the range
 }
 
-// of returns those range tombstones of horizon.expired that apply to a series. A series that was
+// of returns the range tombstones of horizon.expired that apply to a series. A series that was
 // started later cannot hold expired rows.
 func (expired erasures) of(series store.Series) erasures {
 	return slices.DeleteFunc(slices.Clone(expired), func(e erasure) bool { return e.index <= dedup.Place(series).Index() })
 }
 
-// age applies what Age has proposed.
+// age applies the time that Age proposed.
 func (a *applier) age(d *decoder) (outcome, error) {
 	now, mode := hlc.Stamp(d.uint64()), d.byte()
 	if err := d.end(); err != nil {
@@ -214,6 +214,7 @@ func (h horizon) graceEnds(now hlc.Stamp, diskShort bool) bool {
 	return h.retain > h.keep && (diskShort || now >= h.graceEnd)
 }
 
+// moveHorizon sets both retention periods and recomputes the bounds for the time now.
 func (a *applier) moveHorizon(keep, retain time.Duration, now hlc.Stamp) {
 	h, floor := &a.at.horizon, a.at.retained().From
 	bound := func(age time.Duration) int64 {
@@ -226,16 +227,16 @@ func (a *applier) moveHorizon(keep, retain time.Duration, now hlc.Stamp) {
 	a.at.aged = max(a.at.aged, now)
 }
 
-// lowDiskDelay is how long a disk must be short of room before a grace period ends for it. By then a
-// temporary file is gone.
+// lowDiskDelay is how long disk space must stay low before a grace period ends early. It is long
+// enough to ignore a temporary file.
 const lowDiskDelay = 5 * time.Second
 
 // rowsRefused reports whether the disk of this host or of another replica is full.
 func (v *Vnode) rowsRefused() bool { return v.cfg.RoomForRows != nil && v.cfg.RoomForRows() != nil }
 
-// Age tells the replica how much time has passed since the last call, by a clock that does
-// not leap. If it leads, and the log's time is behind, a grace period is over, or a clock that was
-// ahead has hidden rows, it proposes a new time. One goroutine calls it at a time.
+// Age advances the time by which rows expire. elapsed is the monotonic time since the last call.
+// The leader proposes a new time if the log's time is behind, a grace period is over, or a clock
+// that was ahead has hidden rows. Age must not be called concurrently.
 func (v *Vnode) Age(ctx context.Context, elapsed time.Duration) error {
 	term, at := v.Leads(), v.position()
 	if term == 0 || at.aged == 0 || v.Sealed() != 0 {
@@ -291,14 +292,14 @@ func ageStep(keep time.Duration) time.Duration {
 // weeks after a year. Only the operator can skip that wait (ageJump): node's clock
 // guard also accepts two wrong clocks that agree.
 type steadyClock struct {
-	term     id.Term // in which this host leads
+	term     id.Term // the term in which this host leads
 	now      hlc.Stamp
 	aheadFor time.Duration
 	proposed hlc.Stamp     // the time of the last proposal; the log's time may be far ahead of it
-	short    time.Duration // how long the disk has been short of room
+	short    time.Duration // how long disk space has been low
 }
 
-// due is when the time has to be written to the log again.
+// due returns when the time must be written to the log again.
 func (c *steadyClock) due(at position) hlc.Stamp {
 	return min(at.aged, c.proposed) + hlc.Stamp(ageStep(at.horizon.keep))
 }
@@ -306,6 +307,7 @@ func (c *steadyClock) due(at position) hlc.Stamp {
 // catchUpFactor is the ratio of a gap to the time that steadyClock waits before it closes the gap.
 const catchUpFactor = 10
 
+// step advances the clock by elapsed and returns the new time. logged is the log's time.
 func (c *steadyClock) step(wall, logged hlc.Stamp, elapsed time.Duration) hlc.Stamp {
 	c.now = max(c.now+hlc.Stamp(elapsed), logged)
 	if wall <= c.now+hlc.Stamp(c.aheadFor*catchUpFactor) {

@@ -12,15 +12,15 @@ import (
 )
 
 // Clusters identify a column or tag by its name, its type and its incarnation. A shared DROP or
-// RENAME leaves a retirement, which applies to the columns that it covers, by the same rule as
-// the drop of a table. A schema therefore describes all that was done to it, and two schemas
-// can be merged in any order. See unite.go.
+// RENAME leaves a retirement, which applies to the columns that it covers, by the same rule as a
+// table tombstone. A schema therefore describes all its changes, and two schemas can be merged in
+// any order. See unite.go.
 
-// naming records when the columns and tags of a schema got their names. It is never changed.
+// naming records when the columns and tags of a schema got their names. It is immutable.
 // See docs/format/pipe.md.
 type naming struct {
 	born    hlc.Stamp              // when the schema was created
-	later   map[string]incarnation // of the columns and tags that got their names after that
+	later   map[string]incarnation // columns and tags that were added or renamed since
 	retired retirements
 }
 
@@ -33,14 +33,14 @@ const (
 	roleTag
 )
 
-// field is the timestamp, a column or a tag. One without a name was dropped.
+// field is the timestamp, a column or a tag. A field without a name was dropped.
 type field struct {
 	sql.Column
 	role role
 	incarnation
 }
 
-// like reports whether two fields differ at most in age, and in the length of a text.
+// like reports whether two fields differ at most in their incarnation and their text length.
 func (f field) like(o field) bool {
 	return f.Name == o.Name && f.role == o.role && f.Type == o.Type && f.Scale == o.Scale && (f.Type != sql.TypeDecimal || f.Length == o.Length)
 }
@@ -56,7 +56,7 @@ func (r retirement) covers(f field) bool {
 	return r.like(f) && lastDrop{of: r.since, at: r.next.since}.covers(f.incarnation)
 }
 
-// retirements are in order of time.
+// retirements is a list sorted by time.
 type retirements []retirement
 
 // maxRetirements bounds the DROPs and RENAMEs of one table while it has pipes.
@@ -77,7 +77,7 @@ func (s *Schema) fields() []field {
 	return list
 }
 
-// newest returns the largest stamp of a naming.
+// newest returns the largest HLC timestamp in n.
 func (n naming) newest() hlc.Stamp {
 	newest := n.born
 	for _, i := range n.later {

@@ -14,19 +14,19 @@ import (
 
 const (
 	objectVersion  = 1
-	trashedVersion = 2 // of a record in the trash
+	trashedVersion = 2 // version of a record in the trash
 
 	objectStable = 1
 	objectPlain  = 2
 	objectChild  = 3
 )
 
-// history is what replication and splits need to know about the past of a table.
+// history holds the facts about a table's past that pipes and splits need.
 type history struct {
 	origin id.Cluster // the cluster that created the table; zero means this one
 	incarnation
-	// seriesSince is when the table last started a new series, or zero. A change of it
-	// makes a split ship the table anew, without the former local range tombstones.
+	// seriesSince is when the table last started a new series, or zero. When it changes, a
+	// split ships the table again, without the former local range tombstones.
 	seriesSince hlc.Stamp
 }
 
@@ -102,12 +102,12 @@ type object struct {
 	kind    byte
 	created hlc.Stamp
 	name    string
-	serial  uint64    // of a super table
+	serial  uint64    // super tables only
 	schema  *Schema   // nil for a child
 	history history   // zero for a super table
-	stable  objectID  // of a child
-	values  tagValues // of a child
-	trashed *Trashed  // without Table and Stable; nil unless it is in the trash
+	stable  objectID  // parent; child tables only
+	values  tagValues // child tables only
+	trashed *Trashed  // nil unless in the trash; Table and Stable are not set
 }
 
 func parseObject(src []byte) (object, error) {
@@ -157,7 +157,8 @@ func newTable(of objectID, o *object, stable *Stable) *Table {
 	return t
 }
 
-// addObject adds what a record describes to the catalog, and returns it. under is the super table of a child.
+// addObject adds the table or super table of a record to the catalog and returns it. under is
+// the super table of a child.
 func (c *catalog) addObject(of objectID, o *object, under *Stable) (s *Stable, t *Table) {
 	if o.kind == objectStable {
 		s = newStable(of, o)
@@ -205,23 +206,23 @@ func loadCatalog(records store.Records) (*catalog, error) {
 	})
 }
 
-// The keys of the records; docs/format/vnode.md describes them with their values. Numbers in
-// keys are big-endian, so that keys sort as they do.
+// The key prefixes of the records. docs/format/vnode.md describes the keys and their values.
+// Numbers in keys are big-endian, so keys sort in numeric order.
 const (
-	keyApplied  = 'a' // how far the log is applied
+	keyApplied  = 'a' // the applied log position
 	keyObject   = 'c' // id: a table or super table
-	keyExecuted = 'e' // number: a numbered statement that was carried out
+	keyExecuted = 'e' // number: a numbered statement that was executed
 	keySeries   = 'j' // id, series: an additional series of a table
 	keySkips    = 'k' // the checksum of the skipped entries (see skip.go)
 	keyDedup    = 'r' // index: the statement ids of an entry (R46)
-	keySplit    = 's' // the seal, and the last shipment (see seal.go)
+	keySplit    = 's' // the seal and the last batch of a split (see seal.go)
 	keyErased   = 'z' // series: its range tombstones
 
 	// Records of replication between clusters.
-	keyLastDrop     = 'h' // identity: its shared drops
-	keyReceipt      = 'i' // stream: what has come of it
-	keyPiping       = 'p' // the pipes that leave the database
-	keyHoldNote     = 'q' // pipe: the note of its hold
+	keyLastDrop     = 'h' // identity: its table tombstone
+	keyReceipt      = 'i' // stream: its checkpoint
+	keyPiping       = 'p' // the outgoing pipes of the database
+	keyHoldNote     = 'q' // pipe: the note of its retention pin
 	keyVoid         = 'v' // entry and statement: its rows were not stored
 	keySharedErased = 'y' // id: the shared range tombstones of a table
 )
@@ -233,7 +234,7 @@ func objectKey(prefix byte, of objectID) []byte {
 	return binary.BigEndian.AppendUint64(append(make([]byte, 0, objectKeyBytes), prefix), uint64(of))
 }
 
-// walkObjects calls do for every record whose key is a prefix and a number, in their order.
+// walkObjects calls do, in key order, for every record whose key is prefix followed by a number.
 func walkObjects(records store.Records, prefix []byte, do func(of objectID, value []byte) error) error {
 	return records.Walk(prefix, func(key, value []byte) error {
 		if len(key) != len(prefix)+8 {
@@ -243,7 +244,7 @@ func walkObjects(records store.Records, prefix []byte, do func(of objectID, valu
 	})
 }
 
-// hasAny reports whether there is a record of a kind.
+// hasAny reports whether any record has the given key prefix.
 func hasAny(records store.Records, prefix byte) bool {
 	return records.Walk([]byte{prefix}, func(_, _ []byte) error { return errEnough }) != nil
 }

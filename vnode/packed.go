@@ -6,31 +6,31 @@ import (
 	"math/bits"
 )
 
-// Packed integers: a base (the smallest value), a width, and the differences
-// from the base in as many bits. What does not fit the width is an exception:
-// its low bits are packed like all others, its high bits follow in a list. The
-// width is the one that makes the whole shortest, so a few outliers cost a few
-// bytes each instead of widening everything.
+// Integers are packed with patched frame-of-reference coding (PFOR): a base (the smallest value),
+// a bit width, and each value's difference from the base in that width. A difference that does
+// not fit is an exception: its low bits are packed with the others, and its high bits follow in a
+// list. The encoder picks the width with the shortest output, so an outlier costs a few bytes and
+// does not widen all values.
 //
 //	byte    width (0 to 56, or 64) | 0x80 if there are exceptions
 //	varint  base
 //	        packed differences
-//	uvarint exceptions, and for each: uvarint values since the one before,
+//	uvarint number of exceptions, and for each: uvarint distance from the previous one,
 //	        uvarint high bits
 //
-// exceptionBytes is what one exception is counted as when the width is chosen.
+// exceptionBytes is the estimated size of one exception, for choosing the width.
 const (
 	hasExceptions  = 0x80
 	exceptionBytes = 3
 )
 
-// appendInts appends values, at least one.
+// appendInts appends values as packed integers. values must not be empty.
 func appendInts(dst []byte, values []int64) []byte {
 	low, high := extent(values)
 	return appendPackedInts(dst, values, low, uint64(high-low))
 }
 
-// extent is the smallest and the largest of values.
+// extent returns the minimum and the maximum of values.
 func extent(values []int64) (low, high int64) {
 	low, high = values[0], values[0]
 	for _, v := range values[1:] {
@@ -71,8 +71,8 @@ func appendPackedInts(dst []byte, values []int64, base int64, spread uint64) []b
 	return dst
 }
 
-// bestWidth is the width that makes values shortest and how many exceptions it
-// leaves.
+// bestWidth returns the bit width with the shortest encoding, and the number of exceptions at
+// that width. most is the width of the largest difference.
 func bestWidth(values []int64, base int64, most int) (width, exceptions int) {
 	var byLength [65]int
 	for _, v := range values {
@@ -130,7 +130,7 @@ func (e *encoder) appendSteps(dst []byte, values []int64) []byte {
 	return appendInts(dst, e.stepsOf(values))
 }
 
-// stepsOf is the differences between neighbours, in memory of e.
+// stepsOf returns the differences between neighbouring values. The result uses a buffer of e.
 func (e *encoder) stepsOf(values []int64) []int64 {
 	steps := e.steps[:0]
 	for i, v := range values[1:] {
@@ -157,19 +157,19 @@ func (d *decoder) steps(dst []int64, first int64) {
 // powers are the exact powers of ten that scale decimals.
 var powers = [...]float64{1, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10, 1e11, 1e12, 1e13, 1e14, 1e15}
 
-// scale is v as a decimal with digits digits behind the point, if dividing it
-// again gives v back bit for bit.
+// scale returns v multiplied by 10^digits, and reports whether dividing that integer restores v
+// bit for bit.
 func scale(v float64, digits int) (int64, bool) {
 	p := powers[digits]
 	x := v * p
-	if !(x > -1<<53 && x < 1<<53) { // not for NaN either
+	if !(x > -1<<53 && x < 1<<53) { // also true for NaN
 		return 0, false
 	}
 	n := int64(x + math.Copysign(0.5, x))
 	return n, math.Float64bits(float64(n)/p) == math.Float64bits(v)
 }
 
-// scaleSingle is scale for a FLOAT, whose decimals are exact in 32 bits only.
+// scaleSingle is like scale for a FLOAT: the round trip only has to be exact in 32 bits.
 func scaleSingle(v float64, digits int) (int64, bool) {
 	p := powers[digits]
 	x := v * p
@@ -180,10 +180,10 @@ func scaleSingle(v float64, digits int) (int64, bool) {
 	return n, math.Float64bits(float64(float32(float64(n)/p))) == math.Float64bits(v)
 }
 
-// rawNumber stands in place of the digits of a number that is no short decimal.
+// rawNumber replaces the digit count of a number that is not a short decimal.
 const rawNumber = 0x7f
 
-// appendNumber appends one double in a few bytes if it is a short decimal.
+// appendNumber appends one double. A short decimal takes only a few bytes.
 func appendNumber(dst []byte, v float64) []byte {
 	for digits := range powers {
 		if n, ok := scale(v, digits); ok {
@@ -195,7 +195,7 @@ func appendNumber(dst []byte, v float64) []byte {
 	return binary.BigEndian.AppendUint64(dst, math.Float64bits(v))
 }
 
-// number reads what appendNumber wrote.
+// number decodes the output of appendNumber.
 func (d *decoder) number() float64 {
 	digits := int(d.byte())
 	switch {
@@ -213,10 +213,10 @@ func (d *decoder) number() float64 {
 // written as 64 bits.
 const maxPackedWidth = 56
 
-// packedBytes is how long n packed values of width bits are.
+// packedBytes returns the size in bytes of n packed values of width bits.
 func packedBytes(n, width int) int { return (n*width + 7) / 8 }
 
-// appendPacked appends the low width bits of every value less base.
+// appendPacked subtracts base from each value and appends the low width bits.
 func appendPacked(dst []byte, values []int64, base int64, width int) []byte {
 	if width == 0 {
 		return dst
@@ -252,7 +252,7 @@ func unpackInts(dst []int64, src []byte, base int64, width int) {
 	}
 	mask := uint64(1)<<width - 1 // all bits if width is 64
 	at, i := 0, 0
-	// Every load takes 8 bytes: the last values need the padded copy below.
+	// Each load reads 8 bytes, so the last values need the padded copy below.
 	for end := len(src) - 8; i < len(dst) && at>>3 <= end; i++ {
 		x := binary.LittleEndian.Uint64(src[at>>3:]) >> (at & 7)
 		dst[i] = base + int64(x&mask)
@@ -271,14 +271,14 @@ func unpackInts(dst []int64, src []byte, base int64, width int) {
 	}
 }
 
-// bitWriter appends bits, the first one lowest.
+// bitWriter appends bits, least significant bit first.
 type bitWriter struct {
 	dst  []byte
 	acc  uint64
 	used int
 }
 
-// put appends the low n bits of x, n <= 64; the others must be zero.
+// put appends the low n bits of x, with n <= 64. The other bits of x must be zero.
 func (w *bitWriter) put(x uint64, n int) {
 	w.acc |= x << w.used
 	w.used += n
@@ -289,7 +289,7 @@ func (w *bitWriter) put(x uint64, n int) {
 	}
 }
 
-// bytes is everything written, the last byte filled up with zeros.
+// bytes returns the output. The last byte is padded with zeros.
 func (w *bitWriter) bytes() []byte {
 	for ; w.used > 0; w.used -= 8 {
 		w.dst = append(w.dst, byte(w.acc))
@@ -299,8 +299,7 @@ func (w *bitWriter) bytes() []byte {
 	return w.dst
 }
 
-// bitReader reads what a bitWriter wrote. Reading past the end gives zeros and
-// sets short.
+// bitReader reads the output of a bitWriter. Reading past the end returns zeros and sets short.
 type bitReader struct {
 	src   []byte
 	at    int // in bits
@@ -330,8 +329,8 @@ func (r *bitReader) get(n int) uint64 {
 	return x & (1<<n - 1)
 }
 
-// appendGorilla appends doubles as XORs with the one before: the fall-back for
-// values that are no short decimals.
+// appendGorilla appends each double as its XOR with the previous one (Gorilla encoding). It is
+// the fallback for values that are not short decimals.
 func appendGorilla(dst []byte, values []float64) []byte {
 	w := bitWriter{dst: dst}
 	var before uint64
@@ -353,13 +352,13 @@ func appendGorilla(dst []byte, values []float64) []byte {
 		lead, trail = l, t
 		w.put(0b11, 2)
 		w.put(uint64(l), 5)
-		w.put(uint64(63-l-t), 6) // length less one
+		w.put(uint64(63-l-t), 6) // length minus one
 		w.put(x>>t, 64-l-t)
 	}
 	return w.bytes()
 }
 
-// decodeGorilla fills dst.
+// decodeGorilla decodes the output of appendGorilla into dst.
 func decodeGorilla(dst []float64, src []byte) error {
 	r := bitReader{src: src}
 	var before uint64

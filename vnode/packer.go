@@ -9,9 +9,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// builder makes long blocks of runs that come in order of time. Every value keeps its version.
+// builder combines runs, given in ascending time order, into large blocks. Every value keeps its
+// version.
 type builder struct {
-	width  int64 // how much time a block may cover
+	width  int64 // the longest time span of a block
 	schema *Schema
 	emit   func(*store.Block) error
 	block  store.Block
@@ -21,7 +22,7 @@ type builder struct {
 	dec    blockDecoder // measures the blocks
 }
 
-// begin turns to a series. Its runs have all columns of the schema.
+// begin starts a series. Its runs must have all live columns of the schema.
 func (b *builder) begin(of store.Series, schema *Schema, emit func(*store.Block) error) {
 	if schema != b.schema {
 		b.schema, b.rows = schema, sql.NewRows(schema.Live(), 0)
@@ -29,7 +30,7 @@ func (b *builder) begin(of store.Series, schema *Schema, emit func(*store.Block)
 	b.block.Series, b.emit = of, emit
 }
 
-// add takes a run that is decoded.
+// add appends the rows of a decoded run.
 func (b *builder) add(r run) error {
 	for r.lo < r.hi {
 		hi := min(r.hi, r.lo+blockRows-b.rows.Len())
@@ -68,7 +69,7 @@ func (b *builder) flushIfFull() error {
 	return b.flush()
 }
 
-// flush emits what was added.
+// flush encodes and emits the buffered rows.
 func (b *builder) flush() error {
 	if b.rows.Len() == 0 {
 		return nil
@@ -93,7 +94,7 @@ func (b *builder) flush() error {
 	return nil
 }
 
-// emitBlock emits the block that was encoded last, of rows [lo, hi).
+// emitBlock emits the most recently encoded block, which holds rows [lo, hi).
 func (b *builder) emitBlock(lo, hi int, newest version, oldest hlc.Stamp) error {
 	b.block = store.Block{
 		Series: b.block.Series, First: b.rows.Timestamps[lo], Last: b.rows.Timestamps[hi-1], Rows: hi - lo,
@@ -103,8 +104,8 @@ func (b *builder) emitBlock(lo, hi int, newest version, oldest hlc.Stamp) error 
 	return b.emit(&b.block)
 }
 
-// emitApart emits a row whose parts together are too long for a block: one for the row, and one for
-// each value.
+// emitApart emits a row that is too large for one block. It emits one block for the row itself
+// and one for each value.
 func (b *builder) emitApart(row int) error {
 	emit := func(columns []sql.Values, place int, v version) error {
 		p := placed{rows: &sql.Rows{Timestamps: b.rows.Timestamps, Columns: columns}, places: []int{place}}
@@ -120,13 +121,13 @@ func (b *builder) emitApart(row int) error {
 	return err
 }
 
-// packer does what a store.Packer does, for one series after the other.
+// packer rewrites the rows of one series at a time into large blocks. See store.Packer.
 type packer struct {
 	r reader
 	b builder
 }
 
-// pack emits the rows of a series that exist in a range.
+// pack emits the live rows of a series in a range.
 func (p *packer) pack(from seriesFeed, schema *Schema, span Range, emit func(*store.Block) error) error {
 	p.r.wantAll(schema)
 	p.b.begin(from.of, schema, emit)
@@ -149,12 +150,12 @@ func (p *packer) add(r run) error {
 	switch err := p.r.load(c); {
 	case err != nil:
 		return err
-	case c.Long(): // as it is
+	case c.Long(): // already large; emit it unchanged
 		if err := p.b.flush(); err != nil {
 			return err
 		}
 		return p.b.emit(&c.Block)
-	case c.head.oneRow && !c.head.partial && !c.from.lacking: // straight into the builder
+	case c.head.oneRow && !c.head.partial && !c.from.lacking: // decode directly into the builder
 		p.b.stamps.add(versionOf(&c.Block))
 		if err := decodeOneRow(p.b.rows, nil, &c.head, c.from.columns, c.from.want); err != nil {
 			return c.failed(err)
@@ -164,19 +165,19 @@ func (p *packer) add(r run) error {
 	return p.r.decodeRun(r, p.b.add)
 }
 
-// storeCatalog implements store.Catalog. It reads the records that it is given, and not the catalog
-// in memory, which may be further than what a start would find.
+// storeCatalog implements store.Catalog. It reads the given records and not the in-memory catalog,
+// which may be ahead of the state that a restart would recover.
 type storeCatalog struct {
 	packer
 	records store.Records
 	kept    Range
 	expired erasures // see horizon
 	owners  seriesOwners
-	stables map[objectID]*Schema // that were asked for
+	stables map[objectID]*Schema // cache of super table schemas
 
-	// Of the series at hand:
+	// The current series:
 	of     store.Series
-	schema *Schema // nil: it was dropped
+	schema *Schema // nil if the table was dropped
 	erased erasures
 }
 
@@ -194,7 +195,7 @@ func (c *Config) storeCatalog(records store.Records) (store.Catalog, error) {
 // Kept implements store.Catalog.
 func (s *storeCatalog) Kept() (oldest, window int64) { return s.kept.From, s.b.width }
 
-// turn makes a series the one at hand.
+// turn sets the current series, and loads its schema and range tombstones.
 func (s *storeCatalog) turn(of store.Series) (err error) {
 	if of != s.of {
 		if s.schema, err = s.schemaOf(s.owners.table(of)); err != nil {
@@ -205,7 +206,7 @@ func (s *storeCatalog) turn(of store.Series) (err error) {
 	return nil
 }
 
-// schemaOf is the columns of an object, live or in the trash; nil if it is gone.
+// schemaOf returns the schema of an object that is live or in the trash, or nil if it was purged.
 func (s *storeCatalog) schemaOf(of objectID) (*Schema, error) {
 	record := s.records.Get(objectKey(keyObject, of))
 	if record == nil {

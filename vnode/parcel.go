@@ -11,69 +11,71 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// parcel is what a stream brings to one vgroup of its sink at once: docs/format/pipe.md. It names
-// tables and columns, so nothing has to be equal on both sides.
+// parcel is a batch of changes that a stream delivers to one vgroup of the sink. It refers to
+// tables and columns by name, so ids need not match between clusters. See docs/format/pipe.md.
 //
-// Rows travel as the log has them. Of definitions, tags, drops and erasures it carries the present
-// state, not the statements: to take one in twice, late or out of order changes nothing (P2).
+// Rows are sent as they appear in the log. For definitions, tags, drops and range tombstones, a
+// batch carries the current state and not the statements. Applying a batch twice, late or out of
+// order is therefore harmless (P2).
 type parcel struct {
 	definitions []*definition
 	tables      []tableState
-	stretches   []stretchSum // to be compared
+	stretches   []stretchSum // checksums for the sink to compare
 	blocks      []byte       // see pipedBlock
-	// oldest and newestRow bound the stamps of the values in the blocks.
+	// oldest and newestRow bound the HLC timestamps of the values in the blocks.
 	oldest, newestRow hlc.Stamp
-	decodedBytes      int // of definitions and tables
+	decodedBytes      int // decoded size of definitions and tables
 }
 
 const (
 	parcelVersion = 2
-	// A parcel takes nothing further once it has so many bytes, blocks, or tables and definitions.
+	// A batch is full once it has this many bytes, blocks, or items in one of its other lists.
 	fullParcelBytes = 1280 << 10
 	maxParcelBlocks = 1 << 16
 	maxParcelItems  = 1 << 13
 )
 
-// definition is a super table, or without a name the columns of a plain table.
+// definition describes a super table. If name is empty, it holds the schema of a plain table.
 type definition struct {
 	name     string
-	lastDrop         // of the super table
-	schema   *Schema // nil if there is none
+	lastDrop         // the tombstone of the super table
+	schema   *Schema // nil if the table does not exist
 
-	// At the sink, as all children ask for the same:
+	// The sink caches sourcesOf.sources(schema) here, because all children need the same result.
 	sourcesOf *Schema
 	sources   []int
 }
 
 func (f *definition) identity() identity { return identity{name: f.name, stable: true} }
 
-// tableState is a table. Without a schema in its definition it does not exist.
+// tableState is the state of a table in a batch. If def.schema is nil, the table does not exist.
 type tableState struct {
 	name string
 	def  *definition
 	incarnation
 	lastDrop
-	// described says that the other fields are set. A child that only gets rows does without them.
+	// described is true if the following fields are set. They are omitted for a child that only
+	// receives rows.
 	described bool
 	created   version
 	tags      []tagState // in the order of the schema
-	erased    erasures   // some of the shared ones
+	erased    erasures   // a subset of the shared range tombstones
 }
 
 func (t *tableState) identity() identity { return identity{name: t.name, under: t.def.name} }
 
-// tagState is the value of a tag, and when it was set.
+// tagState is the value of a tag and its version.
 type tagState struct {
 	sql.Value
 	set version
 }
 
-// above reports whether a tag replaces another. As in rows, the values decide between equal versions.
+// above reports whether t wins over o. As in rows, the values break a tie between versions.
 func (t tagState) above(o tagState) bool {
 	return t.set.above(o.set) || t.set == o.set && t.Value != o.Value && bytes.Compare(appendValue(nil, t.Value), appendValue(nil, o.Value)) > 0
 }
 
-// stretchSum is the rows of a table in a range.
+// stretchSum is the row checksum of a time range of a table.
 type stretchSum struct {
 	table int
 	Range
@@ -85,7 +87,7 @@ func (f *definition) append(dst []byte) []byte {
 		return dst
 	}
 	schema := *f.schema
-	schema.changed = 0 // so that all vgroups say the same of a super table
+	schema.changed = 0 // all vgroups must encode a super table identically
 	return appendSchema(dst, &schema)
 }
 
@@ -100,7 +102,7 @@ func (d *decoder) definition() *definition {
 	return f
 }
 
-// sound reports whether CREATE and ALTER can have made a schema that another cluster has sent.
+// sound reports whether CREATE and ALTER could have produced s. It validates received schemas.
 func (s *Schema) sound() bool {
 	for i, c := range s.Columns {
 		if int(c.ID) != i+1 || c.Added == 0 || max(c.Added, c.Dropped) > s.Version || checkColumn(c.Column) != nil {
@@ -115,7 +117,7 @@ func (s *Schema) sound() bool {
 	return s.Version <= 2*MaxColumns && checkColumns(s.all, s.tags) == nil && s.withinLimits()
 }
 
-// append appends all of a table but its definition.
+// append encodes the table without its definition.
 func (t *tableState) append(dst []byte) []byte {
 	if dst = appendBool(t.lastDrop.append(t.incarnation.append(appendBytes(dst, t.name))), t.described); !t.described {
 		return dst
@@ -146,7 +148,8 @@ func (d *decoder) tableState(def *definition) tableState {
 	return t
 }
 
-// parcel reads one up to the end, and proves all but what is inside its blocks.
+// parcel decodes a batch from the rest of the input. It validates everything except the contents
+// of the blocks.
 func (d *decoder) parcel() *parcel {
 	p := &parcel{}
 	if v := d.byte(); d.err() == nil {
@@ -192,7 +195,7 @@ func (d *decoder) parcel() *parcel {
 	return p
 }
 
-// newest returns the largest stamp in a parcel.
+// newest returns the largest HLC timestamp in the batch.
 func (p *parcel) newest() hlc.Stamp {
 	newest := p.newestRow
 	for _, f := range p.definitions {
@@ -210,7 +213,8 @@ func (p *parcel) newest() hlc.Stamp {
 	return newest
 }
 
-// stateLocked returns a table as pipes ship it, with all its shared range tombstones. def has its schema.
+// stateLocked returns the state that a pipe ships for t, with all its shared range tombstones.
+// def holds the schema of t.
 func (s *state) stateLocked(t *Table, def *definition) tableState {
 	records := s.store.Records()
 	return tableState{
@@ -234,23 +238,23 @@ func (s *state) tagStates(t *Table, schema *Schema) (tags []tagState) {
 	return tags
 }
 
-// parcelWriter makes the bytes of a parcel. Its zero value is an empty one.
+// parcelWriter encodes a parcel. The zero value is an empty batch.
 type parcelWriter struct {
 	definitions, tables, stretches, blocks section
 
 	numbers      map[*definition]int
 	asked        []Stretch
 	last         blockChain
-	decodedBytes int // as the validator of the sink counts them
+	decodedBytes int // as counted by the sink's validator
 
-	serial uint64   // tells it from the others of a Roster
-	child  struct { // the last one that was only named
+	serial uint64   // unique among the writers of a Roster
+	child  struct { // cache for the last child that was added by name only
 		schema     *Schema
 		definition int
 	}
 }
 
-// parcelWriters are empty, and have memory.
+// parcelWriters pools empty writers for their buffers.
 var parcelWriters = sync.Pool{New: func() any { return &parcelWriter{} }}
 
 func newParcelWriter(serial uint64) *parcelWriter {
@@ -259,19 +263,20 @@ func newParcelWriter(serial uint64) *parcelWriter {
 	return p
 }
 
-// release gives its memory to a later one.
+// release returns p to the pool. The caller must not use p afterwards.
 func (p *parcelWriter) release() {
 	*p = parcelWriter{tables: section{bytes: p.tables.bytes[:0]}, blocks: section{bytes: p.blocks.bytes[:0]}}
 	parcelWriters.Put(p)
 }
 
-// section is one of the lists of a parcel.
+// section is one encoded list of a parcel.
 type section struct {
 	count int
 	bytes []byte
 }
 
-// room is its bytes, with room for about so many more. append would grow them in small steps.
+// room returns s.bytes with spare capacity for at least more bytes. It doubles the buffer,
+// because append would grow it in small steps.
 func (s *section) room(more int) []byte {
 	if cap(s.bytes)-len(s.bytes) < 2*more {
 		s.bytes = slices.Grow(s.bytes, len(s.bytes)+2*more)
@@ -279,7 +284,7 @@ func (s *section) room(more int) []byte {
 	return s.bytes
 }
 
-// added takes its bytes with one more element, and returns the number of that.
+// added stores bytes, which is s.bytes with one element appended, and returns the element's index.
 func (s *section) added(bytes []byte) int {
 	s.bytes = bytes
 	s.count++
@@ -295,7 +300,7 @@ func (p *parcelWriter) full() bool {
 		max(p.definitions.count, p.tables.count, p.stretches.count) >= maxParcelItems
 }
 
-// define adds a definition unless it is there, and returns its number.
+// define adds a definition if it is new, and returns its index.
 func (p *parcelWriter) define(f *definition) int {
 	n, known := p.numbers[f]
 	if !known {
@@ -309,13 +314,13 @@ func (p *parcelWriter) define(f *definition) int {
 	return n
 }
 
-// add adds a table, and returns its number.
+// add adds a table and returns its index.
 func (p *parcelWriter) add(t *tableState) int {
 	p.decodedBytes += t.decodedBytes()
 	return p.tables.added(t.append(binary.AppendUvarint(p.tables.room(len(t.name)), uint64(p.define(t.def)))))
 }
 
-// addName is add for a table that is not described.
+// addName is like add for a child table that is not described. See tableState.described.
 func (p *parcelWriter) addName(definition int, child *seat) int {
 	t := tableState{name: child.name, incarnation: child.incarnation, lastDrop: child.lastDrop}
 	return p.tables.added(t.append(binary.AppendUvarint(p.tables.room(len(t.name)), uint64(definition))))
@@ -331,7 +336,7 @@ func (p *parcelWriter) addBlock(table int, b *pipedBlock) {
 	p.blocks.added(p.last.append(p.blocks.room(len(b.block)), objectID(table), b.newest, b.path, b.block))
 }
 
-// append appends the parcel.
+// append appends the encoded batch to dst.
 func (p *parcelWriter) append(dst []byte) []byte {
 	dst = append(slices.Grow(dst, p.size()+3*binary.MaxVarintLen32), parcelVersion)
 	for _, s := range []section{p.definitions, p.tables, p.stretches} {

@@ -19,7 +19,7 @@ import (
 const (
 	opDated       opKind = 27
 	opUniteStable opKind = 28
-	// These kinds are internal, and no Op has them.
+	// These kinds are internal; they have no Op type.
 	opSetPipes    opKind = 29
 	opHold        opKind = 30
 	opUniteTables opKind = 31
@@ -28,27 +28,27 @@ const (
 	opNewSeries   opKind = 34
 )
 
-// piping is what a replica knows about the outgoing pipes of its database.
+// piping is a replica's state of the outgoing pipes of its database.
 //
 // A DROP, RENAME or DELETE is shared if there was an outgoing pipe when it was applied, or if a
 // pipe delivered it. It is local otherwise, and becomes local when the first pipe is created or
-// the last one is removed. Pipes ship only shared removals, and a local removal never hides
-// what a pipe delivers later. Joining two clusters therefore removes nothing that either had.
+// the last one is removed. Pipes ship only shared removals, and a local removal never hides data
+// that a pipe delivers later. Joining two clusters therefore removes no data from either.
 type piping struct {
 	used  bool     // there has ever been an outgoing or incoming pipe, so the record is stored
 	on    bool     // there is an outgoing pipe now
 	since id.Index // the entry that last changed on
 
-	changed id.Index // the last entry that has something for a pipe
+	changed id.Index // the last entry that may have data for a pipe
 	gap     id.Index // streams behind this index need a full resync
-	voids   int      // records of keyVoid
-	holds   []Hold   // without their notes
+	voids   int      // number of keyVoid records
+	holds   []Hold   // retention pins, without their notes
 	// receiptsFrom is the initial delivery count of a new stream. Values are never reused.
 	receiptsFrom uint64
 	lost         hlc.Stamp // see Lost
 }
 
-// shares reports whether a removal that an entry recorded as shared still is.
+// shares reports whether a removal that was shared at the given entry is still shared.
 func (p *piping) shares(entry id.Index) bool { return entry >= p.since }
 
 const pipingVersion = 2
@@ -78,7 +78,7 @@ func parsePiping(src []byte) (piping, error) {
 	return p, d.end()
 }
 
-// loadPiping is the part of load that is about pipes.
+// loadPiping loads the state of pipes, and checks the stream checkpoints and table tombstones.
 func (s *state) loadPiping(records store.Records) (err error) {
 	s.piping, err = parsePiping(records.Get([]byte{keyPiping}))
 	s.publishPiping()
@@ -89,7 +89,7 @@ func (s *state) loadPiping(records store.Records) (err error) {
 // pipingView is an immutable snapshot of piping, for readers that do not hold the store's lock.
 type pipingView struct {
 	piping
-	outdated chan struct{} // closed when there is a newer one
+	outdated chan struct{} // closed when a newer snapshot is published
 }
 
 func (s *state) publishPiping() {
@@ -100,14 +100,15 @@ func (s *state) publishPiping() {
 	}
 }
 
-// Latest is the last entry that has something for a pipe. The channel is closed when there may be
-// another.
+// Latest returns the index of the last entry that may have data for a pipe. The channel is closed
+// when that index may have changed.
 func (v *Vnode) Latest() (id.Index, <-chan struct{}) {
 	p := v.current.Load().piped.Load()
 	return p.changed, p.outdated
 }
 
-// Piped reports whether the log says that pipes leave the database, and which of them hold it.
+// Piped reports whether the database has outgoing pipes according to the log, and returns the
+// pipes that have a retention pin.
 func (v *Vnode) Piped() (on bool, holders []uint64) {
 	p := v.current.Load().piped.Load()
 	for _, h := range p.holds {
@@ -116,8 +117,8 @@ func (v *Vnode) Piped() (on bool, holders []uint64) {
 	return p.on, holders
 }
 
-// SetPipes says which pipes leave the database, and releases the log that other pipes hold.
-// The caller's View must be the newest.
+// SetPipes records the outgoing pipes of the database, and releases the retention pins of all
+// other pipes. The caller's View must be the newest.
 func (v *Vnode) SetPipes(ctx context.Context, pipes []uint64) error {
 	body := []byte{pipesAre}
 	for _, n := range pipes {
@@ -138,9 +139,9 @@ func (v *Vnode) ShareRemovals(ctx context.Context, piped bool) (err error) {
 
 // The first byte of opSetPipes.
 const (
-	pipesAre    = 1 // the pipes whose numbers follow leave the database, and no others
-	pipesLeave  = 2 // at least one pipe leaves the database
-	pipesResync = 3 // as pipesLeave, and the outgoing streams compare all rows
+	pipesAre    = 1 // the numbers of all outgoing pipes follow
+	pipesLeave  = 2 // there is at least one outgoing pipe
+	pipesResync = 3 // like pipesLeave, and the outgoing streams resync
 )
 
 func (a *applier) setPipes(d *decoder) (outcome, error) {
@@ -162,9 +163,9 @@ func (a *applier) setPipes(d *decoder) (outcome, error) {
 	return outcome{}, nil
 }
 
-// setPiped records whether pipes leave the database. A change makes all earlier removals
-// local. The streams that reach this vgroup then compare all rows, and so deliver their own
-// shared removals again.
+// setPiped records whether the database has outgoing pipes. A change makes all earlier removals
+// local. The incoming streams of this vgroup then resync, and so deliver their own shared
+// removals again.
 func (a *applier) setPiped(on bool) {
 	p, c := &a.state.piping, a.state.catalog
 	if p.used = true; p.on == on {
@@ -196,7 +197,7 @@ func forgetRetirements(of *atomic.Pointer[Schema]) bool {
 	return true
 }
 
-// doubt makes all incoming and outgoing streams of this vgroup compare all rows.
+// doubt forces a full resync of all incoming and outgoing streams of this vgroup.
 func (a *applier) doubt() {
 	if p := &a.state.piping; p.used {
 		p.gap = a.index()
@@ -204,7 +205,7 @@ func (a *applier) doubt() {
 	}
 }
 
-// concernsPipes reports whether a statement may have something for a pipe.
+// concernsPipes reports whether a statement may have data for a pipe.
 func concernsPipes(kind opKind, body []byte) bool {
 	switch kind {
 	case opSetPipes, opHold, opAge, opSetKeep, opSeal, opPurge, opNewSeries:
@@ -217,8 +218,8 @@ func concernsPipes(kind opKind, body []byte) bool {
 	return true
 }
 
-// passed is called after each entry. If the entry has nothing to ship, it advances the holds
-// of the pipes that have caught up, so that an idle group retains no log.
+// passed is called after each entry. If the entry has nothing to ship, it advances the retention
+// pins of the pipes that have caught up, so that an idle group retains no log.
 func (p *piping) passed(index id.Index, concerned bool) {
 	if concerned = concerned || p.gap == index; !p.on {
 		return
@@ -235,16 +236,16 @@ func (p *piping) passed(index id.Index, concerned bool) {
 	}
 }
 
-// maxVoids bounds the records of keyVoid: some 3 MB.
+// maxVoids limits the keyVoid records to about 3 MB.
 const maxVoids = 1 << 16
 
-// voidKey names a statement by its entry and its number there.
+// voidKey returns the key for a statement, given its entry and its index in that entry.
 func voidKey(index id.Index, statement int) []byte {
 	return objectKey(keyVoid, objectID(index)<<positionBits|objectID(statement))
 }
 
-// void notes that rows in the entry at hand were not stored: they were refused, or are a repetition.
-// The log does not say so, and they must not leave the cluster.
+// void records that the rows of a statement in the current entry were not stored, because it was
+// rejected or a duplicate. The log does not show that, and pipes must not ship those rows.
 func (a *applier) void(kind opKind, statement int) {
 	p := &a.state.piping
 	if len(p.holds) == 0 || kind != opInsert && kind != opDeliver {
@@ -257,9 +258,10 @@ func (a *applier) void(kind opKind, statement int) {
 	}
 }
 
+// forgetVoids deletes the keyVoid records of the entries up to and including upTo.
 func (a *applier) forgetVoids(upTo id.Index) {
 	var gone []objectID
-	_ = walkObjects(a.state.store.Records(), []byte{keyVoid}, func(at objectID, _ []byte) error { // it ends with errEnough
+	_ = walkObjects(a.state.store.Records(), []byte{keyVoid}, func(at objectID, _ []byte) error { // errEnough only stops the walk
 		if dedup.Place(at).Index() > upTo {
 			return errEnough
 		}
@@ -272,14 +274,14 @@ func (a *applier) forgetVoids(upTo id.Index) {
 	a.state.piping.voids -= len(gone)
 }
 
-// Position is an entry of a log. Its stamp tells it from one that had the same index before the log
-// lost its end. Zero is none.
+// Position identifies a log entry. Stamp, its HLC timestamp, distinguishes it from an entry that
+// had the same index before the log lost its tail. The zero Position identifies no entry.
 type Position struct {
 	Index id.Index
 	Stamp hlc.Stamp
 }
 
-// PositionOf is that of an entry; zero if it has no statements.
+// PositionOf returns the position of an entry, or zero if the entry has no statements.
 func PositionOf(e consensus.Entry) Position {
 	d := newDecoder(e.Data)
 	if head := d.entryHead(); d.err() == nil {
@@ -294,18 +296,18 @@ func (p Position) append(dst []byte) []byte {
 
 func (d *decoder) position() Position { return Position{id.Index(d.uvarint()), hlc.Stamp(d.uvarint())} }
 
-// Hold is what a vgroup keeps for a pipe that leaves it. It is in the log, so every replica holds the
-// same entries, and every master goes on from there.
+// Hold is a retention pin: it keeps the log entries that an outgoing pipe still needs. It is
+// replicated, so every replica retains the same entries and a new leader can resume from it.
 type Hold struct {
 	Pipe uint64
-	// Anchor is the entry from which on the log is shipped. No older row has a larger stamp.
+	// Anchor is the entry at which log shipping starts. No earlier row has a larger HLC timestamp.
 	Anchor Position
-	At     Position // every vgroup of the sink has confirmed it
-	After  id.Index // the log is needed behind this: At, or further if nothing concerns pipes
-	Note   []byte   // the sender's; empty until the first Advance
+	At     Position // confirmed by every vgroup of the sink
+	After  id.Index // entries after this are retained; At, or later if there is nothing to ship
+	Note   []byte   // opaque state of the sender; empty until the first Advance
 }
 
-// Held is the hold of a pipe; zero if it has none.
+// Held returns the retention pin of a pipe, or the zero Hold if it has none.
 func (v *Vnode) Held(pipe uint64) Hold {
 	s := v.current.Load()
 	s.store.Lock()
@@ -328,7 +330,8 @@ func (p *piping) holdOf(pipe uint64) *Hold {
 
 var _ consensus.Retainer = (*Vnode)(nil)
 
-// Retained is behind which entry pipes need the log, if any do. It never waits.
+// Retained reports whether any pipe pins the log, and returns the index after which entries must
+// be kept. It never blocks.
 func (v *Vnode) Retained() (after id.Index, held bool) {
 	p := v.current.Load().piped.Load()
 	return p.retained(), len(p.holds) > 0
@@ -342,17 +345,19 @@ func (p *piping) retained() id.Index {
 	return after
 }
 
-// Anchor has a pipe hold the log from a new entry on. With doubt this vgroup may have lost entries:
-// the streams that reach it compare all rows, too.
+// Anchor proposes a new entry and pins the log for a pipe from that entry on. Set doubt if this
+// vgroup may have lost entries; its incoming streams then resync too.
 func (v *Vnode) Anchor(ctx context.Context, pipe uint64, doubt bool) (Hold, error) {
 	_, err := v.propose(ctx, opHold, appendHold(pipe, Position{}, doubt, nil))
 	return v.Held(pipe), err
 }
 
-// Lost is the stamp of the last Anchor with doubt: older rows that were written here may be missing here.
+// Lost returns the HLC timestamp of the last Anchor with doubt set. Rows that were written in
+// this vgroup before that time may be missing from it.
 func (v *Vnode) Lost() hlc.Stamp { return v.current.Load().piped.Load().lost }
 
-// Advance moves the hold of a pipe on, if it has one that is not further.
+// Advance moves the retention pin of a pipe forward and stores note with it. It has no effect if
+// the pipe has no pin or the pin is already past to.
 func (v *Vnode) Advance(ctx context.Context, pipe uint64, to Position, note []byte) error {
 	_, err := v.propose(ctx, opHold, appendHold(pipe, to, false, note))
 	return err
@@ -362,7 +367,8 @@ func appendHold(pipe uint64, at Position, doubt bool, note []byte) []byte {
 	return appendBytes(appendBool(at.append(binary.AppendUvarint(nil, pipe)), doubt), note)
 }
 
-// hold is a barrier, so that its stamp is above all that came before it.
+// hold applies Anchor and Advance. It is a barrier, so its HLC timestamp is larger than that of
+// every earlier statement.
 func (a *applier) hold(d *decoder) (outcome, error) {
 	pipe, at, doubt, note := d.uvarint(), d.position(), d.byte() != 0, d.bytes()
 	if err := d.end(); err != nil {
@@ -373,7 +379,7 @@ func (a *applier) hold(d *decoder) (outcome, error) {
 		at = Position{a.index(), a.me.stamp}
 		if a.setPiped(true); doubt {
 			a.resetReceipts()
-			p.lost, p.receiptsFrom = a.me.stamp, uint64(a.me.stamp) // a stream without a receipt greets again, too
+			p.lost, p.receiptsFrom = a.me.stamp, uint64(a.me.stamp) // a stream without a checkpoint also repeats its handshake
 		}
 		p.holds = append(slices.DeleteFunc(p.holds, func(h Hold) bool { return h.Pipe == pipe }), Hold{Pipe: pipe, Anchor: at})
 	}
@@ -385,7 +391,7 @@ func (a *applier) hold(d *decoder) (outcome, error) {
 	return outcome{}, nil
 }
 
-// release ends the holds of all pipes but these.
+// release removes the retention pins of all pipes that are not in but.
 func (a *applier) release(but []uint64) {
 	p := &a.state.piping
 	p.holds = slices.DeleteFunc(p.holds, func(h Hold) bool {

@@ -106,8 +106,8 @@ func recordMemory(key, value []byte) int64 {
 // trash, range tombstones and the records of shared drops.
 func (v *Vnode) CatalogBytes() int64 { return v.current.Load().store.RecordMemory() }
 
-// reserve calls Config.ReserveCatalog if bytes is positive. release is never nil.
-// allGroups reserves bytes in every vgroup of the database, because each has a copy of a super table.
+// reserve calls Config.ReserveCatalog if bytes is positive. release is never nil. allGroups
+// reserves bytes in every vgroup of the database, because each has a copy of a super table.
 func (v *Vnode) reserve(bytes int64, allGroups bool) (release func(), err error) {
 	if bytes > 0 && v.cfg.ReserveCatalog != nil {
 		if release, err = v.cfg.ReserveCatalog(bytes, allGroups); err == nil {
@@ -173,7 +173,7 @@ func (v *Vnode) tagGrowth(op SetTags) int64 {
 	return bytes
 }
 
-// answerAtLimit answers a statement whose reservation was refused. A repetition gets its first
+// answerAtLimit answers a statement whose reservation was refused. A duplicate gets its original
 // result, and a CREATE of an existing table gets the answer that Apply would give.
 func (v *Vnode) answerAtLimit(ctx context.Context, s Statement, refusal error) (outcome, error) {
 	if out, err := v.earlier(ctx, s.ID, refusal); !errors.Is(err, ErrCatalogFull) {

@@ -11,50 +11,50 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// reader gives the rows that exist of one table after the other, in order of time. It takes
-// blocks in order of their first timestamp, and holds only those that overlap. Queries, flushes
-// and merges all read by it, so they agree on what exists.
+// reader returns the live rows of one table at a time, in ascending time order. It reads blocks
+// in order of their first timestamp, and keeps only overlapping blocks in memory. Queries, flushes
+// and compactions all use it, so they agree on which values exist.
 //
-// A reader belongs to one goroutine.
+// A reader is not safe for concurrent use.
 type reader struct {
 	selection
-	view    *store.View     // nil: see readSeries
-	plain   bool            // the view has neither erasures nor tables with several series
+	view    *store.View     // nil if only readSeries is used
+	plain   bool            // the view has no range tombstones and no table with several series
 	expired erasures        // see horizon
-	sources []*store.Reader // of the view, one for each feed
+	sources []*store.Reader // readers of the view, one for each feed
 
-	// Of the table at hand:
+	// The current table:
 	span   Range
 	feeds  []seriesFeed
-	ahead  *cursor   // the next block, not yet begun
-	active byTime    // blocks that have begun
-	taken  []*cursor // those of the last run, which are not in active
-	credit int       // values that may yet be decoded before the active blocks are folded
+	ahead  *cursor   // the next block, not yet decoded
+	active byTime    // decoded blocks with rows left
+	taken  []*cursor // the blocks of the last run; not in active
+	credit int       // values that may still be decoded before the next fold
 }
 
-// selection is the columns that a reader gives, with memory for them.
+// selection holds the columns that a reader returns, and the buffers for them.
 type selection struct {
 	schema *Schema
 	wanted []sql.Column
-	ids    []uint16     // of the wanted columns
+	ids    []uint16     // IDs of the wanted columns
 	byID   []sql.Column // wanted, in order of ID; nil until a block lacks a column
 	rank   []int        // the index in byID of each wanted column
 	plans  []*plan
 	dec    blockDecoder
 	free   []*cursor
-	unused []*sql.Rows // of cursors that were let go of
+	unused []*sql.Rows // row buffers of released cursors
 }
 
-// seriesFeed is the blocks of one series of a table.
+// seriesFeed iterates over the blocks of one series of a table.
 type seriesFeed struct {
 	source *store.Reader
 	of     store.Series
 	erased erasures
-	next   *store.Block // nil: there are no more
+	next   *store.Block // nil at the end
 }
 
-// run is rows [lo, hi) of a block, all of which exist. Nobody else has rows between them. whole
-// says that they are the block as it is stored, which then may be neither loaded nor decoded.
+// run is rows [lo, hi) of a block. All of them are live, and no other block has a row between
+// them. If whole is true, the run is an entire stored block, possibly not yet loaded or decoded.
 type run struct {
 	block  *cursor
 	lo, hi int
@@ -72,13 +72,13 @@ func (r *reader) close() {
 	}
 }
 
-// want says which columns the runs have, for all tables of that schema.
+// want selects the columns that runs contain, for all tables with schema s.
 func (r *reader) want(s *Schema, columns []Column) {
 	r.selection = selection{schema: s, dec: r.dec}
 	for _, c := range columns {
 		r.wanted, r.ids = append(r.wanted, c.Column), append(r.ids, c.ID)
 	}
-	r.ahead, r.active, r.taken = nil, nil, nil // they have the columns of before
+	r.ahead, r.active, r.taken = nil, nil, nil // these cursors have the previous columns
 }
 
 // wantAll selects all live columns of a schema. It keeps its memory if it has that schema already.
@@ -153,7 +153,8 @@ func (r *reader) start(span Range) (err error) {
 	return r.advance()
 }
 
-// latest is where the last block of a table begins that reaches into a range.
+// latest returns the first timestamp of the last block of t that overlaps span. ok is false if no
+// block does.
 func (r *reader) latest(t *Table, span Range) (first int64, ok bool, err error) {
 	r.feedFrom(t)
 	for _, f := range r.feeds {
@@ -168,7 +169,7 @@ func (r *reader) latest(t *Table, span Range) (first int64, ok bool, err error) 
 	return first, ok, nil
 }
 
-// advance makes ahead the next block that is not erased as a whole.
+// advance sets r.ahead to the next block that range tombstones do not cover entirely.
 func (r *reader) advance() (err error) {
 	for r.ahead = nil; r.ahead == nil && err == nil; {
 		var f *seriesFeed
@@ -191,7 +192,7 @@ func (r *reader) advance() (err error) {
 	return err
 }
 
-// next gives the next run, until ok is false. The run is valid until the next call.
+// next returns the next run. ok is false at the end. The run is valid until the next call.
 // Use decodeRun to read its rows.
 func (r *reader) next() (_ run, ok bool, err error) {
 	r.putBackTaken()
@@ -214,7 +215,8 @@ func (r *reader) next() (_ run, ok bool, err error) {
 	return r.earliest(len(r.wanted)), true, nil
 }
 
-// limit is the first timestamp that a block may have which is not at hand, or the end of the range.
+// limit returns the earliest timestamp of r.ahead and the active blocks, or the end of the range
+// if that is earlier.
 func (r *reader) limit() int64 {
 	limit := r.span.To
 	if r.ahead != nil {
@@ -226,7 +228,7 @@ func (r *reader) limit() int64 {
 	return limit
 }
 
-// begin decodes a block and makes it active, before its first row in the range.
+// begin decodes a block, positions it at its first row in the range, and makes it active.
 func (r *reader) begin(c *cursor) error {
 	if err := r.decode(c); err != nil {
 		return err
@@ -245,18 +247,19 @@ func (r *reader) begin(c *cursor) error {
 	return nil
 }
 
-// A reader holds so many blocks that overlap, and so many values of further ones: some 6 MB.
+// A reader holds foldBlocks overlapping blocks, plus foldValues values (about 6 MB) in further
+// ones, before it calls fold.
 const (
 	foldBlocks = 16
 	foldValues = 1 << 18
 )
 
-// values is how many a decoded block has. A column itself takes as much memory as eight.
+// values returns the size of a decoded block, in values. Each column has an overhead of eight.
 func (r *reader) values(c *cursor) int { return (c.rows.Len() + 8) * (1 + c.width()) }
 
-// fold merges the active blocks into one for each width, so narrow rows stay narrow. The next fold
-// waits for as many values as this one has kept, so rows that overwrite nothing are not copied
-// again and again.
+// fold merges the active blocks into one block for each width, so narrow rows stay narrow. The
+// next fold happens only after as many values were decoded as this one kept. That avoids repeated
+// copying of rows that overwrite nothing.
 func (r *reader) fold() {
 	byWidth, ahead := map[int]byTime{}, r.ahead
 	for _, c := range r.active {
@@ -288,7 +291,7 @@ func (r *reader) putBackTaken() {
 	r.taken = r.taken[:0]
 }
 
-// putBack makes a block active, if it has rows left.
+// putBack returns a block to the active heap if it has rows left, and releases it otherwise.
 func (r *reader) putBack(c *cursor) {
 	if c.at < c.end {
 		heap.Push(&r.active, c)
@@ -297,8 +300,8 @@ func (r *reader) putBack(c *cursor) {
 	}
 }
 
-// earliest is the run that begins with the earliest row of the active blocks. If it has to
-// combine several blocks, the row gets the given width. A run has at most maxBlockRows rows.
+// earliest returns the run that begins with the earliest row of the active blocks. A row that
+// combines several blocks gets the given width. A run has at most maxBlockRows rows.
 func (r *reader) earliest(width int) run {
 	newest := r.active[0]
 	for ts := newest.time(); len(r.active) > 0 && r.active[0].time() == ts; {
@@ -308,7 +311,7 @@ func (r *reader) earliest(width int) run {
 			newest = c
 		}
 	}
-	if lo := newest.at; len(r.taken) == 1 { // it goes on until another block has a row
+	if lo := newest.at; len(r.taken) == 1 { // the run extends to the next row of another block
 		more, _ := slices.BinarySearch(newest.rows.Timestamps[lo+1:min(newest.end, lo+maxBlockRows)], r.limit())
 		newest.at += 1 + more
 		return run{block: newest, lo: lo, hi: newest.at}
@@ -329,7 +332,7 @@ func (r *reader) earliest(width int) run {
 	return row
 }
 
-// byTime is a heap of cursors by their next row.
+// byTime is a min-heap of cursors, ordered by the timestamp of their next row.
 type byTime []*cursor
 
 func (h *byTime) Len() int           { return len(*h) }
@@ -343,20 +346,20 @@ func (h *byTime) Pop() any {
 	return last
 }
 
-// reading is what a query reads: tables, their columns and their rows as of one entry.
+// reading is a query's snapshot of tables, columns and rows, as of one log entry.
 type reading struct {
 	view    *store.View // the query closes it
-	span    Range       // without what is no longer kept
+	span    Range       // excludes expired timestamps
 	tables  []*Table
 	schema  *Schema
 	columns []Column
 }
 
-// read opens a table, or those children of a super table that pick wants, for some columns; nil
-// means all.
+// read opens a table, or the children of a super table for which pick returns true. Nil columns
+// selects all columns. The caller closes the view.
 func (s *state) read(name string, shape Shape, pick func(*Table) bool, columns []string, span Range) (*reading, error) {
-	// Picking may take long, so Apply goes on beside it. If that changes the catalog, all
-	// children are opened and picked from afterwards.
+	// pick may be slow, so it runs without the store's lock. If Apply changes the catalog in the
+	// meantime, all children are opened and pick runs again.
 	r, before := &reading{}, s.redefined.Load()
 	r.tables, r.schema = s.catalog.targets(name)
 	r.keep(pick)
@@ -371,7 +374,7 @@ func (s *state) read(name string, shape Shape, pick func(*Table) bool, columns [
 	if again {
 		r.keep(pick)
 	}
-	slices.SortFunc(r.tables, byObject) // as they lie in files
+	slices.SortFunc(r.tables, byObject) // the order in the files
 	if err := r.choose(name, shape, columns); err != nil {
 		r.view.Close()
 		return nil, err
@@ -379,8 +382,8 @@ func (s *state) read(name string, shape Shape, pick func(*Table) bool, columns [
 	return r, nil
 }
 
-// targets is the table of a name or the children of the super table, in no order. Without either
-// there is no schema.
+// targets returns the table with a name, or the children of the super table with that name in no
+// particular order. The schema is nil if neither exists.
 func (c *catalog) targets(name string) ([]*Table, *Schema) {
 	c.mu.RLock()
 	defer c.mu.RUnlock()

@@ -9,28 +9,30 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// StreamID names a pipe at one vgroup of its source. The clusters are named by their origins, so after
-// tnode recover on either side it is another stream, of which the sink has nothing.
+// StreamID identifies a stream: one pipe at one vgroup of its source. Clusters are identified by
+// their origins, so tnode recover on either side starts a new stream without a checkpoint.
 type StreamID struct {
 	Source, Sink id.Cluster
 	Group        id.Group
 	Pipe         uint64
 }
 
-// Receipt is what a vgroup has got from a stream. It is stored together with the rows.
+// Receipt is a vgroup's checkpoint of an incoming stream. It is stored atomically with the rows.
 type Receipt struct {
-	// Count rises by one with each delivery, which has effect only if it names the count before it
-	// (P3). So a former master and a second try do no harm, and a sink that was put back is found out.
+	// Count increases by one with each delivery. A delivery takes effect only if it is based on
+	// the current count (P3). That makes retries and deliveries from a former leader harmless,
+	// and detects a sink that was restored to an earlier state.
 	Count uint64
-	// Position is up to where it has the source's log; zero: the stream has to compare all rows.
+	// Position is the last entry applied from the source's log. Zero means that the stream needs
+	// a full resync.
 	Position
 	// Horizon is an entry after Position that the source must still have, or zero. It is the
 	// end of the source's log when a batch left out the rows of a dropped table, or the
-	// position before this vgroup asked for a comparison.
+	// position before this vgroup requested a resync.
 	Horizon Position `json:",omitzero"`
-	// Omitted is the origins whose rows the source has left out, as they have pipes of their own.
+	// Omitted lists the origins whose rows the source left out because they have their own pipes.
 	Omitted []id.Cluster `json:",omitempty"`
-	Heard   hlc.Stamp    // when the last delivery came
+	Heard   hlc.Stamp    // time of the last delivery
 }
 
 // Furthest returns the last entry of the source's log that the deliveries depend on. If the
@@ -43,11 +45,11 @@ func (r Receipt) Furthest() Position {
 }
 
 const (
-	// maxReceipts bounds the streams that a vgroup remembers. Then it forgets all, and those that
-	// still exist compare their rows. It allows four sources of 1,024 vgroups, the most that a
-	// database can have, and limits the checkpoints to 10 MB.
+	// maxReceipts limits the stream checkpoints of a vgroup. At the limit all are deleted, and
+	// the streams that still exist resync. It allows four sources of 1,024 vgroups, the most that
+	// a database can have, and limits the checkpoints to 10 MB.
 	maxReceipts = 1 << 12
-	// MaxClusters bounds a path, and Receipt.Omitted.
+	// MaxClusters limits the length of a block's path and of Receipt.Omitted.
 	MaxClusters = 256
 )
 
@@ -63,7 +65,8 @@ func (r *Receipt) append(dst []byte) []byte {
 	return binary.AppendUvarint(appendClusters(r.Horizon.append(r.Position.append(binary.AppendUvarint(dst, r.Count))), r.Omitted), uint64(r.Heard))
 }
 
-// deliveryHead reads the key of a stream and a receipt: a record, or how opDeliver begins.
+// deliveryHead decodes a stream's key followed by its checkpoint. Both a stored record and the
+// start of opDeliver have this form.
 func (d *decoder) deliveryHead() (StreamID, Receipt) {
 	d.byte()
 	return StreamID{id.Cluster(d.uvarint()), id.Cluster(d.uvarint()), id.Group(d.uvarint()), d.uvarint()}, d.receipt()
@@ -108,16 +111,16 @@ func countReceipts(records store.Records) (n int) {
 	return n
 }
 
-// Receipts is those of all streams that reach this vgroup.
+// Receipts returns the checkpoints of all incoming streams of this vgroup.
 func (v *Vnode) Receipts() map[StreamID]Receipt {
 	s := v.current.Load()
 	s.store.Lock()
 	defer s.store.Unlock()
-	all, _ := readReceipts(s.store.Records()) // state.load has read them all
+	all, _ := readReceipts(s.store.Records()) // state.load has validated them
 	return all
 }
 
-// Receipt is that of one stream, also if it has not delivered yet.
+// Receipt returns the checkpoint of a stream. Before its first delivery, only Count is set.
 func (v *Vnode) Receipt(of StreamID) Receipt {
 	s := v.current.Load()
 	s.store.Lock()
@@ -128,14 +131,14 @@ func (v *Vnode) Receipt(of StreamID) Receipt {
 func (s *state) receiptLocked(of StreamID) Receipt {
 	if record := s.store.Records().Get(of.key()); record != nil {
 		d := newDecoder(record)
-		return d.receipt() // state.load has read them all
+		return d.receipt() // state.load has validated it
 	}
 	return Receipt{Count: s.piping.receiptsFrom}
 }
 
-// resetReceipts makes all streams that reach this vgroup compare their rows.
+// resetReceipts forces a full resync of all incoming streams of this vgroup.
 func (a *applier) resetReceipts() {
-	all, _ := readReceipts(a.state.store.Records()) // state.load has read them all
+	all, _ := readReceipts(a.state.store.Records()) // state.load has validated them
 	for stream, r := range all {
 		a.state.piping.receiptsFrom = uint64(a.me.stamp)
 		if len(all) >= maxReceipts {
@@ -147,14 +150,14 @@ func (a *applier) resetReceipts() {
 	}
 }
 
-// deliver stores rows of another cluster, all or none, with the receipt for them.
+// deliver atomically stores the rows of a delivery and the stream's new checkpoint.
 func (a *applier) deliver(d *decoder) (outcome, error) {
 	stream, next := d.deliveryHead()
 	blocks, last := *d, a.state.receiptLocked(stream)
 	stale := next.Count != last.Count+1
-	var tables []*Table // of each block
+	var tables []*Table // one for each block
 	for b := (pipedBlock{}); d.pipedBytes(&b); {
-		t := visible(a.state.catalog.byID[b.table]) // only Apply changes it
+		t := visible(a.state.catalog.byID[b.table]) // only Apply changes the catalog
 		schema, _ := schemaOf(b.block)
 		stale = stale || t == nil || schema > uint64(t.Schema().Version)
 		tables = append(tables, t)
@@ -184,15 +187,16 @@ func (a *applier) putPiped(t *Table, b *pipedBlock) error {
 	return a.putRows(t, b.newest, b.oldest(), b.block, &b.head)
 }
 
-// pipedBlock is a block between clusters. In a parcel its table is a number there.
+// pipedBlock is a block that is sent between clusters. In a parcel, its table is an index into
+// parcel.tables.
 type pipedBlock struct {
 	shippedBlock
-	// path is the clusters that have it, beginning with the one where it was written; see foundAt
-	// if a comparison has found it.
+	// path lists the clusters that have the block, starting with the one where it was written.
+	// For a block that a resync sends, see foundAt.
 	path []id.Cluster
 }
 
-// earliest is a stamp that no value of a block is below. It needs no head.
+// earliest returns a lower bound of the HLC timestamps in the block. It does not need b.head.
 func (b *pipedBlock) earliest() hlc.Stamp {
 	flags, merged := b.block[0], b.path[0] >= foundAt
 	if flags&flagStamps != 0 || merged && flags&versionMask == partialVersion {
@@ -201,10 +205,12 @@ func (b *pipedBlock) earliest() hlc.Stamp {
 	return b.newest.stamp
 }
 
-// foundAt is above every origin. With the stamp of that moment it begins the path of what a comparison sends.
+// foundAt is larger than every origin. The path of a block that a resync sends starts with foundAt
+// combined with the HLC timestamp of that moment.
 const foundAt id.Cluster = 1 << 63
 
-// blockChain writes pipedBlocks. What one has in common with the one before is not repeated.
+// blockChain encodes a sequence of pipedBlocks. It omits the version and path if they equal those
+// of the previous block, and delta-encodes the table.
 type blockChain struct {
 	table  objectID
 	newest version
@@ -220,7 +226,8 @@ func (c *blockChain) append(dst []byte, table objectID, newest version, path []i
 	return appendBytes(dst, block)
 }
 
-// pipedBlock reads the next block in place of the one before, and reports whether there was one.
+// pipedBlock decodes the next block into b, which must hold the previous block. It reports whether
+// there was one.
 func (d *decoder) pipedBlock(b *pipedBlock) bool {
 	if !d.pipedBytes(b) {
 		return false
@@ -229,7 +236,8 @@ func (d *decoder) pipedBlock(b *pipedBlock) bool {
 	return d.err() == nil
 }
 
-// pipedBytes is pipedBlock without the head, which is most of the work for a single row.
+// pipedBytes is like pipedBlock but does not parse the block header, which is most of the work for
+// a single row.
 func (d *decoder) pipedBytes(b *pipedBlock) bool {
 	if len(d.rest()) == 0 {
 		return false

@@ -14,31 +14,31 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// Damage is what is wrong with the files of a replica, until they are repaired.
+// Damage describes the unrepaired corruption in the files of a replica.
 type Damage struct {
-	What string // was found first; empty: nothing is wrong
+	What string // the first problem found; empty if there is none
 
-	// If rows can't be fetched:
+	// The other fields are set only if lost rows cannot be fetched.
 	Why    string
 	First  LostRows
-	Ranges int // like First, in all
-	// CopyWanted says that another replica waits for a copy of this one, which waits for the rows.
+	Ranges int // total number of damaged ranges
+	// CopyWanted is true if another replica needs a snapshot of this one, which the damage blocks.
 	CopyWanted bool
 }
 
-// LostRows is a range of a table in which rows may be missing.
+// LostRows is a time range of a table in which rows may be missing.
 type LostRows struct {
 	Table       string
-	Time        string // the name of its first column
-	Dropped     bool   // it is in the trash
-	First, Last string // timestamps, as SQL takes them
+	Time        string // the name of the timestamp column
+	Dropped     bool   // the table is in the trash
+	First, Last string // timestamps in a format that SQL accepts
 }
 
 func (l LostRows) String() string {
 	return fmt.Sprintf("rows of table %s from %s to %s", l.Table, l.First, l.Last)
 }
 
-// Damage tells what is wrong now.
+// Damage returns the current damage of the replica, or the zero Damage if there is none.
 func (v *Vnode) Damage() (d Damage) {
 	s := v.current.Load()
 	why := s.repairs.stuck.Load()
@@ -53,7 +53,7 @@ func (v *Vnode) Damage() (d Damage) {
 	return d
 }
 
-// describe is a gap in the words of users.
+// describe converts a damaged range to the form that is shown to users.
 func (s *state) describe(g store.Gap) LostRows {
 	text := func(ts int64) string { return s.cfg.Precision.Time(ts).UTC().Format(time.RFC3339Nano) }
 	l := LostRows{First: text(g.From), Last: text(g.To - 1), Dropped: true}
@@ -65,28 +65,29 @@ func (s *state) describe(g store.Gap) LostRows {
 	return l
 }
 
-// records is those of the last entry.
+// records returns the records as of the last applied entry.
 func (s *state) records() store.Records {
 	view := s.viewOf([]store.Series{}, store.Span{})
 	defer view.Close()
 	return view.Records
 }
 
-// complete is nil unless rows are known to be missing.
+// complete returns an error if rows are known to be missing.
 func (s *state) complete() error {
 	view := s.viewOf([]store.Series{}, store.Always)
 	defer view.Close()
 	return view.Complete()
 }
 
-// assess turns what readers have found into gaps, closes those whose rows have ceased to exist, and
-// lists the files that have any left. The caller has the turn to repair.
+// assess converts the corruption that readers have found into damaged ranges, and drops the ranges
+// whose rows were deleted or have expired. It returns the files that still have damaged ranges.
+// The caller holds repairs.turn.
 func (s *state) assess() (open []store.Damage, err error) {
 	damage := s.store.Damage()
 	if len(damage) == 0 {
 		return nil, nil
 	}
-	records := s.records() // after the files: it knows all their series
+	records := s.records() // read after the files, so the records cover all their series
 	at, err := readPosition(records)
 	if err != nil {
 		return nil, err
@@ -118,7 +119,7 @@ func (s *state) assess() (open []store.Damage, err error) {
 	return open, nil
 }
 
-// allSeries is those of all tables, live or in the trash, in order.
+// allSeries returns the series of all tables, live or in the trash, in ascending order.
 func allSeries(records store.Records) (list []store.Series, err error) {
 	err = walkObjects(records, []byte{keyObject}, func(of objectID, record []byte) error {
 		o, err := parseObject(record)
@@ -131,10 +132,11 @@ func allSeries(records store.Records) (list []store.Series, err error) {
 	return list, err
 }
 
-// appendLeft appends what is left of a gap where nothing has erased all that it may lack.
+// appendLeft appends the parts of the damaged range g that still need repair. It omits the parts
+// where a range tombstone covers every value that may be lost.
 func (list erasures) appendLeft(left []store.Gap, g store.Gap) []store.Gap {
 	for _, e := range list.within(g.From, g.To-1) {
-		if e.upTo.stamp <= g.Stamp { // with equal stamps, a lost value may be above the erasure
+		if e.upTo.stamp <= g.Stamp { // with equal HLC timestamps, a lost value may be newer than the tombstone
 			continue
 		}
 		if before := g; g.From < e.From {
@@ -149,26 +151,28 @@ func (list erasures) appendLeft(left []store.Gap, g store.Gap) []store.Gap {
 	return left
 }
 
-// Rows that the disk has lost are fetched from another replica (store/damage.go). It must have
-// applied all that the file held: then it has each lost value, or what has ended it. And this one
-// must have applied as much before it takes them: then they change nothing but the loss.
+// Lost rows are fetched from another replica (see store/damage.go). That replica must have applied
+// every entry that the damaged file contained. It then has each lost value, or the write that
+// replaced or deleted it. This replica must in turn catch up with the other before it stores the
+// repair data, so that the data changes nothing except the lost rows.
 
-// Peer calls Vnode.Patch of another replica of the group.
+// Peer calls Vnode.Patch on another replica of the group.
 type Peer func(ctx context.Context, request []byte) ([]byte, error)
 
 const (
-	// repairPatience is for how long a repair is tried again that gets no further, with a
-	// repairPause in between. A replica may be a moment behind, or find damage of its own.
+	// repairPatience is how long a repair without progress is retried, with repairPause between
+	// attempts. The other replica may lag briefly, or find damage of its own.
 	repairPatience = 3 * time.Second
 	repairPause    = 50 * time.Millisecond
-	// repairRest is the time to the next try after that. Statements fail at once meanwhile.
+	// repairRest is the backoff after a repair has given up. Statements that need the lost rows
+	// fail immediately during it.
 	repairRest = 2 * time.Second
-	// rereadEvery is how often the disk is asked again for what nobody else gives. It may take
-	// seconds over a bad sector, and does nothing else meanwhile.
+	// rereadEvery is the interval between attempts to reread data that no replica can supply. A
+	// bad sector can block the whole disk for seconds.
 	rereadEvery = time.Minute
-	// patchWithin bounds one request.
+	// patchWithin is the timeout of one request.
 	patchWithin = 5 * time.Second
-	// gapsAtOnce is how many gaps a request names.
+	// gapsAtOnce is the maximum number of damaged ranges in a request.
 	gapsAtOnce = 1024
 )
 
@@ -177,27 +181,28 @@ var (
 	errLostOnPeer = errors.New("the other replica has lost rows there, too")
 )
 
-// repairs is how the repair of a state stands.
+// repairs tracks the repair progress of a state.
 type repairs struct {
-	stuck atomic.Pointer[string] // why gaps stay; nil: nobody has given up
-	turn  chan struct{}          // holds a token while somebody repairs
+	stuck atomic.Pointer[string] // why the repair gave up; nil if it has not
+	turn  chan struct{}          // semaphore; holds a token during a repair
 
-	copyWanted atomic.Bool // a copy was refused for the gaps that are open
+	copyWanted atomic.Bool // a snapshot was refused because of the current damage
 
-	// Owned by who has the turn:
-	advanced time.Time // gaps were last found, or fetched
+	// Guarded by turn:
+	advanced time.Time // when damaged ranges were last found or filled
 	gaveUp   time.Time
 	reread   time.Time
 }
 
-// runRepairs repairs what merges, copies and scrubs find, until ctx ends.
+// runRepairs repairs the damage that compactions, snapshots and scrubs find, until ctx ends.
 func (s *state) runRepairs(ctx context.Context) {
 	for loop.Pause(ctx, time.Second) == nil {
 		s.repair(ctx)
 	}
 }
 
-// despiteDamage calls read, which opens a view, until it meets no damage that can be repaired.
+// despiteDamage calls read, and calls it again after each repair of damage that it encountered.
+// read must open a new view on each call.
 func (s *state) despiteDamage(ctx context.Context, read func() error) error {
 	for {
 		if again, err := s.repaired(ctx, read()); !again {
@@ -206,8 +211,8 @@ func (s *state) despiteDamage(ctx context.Context, read func() error) error {
 	}
 }
 
-// repaired reports whether an error was of damage, and another try may get further now.
-// If rows stay lost its error says which.
+// repaired attempts a repair if err is an ErrDamaged, and reports whether the caller should retry.
+// If rows remain lost, the returned error identifies them.
 func (s *state) repaired(ctx context.Context, err error) (bool, error) {
 	if !errors.Is(err, ErrDamaged) {
 		return false, err
@@ -228,7 +233,7 @@ func (s *state) repaired(ctx context.Context, err error) (bool, error) {
 	return false, fmt.Errorf("%s can't be read: %w, and no other host gives them; see SHOW ALARMS", what, ErrDamaged)
 }
 
-// repair closes gaps until there are none, it gets no further, or ctx ends.
+// repair fills damaged ranges until none is left, it makes no more progress, or ctx ends.
 func (s *state) repair(ctx context.Context) {
 	r := &s.repairs
 	select {
@@ -262,11 +267,12 @@ func (s *state) repair(ctx context.Context) {
 			}
 			return
 		}
-		_ = loop.Pause(ctx, repairPause) // ctx is looked at above
+		_ = loop.Pause(ctx, repairPause) // the next iteration checks ctx
 	}
 }
 
-// reread reports whether the disk has given back what it had lost of any file.
+// reread reads the damaged files again, at most once per rereadEvery. It reports whether any of
+// them has become readable.
 func (s *state) reread() (back bool) {
 	if time.Since(s.repairs.reread) < rereadEvery {
 		return false
@@ -278,7 +284,7 @@ func (s *state) reread() (back bool) {
 	return back
 }
 
-// fetch fills the gaps of a file from one replica after the other.
+// fetch fills the damaged ranges of a file, trying each other replica in turn.
 func (s *state) fetch(ctx context.Context, d *store.Damage) error {
 	err := errNoPeer
 	for _, peer := range s.cfg.Peers() {
@@ -310,7 +316,7 @@ func (s *state) fetchFrom(ctx context.Context, peer Peer, d *store.Damage) error
 	return nil
 }
 
-// askPatch gets a patch, and waits until this replica may take it.
+// askPatch requests repair data, and waits until this replica has caught up with the sender.
 func (s *state) askPatch(ctx context.Context, peer Peer, q store.Request) (*store.Patch, error) {
 	ctx, cancel := context.WithTimeout(ctx, patchWithin)
 	defer cancel()
@@ -327,15 +333,16 @@ func (s *state) askPatch(ctx context.Context, peer Peer, q store.Request) (*stor
 	return p, err
 }
 
-// lastEntry is the last one that Apply has met. The index of a copy may be that of an election,
-// which other replicas never report as applied.
+// lastEntry returns the index of the last entry that was passed to Apply. It can be below the
+// index of a snapshot, which may be that of an election entry. Other replicas never report such
+// an entry as applied.
 func (s *state) lastEntry() id.Index {
-	at, _ := readPosition(s.records()) // state.load has read it, or Apply written
+	at, _ := readPosition(s.records()) // state.load has read it, or Apply has written it
 	return at.index
 }
 
-// Patch gives another replica rows that its disk has lost. It waits for no repair of its own,
-// which may be waiting for that replica.
+// Patch returns the repair data that another replica has requested for its lost rows. It does not
+// wait for a local repair, which may itself be waiting for that replica.
 func (v *Vnode) Patch(request []byte) ([]byte, error) {
 	q, err := store.ParseRequest(request)
 	if err != nil {
@@ -370,11 +377,12 @@ func (v *Vnode) Patch(request []byte) ([]byte, error) {
 	return p.Encode(), nil
 }
 
-// Scrub reads everything that this replica has on its disk and checks it. After each piece rest is
-// called with its bytes: how long it takes is how gentle the scrub is.
+// Scrub reads and verifies all files of the replica. It calls rest with the size of each chunk
+// that it has read. rest throttles the scrub by blocking.
 //
-// What it finds is no error: Run repairs it, and Damage tells of it until then. An error says
-// why not all was read: ctx, ErrClosed, ErrReplaced, or what kept it from reading.
+// Corruption is not returned as an error: Run repairs it, and Damage reports it until then. An
+// error means that the scrub is incomplete. It is the cause of ctx, ErrClosed, ErrReplaced, or
+// the error that prevented reading.
 func (v *Vnode) Scrub(ctx context.Context, rest func(ctx context.Context, bytes int) error) error {
 	return v.withState(ctx, func(ctx context.Context, s *state) error {
 		err := s.store.Scrub(func(bytes int) error { return cmp.Or(rest(ctx, bytes), context.Cause(ctx)) })

@@ -10,18 +10,18 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// errEnough ends a scan of one table early.
+// errEnough stops a scan or walk early. It does not indicate a failure.
 var errEnough = errors.New("enough rows")
 
-// Scan gives the rows that a request asks for to yield. It shows what this
-// replica has applied; take the read barrier first (Read) for more. Its memory
-// does not grow with the number of rows.
+// Scan passes the requested rows to yield. It reads the state that this replica has applied; call
+// Read first for a linearizable read. Its memory use does not grow with the number of rows.
 func (v *Vnode) Scan(ctx context.Context, req ScanRequest, yield Yield) error {
 	s := &scan{req: &req, yield: yield}
 	return v.reading(ctx, s.run)
 }
 
-// run opens a view and gives its rows. After a repair it goes on behind those that it has given.
+// run opens a view and yields its rows. When it is called again after a repair, it resumes after
+// the last row that it yielded.
 func (s *scan) run(ctx context.Context, on *state) error {
 	req := s.req
 	in, err := on.read(req.Table, req.Shape, req.Tables, req.Columns, req.Range)
@@ -53,27 +53,27 @@ func (s *scan) run(ctx context.Context, on *state) error {
 	return nil
 }
 
-// scan carries one Scan.
+// scan is the state of one Scan call.
 type scan struct {
 	req   *ScanRequest
 	r     *reader
-	batch int // the most rows that are handed over at once
+	batch int // the maximum number of rows in a batch
 	span  Range
 	yield Yield
 
 	table   *Table
-	left    int       // of req.Limit
-	rest    Range     // of span, behind the rows that were handed over
-	out     *sql.Rows // what is collected for yield
+	left    int       // rows remaining of req.Limit
+	rest    Range     // the part of span that was not yielded yet
+	out     *sql.Rows // rows buffered for yield
 	window  sql.Rows  // the current window of a backward scan
 	filter  rowFilter
 	limited sql.Rows // the part of the last batch that is within req.Limit
 }
 
-// batchBytes is about how much memory a batch takes at most, unless a few rows do.
+// batchBytes is the approximate memory limit of a batch. A few very wide rows may exceed it.
 const batchBytes = 2 << 20
 
-// batchRows is how many rows with these columns make a batch.
+// batchRows returns the number of rows in a batch with the given columns.
 func batchRows(columns []sql.Column) int {
 	width := 8
 	for _, c := range columns {
@@ -85,11 +85,11 @@ func batchRows(columns []sql.Column) int {
 	return min(max(batchBytes/width, 16), BatchRows)
 }
 
-// add collects a run, and hands over what is collected when it is enough.
+// add buffers a run, and flushes the buffer when it is full or reaches the limit.
 func (s *scan) add(r run) error {
 	if r.whole && s.out.Len() == 0 && r.hi >= s.batch/8 && r.hi <= BatchRows && s.req.Filter == nil &&
 		(s.left == 0 || r.hi < s.left) {
-		// A large block as it is: no need to copy it.
+		// Yield a large block directly, without copying it.
 		return s.hand(r.block.rows)
 	}
 	for r.lo < r.hi {
@@ -105,7 +105,7 @@ func (s *scan) add(r run) error {
 	return nil
 }
 
-// flush filters what is collected and hands it over.
+// flush filters the buffered rows and yields them.
 func (s *scan) flush() error {
 	if s.out.Len() == 0 {
 		return nil
@@ -156,17 +156,17 @@ func (s *scan) hand(rows *sql.Rows) error {
 	return errEnough
 }
 
-// The rows of one window of a backward scan, in batches: below a quarter of one the
-// next window is longer, above manyBatches it is given up and a shorter one tried, so
-// that memory stays bounded.
+// manyBatches limits the rows in one window of a backward scan, in batches. A window with more
+// rows is abandoned and a shorter one is tried, which bounds memory. After a window with less
+// than a quarter of a batch, the next one is longer.
 const manyBatches = 4
 
 // errTooMany ends a window of a backward scan that has too many rows.
 var errTooMany = errors.New("too many rows in the window")
 
-// backward reads a table against the order of time: window after window from
-// the end, each read forwards and turned around. A window starts where a block
-// starts or before, so that it is not empty.
+// backward reads a table in descending time order. It works in windows from the end of the range,
+// reading each forwards and reversing it. A window starts at or before the start of a block, so
+// it is not empty, unless it had to be shortened.
 func (s *scan) backward(ctx context.Context, t *Table) error {
 	to := s.span.To
 	window, shrunk := uint64(0), false
@@ -213,7 +213,7 @@ func (s *scan) readWindow(ctx context.Context, t *Table, span Range) error {
 	})
 }
 
-// handReversed hands rows over, the last one first.
+// handReversed filters rows and yields them in reverse order.
 func (s *scan) handReversed(rows *sql.Rows) error {
 	s.filter.apply(s.req.Filter, s.table, rows)
 	for end := rows.Len(); end > 0; {
@@ -250,7 +250,7 @@ func copyReversed(dst, src *sql.Rows, from, to int) {
 	}
 }
 
-// keepRows leaves the rows to keep.
+// keepRows removes, in place, each row i for which keep[i] is false.
 func keepRows(rows *sql.Rows, keep []bool) {
 	if !slices.Contains(keep, false) {
 		return
@@ -285,10 +285,10 @@ func keepValues(c *sql.Values, keep []bool) {
 	}
 }
 
-// Range is the timestamps From to To-1. The zero Range is all of time.
+// Range is the half-open interval of timestamps [From, To). The zero Range covers all time.
 type Range struct{ From, To int64 }
 
-// whole is r with its zero value spelt out.
+// whole returns r, with the zero Range replaced by explicit bounds.
 func (r Range) whole() Range {
 	if r == (Range{}) {
 		return Range{From: math.MinInt64, To: math.MaxInt64}
@@ -296,72 +296,69 @@ func (r Range) whole() Range {
 	return r
 }
 
-// ScanRequest asks for rows.
+// ScanRequest selects the rows of a Scan.
 type ScanRequest struct {
-	// Table is a table or a super table; the rows of a super table come table
-	// by table, in the order of their names.
+	// Table names a table or a super table. The rows of a super table are returned one child
+	// table at a time, in order of name.
 	Table string
-	// Shape is what the request was planned by. If the table has another one it fails with
-	// ErrSchemaChanged.
+	// Shape identifies the schema that the request was planned with. If the table has another
+	// schema, the request fails with ErrSchemaChanged.
 	Shape Shape
-	// Tables, if set, picks among the child tables of a super table.
+	// Tables, if set, selects child tables of a super table.
 	Tables func(*Table) bool
 	Range  Range
-	// Columns are those wanted, in this order; nil means all. The timestamp is
-	// always there. A column that Filter looks at must be among them.
+	// Columns lists the columns to return, in order; nil means all. The timestamp is always
+	// included. The list must contain every column that Filter reads.
 	Columns []string
-	// Filter, if set, is given batches of rows and clears keep[i] for each row
-	// that is not wanted. It must not keep rows.
+	// Filter, if set, is called for each batch and clears keep[i] to reject row i. It must not
+	// retain rows.
 	Filter func(t *Table, rows *sql.Rows, keep []bool)
-	// Descending turns the order of time around within each table.
+	// Descending returns the rows of each table in descending time order.
 	Descending bool
-	// Limit, if positive, is the most rows wanted of each table, after Filter.
+	// Limit, if positive, is the maximum number of rows per table, counted after Filter.
 	Limit int
 }
 
-// Yield takes one batch of rows of one table, in order of time. The batch is
-// valid until Yield returns; at most BatchRows rows. An error ends the scan and
-// is returned by it.
+// Yield receives a batch of at most BatchRows rows of one table, sorted by time. The batch is
+// valid until Yield returns. If Yield returns an error, the scan stops and returns that error.
 type Yield func(t *Table, rows *sql.Rows) error
 
-// BatchRows is the most rows that a scan hands over at once; fewer if they are wide.
+// BatchRows is the maximum number of rows in a batch of a scan. Batches of wide rows are smaller.
 const BatchRows = 4096
 
-// AggregateRequest asks for count, min, max, sum, first and last of columns.
+// AggregateRequest requests the count, min, max, sum, first and last of columns. Table, Shape,
+// Tables and Range are as in ScanRequest.
 type AggregateRequest struct {
 	Table   string
 	Shape   Shape
 	Tables  func(*Table) bool
 	Range   Range
-	Columns []string // those to aggregate; nil: none, only rows are counted
-	// Filter is that of ScanRequest; with it every block has to be read. It
-	// sees the columns of Columns. Filter and Group are called by several
-	// goroutines at once, each with tables of its own.
+	Columns []string // the columns to aggregate; if nil, only rows are counted
+	// Filter is as in ScanRequest, and sees the columns in Columns. Setting it forces every block
+	// to be read. Filter and Group are called concurrently, each goroutine with different tables.
 	Filter func(t *Table, rows *sql.Rows, keep []bool)
-	// Window, if set, says which window a timestamp falls into, as
-	// [start, end). It must give the same window for every timestamp in it.
-	// Without it all of Range is one window.
+	// Window, if set, returns the window [start, end) that contains a timestamp. It must return
+	// the same window for every timestamp in it. If it is nil, all of Range is one window.
 	Window func(ts int64) (start, end int64)
-	// Group, if set, says to which group the rows of a table belong; without
-	// it all are in the group "".
+	// Group, if set, returns the group key for the rows of a table. If it is nil, the key is "".
 	Group func(*Table) string
-	// Memory, if set, is told how many bytes more the answer takes, before it does. An
-	// error ends the request. Several goroutines call it at once.
+	// Memory, if set, is called with the number of additional bytes before the result grows. An
+	// error aborts the request. It is called concurrently.
 	Memory func(bytes int64) error
-	// GroupRows, if set, says so of each row instead, in keys. Like Filter it sees
-	// the columns of Columns, and every block has to be read.
+	// GroupRows, if set, replaces Group and stores the group key of each row in keys. Like
+	// Filter, it sees the columns in Columns and forces every block to be read.
 	GroupRows func(t *Table, rows *sql.Rows, keys []string)
 
-	ignoreGaps bool // rows that the disk has lost for good are left out
+	ignoreGaps bool // omit rows that are permanently lost
 }
 
-// Group is the windows of one group that have rows, in order of time.
+// Group holds the non-empty windows of one group, in ascending time order.
 type Group struct {
 	Key     string
 	Windows []Window
 }
 
-// Window is what is known about the rows of one group in one window.
+// Window holds the aggregates of one group in one time window.
 type Window struct {
 	Start, End  int64
 	Rows        int64
@@ -378,7 +375,7 @@ func (w *Window) add(rows, first, last int64) {
 	w.First, w.Last = min(w.First, first), max(w.Last, last)
 }
 
-// Merge adds what another shard knows about the same group and window.
+// Merge adds another shard's result for the same group and window to w.
 func (w *Window) Merge(o *Window) {
 	if o.Rows > 0 {
 		w.add(o.Rows, o.First, o.Last)
@@ -388,15 +385,14 @@ func (w *Window) Merge(o *Window) {
 	}
 }
 
-// Aggregate is count, sum, min, max, first and last over the values of a column
-// that are not NULL.
+// Aggregate holds the count, sum, min, max, first and last of the non-NULL values of a column.
 type Aggregate struct {
 	Type      sql.Type
 	Count     int64
-	SumInt    int64   // of integers, modulo 2^64 as BIGINT (UNSIGNED) is; booleans count 1
-	SumOver   int64   // what SumInt lacks, in units of 2^64
-	SumFloat  float64 // of FLOAT and DOUBLE
-	FirstTime int64   // of First; when several tables have it, any of theirs
+	SumInt    int64   // sum of integers modulo 2^64, like BIGINT (UNSIGNED); true counts as 1
+	SumOver   int64   // overflow of SumInt, in units of 2^64
+	SumFloat  float64 // sum of FLOAT or DOUBLE values
+	FirstTime int64   // timestamp of First; if several tables have it, First is from any of them
 	LastTime  int64
 
 	min, max, first, last scalar
@@ -416,19 +412,19 @@ func (a *Aggregate) value(s scalar) sql.Value {
 	return sql.Value{Type: a.Type, Int: s.int, Float: s.float, Text: s.text}
 }
 
-// Min is the smallest value, or NULL. Texts compare by their bytes.
+// Min returns the smallest value, or NULL. Text is compared bytewise.
 func (a *Aggregate) Min() sql.Value { return a.value(a.min) }
 
-// Max is the largest value, or NULL.
+// Max returns the largest value, or NULL.
 func (a *Aggregate) Max() sql.Value { return a.value(a.max) }
 
-// First is the value with the smallest timestamp, or NULL.
+// First returns the value with the smallest timestamp, or NULL.
 func (a *Aggregate) First() sql.Value { return a.value(a.first) }
 
-// Last is the value with the largest timestamp, or NULL.
+// Last returns the value with the largest timestamp, or NULL.
 func (a *Aggregate) Last() sql.Value { return a.value(a.last) }
 
-// Sum is the sum of the values, or NULL: BIGINT, BIGINT UNSIGNED or DOUBLE.
+// Sum returns the sum of the values as a BIGINT, BIGINT UNSIGNED or DOUBLE, or NULL.
 func (a *Aggregate) Sum() sql.Value {
 	switch {
 	case a.Count == 0:
@@ -441,7 +437,7 @@ func (a *Aggregate) Sum() sql.Value {
 	return sql.Value{Type: sql.TypeBigInt, Int: a.SumInt}
 }
 
-// Merge adds what another shard or table knows about the same column.
+// Merge adds the aggregate of the same column from another shard or table to a.
 func (a *Aggregate) Merge(o *Aggregate) {
 	if o.Count == 0 {
 		return

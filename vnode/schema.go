@@ -15,23 +15,23 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// objectID names a table or super table for the life of the group: its place in
-// the log. So of two objects the newer one has the larger id, and a replay gives
-// everything the same id as the first time.
+// objectID identifies a table or super table for the life of the group. It is the position of the
+// object's creation in the log. A newer object therefore has a larger id, and a replay assigns
+// the same ids again.
 //
-// Every statement of an entry takes one place, and behind it one for each table
-// that an insert names and might have to create.
+// Each statement of an entry uses one position. An insert also uses the following positions, one
+// for each table that it might have to create.
 type objectID uint64
 
-// positionBits is how much of an objectID counts the places of one entry.
+// positionBits is the number of bits of an objectID that hold the position within an entry.
 const positionBits = dedup.PlaceBits
 
 // Column is one column of a table other than the timestamp.
 type Column struct {
 	sql.Column
-	ID      uint16 // never used again in the same table
-	Added   uint32 // the schema version that has it first
-	Dropped uint32 // the first schema version without it; zero: still there
+	ID      uint16 // never reused within a table
+	Added   uint32 // the first schema version with the column
+	Dropped uint32 // the first schema version without it; zero if it is live
 }
 
 // in reports whether version has the column.
@@ -39,20 +39,20 @@ func (c Column) in(version uint32) bool {
 	return c.Added <= version && (c.Dropped == 0 || version < c.Dropped)
 }
 
-// Schema is the columns of a table through all its versions, which count from
-// 1. It is never changed: altering makes a new one.
+// Schema describes the columns of a table in all its versions, which are numbered from 1. It is
+// immutable: an alteration creates a new Schema.
 type Schema struct {
 	Version uint32
 	Time    sql.Column // the timestamp column
-	Columns []Column   // in order of ID, dropped ones among them
+	Columns []Column   // in order of ID, including dropped columns
 
-	changed objectID     // the statement that made this version
+	changed objectID     // the statement that created this version
 	all     []sql.Column // see All
 	layout  uint64       // hash of all and tags; see Shape
-	tags    []sql.Column // of a super table
-	vacant  []int        // the slots of tags that were dropped, rising: see schema.go
+	tags    []sql.Column // super tables only
+	vacant  []int        // the slots of dropped tags, in ascending order; see maxTagSlots
 	naming  naming
-	// incarnation is that of a super table. Other tables have theirs in their history.
+	// incarnation is set only for a super table. Other tables keep theirs in Table.history.
 	incarnation incarnation
 	// revision is the Numbered.Number of the last statement that changed, dropped or undropped
 	// a super table. It never leaves the cluster.
@@ -70,19 +70,18 @@ type Shape uint64
 // Shape returns the shape of the newest version.
 func (s *Schema) Shape() Shape { return Shape(s.layout ^ uint64(s.changed)) }
 
-// fits reports whether what was laid out by a shape means the same by a schema.
+// fits reports whether data that was laid out for shape h is valid for schema s.
 func (h Shape) fits(s *Schema) bool { return h == 0 || h == s.Shape() }
 
-// All is the timestamp and then the columns of the newest version. It must not
-// be changed.
+// All returns the timestamp column followed by the columns of the newest version. The caller must
+// not modify the result.
 func (s *Schema) All() []sql.Column { return s.all }
 
-// Live is the columns of the newest version, the timestamp not among them. It
-// must not be changed.
+// Live returns the columns of the newest version, without the timestamp. The caller must not
+// modify the result.
 func (s *Schema) Live() []sql.Column { return s.all[1:] }
 
-// of is the columns of a version in the order in which its blocks have them,
-// the timestamp not among them.
+// of iterates over the columns of a version in block order, without the timestamp.
 func (s *Schema) of(version uint32) iter.Seq[Column] {
 	return func(yield func(Column) bool) {
 		for _, c := range s.Columns {
@@ -93,8 +92,8 @@ func (s *Schema) of(version uint32) iter.Seq[Column] {
 	}
 }
 
-// complete notes what every statement asks for. It comes last in making a
-// schema.
+// complete computes the cached fields all and layout, and returns s. It must be the last step in
+// building a schema.
 func (s *Schema) complete() *Schema {
 	s.all = make([]sql.Column, 1, 1+len(s.Columns))
 	s.all[0] = s.Time
@@ -108,7 +107,7 @@ func (s *Schema) complete() *Schema {
 	return s
 }
 
-// liveColumns is Live with what the columns are called inside.
+// liveColumns is like Live but includes the column IDs.
 func (s *Schema) liveColumns() []Column { return slices.Collect(s.of(s.Version)) }
 
 // liveIndex returns the index in s.Columns of the live column with a name, or -1.
@@ -125,7 +124,7 @@ func newSchema(columns, tags []sql.Column, made objectID, born hlc.Stamp) *Schem
 	return s.complete()
 }
 
-// Stable is a super table: columns and tags that its child tables share.
+// Stable is a super table. It defines the columns and tags of its child tables.
 type Stable struct {
 	Name    string
 	Created time.Time
@@ -136,29 +135,29 @@ type Stable struct {
 	dropped atomic.Bool            // it is in the trash, or purged
 	unnamed []objectID             // its hidden children that are missing from catalog.tables; guarded by the catalog's lock
 	purged  bool                   // guarded by the catalog's lock
-	// children is how many child tables of it this shard holds.
+	// children is the number of its child tables in this shard.
 	children atomic.Int64
 }
 
-// Schema is the columns of the super table and of all its child tables.
+// Schema returns the schema of the super table, which all its child tables share.
 func (s *Stable) Schema() *Schema { return s.schema.Load() }
 
-// Children is how many of its child tables live in this shard.
+// Children returns the number of child tables of s in this shard.
 func (s *Stable) Children() int { return int(s.children.Load()) }
 
-// Table is a table that holds rows: a plain one, or a child of a super table.
+// Table is a table that holds rows: a plain table or a child of a super table.
 type Table struct {
 	Name    string
-	Stable  *Stable // nil: a plain table
+	Stable  *Stable // nil for a plain table
 	Created time.Time
 
 	id     objectID
-	series store.Series              // where new rows go: see erasure.go
+	series store.Series              // the series that receives new rows; see erasure.go
 	schema atomic.Pointer[Schema]    // plain tables only; written by Apply only
 	tags   atomic.Pointer[tagValues] // child tables only; written by Apply only
 	history
-	// written is a stamp that no row or erasure of it is above; zero: not known. It is in memory only,
-	// and guarded by the store's lock.
+	// written is an upper bound of the HLC timestamps of the table's rows and range tombstones,
+	// or zero if unknown. It is not persisted, and is guarded by the store's lock.
 	written hlc.Stamp
 }
 
@@ -173,7 +172,7 @@ func (t *Table) clone() *Table {
 	return c
 }
 
-// under is the id of the table's super table, zero if it has none.
+// under returns the id of the table's super table, or zero for a plain table.
 func (t *Table) under() objectID {
 	if t.Stable == nil {
 		return 0
@@ -181,7 +180,7 @@ func (t *Table) under() objectID {
 	return t.Stable.id
 }
 
-// Schema is the columns of the table.
+// Schema returns the current schema of the table.
 func (t *Table) Schema() *Schema {
 	if t.Stable != nil {
 		return t.Stable.Schema()
@@ -189,26 +188,27 @@ func (t *Table) Schema() *Schema {
 	return t.schema.Load()
 }
 
-// A child table keeps the values of its tags by slot. A tag that is added gets the next slot,
-// which older tables lack: there it is NULL. The slot of a dropped tag stays vacant.
+// A child table stores its tag values by slot. A new tag gets the next slot. Older tables lack
+// that slot, so the tag is NULL for them. The slot of a dropped tag is never reused.
 
-// maxTagSlots bounds how many tags a super table has in all its life.
+// maxTagSlots limits the tags of a super table over its lifetime, including dropped ones.
 const maxTagSlots = 1024
 
-// tagValues is the tags of a child table. It is never changed.
+// tagValues holds the tag values of a child table. It is immutable.
 type tagValues struct {
 	values []sql.Value // by slot
-	set    objectID    // the statement that set any last
-	// versions says by slot when each was set. Zero or missing: as the table was created.
+	set    objectID    // the last statement that set a tag
+	// versions holds the version of each value, by slot. A zero or missing element means that the
+	// value was set when the table was created.
 	versions []version
 }
 
-// Tags is the tags of a super table and its children. It must not be changed.
+// Tags returns the tags of a super table and its children. The caller must not modify the result.
 func (s *Schema) Tags() []sql.Column { return s.tags }
 
 func (s *Schema) slots() int { return len(s.tags) + len(s.vacant) }
 
-// slot is that of Tags()[i].
+// slot returns the slot of Tags()[i].
 func (s *Schema) slot(i int) int {
 	for _, vacant := range s.vacant {
 		if vacant <= i {
@@ -218,7 +218,8 @@ func (s *Schema) slot(i int) int {
 	return i
 }
 
-// Tag is a child table's value of Tags()[i], also if its super table was altered since.
+// Tag returns a child table's value of Tags()[i]. It is valid even if the super table was altered
+// after s.
 func (s *Schema) Tag(t *Table, i int) sql.Value {
 	if tags, slot := t.tags.Load(), s.slot(i); tags != nil && slot < len(tags.values) {
 		return tags.values[slot]
@@ -226,7 +227,7 @@ func (s *Schema) Tag(t *Table, i int) sql.Value {
 	return sql.Value{}
 }
 
-// Tags is the table's values of all tags that its schema has now.
+// Tags returns the table's values for all tags of its current schema.
 func (t *Table) Tags() []sql.Value {
 	s := t.Schema()
 	values := make([]sql.Value, len(s.tags))
@@ -236,7 +237,7 @@ func (t *Table) Tags() []sql.Value {
 	return values
 }
 
-// arrangeTags puts values of tags into their slots.
+// arrangeTags validates the tag values of a USING clause and returns them indexed by slot.
 func arrangeTags(s *Schema, u *Using) ([]sql.Value, error) {
 	names := u.TagNames
 	if names == nil {
@@ -268,7 +269,7 @@ func arrangeTags(s *Schema, u *Using) ([]sql.Value, error) {
 	return tags, nil
 }
 
-// setTags sets those of the tags that have no newer value.
+// setTags applies SetTags. It skips tags that already have a newer value.
 func (a *applier) setTags(op SetTags) outcome {
 	t := a.state.catalog.table(op.Table)
 	if t == nil || t.Stable == nil {
@@ -280,14 +281,14 @@ func (a *applier) setTags(op SetTags) outcome {
 	copy(next.versions, old.versions)
 	for i, name := range op.Names {
 		at := indexOf(s.tags, name)
-		if at < 0 || checkTag(s.tags[at], op.Tags[i]) != nil { // altered since it was prepared
+		if at < 0 || checkTag(s.tags[at], op.Tags[i]) != nil { // the super table was altered after prepare
 			return outcome{fault: faultNoTag}
 		}
 		if slot := s.slot(at); a.me.above(cmp.Or(next.versions[slot], a.state.creation(t))) {
 			next.values[slot], next.versions[slot] = op.Tags[i], a.me
 		}
 	}
-	t = t.clone() // a query that has picked it by its tags goes on with those
+	t = t.clone() // a running query that selected the table by its tags keeps the old values
 	t.tags.Store(next)
 	a.putTable(t)
 	return outcome{}

@@ -12,35 +12,35 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// A vgroup that is split stands still while the last changes go to its successors.
+// During a split, the old vgroup is sealed while its last changes are sent to its successors.
 //
 //	       Seal           Supersede
 //	open ───────▶ sealed ───────────▶ superseded
 //	  ▲             │
 //	  └── Unseal ───┘
 //
-// While it is sealed Read and Write fail with ErrSealed, and afterwards with ErrSuperseded.
-// That is final: a statement that gets it was not carried out here, and never will be.
+// Read and Write fail with ErrSealed while it is sealed, and with ErrSuperseded once it is
+// superseded. ErrSuperseded is final: the statement was not executed here, and never will be.
 //
-// The seal is in the log. That the group is superseded is in the metadata, and told to
-// each replica after every start.
+// The seal is recorded in the log. The superseded state is recorded in the metadata, so Supersede
+// is called on each replica after every start.
 
-// splitState is what a replica keeps of splits. Only barriers change it, so a replay never
-// meets a later one.
+// splitState is a replica's persistent state of splits. Only barriers change it, so a replay never
+// sees a state from after the statement that it applies.
 type splitState struct {
-	// As the group that is split:
-	round  uint64 // of the last Seal or Unseal
+	// As the source of a split:
+	round  uint64 // the round of the last Seal or Unseal
 	sealed bool
 
 	// As a successor:
-	last   ticket   // of the last change of the catalog
-	place  objectID // of that change in the log
-	closed uint64   // shipments of rounds up to this one are refused
+	last   ticket   // fencing token of the last catalog change
+	place  objectID // log position of that change
+	closed uint64   // batches of this and earlier rounds are rejected
 }
 
 const splitVersion = 1
 
-// append appends the record: docs/format/vnode.md.
+// append encodes the record. See docs/format/vnode.md.
 func (s *splitState) append(dst []byte) []byte {
 	dst = appendBool(binary.AppendUvarint(append(dst, splitVersion), s.round), s.sealed)
 	return binary.AppendUvarint(binary.AppendUvarint(s.last.append(dst), uint64(s.place)), s.closed)
@@ -61,7 +61,7 @@ func (a *applier) putSplit(s splitState) {
 	a.state.store.Set([]byte{keySplit}, s.append(nil))
 }
 
-// seal applies Seal and Unseal, which may come twice and in any order.
+// seal applies Seal and Unseal, which may be repeated or reordered.
 func (a *applier) seal(d *decoder) (outcome, error) {
 	round, sealed := d.uvarint(), d.byte() != 0
 	s := *a.state.split.Load()
@@ -73,24 +73,24 @@ func (a *applier) seal(d *decoder) (outcome, error) {
 	return outcome{}, nil
 }
 
-// Seal stops the group for a round of a split, unless that round is over.
+// Seal blocks reads and writes for a round of a split. It has no effect if that round has ended.
 func (v *Vnode) Seal(ctx context.Context, round uint64) error {
 	_, err := v.propose(ctx, opSeal, appendBool(binary.AppendUvarint(nil, round), true))
 	return err
 }
 
-// Unseal ends a round. The caller knows that the successors will not take over in it.
+// Unseal ends a round. The caller must be sure that the successors will not take over in it.
 func (v *Vnode) Unseal(ctx context.Context, round uint64) error {
 	_, err := v.propose(ctx, opSeal, appendBool(binary.AppendUvarint(nil, round), false))
 	return err
 }
 
-// propose runs a statement that is no Op.
+// propose submits an internal statement, which has no Op type and no id.
 func (v *Vnode) propose(ctx context.Context, kind opKind, body []byte) (outcome, error) {
 	return v.submit(ctx, kind, StatementID{}, body)
 }
 
-// Sealed is the round for which this replica is sealed; zero if it is not.
+// Sealed returns the round for which this replica is sealed, or zero if it is not sealed.
 func (v *Vnode) Sealed() uint64 {
 	if s := v.current.Load().split.Load(); s.sealed {
 		return s.round
@@ -98,18 +98,20 @@ func (v *Vnode) Sealed() uint64 {
 	return 0
 }
 
-// Supersede says that the successors of the group have taken over.
+// Supersede records, in memory, that the successors of the group have taken over.
 func (v *Vnode) Supersede() { v.superseded.Store(true) }
 
-// Leads is the term in which this replica leads its group; zero if it does not.
+// Leads returns the term in which this replica leads its group, or zero if it is not the leader.
 func (v *Vnode) Leads() id.Term { return id.Term(v.leads.Load()) }
 
-// Read returns once this replica has applied everything that was acknowledged
-// before the call (a linearizable read); then Scan, Aggregate and the catalog
-// show it. It fails with consensus.NotLeaderError on a host that does not lead.
-// After ErrSuperseded, Outcome knows all that the group has done.
+// Read is the barrier for linearizable reads. It returns once this replica has applied every write
+// that was acknowledged before the call. Scan, Aggregate and the catalog then reflect those writes.
+//
+// Read fails with a consensus.NotLeaderError if this host is not the leader, and with ErrSealed or
+// ErrSuperseded during or after a split. After ErrSuperseded, Outcome reflects every statement
+// that the group has executed.
 func (v *Vnode) Read(ctx context.Context) error {
-	superseded := v.superseded.Load() // first: then the barrier reaches the last seal
+	superseded := v.superseded.Load() // load first, so that the barrier covers the last seal
 	switch err := v.ReadOn(ctx); {
 	case err != nil:
 		return err
@@ -121,22 +123,23 @@ func (v *Vnode) Read(ctx context.Context) error {
 	return nil
 }
 
-// changes says where rows were written since a Shipper's last pass, by table. It is kept in
-// memory only, and is nil while nobody ships.
+// changes records, by table, where rows were written since a Shipper's last pass. It is not
+// persisted, and is nil unless a Shipper is active.
 type changes map[objectID]*changed
 
-// changed covers some rows of a table, and may cover more.
+// changed describes a superset of the changed rows of one table.
 type changed struct {
-	spans  []Range   // in order, and apart
-	oldest hlc.Stamp // none of the rows has a smaller stamp
-	erased bool      // the table has erasures to be shipped
+	spans  []Range   // sorted and disjoint
+	oldest hlc.Stamp // lower bound of the rows' HLC timestamps
+	erased bool      // the table has new range tombstones to ship
 }
 
-// maxSpans bounds the memory of a change. With a single span one late row would have a pass
-// read the whole table.
+// maxSpans limits changed.spans. With a single span, one late row would make a pass read the
+// whole table.
 const maxSpans = 4
 
-// note adds rows with at least this stamp.
+// note records that rows in span were written with an HLC timestamp of at least stamp. If there
+// are too many spans, it merges the two closest.
 func (c changes) note(table objectID, span Range, stamp hlc.Stamp) {
 	if c == nil {
 		return
@@ -164,7 +167,7 @@ func (c changes) note(table objectID, span Range, stamp hlc.Stamp) {
 	}
 }
 
-// noteErasure says that a table has a new erasure.
+// noteErasure records that a table has a new range tombstone.
 func (c changes) noteErasure(table objectID) {
 	if c == nil {
 		return
@@ -175,22 +178,23 @@ func (c changes) noteErasure(table objectID) {
 	c[table].erased = true
 }
 
-// gap is the time between a span and the next; zero if they touch or overlap.
+// gap returns the distance between span i and the next, or zero if they touch or overlap.
 func (x *changed) gap(i int) uint64 {
 	end := x.spans[i].To
 	return uint64(max(x.spans[i+1].From, end)) - uint64(end)
 }
 
-// What shipments do to the successor of a vgroup that is split.
+// The following functions apply the batches of a split on a successor.
 //
-// Invariant: no shipment is applied once the successor serves clients. It takes over only
-// in a round that a shipment has closed, and that round is the last.
+// Invariant: no batch is applied once the successor serves clients. It takes over only in a round
+// that a batch has closed, and that round is the last.
 
-// admits reports whether a shipment was not overtaken.
+// admits reports whether a batch with fencing token t is acceptable: its round is open, and no
+// later catalog change was applied.
 func (s *splitState) admits(t ticket) bool { return t.round > s.closed && !t.before(s.last) }
 
-// adoptTables is a barrier. The objects that it adds take the places
-// behind its own, which is its outcome.
+// adoptTables applies a tablesShipment. It is a barrier: the added objects take the ids that
+// follow its own log position, which it returns in the outcome.
 func (a *applier) adoptTables(d *decoder) (outcome, error) {
 	in, added := d.tablesShipment()
 	if err := d.end(); err != nil {
@@ -198,7 +202,7 @@ func (a *applier) adoptTables(d *decoder) (outcome, error) {
 	}
 	s := *a.state.split.Load()
 	switch {
-	case in.ticket == s.last: // a repetition
+	case in.ticket == s.last: // a duplicate
 		return outcome{place: s.place}, nil
 	case !s.admits(in.ticket):
 		return outcome{fault: faultLateShipment}, nil
@@ -214,7 +218,7 @@ func (a *applier) adoptTables(d *decoder) (outcome, error) {
 		}
 		a.adopt(a.pos+1+objectID(i), o, stables[o.stable])
 	}
-	// Later writes win over all that the sender has, and rows are as old as they are there.
+	// Later writes must win over all of the sender's data, and rows must expire as they do there.
 	a.at.stamp, a.at.aged = max(a.at.stamp, in.stamp), cmp.Or(in.aged, a.at.aged)
 	for i, e := range in.horizon.expired { // the sender's index means nothing in this log
 		in.horizon.expired[i].index = a.index()
@@ -230,20 +234,20 @@ func (a *applier) adoptTables(d *decoder) (outcome, error) {
 	return outcome{place: a.pos}, nil
 }
 
-// removeAdopted ends an object, whether it is live or in the trash.
+// removeAdopted permanently removes an object that is live or in the trash.
 func (a *applier) removeAdopted(of objectID) {
 	c := a.state.catalog
 	gone := &Trashed{Table: c.stored(of)}
 	if gone.Table == nil {
 		if gone.Stable = c.stablesByID()[of]; gone.Stable == nil {
-			return // with its super table
+			return // already removed with its super table
 		}
 		gone.Name = gone.Stable.Name
 	}
 	a.hide(gone)
 }
 
-// adopt adds an object as its record has it.
+// adopt adds the object of a shipped record under the id as.
 func (a *applier) adopt(as objectID, o *object, under *Stable) {
 	if o.values.set = as; o.schema != nil {
 		o.schema.changed = as
@@ -261,7 +265,7 @@ func (a *applier) adopt(as objectID, o *object, under *Stable) {
 	}
 }
 
-// stablesByID is all super tables, also those in the trash.
+// stablesByID returns all super tables, including those in the trash.
 func (c *catalog) stablesByID() map[objectID]*Stable {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
@@ -277,7 +281,7 @@ func (c *catalog) stablesByID() map[objectID]*Stable {
 	return all
 }
 
-// adoptRows stores blocks whose rows keep their versions: to do it twice changes nothing.
+// adoptRows stores shipped blocks. The rows keep their versions, so it is idempotent.
 func (a *applier) adoptRows(d *decoder) (out outcome, err error) {
 	ticket, blocks := d.rowsShipment()
 	if err := d.end(); err != nil {
@@ -290,7 +294,7 @@ func (a *applier) adoptRows(d *decoder) (out outcome, err error) {
 		b := &blocks[i]
 		t := a.state.catalog.stored(b.table)
 		if t == nil || b.head.schema > t.Schema().Version {
-			out.fault = faultNoTable // a replay, in which a client has dropped it since, goes on
+			out.fault = faultNoTable // on replay, a client may have dropped the table since
 			continue
 		}
 		if err := a.putRows(t, b.newest, b.oldest(), b.block, &b.head); err != nil {

@@ -11,16 +11,16 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// successor is what a Shipper knows of one of the groups that it fills.
+// successor is a Shipper's state for one of the new vgroups of a split.
 type successor struct {
 	*Shipper
 	number    int
-	has       map[item]objectID // with the ids that they have there; nil: it was not asked yet
-	retained  int64             // the oldest timestamp that it was told to store
-	dropsUpTo id.Index          // it was sent the last drops up to this entry
+	has       map[item]objectID // its items and their ids there; nil before the first pass
+	retained  int64             // the lower bound of retained rows that it was last sent
+	dropsUpTo id.Index          // table tombstones up to this entry were sent
 }
 
-// pass makes a successor equal to its share of a moment.
+// pass brings the successor up to date with its share of the snapshot m.
 func (s *successor) pass(ctx context.Context, m *moment, stables, tables []item) (err error) {
 	rows := s.newCargo(m)
 	defer rows.from.close()
@@ -72,7 +72,8 @@ func (s *successor) pass(ctx context.Context, m *moment, stables, tables []item)
 	return err
 }
 
-// workOn is the rows to be shipped, of those tables that are new or have any.
+// workOn returns the rows to ship for each table: everything for a table that the successor lacks,
+// and the changes in due for the others.
 func (s *successor) workOn(tables []item, due changes) map[item]*changed {
 	work, everything := map[item]*changed{}, &changed{spans: []Range{Range{}.whole()}, erased: true}
 	for _, it := range tables {
@@ -85,8 +86,8 @@ func (s *successor) workOn(tables []item, due changes) map[item]*changed {
 	return work
 }
 
-// meet shuts former shippers out, and finds which of some items the successor has. It returns
-// what else that has.
+// meet fences off former Shippers, and sets s.has to the items that the successor already has. It
+// returns the ids of the successor's other objects, which must be removed.
 func (s *successor) meet(ctx context.Context, m *moment, items []item) ([]objectID, error) {
 	if _, err := s.change(ctx, m, tablesShipment{}); err != nil {
 		return nil, err
@@ -117,7 +118,7 @@ func (s *successor) meet(ctx context.Context, m *moment, items []item) ([]object
 	return slices.Sorted(maps.Values(there)), nil
 }
 
-// forget keeps only these items in has, and returns the ids of the others.
+// forget removes everything except items from s.has, and returns the removed ids.
 func (s *successor) forget(items []item) []objectID {
 	was, kept := s.has, 0
 	for _, it := range items {
@@ -125,7 +126,7 @@ func (s *successor) forget(items []item) []objectID {
 			kept++
 		}
 	}
-	if kept == len(was) { // nearly always, and clients may be waiting
+	if kept == len(was) { // fast path for the usual case; clients may be blocked by the seal
 		return nil
 	}
 	s.has = make(map[item]objectID, len(items))
@@ -138,7 +139,7 @@ func (s *successor) forget(items []item) []objectID {
 	return slices.Sorted(maps.Values(was))
 }
 
-// add ships those of some items that the successor lacks, without rows.
+// add ships the items that the successor lacks, without their rows.
 func (s *successor) add(ctx context.Context, m *moment, items []item) error {
 	items = slices.DeleteFunc(slices.Clone(items), func(it item) bool { return s.has[it] != 0 })
 	sortItems(items)
@@ -161,7 +162,7 @@ func (s *successor) add(ctx context.Context, m *moment, items []item) error {
 	return nil
 }
 
-// change sends a shipment of tables, and returns its place in the successor's log.
+// change sends a batch of catalog changes, and returns its position in the successor's log.
 func (s *successor) change(ctx context.Context, m *moment, out tablesShipment) (objectID, error) {
 	out.ticket, out.stamp, out.aged, out.horizon = s.ticket(m), m.stamp, m.aged, m.horizon
 	s.retained = m.retained().From
@@ -173,29 +174,31 @@ func (s *successor) change(ctx context.Context, m *moment, out tablesShipment) (
 	return objectID(d.uvarint()), d.end()
 }
 
+// ticket returns a new fencing token.
 func (s *successor) ticket(m *moment) ticket {
 	return ticket{round: m.round, term: s.term, sequence: s.v.shipments.Add(1)}
 }
 
-// cargo carries the rows of one pass to one successor.
+// cargo batches and sends the rows of one pass to one successor.
 type cargo struct {
 	to           *successor
 	moment       *moment
 	from         *Export
 	batch        builder
-	blocks       []byte // of the next shipment
-	count        int    // how many these are
-	decodedBytes int    // of the blocks
+	blocks       []byte // the encoded blocks of the next batch
+	count        int    // number of blocks
+	decodedBytes int    // decoded size of the blocks
 	work         int    // bytes since the last pause
 }
 
 const (
-	// pauseBytes is how much work is done between two pauses: about a millisecond's worth.
+	// pauseBytes is the work between two calls of Route.Pace. It takes about a millisecond.
 	pauseBytes = 32 << 10
-	// shippedCost is how much more than its reading a byte counts that is shipped: it is
-	// packed again, and goes through a log.
+	// shippedCost is the cost of shipping a byte, relative to reading it. A shipped byte is
+	// encoded again and passes through a log.
 	shippedCost = 2
-	// stretchRows is about how many rows are sent again if one of them is missing.
+	// stretchRows is the approximate number of rows per checksum. All of them are sent again if
+	// one is missing.
 	stretchRows = blockRows
 )
 
@@ -204,7 +207,8 @@ func (s *successor) newCargo(m *moment) *cargo {
 	return &cargo{to: s, moment: m, from: from, batch: builder{width: s.v.cfg.window(m.position)}}
 }
 
-// pause gives way to writes after so much work.
+// pause counts bytes of work, and applies the rate limit after every pauseBytes so that client
+// writes are not starved.
 func (c *cargo) pause(ctx context.Context, bytes int) error {
 	if c.work += bytes; c.work < pauseBytes {
 		return nil
@@ -213,7 +217,7 @@ func (c *cargo) pause(ctx context.Context, bytes int) error {
 	return c.to.route.Pace(ctx, bytes)
 }
 
-// load ships the rows of a table that a change covers.
+// load ships the rows of a table that x covers.
 func (c *cargo) load(ctx context.Context, it item, x *changed) error {
 	t := it.frozen()
 	c.batch.begin(store.Series(c.to.has[it]), it.schema, func(b *store.Block) error { return c.pack(ctx, b) })
@@ -235,7 +239,7 @@ func (c *cargo) load(ctx context.Context, it item, x *changed) error {
 	return c.batch.flush()
 }
 
-// pack adds a block to the next shipment, and sends that if it is full.
+// pack adds a block to the next batch, and sends the batch if it is full.
 func (c *cargo) pack(ctx context.Context, b *store.Block) error {
 	shipped := shippedBlock{table: objectID(b.Series), newest: versionOf(b), block: b.Data}
 	c.blocks, c.count, c.decodedBytes = shipped.append(c.blocks), c.count+1, c.decodedBytes+b.Decoded.Bytes
@@ -245,7 +249,7 @@ func (c *cargo) pack(ctx context.Context, b *store.Block) error {
 	return c.send(ctx)
 }
 
-// send ships the blocks that are packed.
+// send ships the buffered blocks.
 func (c *cargo) send(ctx context.Context) error {
 	if c.count == 0 {
 		return nil
@@ -259,23 +263,24 @@ func (c *cargo) send(ctx context.Context) error {
 	return c.pause(ctx, shippedCost*len(request))
 }
 
-// comparison carries one survey.
+// comparison is the state of one call of survey.
 type comparison struct {
 	to      *successor
 	lacking changes
 
-	// The next question:
+	// The next request:
 	body   []byte
 	tables []objectID
 	spans  []Range
 	rows   int
 }
 
-// survey finds the rows that the successor lacks in the tables that it has. It has none too many:
-// a table loses rows only by KEEP and by erasures, which it was sent.
+// survey compares checksums to find the rows that are missing from the successor's tables. The
+// successor cannot have extra rows: a table loses rows only through KEEP and range tombstones, and
+// both were already sent.
 func (c *cargo) survey(ctx context.Context, tables []item) (changes, error) {
 	x := &comparison{to: c.to, lacking: changes{}}
-	sortItems(tables) // as they lie in the store
+	sortItems(tables) // the order in the store
 	for _, it := range tables {
 		if c.to.has[it] == 0 {
 			continue
@@ -315,6 +320,7 @@ func (x *comparison) add(ctx context.Context, it item, span Range, s *summer) er
 	return x.ask(ctx)
 }
 
+// ask sends the pending checksums, and records the ranges that differ in x.lacking.
 func (x *comparison) ask(ctx context.Context) error {
 	same, err := x.to.route.Send(ctx, x.to.number, append([]byte{askRows}, x.body...))
 	if err != nil {
@@ -332,17 +338,18 @@ func (x *comparison) ask(ctx context.Context) error {
 	return nil
 }
 
-// Erasures only accumulate, and to apply one twice changes nothing. So the first
-// pass of a Shipper sends them all, and later ones those of tables that have changed.
+// Range tombstones only accumulate, and applying one is idempotent. So the first pass of a Shipper
+// sends all of them, and later passes send those of the tables that have changed.
 
-// erasuresShipment is the body of opAdoptErasures: docs/format/split.md.
+// erasuresShipment is a batch of range tombstones, the body of opAdoptErasures. See
+// docs/format/split.md.
 type erasuresShipment struct {
 	ticket
 	erased []shippedErasure
 }
 
 type shippedErasure struct {
-	table objectID // the successor's
+	table objectID // the id in the successor
 	Range
 	upTo   version
 	shared bool

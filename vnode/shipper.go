@@ -16,23 +16,22 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// Route says where the tables of a vgroup that is split go. Several goroutines call its
-// functions at once.
+// Route connects a Shipper to the successors of a split. Its functions are called concurrently.
 type Route struct {
 	Successors int
-	// Of is the successor that gets a table. Super tables go to all.
+	// Of returns the index of the successor that receives a table. Super tables go to all.
 	Of func(table string) int
-	// Send has the master of a successor Adopt a request.
+	// Send calls Adopt on the leader of a successor, and returns its response.
 	Send func(ctx context.Context, successor int, request []byte) ([]byte, error)
-	// Pace waits until so many bytes may be read.
+	// Pace is the rate limiter. It blocks until the given number of bytes may be read.
 	Pace func(ctx context.Context, bytes int) error
 }
 
-// Shipper makes the successors of a vgroup equal to it, pass by pass, for one term of its
-// master. Its first pass asks them what they have, so it goes on where any other has stopped.
-// Later passes read only what has changed.
+// Shipper copies a vgroup to its successors in repeated passes, during one term of its leader. The
+// first pass compares with the successors, so it resumes the work of any earlier Shipper. Later
+// passes read only the changes.
 //
-// A replica has one at a time. After an error it is of no more use.
+// A replica can have only one Shipper at a time. A Shipper must not be used after an error.
 type Shipper struct {
 	v          *Vnode
 	state      *state
@@ -40,11 +39,11 @@ type Shipper struct {
 	route      Route
 	successors []successor
 
-	done, tables atomic.Int64 // of the pass at hand
-	bytes        atomic.Int64 // of all passes
+	done, tables atomic.Int64 // progress of the current pass
+	bytes        atomic.Int64 // total of all passes
 }
 
-// NewShipper begins to ship. The caller closes the Shipper.
+// NewShipper returns a Shipper for the current term. The caller must close it.
 func (v *Vnode) NewShipper(route Route) *Shipper {
 	s := &Shipper{v: v, state: v.current.Load(), term: v.Leads(), route: route}
 	for i := range route.Successors {
@@ -53,30 +52,31 @@ func (v *Vnode) NewShipper(route Route) *Shipper {
 	return s
 }
 
-// Close ends the noting of changes.
+// Close stops the tracking of changes.
 func (s *Shipper) Close() {
 	s.state.store.Lock()
 	defer s.state.store.Unlock()
 	s.state.changes = nil
 }
 
-// Progress is how many tables the pass at hand has done of how many, and the bytes of rows that
-// all passes have sent. Any goroutine may ask.
+// Progress returns the finished and total tables of the current pass, and the bytes of rows that
+// all passes have sent. It is safe for concurrent use.
 func (s *Shipper) Progress() (done, tables, bytes int64) {
 	return s.done.Load(), s.tables.Load(), s.bytes.Load()
 }
 
-// moment is a replica between two entries.
+// moment is a snapshot of a replica between two entries.
 type moment struct {
 	position
 	view    *store.View
 	items   []item
-	changes changes // since the moment before
+	changes changes // since the previous snapshot
 	piping  piping
 	round   uint64
-	final   bool // it is sealed for that round
+	final   bool // the group is sealed for round
 }
 
+// moment takes a snapshot and restarts the tracking of changes. The caller closes the view.
 func (s *state) moment(round uint64) *moment {
 	s.store.Lock()
 	defer s.store.Unlock()
@@ -89,11 +89,11 @@ func (s *state) moment(round uint64) *moment {
 	return m
 }
 
-// shippedAtOnce bounds to how many successors a pass talks at a time.
+// shippedAtOnce limits the successors that a pass sends to concurrently.
 const shippedAtOnce = 8
 
-// Pass ships all that was acknowledged before the call. It is final if the group is sealed for
-// this round: then the successors have everything, and take no further shipment of the round.
+// Pass ships every write that was acknowledged before the call. The pass is final if the group is
+// sealed for round. The successors then have all data, and reject further batches of that round.
 func (s *Shipper) Pass(ctx context.Context, round uint64) (final bool, err error) {
 	if err := s.v.ReadOn(ctx); err != nil {
 		return false, err
@@ -118,7 +118,8 @@ func (s *Shipper) Pass(ctx context.Context, round uint64) (final bool, err error
 	return m.final && err == nil, err
 }
 
-// deal sorts items into the super tables, and the tables of each successor.
+// deal partitions items into the super tables and the tables of each successor, and resets the
+// progress.
 func (s *Shipper) deal(items []item) (stables []item, tables [][]item) {
 	tables = make([][]item, len(s.successors))
 	for _, it := range items {
@@ -172,7 +173,7 @@ func (it item) id() objectID {
 // parent returns the item of a child's super table.
 func (it item) parent() item { return item{stable: it.stable, schema: it.schema, under: it.under} }
 
-// trashed is the item's own drop, or nil.
+// trashed returns the item's own trash entry, or nil.
 func (it item) trashed() *Trashed {
 	if it.table == nil {
 		return it.under
@@ -180,7 +181,7 @@ func (it item) trashed() *Trashed {
 	return it.drop
 }
 
-// sortItems orders items by age, and those in the trash by their drops.
+// sortItems sorts items by the log position of their creation or, if in the trash, of their drop.
 func sortItems(list []item) {
 	place := func(it item) objectID {
 		if t := it.trashed(); t != nil {
@@ -220,8 +221,8 @@ func (it item) record(parent objectID) []byte {
 // fingerprint is the first 16 bytes of a SHA-256 hash.
 type fingerprint [16]byte
 
-// fingerprint is the same for an item and for its copy in a successor. Tables with the same
-// name differ in their creation stamp.
+// fingerprint returns a hash that is equal for an item and its copy in a successor. Tables with
+// the same name differ in their creation time.
 func (it item) fingerprint() fingerprint {
 	record := it.record(0)
 	if it.table != nil && it.stable != nil {
@@ -305,27 +306,27 @@ func (s *state) compareRows(ctx context.Context, d *decoder) (answer []byte, err
 	return answer, nil
 }
 
-// What a vgroup that is split sends to a successor: docs/format/split.md. A request is one
-// byte and a body. The byte is a question, or the kind of statement that the body becomes in
-// the successor's log: opAdoptTables, opAdoptRows, opAdoptErasures.
+// A split's request to a successor is one byte followed by a body; see docs/format/split.md. The
+// byte is one of these queries, or the kind of statement that the body becomes in the successor's
+// log: opAdoptTables, opAdoptRows, opAdoptErasures or opAdoptDrops.
 const (
-	askObjects = 1 // which tables and super tables are there?
-	askRows    = 2 // which of these stretches of rows are there?
+	askObjects = 1 // list the tables and super tables
+	askRows    = 2 // compare the checksums of row ranges
 )
 
-// The bounds of one request. It takes nothing further once it has reached one.
+// The limits of one request. It is full once it reaches any of them.
 const (
 	shipmentBytes = 128 << 10
-	shipmentItems = 2048    // tables, blocks or stretches
-	surveyRows    = 1 << 18 // in all stretches
+	shipmentItems = 2048    // tables, blocks, range tombstones or row ranges
+	surveyRows    = 1 << 18 // rows in all ranges
 )
 
-// ticket orders the shipments of all masters that a group has had. A successor refuses
-// those that were overtaken.
+// ticket is a fencing token that orders the batches of all leaders of a group. A successor rejects
+// batches with a stale token.
 type ticket struct {
 	round    uint64
-	term     id.Term // of the master that ships
-	sequence uint64  // rises within a term
+	term     id.Term // the term of the sending leader
+	sequence uint64  // increases within a term
 }
 
 func (t ticket) before(o ticket) bool {
@@ -340,14 +341,14 @@ func (d *decoder) ticket() ticket {
 	return ticket{round: d.uvarint(), term: id.Term(d.uvarint()), sequence: d.uvarint()}
 }
 
-// tablesShipment changes the catalog of a successor. All ids in it are the successor's.
+// tablesShipment is a batch of changes to a successor's catalog. All ids in it are the successor's.
 type tablesShipment struct {
 	ticket
-	stamp, aged hlc.Stamp // as in the sender's position
-	horizon     horizon   // the same
-	closes      bool      // it is the last shipment of its round
+	stamp, aged hlc.Stamp // from the sender's position
+	horizon     horizon   // from the sender's position
+	closes      bool      // this is the last batch of its round
 	remove      []objectID
-	add         [][]byte // records of objects
+	add         [][]byte // encoded object records
 }
 
 func (s *tablesShipment) append(dst []byte) []byte {
@@ -364,7 +365,7 @@ func (s *tablesShipment) append(dst []byte) []byte {
 	return s.horizon.append(dst)
 }
 
-// tablesShipment reads one, with the objects that it adds.
+// tablesShipment decodes a batch of catalog changes, and the objects that it adds.
 func (d *decoder) tablesShipment() (s tablesShipment, added []object) {
 	s = tablesShipment{ticket: d.ticket(), stamp: hlc.Stamp(d.uint64()), aged: hlc.Stamp(d.uint64()), closes: d.byte() != 0}
 	for range d.count(1) {
@@ -379,10 +380,10 @@ func (d *decoder) tablesShipment() (s tablesShipment, added []object) {
 	return s, added
 }
 
-// shippedBlock is one block in a shipment of rows, which is a ticket and such blocks.
+// shippedBlock is one block in a batch of rows. A batch is a ticket followed by such blocks.
 type shippedBlock struct {
 	table  objectID
-	newest version // of its rows; that of all, unless they carry their own
+	newest version // newest version; applies to all rows unless they have their own
 	block  []byte
 	head   blockHead
 }
@@ -401,7 +402,7 @@ func (d *decoder) rowsShipment() (t ticket, blocks []shippedBlock) {
 	return t, blocks
 }
 
-// oldest is a stamp that no value of the block is older than.
+// oldest returns a lower bound of the HLC timestamps in the block.
 func (b *shippedBlock) oldest() hlc.Stamp {
 	if b.head.stamped || b.head.partial {
 		return 0

@@ -86,7 +86,7 @@ func (v *Vnode) saveFailed(e consensus.Entry, cause error) error {
 	return &consensus.ApplyError{Group: v.cfg.Group, Index: e.Index, Err: cause}
 }
 
-// skip passes over an entry. Pipes cannot read it either, so they compare all rows.
+// skip treats an entry as empty. Pipes cannot read it either, so the outgoing streams resync.
 func (a *applier) skip(index id.Index) {
 	s := a.state
 	s.log.Warn("log entry skipped", "index", index, "file", savedEntryPath(s.cfg.Dir, skippedPrefix, index))

@@ -20,16 +20,16 @@ var (
 	_ consensus.RoomHolder  = (*snapshot)(nil)
 )
 
-// snapshot is a view of the store. Apply, flushes and merges go on beside it; it shows
-// nothing of what they do.
+// snapshot is a point-in-time view of the store. Apply, flushes and compactions run concurrently
+// and do not change its contents.
 //
-// It does not keep its state from ending. What is asked after that is refused.
+// A snapshot does not keep its state open. Reads fail after the state has ended.
 type snapshot struct {
 	state *state
 	index id.Index
 	dump  *store.Dump
 	sum   summary
-	size  uint64 // of the store when it was opened
+	size  uint64 // the store's size when the snapshot was opened
 }
 
 // Snapshot implements consensus.Snapshotter.
@@ -50,7 +50,7 @@ func (v *Vnode) Snapshot() (consensus.Snapshot, error) {
 	return n, nil
 }
 
-// enter uses the state, until it is left.
+// enter takes a reference to the state. The caller must call n.state.leave.
 func (n *snapshot) enter() error {
 	if !n.state.enter() {
 		return fmt.Errorf("read snapshot: %w", context.Cause(n.state.life))
@@ -70,8 +70,8 @@ func (n *snapshot) Bytes() uint64 {
 	return n.dump.Bytes()
 }
 
-// HoldsRoom implements consensus.RoomHolder: the store has shrunk, and its former files stay
-// for as long as the view.
+// HoldsRoom implements consensus.RoomHolder. It reports whether the store has shrunk, which means
+// that the snapshot keeps obsolete files on disk.
 func (n *snapshot) HoldsRoom() bool {
 	const trifle = 1 << 20
 	return n.state.store.Size()+trifle < n.size
@@ -105,8 +105,8 @@ func (n *snapshot) Read(after []byte) (piece, next []byte, err error) {
 	return piece, next, nil
 }
 
-// Digest implements consensus.Snapshot: SHA-256 of all records as they are in
-// the pieces, wherever they are cut.
+// Digest implements consensus.Snapshot. It returns the SHA-256 of all encoded records, which does
+// not depend on the chunk boundaries.
 func (n *snapshot) Digest(ctx context.Context) ([]byte, error) {
 	for !n.sum.whole {
 		if ctx.Err() != nil {
@@ -119,14 +119,14 @@ func (n *snapshot) Digest(ctx context.Context) ([]byte, error) {
 	return n.sum.hash.Sum(nil), nil
 }
 
-// summary is the digest of the records that were read in order.
+// summary is the running digest of the records that were read in order.
 type summary struct {
 	hash  hash.Hash
-	after []byte // the position behind them
-	whole bool   // these are all
+	after []byte // the key of the last hashed record
+	whole bool   // all records were hashed
 }
 
-// add takes the record that was read after a position, if that is the next one.
+// add hashes a record if it directly follows the last hashed one. after is the preceding key.
 func (s *summary) add(after, key, record []byte) {
 	if bytes.Equal(after, s.after) {
 		s.hash.Write(record)
@@ -137,7 +137,7 @@ func (s *summary) add(after, key, record []byte) {
 // Close implements consensus.Snapshot.
 func (n *snapshot) Close() error {
 	if n.enter() != nil {
-		return nil // with its state
+		return nil // it is closed with its state
 	}
 	defer n.state.leave()
 	n.dump.Close()
@@ -147,17 +147,17 @@ func (n *snapshot) Close() error {
 	return nil
 }
 
-// A copy is pairs of key and value in the order of their keys (store.Dump), cut into pieces.
+// A snapshot is a sequence of key-value pairs in key order (store.Dump), split into chunks.
 
-// pieceBytes bounds a piece of a snapshot, unless one pair is longer.
+// pieceBytes limits the size of a snapshot chunk. A single larger pair exceeds it.
 const pieceBytes = 64 << 10
 
 func appendRecord(dst, key, value []byte) []byte {
 	return appendBytes(appendBytes(dst, key), value)
 }
 
-// eachRecord calls do for every pair of a piece, and with its bytes there. Keys must rise, from
-// above after.
+// eachRecord calls do with every pair of a chunk and its encoded bytes. Keys must be greater than
+// after, and strictly ascending.
 func eachRecord(piece, after []byte, do func(key, value, whole []byte) error) error {
 	for len(piece) > 0 {
 		d := newDecoder(piece)
@@ -176,11 +176,11 @@ func eachRecord(piece, after []byte, do func(key, value, whole []byte) error) er
 	return nil
 }
 
-// Install implements consensus.Snapshotter. A reader of the old state is told
-// ErrReplaced; it is closed and removed beside, by Run.
+// Install implements consensus.Snapshotter. Readers of the old state fail with ErrReplaced. Run
+// closes and removes the old state in the background.
 func (v *Vnode) Install(index id.Index) error {
 	old := v.current.Load()
-	if old.start == index { // when it was opened
+	if old.start == index { // Open has already installed it
 		return nil
 	}
 	next, err := v.openInstalled(index)
@@ -204,8 +204,8 @@ func (v *Vnode) openInstalled(index id.Index) (*state, error) {
 	return v.openState(v.dirs.state(index), index)
 }
 
-// sweepStates closes states that were replaced, and removes what is of no use
-// any more, until ctx ends. What it does not get to goes at the next start.
+// sweepStates closes replaced states and deletes discarded directories, until ctx ends. Any that
+// remain are deleted after the next start.
 func (v *Vnode) sweepStates(ctx context.Context) {
 	for {
 		select {
@@ -216,7 +216,7 @@ func (v *Vnode) sweepStates(ctx context.Context) {
 		for s := v.nextEnded(); s != nil; s = v.nextEnded() {
 			select {
 			case <-ctx.Done():
-				return // Close goes on
+				return // Close closes the remaining states
 			case <-s.idle:
 			}
 			if err := v.removeState(s); err != nil {
@@ -229,8 +229,7 @@ func (v *Vnode) sweepStates(ctx context.Context) {
 	}
 }
 
-// nextEnded is a state that was replaced and is still open, nil if there is
-// none.
+// nextEnded returns the oldest replaced state that is still open, or nil.
 func (v *Vnode) nextEnded() *state {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -240,7 +239,7 @@ func (v *Vnode) nextEnded() *state {
 	return v.mu.ended[0]
 }
 
-// removeState closes a state that was replaced and takes its name.
+// removeState closes s, which must be the result of nextEnded, and discards its directory.
 func (v *Vnode) removeState(s *state) error {
 	v.mu.Lock()
 	v.mu.ended = v.mu.ended[1:]

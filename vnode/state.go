@@ -13,17 +13,18 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// state is what a replica holds: a store, and what is kept in memory of it. A
-// copy that takes its place is another state, in another directory.
+// state is the data of a replica: a store, and the in-memory structures derived from it.
+// Installing a snapshot replaces it with a new state in another directory.
 //
-// It is in use from enter to leave. Once it has ended nobody enters it any more,
-// those who are in it are told, and when the last one has left it is closed.
+// A state is reference counted by enter and leave. After end, enter fails and the contexts of its
+// users are cancelled. The state is closed after its last user has left.
 type state struct {
 	cfg   Config
 	log   *slog.Logger
 	dir   string
-	start id.Index // of a copy: everything up to here was in it; zero for a state that began empty
-	// store is locked by Apply, and for a moment by who needs catalog and store as of one entry.
+	start id.Index // index of the snapshot that it was created from; zero if it began empty
+	// store is locked by Apply, and briefly by readers that need the catalog and the store as of
+	// the same entry.
 	store *store.Store
 
 	catalog   *catalog                   // written by Apply
@@ -31,7 +32,7 @@ type state struct {
 	dedup     *dedupWindow               // written by Apply
 	executed  []executed                 // owned by Apply
 	tails     packer                     // owned by Apply
-	single    []singleRow                // likewise: memory
+	single    []singleRow                // scratch buffer; owned by Apply
 	changes   changes                    // guarded by the store's lock
 	split     atomic.Pointer[splitState] // written by Apply
 	applied   atomic.Pointer[position]   // written by Apply
@@ -44,14 +45,14 @@ type state struct {
 
 	repairs repairs
 
-	life   context.Context // ends with the state; its cause is why
+	life   context.Context // cancelled by end, with the reason as its cause
 	finish context.CancelCauseFunc
-	idle   chan struct{} // closed once the state has ended and nobody is in it
+	idle   chan struct{} // closed once the state has ended and has no users
 	use    struct {
 		sync.Mutex
 		users     int
 		ended     bool
-		snapshots map[*snapshot]struct{} // open ones: close lets go of their views
+		snapshots map[*snapshot]struct{} // open snapshots; close releases their views
 	}
 }
 
@@ -72,7 +73,7 @@ func (v *Vnode) openState(dir string, start id.Index) (_ *state, err error) {
 	return s, nil
 }
 
-// load reads what is kept in memory from the records, and proves that the others can be read.
+// load builds the in-memory state from the records, and checks that the other records decode.
 func (s *state) load(records store.Records) error {
 	p, err := readPosition(records)
 	if err != nil {
@@ -85,7 +86,7 @@ func (s *state) load(records store.Records) error {
 		return err
 	}
 	s.openedAt = p.index
-	// Entries without data for a state machine may stand before the copy's index.
+	// The snapshot's index may be that of a later entry without data for the state machine.
 	p.index = max(p.index, s.start)
 	s.setPosition(p)
 	split, err := loadSplit(records)
@@ -113,7 +114,8 @@ func (s *state) load(records store.Records) error {
 		}))
 }
 
-// enter uses the current state, until leave.
+// enter returns the current state with a reference, which the caller releases with leave. It
+// returns ErrClosed after Close.
 func (v *Vnode) enter() (*state, error) {
 	for {
 		s := v.current.Load()
@@ -122,7 +124,7 @@ func (v *Vnode) enter() (*state, error) {
 		}
 		if v.current.Load() == s {
 			return nil, ErrClosed
-		} // else it was replaced in this moment
+		} // otherwise it was just replaced; retry
 	}
 }
 
@@ -139,14 +141,14 @@ func (v *Vnode) withState(ctx context.Context, use func(context.Context, *state)
 	return use(ctx, s)
 }
 
-// reading is like withState, but calls read again after the damage that it met was repaired.
+// reading is like withState, but if read encounters damage, it repairs it and calls read again.
 func (v *Vnode) reading(ctx context.Context, read func(context.Context, *state) error) error {
 	return v.withState(ctx, func(ctx context.Context, s *state) error {
 		return s.despiteDamage(ctx, func() error { return read(ctx, s) })
 	})
 }
 
-// enter counts a user of the state, unless it has ended.
+// enter takes a reference to the state. It returns false if the state has ended.
 func (s *state) enter() bool {
 	s.use.Lock()
 	defer s.use.Unlock()
@@ -164,7 +166,7 @@ func (s *state) leave() {
 	s.restLocked()
 }
 
-// end lets nobody in any more, and tells those who are in it why.
+// end rejects new users, and cancels the contexts of the current users with the cause why.
 func (s *state) end(why error) {
 	s.finish(why)
 	s.use.Lock()
@@ -173,14 +175,15 @@ func (s *state) end(why error) {
 	s.restLocked()
 }
 
+// restLocked closes s.idle if the state has ended and has no users.
 func (s *state) restLocked() {
 	if s.use.ended && s.use.users == 0 {
 		close(s.idle)
 	}
 }
 
-// during is ctx until the state ends. done is to be called when what it is for
-// is over.
+// during returns a child of ctx that is also cancelled when the state ends. The caller must call
+// done to release it.
 func (s *state) during(ctx context.Context) (during context.Context, done func()) {
 	during, cancel := context.WithCancelCause(ctx)
 	stop := context.AfterFunc(s.life, func() { cancel(context.Cause(s.life)) })
@@ -198,13 +201,13 @@ func (s *state) close() {
 	s.store.Close()
 }
 
-// position is how far the log is applied.
+// position returns the applied log position.
 func (s *state) position() position { return *s.applied.Load() }
 
 func (s *state) setPosition(p position) { s.applied.Store(&p) }
 
-// Size returns about how many bytes the rows take on the disk once they are flushed, and how many
-// bytes of entries were applied since Open.
+// Size returns the approximate disk size in bytes of the rows once they are flushed, and the bytes
+// of entries that were applied since Open.
 func (v *Vnode) Size() (stored, applied uint64) {
 	if s, err := v.enter(); err == nil { // a closed replica stores nothing
 		defer s.leave()

@@ -19,44 +19,43 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
-// What is in the directory of a replica: docs/format/vnode.md.
+// The names in the directory of a replica. See docs/format/vnode.md.
 const (
-	statePrefix = "state-" // a whole state; behind it the index that it is a copy of, or 0
-	copyName    = "copy"   // a state on its way in
-	gonePrefix  = "gone-"  // what is being removed
+	statePrefix = "state-" // a complete state; followed by the index of its snapshot, or 0
+	copyName    = "copy"   // a snapshot that is being received
+	gonePrefix  = "gone-"  // a discarded directory that awaits deletion
 )
 
-// stateDirs is the directory of a replica. Of the states in it one is current; others
-// are old, or finished copies that the log has not named yet.
+// stateDirs manages the directory of a replica. One of its states is current. The others are
+// obsolete, or are fully received snapshots that the log has not installed yet.
 //
-// Invariant: the current state is the newest one whose index the log's checkpoint
-// has reached. So a finished copy must be out of the way before the log may get a
-// checkpoint at or above it for another reason than that it was installed; and what is
-// current goes only after another is.
+// Invariant: the current state is the newest one whose index is at or below the log's checkpoint.
+// So a finished snapshot that is not installed must be discarded before the checkpoint may reach
+// its index. The current state is removed only after another has become current.
 type stateDirs struct {
 	dir string
-	// turn holds a token while nobody changes which states there are. It is no
-	// mutex as the change waits for the disk.
+	// turn is a semaphore that serializes changes to the set of states. It holds a token while it
+	// is free. It is not a mutex because its holder waits for the disk.
 	turn      chan struct{}
-	discarded loop.Bell // there may be something to remove
+	discarded loop.Bell // signals that there may be directories to delete
 
-	// ---- owned by whose turn it is ----
-	reached  id.Index        // a checkpoint that the log may have
-	finished consensus.Image // of the whole copy that the log has not named, as far as is known here; zero: none
-	coming   id.Index        // of the copy on its way, open or left; zero: none
-	open     bool            // somebody is writing it
+	// Guarded by turn:
+	reached  id.Index        // the highest checkpoint that the log may have
+	finished consensus.Image // the finished snapshot that is not known to be installed; zero if none
+	coming   id.Index        // index of the partial snapshot, open or not; zero if none
+	open     bool            // the partial snapshot is being written
 }
 
-// openStateDirs makes the directory, if there is none, and finds the current state by
-// the log's checkpoint. Older states go away; a finished copy that the log has not
-// named stays, as it may still be of use.
+// openStateDirs creates dir if necessary, and selects the current state by the log's checkpoint. It
+// discards older states. It keeps a finished snapshot above the checkpoint, which may still be
+// installed.
 func openStateDirs(dir string, checkpointed id.Index) (d *stateDirs, current id.Index, err error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, 0, err
 	}
 	d = &stateDirs{dir: dir, turn: make(chan struct{}, 1), discarded: loop.NewBell(), reached: checkpointed}
 	d.turn <- struct{}{}
-	d.discarded.Ring() // for what the last run has left
+	d.discarded.Ring() // delete the leftovers of the previous run
 	states, err := d.states()
 	if err != nil {
 		return nil, 0, err
@@ -96,14 +95,14 @@ func openStateDirs(dir string, checkpointed id.Index) (d *stateDirs, current id.
 	return d, current, errors.Join(checkfile.SyncDir(dir), checkfile.SyncDir(filepath.Dir(dir)))
 }
 
-// state is the directory of the state that began with index.
+// state returns the directory of the state that was created at index.
 func (d *stateDirs) state(index id.Index) string {
 	return filepath.Join(d.dir, fmt.Sprintf("%s%020d", statePrefix, index))
 }
 
 func (d *stateDirs) copy() string { return filepath.Join(d.dir, copyName) }
 
-// states is the indexes of all states, rising.
+// states returns the indexes of all states in ascending order.
 func (d *stateDirs) states() ([]id.Index, error) {
 	names, err := os.ReadDir(d.dir)
 	if err != nil {
@@ -125,23 +124,23 @@ func (d *stateDirs) states() ([]id.Index, error) {
 	return list, nil
 }
 
-// take waits for the turn; give hands it on.
+// take acquires d.turn, and returns the function that releases it.
 func (d *stateDirs) take() (give func()) {
 	<-d.turn
 	return func() { d.turn <- struct{}{} }
 }
 
-// errOvertaken is why a copy is of no use any more.
+// errOvertaken means that a snapshot is obsolete, because the checkpoint has reached its index.
 var errOvertaken = errors.New("the log has brought this replica further meanwhile")
 
-// finishedCopy is the image of the finished copy, if there is one.
+// finishedCopy returns the image of the finished snapshot, and whether there is one.
 func (d *stateDirs) finishedCopy() (consensus.Image, bool) {
 	defer d.take()()
 	return d.finished, d.finished.Index > 0
 }
 
-// receive begins a copy, or goes on with it. Only one is open at a time. If one is
-// finished it was of no use: the log never names it.
+// receive starts or resumes receiving a snapshot. Only one can be open at a time. It discards any
+// finished snapshot, which the log will then never install.
 func (d *stateDirs) receive(index id.Index) error {
 	defer d.take()()
 	switch {
@@ -157,14 +156,14 @@ func (d *stateDirs) receive(index id.Index) error {
 	return nil
 }
 
-// closeCopy lets go of the copy on its way.
+// closeCopy marks the partial snapshot as closed, and discards it if it is obsolete.
 func (d *stateDirs) closeCopy() error {
 	defer d.take()()
 	d.open = false
 	return d.discardStale()
 }
 
-// discardCopy discards the copy on its way, if there is one.
+// discardCopy discards the partial snapshot, if there is one.
 func (d *stateDirs) discardCopy() error {
 	err := d.discard(d.copy())
 	if errors.Is(err, fs.ErrNotExist) {
@@ -173,8 +172,7 @@ func (d *stateDirs) discardCopy() error {
 	return err
 }
 
-// discardStale discards a copy that nobody is writing and nobody can use.
-// Whoever calls it has the turn.
+// discardStale discards the partial snapshot if it is closed and obsolete. The caller holds d.turn.
 func (d *stateDirs) discardStale() error {
 	if d.open || d.coming > d.reached {
 		return nil
@@ -183,7 +181,7 @@ func (d *stateDirs) discardStale() error {
 	return d.discardCopy()
 }
 
-// keep makes the copy on its way, which is whole and synced, a finished one.
+// keep promotes the received snapshot, which must be complete and synced, to the finished one.
 func (d *stateDirs) keep(image consensus.Image) error {
 	defer d.take()()
 	if image.Index <= d.reached {
@@ -192,15 +190,15 @@ func (d *stateDirs) keep(image consensus.Image) error {
 	if err := os.Rename(d.copy(), d.state(image.Index)); err != nil {
 		return err
 	}
-	if err := checkfile.SyncDir(d.dir); err != nil { // the log must not name it
+	if err := checkfile.SyncDir(d.dir); err != nil { // not durable, so the log must not install it
 		return errors.Join(err, os.Rename(d.state(image.Index), d.copy()))
 	}
 	d.coming, d.finished = 0, image
 	return nil
 }
 
-// overtake puts copies that the log has brought this replica past out of the
-// way. After it the log may have index as its checkpoint.
+// overtake discards the snapshots that a checkpoint at index makes obsolete. The log may set its
+// checkpoint to index only after overtake has succeeded.
 func (d *stateDirs) overtake(index id.Index) error {
 	defer d.take()()
 	d.reached = max(d.reached, index)
@@ -212,8 +210,8 @@ func (d *stateDirs) overtake(index id.Index) error {
 	return d.discardStale()
 }
 
-// install makes sure that the finished copy of index is there, now that the log
-// has named it, and puts older ones out of the way.
+// install is called once the log has recorded the snapshot at index. It checks that this is the
+// finished snapshot, and discards an obsolete partial one.
 func (d *stateDirs) install(index id.Index) error {
 	defer d.take()()
 	if d.finished.Index != index {
@@ -224,14 +222,13 @@ func (d *stateDirs) install(index id.Index) error {
 	return d.discardStale()
 }
 
-// discardFinished durably discards the finished copy, if there is one. Whoever
-// calls it has the turn.
+// discardFinished durably discards the finished snapshot, if there is one. The caller holds d.turn.
 func (d *stateDirs) discardFinished() error {
 	if d.finished.Index == 0 {
 		return nil
 	}
 	err := d.discard(d.state(d.finished.Index))
-	if errors.Is(err, fs.ErrNotExist) { // the last try came so far
+	if errors.Is(err, fs.ErrNotExist) { // an earlier attempt has renamed it
 		err = nil
 	}
 	if err == nil {
@@ -244,8 +241,8 @@ func (d *stateDirs) discardFinished() error {
 	return nil
 }
 
-// find takes the state of index, which is above the log's checkpoint, for the finished
-// copy, instead of an older one. If it does not say of what, it is of no use.
+// find adopts the state at index, which is above the log's checkpoint, as the finished snapshot,
+// in place of an older one. It discards the state if that has no record of a matching image.
 func (d *stateDirs) find(index id.Index) error {
 	if err := d.discardFinished(); err != nil {
 		return err
@@ -258,9 +255,8 @@ func (d *stateDirs) find(index id.Index) error {
 	return err
 }
 
-// discard takes the name from a directory that is to be removed, so that what a
-// crash leaves of it is not taken for anything. It is one step: in two, clear could
-// come in between.
+// discard renames a directory for later deletion, so that a partly deleted one is not mistaken for
+// a state after a crash. It uses a single rename: with two steps, clear could run between them.
 func (d *stateDirs) discard(dir string) error {
 	if err := os.Rename(dir, filepath.Join(d.dir, gonePrefix+rand.Text())); err != nil {
 		return err
@@ -269,7 +265,7 @@ func (d *stateDirs) discard(dir string) error {
 	return nil
 }
 
-// clear removes what was discarded, gently, until ctx ends.
+// clear deletes the discarded directories, with throttling, until ctx ends.
 func (d *stateDirs) clear(ctx context.Context) error {
 	names, err := os.ReadDir(d.dir)
 	if err != nil {
@@ -283,13 +279,13 @@ func (d *stateDirs) clear(ctx context.Context) error {
 	return err
 }
 
-// removeRests is how many times as long as a file took to be removed nobody removes
-// the next one.
+// removeRests limits deletion to 10% of the disk's time: after each unlink, removeGently sleeps
+// nine times as long as the unlink took.
 const removeRests = 9
 
-// removeGently removes a directory, one file after the other, until ctx ends. The
-// kernel takes a processor, and the journal of the disk, for milliseconds to free a
-// table; for a whole state at once it held up the writes of this host.
+// removeGently deletes dir one file at a time. Freeing a large file occupies a CPU and the file
+// system's journal for milliseconds, so deleting a whole state at once would stall this host's
+// writes. It fails if ctx ends; dir may then be partly deleted.
 func removeGently(ctx context.Context, dir string) error {
 	err := filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
 		if err != nil || entry.IsDir() {
@@ -304,5 +300,5 @@ func removeGently(ctx context.Context, dir string) error {
 	if err != nil {
 		return err
 	}
-	return os.RemoveAll(dir) // empty directories
+	return os.RemoveAll(dir) // only empty directories are left
 }

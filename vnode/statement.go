@@ -12,23 +12,22 @@ import (
 
 // The limits of a statement.
 const (
-	// MaxStatementBytes bounds one encoded statement: the longest SQL text is
-	// 1 MiB and a block is never larger than the text that it came from, except
-	// for a few bytes a table.
+	// MaxStatementBytes limits one encoded statement. SQL text is at most 1 MiB, and a block is
+	// never larger than its source text, except for a few bytes per table.
 	MaxStatementBytes = 2 << 20
-	// MaxColumns bounds the columns of a table, the timestamp among them.
+	// MaxColumns limits the columns of a table, including the timestamp.
 	MaxColumns = 4096
 	// MaxTags bounds the tags of a super table.
 	MaxTags = 128
 	// MaxNameBytes bounds every name.
 	MaxNameBytes = 192
-	// maxTagBytes bounds the values of all tags of one table.
+	// maxTagBytes limits the total size of the tag values of one table.
 	maxTagBytes = 16 << 10
 )
 
-// StatementID names one statement of one gateway: a host's boot and a count
-// since then. A statement that is proposed twice under the same id within
-// DedupFor takes effect once (R46). Zero is no id.
+// StatementID identifies a statement by the boot of its gateway host and a sequence number. A
+// statement that is proposed twice with the same id within DedupFor takes effect once (R46). The
+// zero value means no id.
 type StatementID struct {
 	Boot uint64
 	Seq  uint64
@@ -37,13 +36,13 @@ type StatementID struct {
 // IsZero reports whether the statement has no id.
 func (i StatementID) IsZero() bool { return i == StatementID{} }
 
-// Statement is one thing to do, whole or not at all.
+// Statement is an operation that is applied atomically.
 type Statement struct {
 	ID StatementID
 	Op Op
 }
 
-// Op is what a statement does: one of the types below.
+// Op is the operation of a statement, such as Insert or CreateTable.
 type Op interface{ kind() opKind }
 
 type (
@@ -68,14 +67,14 @@ type (
 		Name        string
 		Using       Using
 		IfNotExists bool
-		// Shape is that of the super table which the tags were read for; zero: any.
+		// Shape identifies the super table schema that the tags were parsed for. Zero matches any.
 		Shape Shape
 
-		under objectID // the super table, once it has been found
+		under objectID // the id of the super table; set by prepare
 	}
 
-	// Trash drops a table, or a super table with its children. Undrop can bring it back
-	// until it is purged. With a zero Grace it is purged at once.
+	// Trash drops a table, or a super table with its children. Undrop can restore it until it is
+	// purged. With a zero Grace it is purged immediately.
 	Trash struct {
 		Name     string
 		Stable   bool
@@ -84,15 +83,16 @@ type (
 		Numbered
 	}
 
-	// Undrop brings back from the trash what was dropped under a name at a time. It fails with
-	// ErrNameTaken if the name is in use. A child whose name is in use stays in the trash.
+	// Undrop restores from the trash the table or super table with the given name and drop time.
+	// It fails with ErrNameTaken if the name is in use. A child whose name is in use stays in the
+	// trash.
 	Undrop struct {
 		Name    string
 		Dropped int64 // as in Grace
 		Numbered
 	}
 
-	// Purge removes it from the trash for good.
+	// Purge permanently removes a table or super table from the trash.
 	Purge Undrop
 
 	// SetTags changes tags of a child table.
@@ -102,30 +102,30 @@ type (
 		Tags  []sql.Value
 	}
 
-	// Insert stores rows. In a row of an equal timestamp it replaces the columns that it names.
+	// Insert stores rows. If a row with the same timestamp exists, only the named columns are
+	// overwritten.
 	Insert struct{ Tables []TableRows }
 )
 
-// Using names a super table and the tags of a child table. Without TagNames the
-// tags stand in the order of the super table; tags that are not named are NULL.
+// Using names a super table and the tag values of a child table. If TagNames is nil, Tags is in the
+// order of the super table. Tags that are not named are NULL.
 type Using struct {
 	Stable   string
 	TagNames []string
 	Tags     []sql.Value
 }
 
-// TableRows is the rows for one table. Rows may come in any order and in any
-// subset of the table's columns, which are found by name; of rows with equal
-// timestamps the last one counts. With Using a table that does not exist is
-// created, and one that exists must belong to that super table.
+// TableRows holds the rows for one table. Rows may be in any order and have any subset of the
+// table's columns, which are matched by name. Among rows with equal timestamps, the last one wins.
+// If Using is set, a missing table is created, and an existing one must belong to that super table.
 type TableRows struct {
 	Table string
 	Using *Using
 	Rows  *sql.Rows
-	// From and To say which of Rows are this table's, where several share them. To zero: all.
+	// From and To select this table's rows if several tables share Rows. A zero To selects all.
 	From, To int
-	// Shape is what Rows and the tags were laid out by. If the table has another
-	// one the statement is refused with ErrSchemaChanged.
+	// Shape identifies the schema that Rows and the tags were laid out for. If the table has
+	// another schema, the statement fails with ErrSchemaChanged.
 	Shape Shape
 	// Stamp and Origin are the version of the rows. Restore sets them to a version that it
 	// has reserved. Zero means the version of the statement.
@@ -135,7 +135,7 @@ type TableRows struct {
 	skipNulls bool // a NULL leaves its cell unchanged
 }
 
-// Span is which of its Rows are the table's: [from, to).
+// Span returns the range [from, to) of t.Rows that belongs to the table.
 func (t *TableRows) Span() (from, to int) {
 	if t.To == 0 {
 		return 0, t.Rows.Len()
@@ -143,13 +143,13 @@ func (t *TableRows) Span() (from, to int) {
 	return t.From, t.To
 }
 
-// Result is what a statement that was carried out has done.
+// Result is the result of a successful statement.
 type Result struct {
 	Rows    int64 // rows stored
-	Existed bool  // IF NOT EXISTS or IF EXISTS left things as they were
+	Existed bool  // IF NOT EXISTS or IF EXISTS made the statement a no-op
 }
 
-// opKind is the number of an Op in the log.
+// opKind identifies the type of a statement in the log.
 type opKind uint8
 
 const (
@@ -161,7 +161,7 @@ const (
 	opTrash        opKind = 11
 	opUndrop       opKind = 12
 	opPurge        opKind = 13
-	// Those of a split, which are no Op.
+	// The next four are internal statements of a split; they have no Op type.
 	opSeal          opKind = 14
 	opAdoptTables   opKind = 15
 	opAdoptRows     opKind = 16
@@ -190,20 +190,20 @@ func (k opKind) barrier() bool {
 		k == opDated || k == opSetPipes || k == opHold || k == opUniteTables || k == opNewSeries
 }
 
-// isBarrier reports whether an encoded statement is one.
+// isBarrier reports whether an encoded statement is a barrier.
 func isBarrier(statement []byte) bool {
 	return len(statement) > 0 && opKind(statement[0]&^hasID).barrier()
 }
 
-// A log entry is a batch of statements that the leader has stamped:
-// docs/format/log-entry.md describes the bytes.
+// A log entry is a batch of statements, to which the leader has assigned HLC timestamps. See
+// docs/format/log-entry.md.
 //
 //	byte     version | hasSkips
 //	[uint64  checksum of the entries that the leader has skipped]
-//	uint64   stamp of the first statement; statement i has this plus i
+//	uint64   HLC timestamp of the first statement; statement i has this plus i
 //	uint64   origin: the cluster that the statements were first written in
-//	uvarint  dedupFrom: ids in entries from this index on are known (R46)
-//	uvarint  statements, and for each of them:
+//	uvarint  dedupFrom: ids in entries from this index on are deduplicated (R46)
+//	uvarint  number of statements, and for each of them:
 //	         byte kind | hasID, [uint64 boot, uvarint sequence], bytes body
 const (
 	entryVersion = 3
@@ -211,7 +211,7 @@ const (
 	hasID        = 0x80
 )
 
-// entryHead is what an entry says about all its statements.
+// entryHead is the header of a log entry. It applies to all statements in the entry.
 type entryHead struct {
 	first     hlc.Stamp
 	origin    id.Cluster
@@ -222,7 +222,7 @@ type entryHead struct {
 
 // The bounds of one entry.
 const (
-	maxEntryBytes      = 512 << 10 // an entry takes no further statement above it
+	maxEntryBytes      = 512 << 10 // no statement is added beyond this size
 	maxEntryStatements = 1<<16 - 1
 	entryHeadBytes     = 1 + 3*8 + 2*binary.MaxVarintLen64
 )
@@ -239,7 +239,7 @@ func appendEntryHead(dst []byte, h entryHead) []byte {
 	return binary.AppendUvarint(dst, uint64(h.count))
 }
 
-// entryHead reads the head of an entry; d then stands before its statements.
+// entryHead decodes the header of an entry, and leaves d at the first statement.
 func (d *decoder) entryHead() entryHead {
 	var skips uint64
 	if v := d.byte(); v == entryVersion|hasSkips {
@@ -255,7 +255,7 @@ func (d *decoder) entryHead() entryHead {
 	return h
 }
 
-// statement reads one statement of an entry, its body not yet taken apart.
+// statement reads one statement of an entry, without decoding its body.
 func (d *decoder) statement() (kind opKind, who StatementID, body []byte) {
 	flags := d.byte()
 	if flags&hasID != 0 {
@@ -264,7 +264,7 @@ func (d *decoder) statement() (kind opKind, who StatementID, body []byte) {
 	return opKind(flags &^ hasID), who, d.bytes()
 }
 
-// appendStatement appends a statement around its body.
+// appendStatement appends the header and the body of a statement.
 func appendStatement(dst []byte, kind opKind, who StatementID, body []byte) []byte {
 	if who.IsZero() {
 		dst = append(dst, byte(kind))
@@ -276,24 +276,24 @@ func appendStatement(dst []byte, kind opKind, who StatementID, body []byte) []by
 	return appendBytes(dst, body)
 }
 
-// The two ways in which an insert names a table, and whether its rows carry a
-// stamp of their own.
+// An insert refers to a table by id (refID) or by name and USING clause (refUsing). The flag
+// refForeign means that the rows have their own version.
 const (
 	refID      = 0x00
 	refUsing   = 0x01
 	refForeign = 0x10
 )
 
-// insertTable is the part of an insert that is about one table.
+// insertTable is the header of one table in an encoded insert.
 type insertTable struct {
-	id      objectID // zero: by name, to be created if it does not exist
+	id      objectID // zero if the table is given by name, and created if missing
 	name    string
 	stable  string
 	under   objectID // the id of stable, whose columns the blocks have
 	tags    []sql.Value
-	own     version // zero: that of the statement
+	own     version // zero means the version of the statement
 	foreign bool
-	blocks  int // how many follow
+	blocks  int // number of blocks that follow
 }
 
 func appendInsertTable(dst []byte, t *insertTable) []byte {
@@ -341,7 +341,7 @@ func (d *decoder) insertTable() insertTable {
 	return t
 }
 
-// name is a text that may be a name.
+// name decodes a string and checks that its length is valid for a name.
 func (d *decoder) name() string {
 	s := d.text()
 	if d.err() == nil && (len(s) == 0 || len(s) > MaxNameBytes) {
@@ -363,7 +363,7 @@ func appendNumbered(dst []byte, n Numbered) []byte {
 
 func (d *decoder) numbered() Numbered { return Numbered{Number: d.uvarint(), Floor: d.uvarint()} }
 
-// appendOp appends the body of everything but an insert, which write.go makes.
+// appendOp appends the body of any Op except Insert, which prepareInsert encodes.
 func appendOp(dst []byte, op Op) []byte {
 	switch op := op.(type) {
 	case CreateStable:
@@ -394,7 +394,7 @@ func appendOp(dst []byte, op Op) []byte {
 	panic("vnode: statement of an unknown kind")
 }
 
-// op reads what appendOp wrote, and proves what Apply relies on.
+// op decodes the output of appendOp, and checks the conditions that Apply relies on.
 func (d *decoder) op(kind opKind) Op {
 	switch kind {
 	case opCreateStable:
@@ -439,7 +439,7 @@ func (d *decoder) op(kind opKind) Op {
 	return nil
 }
 
-// tableColumns is the columns of a table, the first of them its timestamp.
+// tableColumns decodes the columns of a table, and checks that the first is a timestamp.
 func (d *decoder) tableColumns() []sql.Column {
 	columns := d.columns(MaxColumns)
 	if d.err() == nil && (len(columns) == 0 || columns[0].Type != sql.TypeTimestamp) {

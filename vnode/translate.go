@@ -14,47 +14,48 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// translation makes blocks of this vgroup of those of a parcel. Each is decoded, as one that Apply
-// can't read would stop all replicas; most then go on as they are.
+// translation converts the blocks of a delivered batch into blocks of this vgroup. Every block is
+// validated, because one that Apply cannot read would stop all replicas. Most blocks are then
+// stored unchanged.
 type translation struct {
 	*intake
 	Tally
-	statements [][]byte // the blocks of each; at least one
+	statements [][]byte // the encoded blocks of each statement; never empty
 	differ     []int
 
-	targets []destination // by table of the parcel
-	own     *Export       // the rows here: in a comparison, or of tables that may overrule some
+	targets []destination // indexed like parcel.tables
+	own     *Export       // local rows, for a resync or for conflict detection
 	losers  losers
 	kept    Range
 	build   builder
 	last    blockChain
-	count   int // of blocks in the last statement
-	decoded int // values since freeReaders
+	count   int // number of blocks in the last statement
+	decoded int // values decoded since freeReaders
 	dec     blockDecoder
 	// lastDecodedBytes is the decoded size of the last statement, and bytes the length of all.
 	lastDecodedBytes, bytes int
-	take                    []bool // of the rows of the block at hand
+	take                    []bool // which rows of the current block to store
 }
 
 const (
-	// maxBlockValues is twice what splits lets into a block.
+	// maxBlockValues is twice the number of values that splits allows in a block.
 	maxBlockValues = roughBlockBytes
 	// maxTranslatedBytes bounds the size of a delivery after its blocks are encoded again.
 	maxTranslatedBytes = 32 * MaxStatementBytes
 )
 
-// destination is where the rows of one table of a parcel go.
+// destination is the local table that receives the rows of one table of a batch.
 type destination struct {
-	table  *Table // nil: it was dropped
+	table  *Table // nil if the table was dropped
 	schema *Schema
 	from   *conversion
-	// unaware says that the source has not heard of the last drop of the table or its super table.
+	// unaware is true if the source has not seen the last drop of the table or its super table.
 	unaware bool
-	// written is Table.written, if the table may overrule a row of the parcel.
+	// written is Table.written if local rows may conflict with rows of the batch, or else zero.
 	written hlc.Stamp
 }
 
-// conversion decodes blocks of another cluster's schema into the columns of one here.
+// conversion decodes blocks of another cluster's schema into the columns of a local schema.
 type conversion struct {
 	theirs, own *Schema
 	reader      *reader // nil until it is needed, and after freeReaders
@@ -75,7 +76,7 @@ func (in *intake) translate(ctx context.Context) (*translation, error) {
 		if err := x.compare(ctx); err != nil {
 			return nil, err
 		}
-		x.own.cut = 0 // a newer row here makes an older one needless
+		x.own.cut = 0 // a newer local row makes an older delivered row unnecessary
 	}
 	d := newDecoder(in.blocks)
 	for b := (pipedBlock{}); d.pipedBlock(&b); {
@@ -89,7 +90,8 @@ func (in *intake) translate(ctx context.Context) (*translation, error) {
 	return x, x.keepLosers()
 }
 
-// findTables fills targets. It opens the rows of those that have to be read.
+// findTables fills x.targets. It returns a view of the tables whose local rows must be read, or
+// nil if no view is needed.
 func (x *translation) findTables() (*store.View, error) {
 	s := x.state
 	s.store.Lock()
@@ -102,7 +104,7 @@ func (x *translation) findTables() (*store.View, error) {
 		if f.name == "" {
 			continue
 		}
-		if p, err := s.planStableLocked(f); err != nil || p.step != stepNone { // a client came between
+		if p, err := s.planStableLocked(f); err != nil || p.step != stepNone { // a client has changed the super table since the merge
 			return nil, ErrStaleDelivery
 		}
 		if s.hasStableLocked(f) {
@@ -154,7 +156,7 @@ func (x *translation) findTables() (*store.View, error) {
 	return s.store.View(seriesOf(s.store.Records(), found), store.Always), nil
 }
 
-// readerOf decodes blocks of another cluster's schema into the columns of one here.
+// readerOf returns a reader that decodes blocks of the remote schema into the columns of own.
 func readerOf(theirs, own *Schema) *reader {
 	columns, brought := own.liveColumns(), theirs.liveColumns()
 	for i, from := range own.sources(theirs)[1:len(own.all)] {
@@ -183,7 +185,7 @@ func (x *translation) reader(c *conversion) *reader {
 
 func (d *destination) frozen() *Table { return tableAs{d.table, d.schema}.frozen() }
 
-// compare finds the stretches that differ.
+// compare sets x.differ to the indexes of the row ranges whose local checksum differs.
 func (x *translation) compare(ctx context.Context) error {
 	for i, theirs := range x.stretches {
 		to := &x.targets[theirs.table]
@@ -207,6 +209,7 @@ func (x *translation) compare(ctx context.Context) error {
 	return nil
 }
 
+// block validates and translates one delivered block.
 func (x *translation) block(ctx context.Context, b *pipedBlock) error {
 	to := &x.targets[b.table]
 	if to.table == nil {
@@ -220,7 +223,9 @@ func (x *translation) block(ctx context.Context, b *pipedBlock) error {
 		return x.inChunks(ctx, b, to.from.theirs, most/2)
 	}
 	path := b.path
-	if to.unaware { // a namesake on their way has saved these rows from a drop that takes them where they were written
+	// The source has kept these rows in a table of the same name, but the drop may remove them
+	// from the cluster where they were written.
+	if to.unaware {
 		path = mayBeLost(path)
 	}
 	contested := to.written != 0 && b.earliest() <= to.written
@@ -241,8 +246,8 @@ func (x *translation) block(ctx context.Context, b *pipedBlock) error {
 	return x.store(ctx, b, c, path, contested)
 }
 
-// inChunks translates a block in chunks of so many rows. The table has more columns here, and
-// the whole block would take too much memory with them.
+// inChunks translates a block in chunks of the given number of rows. The local table has more
+// columns, and the whole block would need too much memory with them.
 func (x *translation) inChunks(ctx context.Context, b *pipedBlock, theirs *Schema, rows int) error {
 	var r reader
 	r.want(theirs, slices.Collect(theirs.of(b.head.schema)))
@@ -265,7 +270,7 @@ func (x *translation) inChunks(ctx context.Context, b *pipedBlock, theirs *Schem
 	return err
 }
 
-// store emits the rows of a checked block that are kept and, in a comparison, missing here.
+// store emits the rows of a checked block that are within KEEP and, in a resync, missing here.
 func (x *translation) store(ctx context.Context, b *pipedBlock, c *cursor, path []id.Cluster, contested bool) error {
 	to := &x.targets[b.table]
 	x.take = x.take[:0]
@@ -291,7 +296,7 @@ func (x *translation) store(ctx context.Context, b *pipedBlock, c *cursor, path 
 	return nil
 }
 
-// singleRow is a short cut: it reports whether a block is a plain row that can be stored as it is.
+// singleRow is a fast path. It reports whether a block is one plain row that needs no conversion.
 func (x *translation) singleRow(b *pipedBlock, to *destination) bool {
 	if b.block[0] != plainRow || x.Cut != 0 || b.head.first < x.kept.From || b.head.first >= x.kept.To {
 		return false
@@ -300,7 +305,7 @@ func (x *translation) singleRow(b *pipedBlock, to *destination) bool {
 	return err == nil && from.plain() && fits(b.head.body, to.schema.Live())
 }
 
-// freeReaders lets go of the memory that each keeps for its next block.
+// freeReaders drops all readers to free their buffers.
 func (x *translation) freeReaders() {
 	x.decoded = 0
 	for _, to := range x.targets {
@@ -315,13 +320,13 @@ func (p *plan) plain() bool {
 	return !p.lacking && len(p.columns) == len(p.want.from) && slices.IsSorted(p.want.from)
 }
 
-// schemaOf is the version of the columns that a block names, and where that number ends.
+// schemaOf returns the schema version in a block's header, and the offset after it.
 func schemaOf(block []byte) (version uint64, end int) {
 	version, n := binary.Uvarint(block[1:])
 	return version, 1 + n
 }
 
-// withSchema is a block that names another version of the same columns.
+// withSchema returns block with another schema version, which must have the same columns.
 func withSchema(block []byte, version uint32) []byte {
 	was, end := schemaOf(block)
 	if was == uint64(version) {
@@ -330,7 +335,8 @@ func withSchema(block []byte, version uint32) []byte {
 	return append(binary.AppendUvarint([]byte{block[0]}, uint64(version)), block[end:]...)
 }
 
-// leaveKnown takes only rows that have a version up to the cut which is newer than what is here.
+// leaveKnown clears x.take for the rows that add nothing. A row is kept only if it has a version at
+// or before the cut that wins over the local value and the local range tombstones.
 func (x *translation) leaveKnown(ctx context.Context, c *cursor, to *destination) error {
 	times, erased := c.rows.Timestamps, erasuresOf(x.own.r.view.Records, to.table.series)
 	judge := func(row int, own *cursor, at int) {
@@ -357,7 +363,7 @@ func (x *translation) leaveKnown(ctx context.Context, c *cursor, to *destination
 	})
 }
 
-// rebuild makes new blocks of the rows that are taken.
+// rebuild encodes the rows that x.take selects into new blocks.
 func (x *translation) rebuild(c *cursor, to *destination, path []id.Cluster) error {
 	x.build.begin(store.Series(to.table.id), to.schema, func(b *store.Block) error {
 		x.emit(to, path, versionOf(b), b.Data, b.Rows)
@@ -370,8 +376,9 @@ func (x *translation) rebuild(c *cursor, to *destination, path []id.Cluster) err
 	return x.build.flush()
 }
 
+// emit appends a block to the last statement, or starts a new statement if that one is full.
 func (x *translation) emit(to *destination, path []id.Cluster, newest version, block []byte, rows int) {
-	const heads = 16 << 10 // of the statement and of the block, with their lists of clusters
+	const heads = 16 << 10 // space for the statement and block headers, with their cluster lists
 	if len(x.statements[len(x.statements)-1])+len(block)+heads > MaxStatementBytes || x.count == maxParcelBlocks || x.lastDecodedBytes >= fullDecodedBytes {
 		x.statements, x.last, x.count, x.lastDecodedBytes = append(x.statements, nil), blockChain{}, 0, 0
 	}

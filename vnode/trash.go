@@ -15,7 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// A table in the trash has given up its name, and keeps its record and its rows.
+// A table in the trash releases its name, but keeps its record and its rows.
 //
 //	        Trash             Purge
 //	live ──────────▶ trash ──────────▶ gone
@@ -25,8 +25,8 @@ import (
 // The children of a super table in the trash are hidden with it; their records do not change.
 // Nothing here reads a clock: the node proposes Purge when the grace period has ended.
 
-// Grace says when something was dropped and until when it is kept, in milliseconds since
-// 1970. Dropped tells namesakes in the trash apart.
+// Grace holds when an object was dropped and until when it is kept, in Unix milliseconds. Dropped
+// distinguishes objects with the same name in the trash.
 type Grace struct{ Dropped, Until int64 }
 
 func appendGrace(dst []byte, g Grace) []byte {
@@ -42,8 +42,8 @@ type Trashed struct {
 	Stable *Stable
 	Grace
 
-	place  objectID  // of the drop in the log
-	shared hlc.Stamp // the time of the drop if other clusters know of it; zero if it is local
+	place  objectID  // log position of the drop
+	shared hlc.Stamp // the time of the drop if it is shared; zero if it is local
 }
 
 // Created returns when the table or super table was created.
@@ -61,7 +61,7 @@ func (t *Trashed) id() objectID {
 	return t.Table.id
 }
 
-// record is that of the live object with another version, and the drop behind it.
+// record encodes the record of the live object with trashedVersion, followed by the drop.
 func (t *Trashed) record() (record []byte) {
 	if t.Stable != nil {
 		record = appendStable(nil, t.Stable)
@@ -90,7 +90,7 @@ func byDrop(a, b *Trashed) int {
 	return cmp.Or(cmp.Compare(a.place, b.place), cmp.Compare(a.id(), b.id()))
 }
 
-// findTrashed returns what was dropped under a name at a time, or nil.
+// findTrashed returns the trash entry with the given name and drop time, or nil.
 func (c *catalog) findTrashed(name string, dropped int64) *Trashed {
 	return c.lastTrashed(func(t *Trashed) bool { return t.Name == name && t.Dropped == dropped })
 }
@@ -124,7 +124,7 @@ func (c *catalog) lastTrashed(matches func(*Trashed) bool) (found *Trashed) {
 	return found
 }
 
-// addTrashed puts a table or super table into the trash, where it has no name.
+// addTrashed moves a table or super table into the trash, and releases its name.
 func (c *catalog) addTrashed(t *Trashed) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -140,7 +140,7 @@ func (c *catalog) addTrashed(t *Trashed) {
 	}
 }
 
-// purge removes a table or super table from the trash. The children of a super table become orphans.
+// purge removes a table or super table from the trash. A super table's children become orphans.
 func (c *catalog) purge(t *Trashed) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -184,9 +184,9 @@ type TrashedRows struct {
 	More   bool // later rows may follow
 }
 
-// ReadTrashed returns the first rows with timestamps of at least from that UNDROP would bring back
-// for a plain or child table. A batch has at most BatchRows rows and about 2 MiB. Like Scan, it
-// shows what this replica has applied. It returns ErrNotInTrash or ErrStableInTrash as Undrop does.
+// ReadTrashed returns the first rows at or after from that UNDROP would restore for a plain or
+// child table. A batch has at most BatchRows rows and about 2 MiB. Like Scan, it reads the state
+// that this replica has applied. It returns ErrNotInTrash or ErrStableInTrash as Undrop does.
 func (v *Vnode) ReadTrashed(ctx context.Context, name string, dropped, from int64) (out TrashedRows, err error) {
 	err = v.reading(ctx, func(ctx context.Context, on *state) error {
 		in, err := on.openTrashed(name, dropped, Range{From: from, To: math.MaxInt64})
@@ -260,7 +260,8 @@ func (v *Vnode) HidesNewerRows(t *Trashed, margin time.Duration) (bool, error) {
 	return false, nil
 }
 
-// viewWrittenAfter opens the series of t that may have a stamp above limit. The caller closes the view.
+// viewWrittenAfter opens the series of t that may have an HLC timestamp above limit. The caller
+// closes the view.
 func (s *state) viewWrittenAfter(t *Trashed, limit hlc.Stamp) (*store.View, []store.Series) {
 	s.store.Lock()
 	defer s.store.Unlock()

@@ -41,7 +41,7 @@ func (s *Schema) text() string {
 type union struct {
 	next *Schema // nil if the local schema does not change
 	// resync is set if clusters may have stored earlier rows under different columns. The
-	// pipes then compare all rows.
+	// pipes then need a full resync.
 	resync bool
 }
 
@@ -148,8 +148,9 @@ func (s *Schema) sources(theirs *Schema) []int {
 	return from
 }
 
-// The following functions merge a remote cluster's state of a table into the local table. The master plans the
-// merge to decide whether to propose an entry. Apply plans it again, because the state may have changed.
+// The following functions merge a remote cluster's state of a table into the local table. The
+// leader plans the merge to decide whether to propose an entry. Apply plans it again, because the
+// state may have changed.
 //
 // Invariant: the lastDrop of a name never covers the visible table of that name.
 
@@ -158,24 +159,24 @@ type mergeStep uint8
 
 const (
 	stepNone   mergeStep = iota
-	stepDrop             // record a drop, and hide what it covers
-	stepCreate           // create the table, or bring it back from the trash
+	stepDrop             // record a table tombstone, and hide the table that it covers
+	stepCreate           // create the table, or restore it from the trash
 	stepUnite            // merge incarnations, columns, tags and range tombstones
 )
 
 // tablePlan is the next step for one table.
 type tablePlan struct {
 	step mergeStep
-	own  *Table   // of the same identity; nil if there is none
-	last lastDrop // merged
-	// work estimates the cost of the step, as the decoded bytes of all that it merges. A short
-	// definition can name a wide table, so the size of a delivery does not bound it.
+	own  *Table   // the local table with the same identity, or nil
+	last lastDrop // the merged table tombstone
+	// work estimates the cost of the step, as the decoded size of its inputs. A short definition
+	// can refer to a wide table, so the size of a delivery does not bound it.
 	work int
 
-	// Of stepUnite:
+	// For stepUnite:
 	union
 	tags   []tagState // nil if they do not change
-	erased erasures   // those that are new
+	erased erasures   // the new range tombstones
 }
 
 // hasStableLocked reports whether the super table of a definition is visible here. It
@@ -266,7 +267,7 @@ func (t *tableState) setTags(schema *Schema, tags []tagState) (changed bool) {
 
 // uniteTables merges the table definitions of a delivery. It must be alone in its
 // log entry, because the tables that it creates use the object ids after its own.
-// It stops after maxMergeBytes of work; the master proposes the rest again.
+// It stops after maxMergeBytes of work; the leader proposes the rest again.
 func (a *applier) uniteTables(d *decoder) (outcome, error) {
 	grace, in := d.grace(), d.parcel()
 	if err := d.end(); err != nil {
@@ -281,8 +282,8 @@ func (a *applier) uniteTables(d *decoder) (outcome, error) {
 	return outcome{}, nil
 }
 
-// uniteTable runs each merge step at most once, in order. It ignores conflicts: the master
-// detects them, and any remaining work, when it plans again. It returns the work of the largest step.
+// uniteTable runs each merge step at most once, in order. It ignores conflicts: the leader detects
+// them, and any remaining work, when it plans again. It returns the work of the largest step.
 func (a *applier) uniteTable(in *tableState, grace Grace) (work int) {
 	for done := stepNone; done < stepUnite; {
 		p, err := a.state.planTableLocked(in, a.at)
@@ -308,7 +309,7 @@ func (a *applier) takeDrop(in *tableState, p tablePlan, grace Grace) {
 	case p.own == nil:
 		a.showUndroppedChild(in.identity(), p.last)
 	case !p.last.covers(p.own.incarnation):
-		a.doubt() // the table may have taken in rows that the other cluster has hidden since
+		a.doubt() // the table may have received rows that the other cluster has hidden since
 	case a.state.liveLocked(in, p.last, p.own) && in.revives(p.own.incarnation):
 		a.showTable(p.own, in.incarnation) // DROP and UNDROP arrive together
 	default:
@@ -337,7 +338,7 @@ func (a *applier) createPiped(in *tableState) {
 	a.putTable(t)
 }
 
-// storeTags gives a table its tags before it enters the catalog.
+// storeTags sets the tag values of a table before it enters the catalog.
 func (a *applier) storeTags(t *Table, tags []tagState) {
 	s := t.Schema()
 	next := &tagValues{values: make([]sql.Value, s.slots()), versions: make([]version, s.slots()), set: a.pos}
@@ -347,6 +348,7 @@ func (a *applier) storeTags(t *Table, tags []tagState) {
 	t.tags.Store(next)
 }
 
+// takeUnion applies a plan with stepUnite.
 func (a *applier) takeUnion(in *tableState, p tablePlan) {
 	t := p.own
 	if merged := t.incarnation.merge(in.incarnation); merged != t.incarnation || p.next != nil || p.tags != nil {
@@ -375,7 +377,7 @@ func (a *applier) takeUnion(in *tableState, p tablePlan) {
 // Date is the time at which the mnode accepted a statement about a super table.
 type Date struct {
 	Stamp hlc.Stamp
-	Piped bool // a pipe left the database then
+	Piped bool // the database had an outgoing pipe then
 }
 
 // Dated is a CreateStable, Alter, Trash, Undrop, UniteStable or AlignStable with its date.
@@ -412,8 +414,8 @@ func (d Date) On(op Op) Op {
 	return Dated{d, op}
 }
 
-// followDate updates whether pipes leave the database if the date of the current statement
-// differs. All vgroups must make that change between the same two statements about a super table.
+// followDate updates piping.on if the date of the current statement disagrees with it. All vgroups
+// must make that change between the same two statements about a super table.
 func (a *applier) followDate() {
 	if a.date.Stamp != 0 && a.date.Piped != a.state.piping.on {
 		a.release(nil)
@@ -423,7 +425,7 @@ func (a *applier) followDate() {
 
 // UniteStable merges another cluster's state of a super table into the local one.
 type UniteStable struct {
-	Definition []byte // as Reception.Define got it
+	Definition []byte // as passed to Reception.Define
 	Grace             // applies if the merge drops the super table; zero purges it
 	Numbered
 }
@@ -450,12 +452,13 @@ func (op UniteStable) definition() (*definition, error) {
 // stablePlan is the next step in merging another cluster's state of a super table.
 type stablePlan struct {
 	step  mergeStep
-	own   *Stable  // nil if there is none
-	last  lastDrop // merged
-	union          // of stepUnite
+	own   *Stable  // the local super table, or nil
+	last  lastDrop // the merged table tombstone
+	union          // for stepUnite
 }
 
-// live reports whether a definition is that of a super table which counts here. own may be nil.
+// live reports whether a delivered super table should be visible here: it exists at the source,
+// and last admits it. own is the local super table, or nil.
 func (f *definition) live(last lastDrop, own *Stable) bool {
 	var here incarnation
 	if own != nil {
@@ -464,12 +467,13 @@ func (f *definition) live(last lastDrop, own *Stable) bool {
 	return f.schema != nil && last.admits(f.schema.incarnation, here)
 }
 
-// planStableLocked fails with a *ConflictError.
+// planStableLocked returns the next step for merging in. It returns a *ConflictError if the name
+// belongs to a table or the schemas conflict.
 func (s *state) planStableLocked(in *definition) (p stablePlan, err error) {
 	known := s.lastDropLocked(in.identity())
 	p.own, p.last = s.catalog.stable(in.name), known.merge(in.lastDrop)
 	switch t := s.catalog.table(in.name); {
-	case t != nil && in.live(p.last, p.own): // first: only one vgroup can see it, and it must refuse all steps
+	case t != nil && in.live(p.last, p.own): // check first: only one vgroup sees the table, and it must refuse all steps
 		err = kindConflict(in.identity(), t.identity().kind())
 	case p.last != known:
 		p.step = stepDrop
@@ -491,7 +495,8 @@ func kindConflict(source identity, sink string) error {
 	}
 }
 
-// uniteStable takes each step at most once. The master reports a conflict when the delivery is repeated.
+// uniteStable runs each merge step at most once. The leader reports a conflict when the delivery
+// is repeated.
 func (a *applier) uniteStable(op UniteStable) outcome {
 	in, _ := op.definition() // the decoder has checked it
 	for done := stepNone; ; {

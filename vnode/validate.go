@@ -11,11 +11,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// The validator stands in front of the log. An entry that Apply or a flush cannot handle stops
-// every replica of the group, and again after each restart, so it must never be proposed.
+// The validator checks statements before they reach the log. An entry that Apply or a flush cannot
+// handle stops every replica of the group, and again after each restart, so it must never be
+// proposed.
 //
-// Every statement becomes a waiter of the batcher, and only newWaiter makes one. It checks the
-// encoded statement, whatever its source:
+// Every statement becomes a waiter of the batcher, and only newWaiter creates one. It checks the
+// encoded statement, regardless of its source:
 //
 //   - The decoder that Apply uses accepts it.
 //   - Its names, columns and values follow the rules of package sql.
@@ -35,9 +36,11 @@ const (
 	// fullDecodedBytes is the decoded size at which a sender ends a batch. One more block
 	// of the largest size stays below maxDecodedBytes.
 	fullDecodedBytes = maxDecodedBytes / 2
-	// maxMergeBytes bounds the work of merging a delivery's tables in one entry. See tablePlan.work.
+	// maxMergeBytes bounds the work of merging a delivery's tables in one entry. See
+	// tablePlan.work.
 	maxMergeBytes = 4 << 20
-	// maxDeliveredErasures is the number of range tombstones beyond which a table accepts no more from pipes.
+	// maxDeliveredErasures is the number of range tombstones beyond which a table accepts no more
+	// from pipes.
 	maxDeliveredErasures = 1 << 20
 )
 
@@ -131,7 +134,7 @@ func (x *validator) statement(kind opKind, body []byte) error {
 	return d.end()
 }
 
-// insert adds up the blocks that the inserter has encoded.
+// insert sums the decoded sizes of the blocks that the inserter has encoded.
 func (x *validator) insert(d *decoder) {
 	for n := d.count(3); n > 0 && d.err() == nil; n-- {
 		if _, block, rest := cutSingle(d.rest()); block != nil && block[0]&flagOneRow != 0 {
@@ -153,7 +156,7 @@ func (x *validator) insert(d *decoder) {
 	}
 }
 
-// delivery adds up the blocks that a translation has checked.
+// delivery sums the decoded sizes of the blocks that a translation has checked.
 func (x *validator) delivery(d *decoder) {
 	d.deliveryHead()
 	for b := (pipedBlock{}); d.pipedBytes(&b); {
@@ -318,8 +321,8 @@ func valueError(err error) error {
 	return withDetail(refusal, err)
 }
 
-// withDetail returns refusal followed by the text of cause, or nil if cause is nil. It does not wrap
-// cause: a client would be shown only the *sql.Error, without the context around it.
+// withDetail returns refusal followed by the text of cause, or nil if cause is nil. It does not
+// wrap cause: a client would be shown only the *sql.Error, without the context around it.
 func withDetail(refusal, cause error) error {
 	if cause == nil {
 		return nil

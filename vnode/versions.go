@@ -127,7 +127,7 @@ func (s *rowStamps) append(src *rowStamps, lo, hi int) {
 }
 
 // slice returns the versions of rows [lo, hi) in their most compact form. part.all is the newest
-// of them, and no value has a stamp below oldest.
+// of them, and oldest is a lower bound of the values' HLC timestamps.
 func (s *rowStamps) slice(lo, hi int) (part rowStamps, oldest hlc.Stamp) {
 	part.all, oldest = s.at(lo), s.at(lo).stamp
 	for row := lo + 1; row < hi; row++ {
@@ -169,7 +169,8 @@ func (e *encoder) appendCells(dst []byte, s *rowStamps, j int) []byte {
 	return appendInts(appendInts(appendInts(dst, ages), counts), origins)
 }
 
-// cells decodes the output of appendCells. It replaces the row versions in own with those of the values.
+// cells decodes the output of appendCells. It replaces the row versions in own with those of the
+// values.
 func (b *blockDecoder) cells(d *decoder, own []version) {
 	b.ints = resize(b.ints, 3*len(own))
 	ages, counts, origins := thirds(b.ints)
@@ -189,18 +190,18 @@ func thirds(s []int64) (a, b, c []int64) {
 	return s[:n], s[n : 2*n], s[2*n:]
 }
 
-// placed is rows that have some of the columns of a schema, in its order; all others
-// take no memory. So a statement costs what it names, however wide the table is. A column
-// that a row does not name is absent, not NULL: an older value of it stays visible.
+// placed is a batch of rows with a subset of a schema's columns, in schema order. The other
+// columns use no memory, so the cost of a statement does not depend on the width of the table. A
+// column that a row does not name is absent, not NULL: an older value of it stays visible.
 type placed struct {
 	rows   *sql.Rows
-	places []int // of each column of rows in the schema, rising; nil: all are there
-	// unnamed has for each column the rows that do not name it; nil: all name the same.
+	places []int // ascending schema index of each column of rows; nil if all are present
+	// unnamed marks, for each column, the rows that omit it. It is nil if no row omits one.
 	unnamed []sql.Bitmap
 }
 
-// arrangeRows puts the columns of rows into the order of a schema. Rows that have
-// all of them in order are returned as they are.
+// arrangeRows sorts the columns of rows into schema order, and checks their types and lengths. If
+// rows already has all columns in order, it is used unchanged.
 func arrangeRows(s *Schema, rows *sql.Rows) (placed, error) {
 	want := s.Live()
 	same := len(want) == len(rows.Columns)
@@ -222,11 +223,11 @@ func arrangeRows(s *Schema, rows *sql.Rows) (placed, error) {
 	return p, nil
 }
 
-// pick finds the place of each column that has values.
+// pick finds the schema index of each column that has values.
 func pick(want []sql.Column, rows *sql.Rows) (placed, error) {
 	type found struct{ place, column int }
 	all := make([]found, 0, len(rows.Columns))
-	next, seen := 0, sql.Bitmap(nil) // most come in order
+	next, seen := 0, sql.Bitmap(nil) // columns usually arrive in schema order
 	for i := range rows.Columns {
 		c := &rows.Columns[i]
 		named := func(w sql.Column) bool { return w.Name == c.Name }
@@ -255,7 +256,7 @@ func pick(want []sql.Column, rows *sql.Rows) (placed, error) {
 	return p, nil
 }
 
-// place is where column i of the rows stands in the schema.
+// place returns the schema index of column i of p.rows.
 func (p *placed) place(i int) int {
 	if p.places == nil {
 		return i
@@ -263,7 +264,7 @@ func (p *placed) place(i int) int {
 	return p.places[i]
 }
 
-// column is the values for a place of the schema, nil if there are none.
+// column returns the values of the column with a schema index, or nil if p lacks it.
 func (p *placed) column(place int) *sql.Values {
 	i, ok := place, true
 	if p.places != nil {
@@ -275,8 +276,8 @@ func (p *placed) column(place int) *sql.Values {
 	return &p.rows.Columns[i]
 }
 
-// cut is rows [from, to) of rows that all name the same columns. Unless that is all, they are
-// copied to memory.
+// cut returns rows [from, to) of p, whose rows must all name the same columns. It copies them into
+// the buffer memory, unless the range covers all of p.
 func (p *placed) cut(from, to int, memory *sql.Rows) placed {
 	if to-from == p.rows.Len() {
 		return *p
@@ -290,15 +291,16 @@ func (p *placed) cut(from, to int, memory *sql.Rows) placed {
 	return placed{rows: memory, places: p.places}
 }
 
-// lacks reports whether some of so many columns are absent.
+// lacks reports whether p has fewer than the given number of columns.
 func (p *placed) lacks(columns int) bool { return len(p.rows.Columns) < columns }
 
-// isAbsent reports whether a row leaves column i of the rows as it is.
+// isAbsent reports whether a row omits column i of p.rows.
 func (p *placed) isAbsent(i, row int) bool {
 	return p.unnamed != nil && p.unnamed[i].Get(row)
 }
 
-// appendUnless appends a bit for each of so many columns: set, unless the rows have it and it is so.
+// appendUnless appends a bitmap with one bit for each of the schema's columns. A bit is clear if p
+// has the column and is returns true for it, and set otherwise.
 func (p *placed) appendUnless(dst []byte, columns int, is func(*sql.Values) bool) []byte {
 	at := len(dst)
 	for i := 0; i < columns; i += 8 {
@@ -312,12 +314,13 @@ func (p *placed) appendUnless(dst []byte, columns int, is func(*sql.Values) bool
 	return dst
 }
 
-// stamps says which values of rows [from, to) are absent; nil if none is.
+// stamps returns versions that mark the absent values of rows [from, to). It returns nil if
+// p.unnamed is nil.
 func (p *placed) stamps(from, to int) *rowStamps {
 	if p.unnamed == nil {
 		return nil
 	}
-	s := &rowStamps{all: version{stamp: 1}} // any: a block has only how values differ from it
+	s := &rowStamps{all: version{stamp: 1}} // arbitrary: a block stores only the differences from it
 	for i := range p.unnamed {
 		for row := from; row < to; row++ {
 			if p.isAbsent(i, row) {
@@ -328,8 +331,8 @@ func (p *placed) stamps(from, to int) *rowStamps {
 	return s
 }
 
-// ascend puts the rows into strictly rising order of time. Those of one timestamp become one: for
-// each column the last that names it counts.
+// ascend sorts the rows into strictly ascending time order. It merges rows with equal timestamps:
+// for each column, the last row that names it wins.
 func (p *placed) ascend() {
 	times, ordered := p.rows.Timestamps, true
 	for i := 1; i < len(times); i++ {
@@ -367,14 +370,15 @@ func (p *placed) ascend() {
 	p.rows = sorted
 }
 
-// The NULLs that come of naming other columns each time: so many are always allowed,
-// and so many for each value that is there.
+// Joining rows that name different columns pads them with NULLs. joined allows freeNulls of them,
+// plus nullsPerValue for each value that is present.
 const (
 	freeNulls     = 1 << 16
 	nullsPerValue = 16
 )
 
-// joined is the rows of a list, one after the other.
+// joined concatenates the rows of list, using the union of their columns. It returns ErrTooLarge
+// if that needs too many NULLs.
 func joined(list []placed, s *Schema) (placed, error) {
 	if len(list) == 1 {
 		return list[0], nil

@@ -19,58 +19,58 @@ import (
 
 var _ consensus.StateMachine = (*Vnode)(nil)
 
-// Replicator is what a replica needs of the consensus host.
+// Replicator is the part of the consensus host that a replica uses.
 type Replicator interface {
-	// Propose appends data to the group's log and returns what Apply returned
-	// for it on this host, once it is committed and applied here.
+	// Propose appends data to the group's log. Once the entry is committed and applied on this
+	// host, it returns the result of Apply.
 	Propose(ctx context.Context, group id.Group, data []byte) (any, error)
 	// Read returns once this host has applied everything that was
 	// acknowledged before the call.
 	Read(ctx context.Context, group id.Group) error
 }
 
-// Config says what a replica is. It is fixed after Open.
+// Config configures a replica. It does not change after Open.
 type Config struct {
-	Dir       string        // of this replica alone; dropping the replica is removing it
-	Group     id.Group      // whose log it applies
-	Cluster   id.Cluster    // its first origin
+	Dir       string        // used only by this replica; removing it drops the replica
+	Group     id.Group      // the group whose log it applies
+	Cluster   id.Cluster    // the initial origin
 	Precision sql.Precision // unit of all timestamps; default milliseconds
-	// Keep is how long rows are kept until the log says otherwise (SetKeep): older ones are
-	// refused, and go away. It is the same for all replicas, for ever. Default 3650 days.
+	// Keep is the retention period until the log sets another (SetKeep). Older rows are rejected
+	// and deleted. It must be equal on all replicas, and never change. Default 3650 days.
 	Keep time.Duration
 	// MaxFuture is how far ahead of the wall clock Write accepts timestamps. Zero means
 	// no limit. It does not apply to rows that arrive through a pipe.
 	MaxFuture time.Duration
-	// QueueBytes bounds the statements that wait to be proposed; more are
-	// refused with consensus.ErrBusy. Default 64 MiB.
+	// QueueBytes limits the size of the statements that wait to be proposed. Further statements
+	// fail with consensus.ErrBusy. Default 64 MiB.
 	QueueBytes int
-	// Room says why there is no room on the disk for more of a copy, nil if
-	// there is. It is asked for every piece. Nil: there always is.
+	// Room returns an error if the disk has no space for more of an incoming snapshot. It is
+	// called for every chunk. Nil means no limit.
 	Room func() error
-	// RoomForRows says why the group is to take no rows and no new tables: an ErrNoRoom. It is
-	// asked for each such statement, and must not wait. Nil: there always is room.
+	// RoomForRows returns an ErrNoRoom if the group must reject rows and new tables for lack of
+	// disk space. It is called for each such statement, and must not block. Nil means no limit.
 	RoomForRows func() error
 	// ReserveCatalog reserves catalog memory on all replicas of this vgroup, or of all vgroups of
-	// its database, until release is called. It fails with an ErrCatalogFull, and must not wait.
+	// its database, until release is called. It fails with an ErrCatalogFull, and must not block.
 	// Nil means no limit.
 	ReserveCatalog func(bytes int64, allGroups bool) (release func(), err error)
-	// Disk is shared by the replicas of a host. Nil: one without an end.
+	// Disk is shared by the replicas of a host. Nil means a disk of unlimited size.
 	Disk *store.Disk
-	// Peers is the other replicas, from which rows are fetched that the disk has lost. Nil: none.
+	// Peers returns the other replicas, from which lost rows are fetched. Nil means none.
 	Peers func() []Peer
-	// TrustedTime is the clock for HLC timestamps and KEEP, which must not follow an
-	// unconfirmed jump ahead. Nil: the wall clock that is passed to Open.
+	// TrustedTime is the clock for HLC timestamps and KEEP. It must not follow an unconfirmed
+	// forward jump. Nil means the wall clock that is passed to Open.
 	TrustedTime func() time.Time
 	// ClockConfirmed, if set, reports whether the operator has just confirmed TrustedTime.
 	ClockConfirmed func() bool
-	// Origin is that of what is written here now. It must not wait. Nil: Cluster.
+	// Origin returns the origin for new local writes. It must not block. Nil means Cluster.
 	Origin func() id.Cluster
 }
 
-// DefaultKeep is how long rows are kept unless the database says otherwise.
+// DefaultKeep is the retention period of a database that does not set one.
 const DefaultKeep = 3650 * 24 * time.Hour
 
-// Check joins everything that is wrong with c.
+// Check validates c and returns all problems, combined with errors.Join.
 func (c Config) Check() error {
 	var errs []error
 	if c.Dir == "" {
@@ -88,15 +88,13 @@ func (c Config) Check() error {
 	return errors.Join(errs...)
 }
 
-// Vnode is one replica of one shard. Its owner calls Run beside the consensus
-// host that applies its log, and Close (or lets the host do so) when that has
-// stopped.
+// Vnode is one replica of one shard. Its owner calls Run while the consensus host applies its log.
+// After consensus has stopped, the owner or the host calls Close.
 //
-// What it holds is its state. A copy of another replica's (Receive, Install)
-// takes the place of the old one as a whole: a reader goes on with the one that
-// it began with until that ends, and fails then.
+// All data is in a state. A snapshot from another replica (Receive, Install) replaces the state as
+// a whole. A reader never switches states: it fails when its state ends.
 //
-// Lock order: that of the store first; no other lock below it is held while another is taken.
+// Lock order: the store's lock comes first. No other lock is held while another is acquired.
 type Vnode struct {
 	cfg     Config
 	rep     Replicator
@@ -109,28 +107,28 @@ type Vnode struct {
 	current      atomic.Pointer[state] // replaced by Install
 	appliedBytes atomic.Uint64         // written by Apply
 
-	leads      atomic.Uint64 // the term; zero: it does not
-	shipments  atomic.Uint64 // counts those of all Shippers
+	leads      atomic.Uint64 // the term in which it leads, or zero
+	shipments  atomic.Uint64 // sequence number for the batches of all Shippers
 	superseded atomic.Bool
 	steady     steadyClock // owned by the caller of Age
 	abandoned  atomic.Bool
 
-	stop    context.CancelFunc // ends what runs for this replica
+	stop    context.CancelFunc // cancels stopped, which ends Run
 	stopped context.Context
-	runs    sync.WaitGroup // Run, which Close waits for
+	runs    sync.WaitGroup // calls of Run; Close waits for them
 	mu      struct {
 		sync.Mutex
 		closed bool
-		// ended is the states that were replaced and are still open: Run closes
-		// them once nobody uses them.
+		// ended holds the replaced states that are still open. Run closes each once it has no
+		// users.
 		ended []*state
 	}
 }
 
-// Open opens the replica in cfg.Dir, making it if there is none. checkpointed
-// is what the log of the group says is durable here (consensus.Stored.Checkpoint), zero for
-// a new replica: it decides whether a copy that was finished just before the last
-// stop has become the state. now is the wall clock of this host.
+// Open opens the replica in cfg.Dir, and creates it if necessary. checkpointed is the index that
+// the group's log records as durable here (consensus.Stored.Checkpoint), or zero for a new replica.
+// It determines whether a snapshot that was completed just before the last shutdown is the current
+// state. now is the wall clock of this host.
 func Open(cfg Config, checkpointed id.Index, rep Replicator, now func() time.Time, log *slog.Logger) (*Vnode, error) {
 	if err := cfg.Check(); err != nil {
 		return nil, fmt.Errorf("open replica: %w", err)
@@ -172,20 +170,20 @@ func (v *Vnode) trustedTime() time.Time {
 	return v.cfg.TrustedTime()
 }
 
-// position is how far the log is applied.
+// position returns the applied log position.
 func (v *Vnode) position() position { return v.current.Load().position() }
 
 // Applied returns the index of the last entry that this replica has applied.
 func (v *Vnode) Applied() id.Index { return v.position().index }
 
-// Group is the group whose log this replica applies.
+// Group returns the group whose log this replica applies.
 func (v *Vnode) Group() id.Group { return v.cfg.Group }
 
-// Precision is the unit of the timestamps.
+// Precision returns the unit of row timestamps.
 func (v *Vnode) Precision() sql.Precision { return v.cfg.Precision }
 
-// Run proposes what Write is given and compacts the store, until ctx ends or the
-// replica is closed.
+// Run does the replica's background work until ctx ends or the replica is closed. It proposes
+// queued statements, flushes, compacts and repairs the store, and removes replaced states.
 func (v *Vnode) Run(ctx context.Context) error {
 	v.mu.Lock()
 	closed := v.mu.closed
@@ -208,7 +206,8 @@ func (v *Vnode) Run(ctx context.Context) error {
 	return context.Cause(ctx)
 }
 
-// runStore flushes, compacts and repairs the current state, and the one after it when it is replaced.
+// runStore flushes, compacts and repairs the current state. It switches to the new state after
+// Install.
 func (v *Vnode) runStore(ctx context.Context) {
 	for ctx.Err() == nil {
 		s, err := v.enter()
@@ -225,7 +224,8 @@ func (v *Vnode) runStore(ctx context.Context) {
 	}
 }
 
-// ReadOn is Read for who goes on with what a Read has begun: a seal does not stop it.
+// ReadOn is like Read, but also succeeds on a sealed or superseded group. It is for callers that
+// continue an operation that is already in progress.
 func (v *Vnode) ReadOn(ctx context.Context) error {
 	if err := v.rep.Read(ctx, v.cfg.Group); err != nil {
 		return fmt.Errorf("read group %d: %w", v.cfg.Group, err)
@@ -233,8 +233,8 @@ func (v *Vnode) ReadOn(ctx context.Context) error {
 	return nil
 }
 
-// Checkpoint implements consensus.StateMachine. It reports the last flush: the store knows best
-// when one is due.
+// Checkpoint implements consensus.StateMachine. It returns the index of the last flush. It does not
+// force a flush, because the store schedules its own.
 func (v *Vnode) Checkpoint(context.Context) (id.Index, error) {
 	index, err := v.current.Load().store.Durable()
 	if err == nil {
@@ -246,7 +246,8 @@ func (v *Vnode) Checkpoint(context.Context) (id.Index, error) {
 	return index, nil
 }
 
-// FlushIf has the state flushed soon, if it needs too much of the log: all behind its last flush.
+// FlushIf requests a flush if tooMuch returns true for the index of the last flush, that is, if a
+// replay would need too much of the log.
 func (v *Vnode) FlushIf(tooMuch func(after id.Index) bool) {
 	s := v.current.Load().store
 	if index, err := s.Durable(); err == nil && tooMuch(index) { // Checkpoint reports the error
@@ -254,8 +255,8 @@ func (v *Vnode) FlushIf(tooMuch func(after id.Index) bool) {
 	}
 }
 
-// overtake puts copies out of the way that a checkpoint at index has passed: once
-// the log has that checkpoint a finished one could be taken for the state.
+// overtake discards the received snapshots that a checkpoint at index makes obsolete. Otherwise a
+// restart could mistake a finished one for the current state.
 func (v *Vnode) overtake(index id.Index) error {
 	err := v.dirs.overtake(index)
 	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
@@ -273,8 +274,8 @@ func (v *Vnode) LeaderChanged(term id.Term, leader id.UUID, self bool) {
 	v.batcher.leaderChanged(leader, self)
 }
 
-// Close implements consensus.StateMachine: it stops Run and those who read, and
-// closes the store. Close may be called twice.
+// Close implements consensus.StateMachine. It stops Run, cancels readers, flushes unless Abandon
+// was called, and closes the store. Calling it again has no effect.
 func (v *Vnode) Close() error {
 	v.mu.Lock()
 	if v.mu.closed {
@@ -292,29 +293,30 @@ func (v *Vnode) Close() error {
 	var err error
 	if !v.abandoned.Load() { // so that the next start has nothing to replay
 		if err = last.store.Flush(context.Background()); store.IsShortage(err) {
-			err = nil // the log has it all
+			err = nil // the log still has the data
 		}
 	}
 	last.close()
-	for _, s := range v.mu.ended { // nobody else is left who touches it
+	for _, s := range v.mu.ended { // Run has returned, so no lock is needed
 		<-s.idle
 		s.close()
 	}
 	return err
 }
 
-// Abandon says that the replica is about to be removed: Close flushes nothing.
+// Abandon marks the replica as about to be removed, so that Close skips the flush.
 func (v *Vnode) Abandon() { v.abandoned.Store(true) }
 
-// kept is r without what is no longer kept.
+// kept returns r without the timestamps that have expired at a log position.
 func (c *Config) kept(at position, r Range) Range {
 	r = r.whole()
 	r.From = max(r.From, c.oldest(at))
 	return r
 }
 
-// window is how much time a file covers. Files go as a whole, so the disk holds a sixteenth more
-// than is kept; and a query over a year meets a few dozen windows.
+// window returns the time span of one file, in timestamp units. Files expire as a whole, so the
+// disk holds up to a sixteenth more than KEEP requires. A query over a year reads a few dozen
+// windows.
 func (c *Config) window(at position) int64 {
 	return max(1, int64(min(c.retain(at)/16, 10*24*time.Hour)/c.Precision.Unit()))
 }

@@ -11,12 +11,15 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// Write carries a statement out, on the host that leads the group, and returns
-// once it is committed and applied here. Besides the errors of this package,
-// which say that nothing was stored, it returns those of consensus:
-// NotLeaderError (forward it), ErrBusy and ErrLost (certainly not stored: try
-// again), ErrUnknownOutcome (repeat it under the same ID). If ctx ends before
-// the statement was proposed it is dropped and never run.
+// Write executes a statement on the group's leader, and returns once it is committed and applied
+// there. If ctx ends before the statement is proposed, it is never executed.
+//
+// An error of this package means that nothing was stored. Write also returns errors of package
+// consensus:
+//
+//   - NotLeaderError: forward the statement to the leader.
+//   - ErrBusy, ErrLost: the statement was not stored, and can be retried.
+//   - ErrUnknownOutcome: it may have been stored; retry it with the same ID.
 func (v *Vnode) Write(ctx context.Context, s Statement) (Result, error) {
 	out, err := v.write(ctx, s)
 	return out.result, err
@@ -64,7 +67,7 @@ func (v *Vnode) submit(ctx context.Context, kind opKind, id StatementID, body []
 	return out, out.fault.err()
 }
 
-// roomFor refuses what fills a disk that is full.
+// roomFor rejects statements that add rows or tables if the disk is full.
 func (v *Vnode) roomFor(op Op) error {
 	switch op.(type) {
 	case Insert, CreateTable, CreateChild:
@@ -75,8 +78,9 @@ func (v *Vnode) roomFor(op Op) error {
 	return nil
 }
 
-// earlier is what became of a statement that is refused with err: it may be a
-// repetition, and the table was altered, the disk filled or the group superseded since.
+// earlier returns the original result if a rejected statement is a duplicate, and err otherwise.
+// Since the first attempt, the table may have been altered, the disk may have filled up, or the
+// group may have been superseded.
 func (v *Vnode) earlier(ctx context.Context, who StatementID, err error) (outcome, error) {
 	if who.IsZero() {
 		return outcome{}, err
@@ -90,7 +94,7 @@ func (v *Vnode) earlier(ctx context.Context, who StatementID, err error) (outcom
 	return outcome{}, err
 }
 
-// pickAndPrepare is prepare for an Op that may be a Delete whose tables are not picked yet.
+// pickAndPrepare is like prepare, but also accepts a Delete whose tables are not selected yet.
 func (v *Vnode) pickAndPrepare(ctx context.Context, op Op) (body []byte, err error) {
 	if d, ok := op.(Delete); ok {
 		if op, err = v.deleteInParts(ctx, d); err != nil {
@@ -100,8 +104,8 @@ func (v *Vnode) pickAndPrepare(ctx context.Context, op Op) (body []byte, err err
 	return v.prepare(op)
 }
 
-// prepare checks an Op against what this replica knows, and makes its body.
-// Whether tables exist is decided again when it is applied.
+// prepare checks an Op against this replica's state, and encodes its body. Apply checks again
+// whether the tables exist.
 func (v *Vnode) prepare(op Op) ([]byte, error) {
 	if err := v.roomFor(op); err != nil {
 		return nil, err
@@ -135,7 +139,7 @@ func (v *Vnode) prepare(op Op) ([]byte, error) {
 	return appendOp(nil, op), nil
 }
 
-// bytesOf is the most bytes that a text of this column has.
+// bytesOf returns the maximum size in bytes of a value of a text column.
 func bytesOf(c sql.Column) int {
 	switch {
 	case c.Length == 0:
@@ -173,6 +177,7 @@ func (v *Vnode) findParent(child *target, using *Using, shape Shape) (err error)
 	return err
 }
 
+// checkShape checks that c has the type of want and one value for each row.
 func checkShape(want sql.Column, c *sql.Values, rows int) error {
 	if c.Type != want.Type {
 		return fmt.Errorf("column %s is %s, not %s: %w", want.Name, want.Type, c.Type, ErrWrongType)
@@ -183,22 +188,22 @@ func checkShape(want sql.Column, c *sql.Values, rows int) error {
 	return nil
 }
 
-// latest is the latest timestamp that is accepted, by precision.
+// latest holds the largest accepted timestamp for each precision.
 var latest = [...]int64{
 	sql.Millisecond: time.Date(2970, 1, 1, 0, 0, 0, 0, time.UTC).Unix() * 1e3,
 	sql.Microsecond: time.Date(2970, 1, 1, 0, 0, 0, 0, time.UTC).Unix() * 1e6,
 	sql.Nanosecond:  math.MaxInt64 - int64(24*time.Hour), // the year 2262
 }
 
-// roughBlockBytes is how many bytes of values go into one block. Encoded they
-// are rarely more.
+// roughBlockBytes is the target size of the raw values in one block. The encoded block is rarely
+// larger.
 const roughBlockBytes = maxBlockBytes / 2
 
-// splits says where rows are split into blocks: the first element is 0, the last
-// one the number of rows. None covers more time than maxSpan.
+// splits returns the boundaries at which rows are divided into blocks. The first is 0 and the last
+// is the number of rows. No block spans more time than maxSpan.
 //
-// Of the columns of the table rows may lack some, which are NULL. Those take little in
-// a block, but their place in memory once it is read.
+// columns is the number of columns of the table, which may be more than rows has. Missing columns
+// count toward the size: they take little space in a block, but need memory once it is decoded.
 func splits(rows *sql.Rows, columns int, maxSpan int64) []int {
 	splits := make([]int, 1, 2)
 	if rows.Len() == 0 {
@@ -231,9 +236,9 @@ func splits(rows *sql.Rows, columns int, maxSpan int64) []int {
 	return append(splits, rows.Len())
 }
 
-// WriteMany is Write for statements that need not wait for each other, so that they share an
-// entry of the log. It carries out the first ones, in order and at least one, and returns an
-// error or nil for each of these: the others were not proposed.
+// WriteMany is like Write for independent statements, which can then share a log entry. It executes
+// a prefix of statements, in order and at least one, and returns one error or nil for each of
+// them. The remaining statements were not proposed.
 func (v *Vnode) WriteMany(ctx context.Context, statements []Statement) []error {
 	waiters, growth := v.prepareMany(ctx, statements)
 	release, err := v.reserve(growth, false)
@@ -242,7 +247,7 @@ func (v *Vnode) WriteMany(ctx context.Context, statements []Statement) []error {
 	}
 	if len(waiters) == 0 || v.batcher.push(waiters...) != nil {
 		release()
-		_, err := v.Write(ctx, statements[0]) // it knows what to say
+		_, err := v.Write(ctx, statements[0]) // Write returns the proper error
 		return []error{err}
 	}
 	defer release()

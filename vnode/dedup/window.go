@@ -1,12 +1,11 @@
-// Package dedup knows which statements the last half minute of a log holds,
-// and what came of each, so that one that is proposed again is answered and not
-// run (R46). It keeps nothing over a restart: the owner of a Window stores what is
-// added to it, and adds it again.
+// Package dedup tracks the statement IDs in the last 30 seconds of a log, with their outcomes, so
+// that a retried statement is answered without being executed again (R46). It persists nothing:
+// the owner of a Window stores the added IDs and adds them again after a restart.
 //
-// What is known must be the same on every replica and in every replay. So the
-// leader says in each entry from which index on ids count (From), and a replay,
-// which may find ids in its store that come later in the log, compares places:
-// an id is a repetition only of an earlier place (Seen).
+// Deduplication must give the same result on every replica and in every replay. The leader
+// therefore records in each entry the first index whose IDs count ([Window.From]). A replay may
+// find stored IDs from later in the log, so an ID is a duplicate only of one at an earlier
+// position ([Window.Seen]).
 package dedup
 
 import (
@@ -20,41 +19,41 @@ import (
 )
 
 const (
-	// For is how long, in the time of the log, an id is known.
+	// For is how long an ID is remembered, measured by the HLC timestamps in the log.
 	For = 30 * time.Second
-	// longestStep is what the time between two neighbouring entries counts at
-	// most. Stamps leap when a leader takes over whose clock is ahead, and no
-	// clock may make a log forget what a client is about to repeat.
+	// longestStep caps the time counted between two consecutive entries. HLC timestamps jump when
+	// a leader with a fast clock takes over, and that must not expire an ID that a client is
+	// about to retry.
 	longestStep = time.Second
-	// MostIDs bounds how many ids are known, some 80 bytes each.
+	// MostIDs limits the number of remembered IDs. Each takes about 80 bytes.
 	MostIDs = 1 << 20
 )
 
-// PlaceBits is how much of a Place counts within its entry.
+// PlaceBits is the number of low bits of a Place that hold the position within the entry.
 const PlaceBits = 24
 
-// Place is where something stands in a log: its entry, and its place there.
+// A Place is a position in a log: an entry index and a position within that entry.
 type Place uint64
 
-// Index is the entry that p lies in.
+// Index returns the index of the entry that contains p.
 func (p Place) Index() id.Index { return id.Index(p >> PlaceBits) }
 
-// Outcome is what came of a statement, and where it stands.
+// An Outcome is the result of a statement, with its position in the log.
 type Outcome interface{ Place() Place }
 
-// Window is what one replica knows of the end of its log. Its methods may be called by any
-// goroutine: apply writes it, the leader's proposer asks it where to begin.
+// A Window holds the recent statement IDs of one replica. It is safe for concurrent use: the
+// apply loop adds to it, and the leader's proposer calls From.
 type Window[K comparable, O Outcome] struct {
 	mu   sync.Mutex
 	byID map[K]O
-	// entries are those with ids, by index. Of what is older than the checkpoint and
-	// no longer counts for an entry after it nothing is kept.
+	// entries lists the log entries that have IDs, by index. An entry is dropped once it is
+	// older than the checkpoint and no longer counts for any entry after the checkpoint.
 	entries []entry[K]
-	count   int // ids of all entries
-	// start is the first entry that counted when From was last asked, and before
-	// the ids of the entries before it: they have only to be looked at once.
+	count   int // number of IDs in entries
+	// start is the first element of entries that counted at the last call of From, and before is
+	// the number of IDs ahead of it. They let From visit each expired entry only once.
 	start, before int
-	span          time.Duration // from entries[start] to the last, with short steps
+	span          time.Duration // from entries[start] to the last entry, with capped steps
 }
 
 type entry[K comparable] struct {
@@ -66,15 +65,15 @@ type entry[K comparable] struct {
 // New returns an empty window.
 func New[K comparable, O Outcome]() *Window[K, O] { return &Window[K, O]{byID: make(map[K]O)} }
 
-// Len is how many ids are known.
+// Len returns the number of remembered IDs.
 func (w *Window[K, O]) Len() int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return len(w.byID)
 }
 
-// Seen is the first outcome of a statement that stood before place, if it stood
-// in entry from or a later one.
+// Seen returns the outcome of the statement with the given ID. It reports true only if that
+// statement precedes place and is in entry from or a later one.
 func (w *Window[K, O]) Seen(who K, place Place, from id.Index) (O, bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -82,7 +81,7 @@ func (w *Window[K, O]) Seen(who K, place Place, from id.Index) (O, bool) {
 	return o, ok && o.Place() < place && o.Place().Index() >= from
 }
 
-// Add remembers one more statement. stamp is that of its entry.
+// Add records the outcome of a statement. stamp is the HLC timestamp of its entry.
 func (w *Window[K, O]) Add(stamp hlc.Stamp, who K, o O) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -91,7 +90,7 @@ func (w *Window[K, O]) Add(stamp hlc.Stamp, who K, o O) {
 	if !known {
 		w.insert(at, entry[K]{index: index, stamp: stamp})
 	}
-	// An id that is there twice was used again after it had been forgotten.
+	// An ID occurs twice only if it was reused after it expired. The later use wins.
 	if old, ok := w.byID[who]; ok && old.Place() >= o.Place() {
 		return
 	}
@@ -103,7 +102,7 @@ func (w *Window[K, O]) Add(stamp hlc.Stamp, who K, o O) {
 	}
 }
 
-// insert puts an entry where find says. The caller holds mu.
+// insert inserts e at the position returned by find. The caller holds mu.
 func (w *Window[K, O]) insert(at int, e entry[K]) {
 	if w.start < at && at < len(w.entries) {
 		w.span -= w.step(at - 1)
@@ -119,7 +118,7 @@ func (w *Window[K, O]) insert(at int, e entry[K]) {
 	}
 }
 
-// step is what the time from one entry to the next counts. The caller holds mu.
+// step returns the capped time between entries i and i+1. The caller holds mu.
 func (w *Window[K, O]) step(i int) time.Duration {
 	if i+1 >= len(w.entries) {
 		return 0
@@ -131,8 +130,8 @@ func between(a, b hlc.Stamp) time.Duration {
 	return time.Duration(min(max(b, a)-a, hlc.Stamp(longestStep)))
 }
 
-// From is from which entry on the next entry should remember ids. stamp is that
-// of the next entry, so it only grows, and so does From.
+// From returns the first index whose IDs count for the next entry. stamp is the HLC timestamp of
+// that entry. It never decreases, so neither does the result.
 func (w *Window[K, O]) From(stamp hlc.Stamp) id.Index {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -159,9 +158,9 @@ func (w *Window[K, O]) Knows(index id.Index) bool {
 	return known
 }
 
-// find is where the entry stands or would stand. The caller holds mu.
+// find returns the position of the entry, or its insertion point. The caller holds mu.
 func (w *Window[K, O]) find(index id.Index) (at int, known bool) {
-	if n := len(w.entries); n == 0 || w.entries[n-1].index < index { // nearly always
+	if n := len(w.entries); n == 0 || w.entries[n-1].index < index { // the common case
 		return n, false
 	}
 	return slices.BinarySearchFunc(w.entries, index, func(e entry[K], i id.Index) int {
@@ -169,8 +168,7 @@ func (w *Window[K, O]) find(index id.Index) (at int, known bool) {
 	})
 }
 
-// Forget drops what stands before the entry from, at most most entries, and
-// returns the indexes of those entries.
+// Forget drops up to most entries with an index below from, and returns their indexes.
 func (w *Window[K, O]) Forget(from id.Index, most int) (gone []id.Index) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

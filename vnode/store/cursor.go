@@ -6,23 +6,23 @@ import (
 	"sort"
 )
 
-// fileCursor is a Reader's place in one file. It is the only one that reads files.
+// fileCursor is a Reader's position in one file. All reads of row files go through it.
 type fileCursor struct {
 	*file
 	reader *Reader
-	lost   *loss  // what it passes over; nil: nothing
-	fd     input  // nil until it is needed
-	ahead  []byte // what was read at once, not checked
-	at     int64  // its offset
+	lost   *loss  // damage to skip, or nil
+	fd     input  // opened on first use
+	ahead  []byte // read-ahead buffer; not yet verified
+	at     int64  // file offset of ahead
 
 	list   []page
-	page   int     // at hand
-	loaded int     // the page that blocks are of, if there are any
-	blocks []Block // without their data
-	next   int     // of blocks
+	page   int     // current index in list
+	loaded int     // page that blocks belongs to, if blocks is not empty
+	blocks []Block // index entries only, without Data
+	next   int     // next index in blocks
 }
 
-// readAhead is how much is read at once by who reads a file from end to end.
+// readAhead is the size of a read during a sequential scan, in bytes.
 const readAhead = 64 << 10
 
 // readAt fills dst from the file.
@@ -44,14 +44,14 @@ func (c *fileCursor) readAt(dst []byte, offset int64) (err error) {
 	return err
 }
 
-// fetch reads ahead. What it fails to get is asked for by readAt.
+// fetch fills the read-ahead buffer. It ignores errors, because readAt reads any missing bytes.
 func (c *fileCursor) fetch(offset int64, size int) {
 	c.ahead, c.at = slices.Grow(c.ahead[:0], size)[:size], offset
 	n, _ := c.fd.ReadAt(c.ahead, offset)
 	c.ahead = c.ahead[:n]
 }
 
-// read reads a part into memory, if that is enough, and checks it.
+// read reads p and verifies its checksum. It reuses memory if that is large enough.
 func (c *fileCursor) read(p part, memory []byte) ([]byte, error) {
 	memory = slices.Grow(memory[:0], p.size)[:p.size]
 	if err := c.readAt(memory, p.offset); err != nil {
@@ -71,7 +71,7 @@ func (c *fileCursor) readList() ([]page, error) {
 		return nil, c.failed(p, err)
 	}
 	size := int64(binary.LittleEndian.Uint32(trailer[:]))
-	if size == 0 || size > p.offset { // zeros have a checksum of zero
+	if size == 0 || size > p.offset { // an all-zero trailer would pass the checksum
 		return nil, c.failed(p, errChanged)
 	}
 	p.offset, p.size, p.sum = p.offset-size, int(size), binary.LittleEndian.Uint32(trailer[4:])
@@ -82,10 +82,10 @@ func (c *fileCursor) readList() ([]page, error) {
 	return parsePages(list)
 }
 
-// seek stands before the first page that has a series, or a later one.
+// seek moves to the first page that may contain the given series or a later one.
 func (c *fileCursor) seek(of Series) error {
 	if c.lost != nil && c.lost.all {
-		c.page = 0 // of none
+		c.page = 0 // c.list is empty
 		return nil
 	}
 	if c.pages.Load() == nil {
@@ -100,7 +100,7 @@ func (c *fileCursor) seek(of Series) error {
 	return nil
 }
 
-// load makes blocks those of the page at hand.
+// load reads the index entries of the current page into c.blocks.
 func (c *fileCursor) load() (err error) {
 	if len(c.blocks) > 0 && c.loaded == c.page {
 		return nil
@@ -124,7 +124,7 @@ func (c *fileCursor) load() (err error) {
 	return err
 }
 
-// peek goes on to the next block of a series that has rows in a span; nil if there is none.
+// peek advances to the next block of the series that overlaps span and returns it, or nil.
 func (c *fileCursor) peek(of Series, span Span) (*Block, error) {
 	for ; c.page < len(c.list) && c.list[c.page].low <= of; c.page, c.next = c.page+1, 0 {
 		if p := &c.list[c.page]; !span.meets(p.first, p.last) {
@@ -142,7 +142,7 @@ func (c *fileCursor) peek(of Series, span Span) (*Block, error) {
 	return nil, nil
 }
 
-// latest is the last block of a series that has rows in a span; nil if there is none.
+// latest returns the last block of the series that overlaps span, or nil.
 func (c *fileCursor) latest(of Series, span Span) (*Block, error) {
 	if err := c.seek(of + 1); err != nil {
 		return nil, err
@@ -163,7 +163,7 @@ func (c *fileCursor) latest(of Series, span Span) (*Block, error) {
 	return nil, nil
 }
 
-// after is the first series of the file behind one; zero if there is none.
+// after returns the first series in the file that is greater than of, or zero.
 func (c *fileCursor) after(of Series) (Series, error) {
 	if err := c.seek(of + 1); err != nil {
 		return 0, err
@@ -181,7 +181,7 @@ func (c *fileCursor) after(of Series) (Series, error) {
 	return 0, nil
 }
 
-// each calls do for the blocks of the file from the n-th on, without their data.
+// each calls do for every block of the file, starting at block n. It does not load their data.
 func (c *fileCursor) each(n int, do func(n int, b *Block) error) error {
 	if err := c.seek(0); err != nil {
 		return err
@@ -200,8 +200,8 @@ func (c *fileCursor) each(n int, do func(n int, b *Block) error) error {
 	return nil
 }
 
-// release gives back the descriptor. The cursor keeps its place and its page.
+// release closes the file descriptor. The cursor keeps its position and its loaded page.
 func (c *fileCursor) release() {
-	_ = c.fd.Close() // it was only read
+	_ = c.fd.Close() // read-only, so the error does not matter
 	c.fd, c.ahead = nil, nil
 }

@@ -22,31 +22,32 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
-// The life of a part that the disk has lost:
+// A damaged part of a file goes through these states:
 //
 //	       a read fails         Admit             Fill                 flush, Compact
 //	sound ─────────────▶ found ───────▶ gaps ─────────────▶ no gaps ─────────────────▶ file replaced
 //	                                         blocks of another
 //	                                         replica, into the head
 //
-// From Admit on, readers pass over the part and fail at its gaps instead. What is known of the
-// damage goes with the head into views and flushes, so each of them has the gap or what fills it.
-// It is in memory only: a start finds it again.
+// After Admit, readers skip the part and fail only in its damaged ranges (see Gap). Views and
+// flushes capture the damage state together with the head, so each has either the damaged range
+// or the blocks that repair it. This state is in memory only and is rediscovered after a restart.
 //
-// Invariant: a file loses a part only when the manifest names what has closed its gaps.
+// Invariant: a part is dropped from a file only after the manifest includes the data that
+// repaired its ranges.
 
-// health is what readers have found wrong with a file.
+// health records the damage that readers have found in a file.
 type health struct {
-	damaged  atomic.Bool // it is to be written again, and is not merged
-	examined atomic.Bool // all of it was read since
+	damaged  atomic.Bool // the file must be rewritten and is excluded from merges
+	examined atomic.Bool // the whole file was read after the damage was found
 	found    struct {
 		sync.Mutex
-		first error          // nil: it was found before this start
-		parts map[int64]part // by offset, until Admit
+		first error          // nil if the damage was found before the last restart
+		parts map[int64]part // by offset; cleared by Admit
 	}
 }
 
-// mark says why a file is to be written again, and which parts of it are lost.
+// mark flags the file as damaged, and records the reason and the lost parts.
 func (h *health) mark(why error, lost ...part) {
 	h.found.Lock()
 	defer h.found.Unlock()
@@ -59,7 +60,7 @@ func (h *health) mark(why error, lost ...part) {
 	h.damaged.Store(true)
 }
 
-// takeFound is the lost parts that were found since the last call.
+// takeFound returns the lost parts found since the last call.
 func (h *health) takeFound() []part {
 	h.found.Lock()
 	defer h.found.Unlock()
@@ -67,7 +68,7 @@ func (h *health) takeFound() []part {
 	return slices.Collect(maps.Values(h.found.parts))
 }
 
-// finding is what was found first, and whether any lost parts are not admitted yet.
+// finding describes the first error found, and reports whether lost parts are waiting for Admit.
 func (f *file) finding() (what string, more bool) {
 	f.found.Lock()
 	defer f.found.Unlock()
@@ -77,15 +78,15 @@ func (f *file) finding() (what string, more bool) {
 	return f.found.first.Error(), len(f.found.parts) > 0
 }
 
-// loss is the admitted damage of one file. It is replaced, never changed.
+// loss is the damage of one file, as registered by Admit. It is copy-on-write.
 type loss struct {
 	parts map[int64]part // by offset
-	all   bool           // one of them is the list of pages, without which nothing is found
-	gaps  []Gap          // united
-	holds id.Index       // the file has nothing of later entries
+	all   bool           // the page list is lost, so the whole file is unreadable
+	gaps  []Gap          // sorted and merged
+	holds id.Index       // the file has no data from entries after this index
 }
 
-// losses is that of all files. It is replaced, never changed.
+// losses is the registered damage of all files. It is copy-on-write.
 type losses map[*file]*loss
 
 // has reports whether the part at an offset is lost. l may be nil.
@@ -96,19 +97,19 @@ func (l *loss) has(offset int64) (lost bool) {
 	return lost
 }
 
-// without is l when some files are gone.
+// without returns a copy of l without the files in gone.
 func (l losses) without(gone []*file) losses {
 	l = maps.Clone(l)
 	maps.DeleteFunc(l, func(f *file, _ *loss) bool { return slices.Contains(gone, f) })
 	return l
 }
 
-// DamageError says that a reader has met a lost part of a file, or a gap. It is an ErrDamaged.
+// A DamageError reports that a reader hit a lost part of a file or a Gap. It wraps ErrDamaged.
 type DamageError struct {
-	Gap Gap // zero: the part is not admitted yet
+	Gap Gap // zero if Admit has not registered the part yet
 
 	file  *file
-	known *loss // to the reader
+	known *loss // the damage registered in the reader's view
 	text  string
 }
 
@@ -123,19 +124,19 @@ func (f *file) gapError(l *loss, g Gap) *DamageError {
 
 var errChanged = errors.New("they have changed")
 
-// provesDamage tells the faults of a disk from other reasons why a read fails, such as too many
-// open files. A file system reports a wrong checksum of its own as EBADMSG.
+// provesDamage reports whether err is a disk fault, as opposed to a failure such as too many
+// open files. A file system reports a mismatch of its own checksums as EBADMSG.
 func provesDamage(err error) bool {
 	return slices.ContainsFunc([]error{errChanged, checkfile.ErrCorrupt, io.EOF, fs.ErrNotExist, syscall.EIO, syscall.EBADMSG, errBadStructure},
 		func(proof error) bool { return errors.Is(err, proof) })
 }
 
-// trailer is the part on which everything in a file depends.
+// trailer returns the file's trailer as a part on which all rows of the file depend.
 func (f *file) trailer() part {
 	return part{high: math.MaxUint64, first: f.first, last: f.last, offset: f.size - trailerBytes, size: trailerBytes}
 }
 
-// failed is the error of a part that could not be read.
+// failed returns the error for a failed read of p. If cause proves damage, it also marks the file.
 func (c *fileCursor) failed(p part, cause error) error {
 	if !provesDamage(cause) {
 		return cause
@@ -148,7 +149,7 @@ func (c *fileCursor) failed(p part, cause error) error {
 	return e
 }
 
-// around has a new reader pass over lost parts.
+// around makes a new reader skip the lost parts in l.
 func (r *Reader) around(l losses) *Reader {
 	for i := range r.files {
 		r.files[i].lost = l[r.files[i].file]
@@ -156,7 +157,8 @@ func (r *Reader) around(l losses) *Reader {
 	return r
 }
 
-// appendGaps appends a block without rows for each gap of a series in a span. Next fails there.
+// appendGaps appends a placeholder block for each Gap of the series that overlaps span. Next
+// returns an error when it reaches one.
 func (l losses) appendGaps(list []Block, of Series, span Span) []Block {
 	for f, lost := range l {
 		for _, g := range gapsOf(lost.gaps, of) {
@@ -168,10 +170,10 @@ func (l losses) appendGaps(list []Block, of Series, span Span) []Block {
 	return list
 }
 
-// IgnoreGaps has the readers that are made from now on give what is left, and no error.
+// IgnoreGaps makes subsequently created readers skip damaged ranges instead of failing.
 func (v *View) IgnoreGaps() { v.ignoreGaps = true }
 
-// Complete is nil unless the view is known to lack rows: a *DamageError.
+// Complete returns a *DamageError if the view is known to lack rows, and nil otherwise.
 func (v *View) Complete() error {
 	for _, f := range v.files {
 		if l := v.losses[f]; l != nil && len(l.gaps) > 0 {
@@ -181,14 +183,14 @@ func (v *View) Complete() error {
 	return nil
 }
 
-// Gap is a span in which a store may lack rows of a series, because its disk has lost them.
+// A Gap is a damaged range: a time span in which disk damage may have lost rows of a series.
 type Gap struct {
 	Series Series
 	Span
-	Stamp hlc.Stamp // none of them is newer
+	Stamp hlc.Stamp // upper bound of the HLC timestamps of the lost rows
 }
 
-// united is some gaps in order of series and time. Those that touch have become one.
+// united sorts gaps by series and time, and merges those that overlap or are adjacent.
 func united(gaps []Gap) (list []Gap) {
 	for _, g := range slices.SortedFunc(slices.Values(gaps), func(a, b Gap) int {
 		return cmp.Or(cmp.Compare(a.Series, b.Series), cmp.Compare(a.From, b.From))
@@ -202,13 +204,13 @@ func united(gaps []Gap) (list []Gap) {
 	return list
 }
 
-// gapsOf is those of one series among united gaps.
+// gapsOf returns the gaps of one series. gaps must be a result of united.
 func gapsOf(gaps []Gap, of Series) []Gap {
 	gaps = gaps[sort.Search(len(gaps), func(i int) bool { return gaps[i].Series >= of }):]
 	return gaps[:sort.Search(len(gaps), func(i int) bool { return gaps[i].Series > of })]
 }
 
-// appendGaps appends those that the loss of a part leaves in some series, which are in order.
+// appendGaps appends the damaged ranges caused by the loss of p. series must be sorted.
 func (p *part) appendGaps(gaps []Gap, series []Series, newest hlc.Stamp) []Gap {
 	newest = cmp.Or(p.stamp, newest)
 	for i, _ := slices.BinarySearch(series, p.low); i < len(series) && series[i] <= p.high; i++ {
@@ -237,7 +239,8 @@ func decodeGaps(r *unpack.Reader) (gaps []Gap) {
 	return gaps
 }
 
-// markSuffix is that of a file which tells the next start that its namesake is damaged.
+// markSuffix is the suffix of a marker file. It records across restarts that the row file with
+// the same number is damaged.
 const markSuffix = ".damaged"
 
 var markMagic = checkfile.Magic{'T', 'A', 'R', 'L', 'O', 'S', 'S', '1'}
@@ -249,7 +252,7 @@ func parseMark(src []byte) (_ hlc.Stamp, ok bool) {
 	return hlc.Stamp(binary.BigEndian.Uint64(src)), true
 }
 
-// leaveMark makes an empty mark, unless there is one.
+// leaveMark creates an empty marker file for f unless one exists.
 func (s *Store) leaveMark(f *file) error {
 	mark, err := os.OpenFile(numbered(s.cfg.Dir, f.number, markSuffix), os.O_WRONLY|os.O_CREATE, 0o600)
 	if err != nil {
@@ -258,8 +261,9 @@ func (s *Store) leaveMark(f *file) error {
 	return mark.Close()
 }
 
-// firstStamp is what newest was when a loss of the file was first admitted, in any run. A later one
-// bounds its rows as well, but would open the gaps again that a DELETE has closed since.
+// firstStamp returns the value that newest had when damage in f was first registered, even before
+// a restart. A later HLC timestamp would also bound the lost rows, but it would reopen damaged
+// ranges that a DELETE has closed since.
 func (s *Store) firstStamp(f *file, newest hlc.Stamp) hlc.Stamp {
 	path := numbered(s.cfg.Dir, f.number, markSuffix)
 	if kept, err := checkfile.Read(path, markMagic); err == nil {
@@ -273,7 +277,8 @@ func (s *Store) firstStamp(f *file, newest hlc.Stamp) hlc.Stamp {
 	return newest
 }
 
-// recallMarks has the files examined that a former run has found damaged.
+// recallMarks flags the files that have a marker file, are missing or are truncated, so that they
+// are examined.
 func (s *Store) recallMarks() {
 	for _, f := range s.files {
 		_, err := os.Stat(numbered(s.cfg.Dir, f.number, markSuffix))

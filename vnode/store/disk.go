@@ -16,31 +16,32 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
-// Disk is what the stores of one host share: room, the memory of their heads, and the turn to
-// merge. Any goroutine may use it.
+// A Disk holds the resources shared by the stores of one host: disk space, the memory budget of
+// the heads, and the compaction token. It is safe for concurrent use.
 type Disk struct {
 	space   func() (free, size uint64)
-	merging chan struct{} // holds a token while a store merges or sweeps
-	// LogBytes, unless zero, is how much of its log a store should hold at most: with more it flushes
-	// within seconds. It is set before the first one opens.
+	merging chan struct{} // holds a token while a store compacts
+	// LogBytes, if not zero, limits the log that a store retains: above it, the store flushes
+	// within seconds. It must be set before the first store is opened.
 	LogBytes uint64
 
-	size      atomic.Uint64 // at the last look
+	size      atomic.Uint64 // disk size at the last check
 	tight     atomic.Bool
-	reserved  atomic.Int64 // by flushes and merges under way
-	heads     atomic.Int64 // weight of what is not flushed
-	records   atomic.Int64 // bytes
+	reserved  atomic.Int64 // bytes reserved by running flushes and merges
+	heads     atomic.Int64 // total weight of unflushed data
+	records   atomic.Int64 // total size of the records, in bytes
 	memory    atomic.Int64 // see RecordMemory
-	written   atomic.Int64 // to files, ever
-	lingering atomic.Int64 // files that only views still need
-	repaired  atomic.Int64 // files
-	// clock is the weight of all that was ever applied. Stores flush by it, and not each by its
-	// own: that bounds the memory of a host, its replay, and the log that an idle group holds.
+	written   atomic.Int64 // total bytes written to files
+	lingering atomic.Int64 // replaced files that views still reference
+	repaired  atomic.Int64 // number of repaired files
+	// clock is the total weight applied by all stores. Stores schedule flushes by this shared
+	// counter, which bounds the host's memory, its replay time, and the log that an idle group
+	// retains.
 	clock atomic.Int64
 }
 
-// NewDisk describes a disk. space says how many bytes it has free and in all; nil, or a size of
-// zero, is a disk without an end.
+// NewDisk returns a Disk. space returns the free and total bytes. If space is nil or returns a
+// size of zero, the disk is unlimited.
 func NewDisk(space func() (free, size uint64)) *Disk {
 	d := &Disk{space: space, merging: make(chan struct{}, 1)}
 	d.free()
@@ -59,14 +60,15 @@ func (d *Disk) free() int64 {
 	return int64(min(free, math.MaxInt64))
 }
 
-// fileBytes bounds a file. To free room in it takes as much room, and some seconds.
+// fileBytes returns the size limit of a file. Reclaiming space in a file needs as much free space
+// and takes a few seconds.
 func (d *Disk) fileBytes() int64 { return int64(min(d.size.Load()/64, 512<<20)) }
 
-// flushBytes is how far the clock goes until a head is flushed: about a second of replay.
+// flushBytes returns how far clock advances before a head is flushed: about a second of replay.
 func (d *Disk) flushBytes() int64 { return min(d.fileBytes(), 64<<20) }
 
-// Needed is how many bytes must stay free so that all stores can flush, and one file can be
-// written again without its garbage.
+// Needed returns the number of bytes that must stay free so that all stores can flush and one
+// file can be rewritten without its garbage.
 func (d *Disk) Needed() uint64 {
 	return uint64(max(d.heads.Load(), 2*d.flushBytes()) + d.records.Load() + d.fileBytes())
 }
@@ -74,21 +76,21 @@ func (d *Disk) Needed() uint64 {
 // RecordMemory returns the sum of Store.RecordMemory over all open stores.
 func (d *Disk) RecordMemory() int64 { return d.memory.Load() }
 
-// Written is how many bytes flushes and merges have written.
+// Written returns the number of bytes written by flushes and merges.
 func (d *Disk) Written() uint64 { return uint64(d.written.Load()) }
 
-// Repaired is how many damaged files were written again.
+// Repaired returns the number of damaged files that were rewritten.
 func (d *Disk) Repaired() uint64 { return uint64(d.repaired.Load()) }
 
-// SetTight says whether room is short. While it is, stores flush every second, so that the log
-// can go; they sweep even little garbage, and do not rest.
+// SetTight sets whether disk space is low. While it is, stores flush every second so that the log
+// can be compacted, reclaim even small amounts of garbage, and are not throttled.
 func (d *Disk) SetTight(tight bool) { d.tight.Store(tight) }
 
-// Tight reports whether room is short.
+// Tight reports whether disk space is low.
 func (d *Disk) Tight() bool { return d.tight.Load() }
 
-// reserve sets room aside until release is called, if spare bytes stay free beside it. The
-// error is an ENOSPC.
+// reserve reserves disk space until release is called. It returns an error wrapping ENOSPC unless
+// spare further bytes remain free.
 func (d *Disk) reserve(bytes, spare int64) (release func(), err error) {
 	release = func() { d.reserved.Add(-bytes) }
 	if want, free := d.reserved.Add(bytes)+spare, d.free(); want > free {
@@ -98,28 +100,29 @@ func (d *Disk) reserve(bytes, spare int64) (release func(), err error) {
 	return release, nil
 }
 
-// IsShortage reports whether an error is for want of room or of descriptors: nothing is lost,
-// and a later try may succeed.
+// IsShortage reports whether err is caused by a lack of disk space or file descriptors. No data
+// is lost in that case, and a retry may succeed.
 func IsShortage(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) || errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
 }
 
-// pacer makes work in the background rest for as long as it has worked: it has time, and those
-// who write to this host have none.
+// pacer throttles background work in favour of client writes. It sleeps for as long as the work
+// has run, unless hurry returns true.
 type pacer struct {
-	ctx   context.Context //nolint:containedctx // as long as the work that it paces
+	ctx   context.Context //nolint:containedctx // lives only as long as the throttled work
 	hurry func() bool
 	since time.Time
 }
 
-// turn is how long work goes on at a stretch.
+// turn is how long work runs between pauses.
 const turn = time.Millisecond
 
 func newPacer(ctx context.Context, hurry func() bool) *pacer { return &pacer{ctx, hurry, time.Now()} }
 
 func always() bool { return true }
 
-// step is called between small steps of the work. It fails once that is to end.
+// step is called between small units of work and may sleep. It returns an error if the work is
+// cancelled.
 func (p *pacer) step() error {
 	worked := time.Since(p.since)
 	if worked < turn {
@@ -128,31 +131,31 @@ func (p *pacer) step() error {
 	if p.hurry() {
 		worked = 0
 	}
-	err := loop.Pause(p.ctx, min(worked, 10*turn)) // what took longer was waiting
+	err := loop.Pause(p.ctx, min(worked, 10*turn)) // any longer time was spent waiting, not working
 	p.since = time.Now()
 	return err
 }
 
-// input is a file that is read.
+// input is a file opened for reading.
 type input interface {
 	io.ReaderAt
 	io.Closer
 }
 
-// uncached is a file as the disk has it, not as it is in the page cache.
+// uncached is a file opened for direct I/O, which bypasses the page cache.
 type uncached struct {
 	*os.File
-	memory []byte // aligned
+	memory []byte // aligned buffer
 }
 
-// alignment is that of memory, offset and length of such a read: no less than any disk wants.
+// alignment applies to the buffer, offset and length of a direct read. It suffices for any disk.
 const alignment = 4096
 
 func openInput(path string, pastCache bool) (input, error) {
 	if pastCache {
 		if fd, err := os.OpenFile(path, os.O_RDONLY|directFlag, 0); err == nil {
 			return &uncached{File: fd}, nil
-		} // some file systems have no other way than through the cache
+		} // some file systems do not support direct I/O
 	}
 	fd, err := os.Open(path)
 	if err != nil {
@@ -173,14 +176,14 @@ func (u *uncached) ReadAt(dst []byte, offset int64) (int, error) {
 	switch n := copy(dst, u.memory[min(before, got):got]); {
 	case n == len(dst):
 		return n, nil
-	case got%alignment != 0 && errors.Is(err, syscall.EINVAL): // package os has asked for more, behind the end
+	case got%alignment != 0 && errors.Is(err, syscall.EINVAL): // package os retried the short read at an unaligned offset
 		return n, io.EOF
 	default:
 		return n, err
 	}
 }
 
-// readUncached reads a whole file in pieces, after each of which rest is called.
+// readUncached reads a whole file with direct I/O. It calls rest after each chunk.
 func readUncached(path string, rest func(bytes int) error) (content []byte, err error) {
 	in, err := openInput(path, true)
 	if err != nil {

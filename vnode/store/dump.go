@@ -13,7 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
-// A store travels as pairs of key and value, in order of their keys:
+// A snapshot of a store is transferred as key-value pairs, in key order:
 //
 //	1                 ──▶ version
 //	2 run, number     ──▶ window, entry, data: a block of a file or of the head
@@ -25,29 +25,30 @@ const (
 	blockKeyBytes = 1 + 4 + 4
 )
 
-// Dump is a view of all series on its way to another host. It belongs to one goroutine.
+// A Dump serializes a view of all series for transfer to another host. It is not safe for
+// concurrent use.
 type Dump struct {
 	view       *View
-	reader     *Reader  // of the files, the oldest first
-	recent     *packing // of the heads; nil until it is their turn
-	data       []byte   // memory
-	key, value []byte   // likewise
+	reader     *Reader  // reads the files, oldest first
+	recent     *packing // packs the heads; nil until the walk reaches them
+	data       []byte   // reused buffer
+	key, value []byte   // reused buffers
 }
 
-// Dump begins to read a view. Closing the dump closes the view.
+// Dump returns a Dump of v. Closing the Dump closes v.
 func (v *View) Dump() *Dump {
 	r := newReader(nil, slices.SortedFunc(slices.Values(v.files), byAge)).around(v.losses)
 	r.sequential = true
 	return &Dump{view: v, reader: r}
 }
 
-// Close may be called twice.
+// Close closes the dump and its view. It may be called more than once.
 func (d *Dump) Close() {
 	d.reader.Close()
 	d.view.Close()
 }
 
-// Bytes is about how much there is to read.
+// Bytes returns the approximate size of the dump.
 func (d *Dump) Bytes() uint64 {
 	all := sizeOf(d.view.files) + d.view.bytes
 	for _, h := range d.view.heads {
@@ -61,8 +62,9 @@ func (d *Dump) Bytes() uint64 {
 	return uint64(all)
 }
 
-// Walk calls do for the pairs behind a key, all if it is empty, until do fails. They are valid
-// until it returns. Every block is checked.
+// Walk calls do for each pair whose key is greater than after, or for all pairs if after is empty.
+// It stops at the first error. key and value are valid only during the call. Walk verifies the
+// checksum of every block that it reads from a file.
 func (d *Dump) Walk(ctx context.Context, after []byte, do func(key, value []byte) error) error {
 	if err := d.view.Complete(); err != nil {
 		return err
@@ -92,8 +94,8 @@ func (d *Dump) Walk(ctx context.Context, after []byte, do func(key, value []byte
 	return d.view.Walk(nil, do)
 }
 
-// walkHeads gives the heads as one run. Their tails are packed as they are asked for, so at the pace of
-// the copy.
+// walkHeads emits the heads as one run. It packs their tails on demand, so the work proceeds at
+// the speed of the transfer.
 func (d *Dump) walkHeads(ctx context.Context, run, n int, do func(key, value []byte) error) (err error) {
 	s := d.view.store
 	if d.recent == nil {
@@ -125,17 +127,17 @@ func (d *Dump) give(run, n int, window Span, b *Block, do func(key, value []byte
 	return do(d.key, d.value)
 }
 
-// Loader makes a store of the pairs of a Dump. The directory is none until Finish has written its
-// manifest. After an error only Close may follow.
+// A Loader builds a store from the pairs of a Dump. The directory is not a valid store until
+// Finish has written the manifest. After an error, only Close may be called.
 type Loader struct {
 	disk    *Disk
 	w       *writer
-	begun   bool   // the version was there
-	run     uint32 // of the file at hand
+	begun   bool   // the version pair has been received
+	run     uint32 // run of the current file
 	records Records
 }
 
-// NewLoader begins in an empty directory, or goes on there with what Cut has returned.
+// NewLoader starts a load in the empty directory dir, or resumes one if kept is a result of Cut.
 func NewLoader(dir string, disk *Disk, kept []byte) (*Loader, error) {
 	var m manifest
 	if len(kept) > 0 {
@@ -156,13 +158,14 @@ func NewLoader(dir string, disk *Disk, kept []byte) (*Loader, error) {
 	return &Loader{disk: disk, w: w, begun: len(kept) > 0, records: newRecords()}, err
 }
 
-// EndsFile reports whether the pair with this key can't go into the file at hand: a Cut before it
-// costs nothing.
+// EndsFile reports whether the pair with this key ends the current file. A Cut before such a pair
+// has no extra cost.
 func (l *Loader) EndsFile(key []byte) bool {
 	return l.w.out != nil && (len(key) != blockKeyBytes || key[0] != dumpBlock || binary.BigEndian.Uint32(key[1:]) != l.run)
 }
 
-// Add takes the next pair, and keeps neither key nor value. What no Dump gives is an ErrCorrupt.
+// Add adds the next pair. It does not retain key or value. It returns ErrCorrupt for a pair that
+// no Dump produces.
 func (l *Loader) Add(key, value []byte) error {
 	if l.EndsFile(key) {
 		if err := l.w.cut(); err != nil {
@@ -188,8 +191,8 @@ func (l *Loader) Add(key, value []byte) error {
 	return fmt.Errorf("%w: key %.40x in a copy", ErrCorrupt, key)
 }
 
-// Cut makes what was added durable, except for the names of files, and returns what NewLoader needs
-// to go on behind it. That is nil once the records have begun, which are fetched again.
+// Cut syncs the added data, but not the directory, and returns the state that NewLoader needs to
+// resume from this point. It returns nil once records have been added; they are fetched again.
 func (l *Loader) Cut() (kept []byte, err error) {
 	if !l.begun || l.records.bytes > 0 {
 		return nil, nil
@@ -200,7 +203,7 @@ func (l *Loader) Cut() (kept []byte, err error) {
 	return (&manifest{files: infos(l.w.done)}).append(nil), nil
 }
 
-// Finish reads back what was written, and makes it the store as of an index, durably.
+// Finish verifies the written files and durably installs them as the store as of index.
 func (l *Loader) Finish(ctx context.Context, index id.Index) error {
 	if err := l.w.cut(); err != nil {
 		return err
@@ -221,7 +224,7 @@ func (l *Loader) Finish(ctx context.Context, index id.Index) error {
 	return m.write(l.w.dir)
 }
 
-// Close gives up the file at hand.
+// Close discards the unfinished file, if any.
 func (l *Loader) Close() error {
 	l.w.done = nil
 	return l.w.discard()

@@ -15,8 +15,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
-// A file has blocks in order of series and first timestamp, and an index of two levels. Only
-// the upper one is kept in memory: a byte for each block.
+// A row file holds blocks sorted by series and first timestamp, and a two-level index. Only the
+// upper level, the page list, is kept in memory. It takes about one byte per block.
 //
 //	magic │ 64 blocks │ their page │ 64 blocks │ their page │ ... │ list of pages │ trailer
 const (
@@ -24,26 +24,28 @@ const (
 	rowsSuffix   = ".rows"
 	pageBlocks   = 64
 	trailerBytes = 8 // length and checksum of the list
-	// entryBytes is no less than what an index takes for a block.
+	// entryBytes is an upper bound of the size of a block's index entry.
 	entryBytes = 80
 )
 
-// fileInfo is what the manifest says of a file.
+// fileInfo is a file's entry in the manifest.
 type fileInfo struct {
 	number      uint64
-	born        uint64 // number of the oldest file that it was merged from
+	born        uint64 // number of the oldest file merged into this one
 	size        int64
-	window      Span     // in which its blocks end; zero: in several
-	first, last int64    // timestamps
-	swept       id.Index // it holds nothing that was erased up to here, nor of later entries; zero: not known
+	window      Span  // window in which the blocks end; zero if there are several
+	first, last int64 // timestamps
+	// swept is the log index as of which the file was written, or zero if unknown. The file has
+	// no rows deleted up to this index and no data from later entries.
+	swept id.Index
 }
 
-// file is one that a store has or had.
+// file is a reference-counted row file. Views may still use it after the store has replaced it.
 type file struct {
 	fileInfo
 	path  string
-	users atomic.Int32           // the manifest, and views; the last one has it removed
-	pages atomic.Pointer[[]page] // nil until somebody has read them
+	users atomic.Int32           // references from the manifest and views; removed at zero
+	pages atomic.Pointer[[]page] // nil until first read
 	health
 }
 
@@ -57,17 +59,17 @@ func numbered(dir string, number uint64, suffix string) string {
 	return filepath.Join(dir, fmt.Sprintf("%08d%s", number, suffix))
 }
 
-// part is bytes of a file under one checksum, and the rows that depend on them.
+// part is a byte range of a file covered by one checksum, with the range of rows that depend on it.
 type part struct {
 	low, high   Series
 	first, last int64
 	offset      int64
 	size        int
 	sum         uint32
-	stamp       hlc.Stamp // of the newest value; zero: not known
+	stamp       hlc.Stamp // HLC timestamp of the newest value; zero if unknown
 }
 
-// page is the part with the entries of some blocks, which lie before it.
+// page is a part that holds the index entries of the blocks directly before it.
 type page = part
 
 func (b *Block) part() part {
@@ -95,7 +97,7 @@ func parsePages(src []byte) (pages []page, err error) {
 	return pages, nil
 }
 
-// parsePage reads the entries of a page at an offset, in the memory of blocks.
+// parsePage decodes the index page src, located at offset. It reuses the storage of blocks.
 func parsePage(blocks []Block, src []byte, offset int64) ([]Block, error) {
 	blocks = blocks[:0]
 	for r, from := unpack.From(src), (base{}); len(r.Rest()) > 0; {
@@ -114,57 +116,57 @@ func parsePage(blocks []Block, src []byte, offset int64) ([]Block, error) {
 }
 
 var (
-	// ErrDamaged means that a disk does not return what was written to it.
+	// ErrDamaged means that the disk did not return the data that was written to it.
 	ErrDamaged = errors.New("the disk does not return what was written to it")
-	// ErrCorrupt means that stored or received bytes are not what this version writes.
+	// ErrCorrupt means that stored or received bytes are not in this version's format.
 	ErrCorrupt = errors.New("corrupt data")
 )
 
-// Series names the rows that were written to one table. Zero is none.
+// A Series identifies the rows written to one table. Zero is not a valid series.
 type Series uint64
 
-// Span is the timestamps From to To-1.
+// A Span is the half-open timestamp range [From, To).
 type Span struct{ From, To int64 }
 
-// Always is all of time.
+// Always is the span that covers all time.
 var Always = Span{From: math.MinInt64, To: math.MaxInt64}
 
-// meets reports whether s has any of the timestamps first to last.
+// meets reports whether s overlaps the closed range [first, last].
 func (s Span) meets(first, last int64) bool { return first < s.To && last >= s.From }
 
-// Block is some rows of one series, and what an index says of them.
+// A Block is a group of rows of one series, with its index entry.
 type Block struct {
 	Series      Series
 	First, Last int64 // timestamps
 	Rows        int
 	Size        int         // of Data, in bytes
-	Stamp       hlc.Stamp   // of the newest value
-	Origin      id.Cluster  // likewise
-	Oldest      hlc.Stamp   // no value has a smaller stamp
-	Data        []byte      // nil: it is in a file; see Reader.Load
-	Decoded     DecodedSize // set for Add; an index does not keep it
+	Stamp       hlc.Stamp   // HLC timestamp of the newest value
+	Origin      id.Cluster  // origin of the newest value
+	Oldest      hlc.Stamp   // lower bound of the values' HLC timestamps
+	Data        []byte      // nil if still in a file; see Reader.Load
+	Decoded     DecodedSize // set for Add; not stored in the index
 
 	in      *fileCursor
 	offset  int64
 	sum     uint32
-	gap     *DamageError // it is no block, and stands for this inside a Reader
-	lasting bool         // Data is that of a head: it never changes
+	gap     *DamageError // set in a Reader's placeholder for a damaged range
+	lasting bool         // Data belongs to a head and is immutable
 }
 
-// DecodedSize is how much memory a block takes once it is decoded.
+// DecodedSize is the memory that a decoded block takes.
 type DecodedSize struct {
 	Bytes     int
 	TextBytes int // the part of Bytes that dictionaries expand to
 }
 
-// maxBlockBytes bounds what is allocated on the word of an index.
+// maxBlockBytes limits allocations whose size is read from an index.
 const maxBlockBytes = 64 << 20
 
-// Long reports whether a block is long enough to be left as it is: its head and its entry
-// in an index are less than a tenth of it, and to decode it costs more than to find it.
+// Long reports whether b is large enough to be left as it is: its header and index entry are less
+// than a tenth of its size, and decoding it costs more than finding it.
 func (b *Block) Long() bool { return b.Rows >= 512 || b.Size >= 4<<10 }
 
-// base is what the entry of a block is written as a difference from.
+// base holds the values against which a block's index entry is delta-encoded.
 type base struct {
 	series Series
 	first  int64
@@ -174,7 +176,7 @@ type base struct {
 
 func (b *Block) base() base { return base{b.Series, b.First, b.Stamp, b.Origin} }
 
-// appendEntry appends all of a block but its data and its place.
+// appendEntry appends the index entry of b, without its data and offset.
 func (b *Block) appendEntry(dst []byte, from base) []byte {
 	dst = binary.AppendUvarint(dst, uint64(b.Series-from.series))
 	dst = binary.AppendVarint(dst, b.First-from.first)
@@ -186,7 +188,7 @@ func (b *Block) appendEntry(dst []byte, from base) []byte {
 	return binary.AppendUvarint(dst, uint64(b.Stamp-b.Oldest))
 }
 
-// readEntry reads what appendEntry wrote, and reports whether it can be a block.
+// readEntry decodes the output of appendEntry and reports whether it is a valid block.
 func (b *Block) readEntry(r *unpack.Reader, from base) bool {
 	b.Series = from.series + Series(r.Uvarint())
 	b.First = from.first + r.Varint()
@@ -202,27 +204,27 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 func checksum(b []byte) uint32 { return crc32.Checksum(b, castagnoli) }
 
-// Catalog says what blocks mean, as of the records that it was made of. It belongs to one
-// goroutine.
+// A Catalog interprets blocks according to the records from which it was built. It is used by
+// one goroutine at a time.
 type Catalog interface {
-	// Kept is the oldest timestamp that exists, and how much time a window covers.
+	// Kept returns the oldest retained timestamp and the width of a time window.
 	Kept() (oldest, window int64)
-	// Garbage is about how many bytes of a block were dropped, or were erased by entries
-	// after an index.
+	// Garbage estimates how many bytes of b were dropped, or were deleted by entries after the
+	// given index.
 	Garbage(b *Block, after id.Index) (int, error)
-	// Pack is a Packer that leaves garbage out.
+	// Pack is a Packer that omits garbage.
 	Pack(r *Reader, of Series, emit func(*Block) error) error
 }
 
-// Packer reads a series and emits its rows as few blocks, in order of
-// time. Each has its Data, which is valid until emit returns.
+// A Packer reads a series and emits its rows in time order, in as few blocks as it can. The Data
+// of each block is set and is valid until emit returns.
 type Packer func(r *Reader, of Series, emit func(*Block) error) error
 
-// gentlePiece is how much is written before the disk has it. It is what a sync of the log may
-// find in front of it.
+// gentlePiece is the number of bytes written between writebacks. It limits the I/O that can be
+// queued ahead of a WAL sync.
 const gentlePiece = 64 << 10
 
-// output is a new file, which the disk takes piece by piece: no sync is long.
+// output is a new file that is written back in chunks, so that no sync takes long.
 type output struct {
 	fd      *os.File
 	written int
@@ -255,7 +257,7 @@ func (o *output) write(b []byte) error {
 	return nil
 }
 
-// finish writes the last bytes, and makes the file durable except for its name.
+// finish writes the last bytes, then syncs and closes the file. It does not sync the directory.
 func (o *output) finish(last []byte) error {
 	if err := o.write(last); err != nil {
 		return err
@@ -268,29 +270,29 @@ func (o *output) finish(last []byte) error {
 
 // discard removes a file that was not finished.
 func (o *output) discard() error {
-	_ = o.fd.Close() // finish may have
+	_ = o.fd.Close() // finish may have closed it already
 	return os.Remove(o.fd.Name())
 }
 
-// writer makes files of blocks. After an error only discard may follow.
+// writer writes blocks to row files. After an error, only discard may be called.
 type writer struct {
 	dir    string
-	number func() uint64 // of the next file
-	limit  int64         // a file takes no more blocks above so many bytes
-	like   fileInfo      // window, swept and born (zero: its own number) of the next file
+	number func() uint64 // allocates the next file number
+	limit  int64         // size in bytes at which a file is finished
+	like   fileInfo      // template for window, swept and born (zero: the file's own number)
 	done   []*file
 
-	// The file at hand:
-	out     *output // nil: there is none
+	// The current file:
+	out     *output // nil if no file is open
 	info    fileInfo
 	list    []byte
 	page    page
 	entries []byte
-	count   int // of these
+	count   int // number of index entries in entries
 	last    base
 }
 
-// add writes a block with its Data. It must not come before the last one of the file at hand.
+// add writes b, whose Data must be set. b must not sort before the last block of the current file.
 func (w *writer) add(b *Block) error {
 	if w.out == nil {
 		if err := w.begin(b); err != nil {
@@ -340,7 +342,7 @@ func (w *writer) endPage() error {
 	return w.out.write(entries)
 }
 
-// cut finishes the file at hand, if there is one.
+// cut finishes the current file, if there is one.
 func (w *writer) cut() error {
 	if w.out == nil {
 		return nil
@@ -357,7 +359,7 @@ func (w *writer) cut() error {
 	return nil
 }
 
-// discard removes all that was written.
+// discard removes all files that w has written.
 func (w *writer) discard() (err error) {
 	if w.out != nil {
 		err = w.out.discard()

@@ -13,7 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// generation is a head that takes no more blocks, with the records of its last entry.
+// generation is a frozen head together with the records as of its last entry.
 type generation struct {
 	index   id.Index
 	garbage id.Index // as in pending
@@ -21,15 +21,16 @@ type generation struct {
 	records Records
 	losses  losses
 	weight  int64
-	number  uint64 // of the file of the records
+	number  uint64 // number of the records file
 }
 
 const (
-	// flushEvery bounds for how long rows are in the log alone.
+	// flushEvery limits how long rows are durable only in the log.
 	flushEvery = 10 * time.Minute
-	// litterEvery is that for a head that has made garbage, or holds too much log: both stay until it is flushed.
+	// litterEvery replaces flushEvery for a head that has created garbage or retains too much log.
+	// Neither can be reclaimed before the flush.
 	litterEvery = 2 * time.Second
-	// backlog is how many flushes a host may have in memory before Apply waits.
+	// backlog is how many flushes' worth of data a host may hold in memory before Throttle waits.
 	backlog = 3
 	// maxHeadDecoded is the decoded size at which a head takes no further entries.
 	maxHeadDecoded = 64 << 20
@@ -41,7 +42,7 @@ func (s *Store) flushIsDue() bool {
 	defer s.Unlock()
 	p, d := &s.pending, s.cfg.Disk
 	switch age := time.Since(p.since); {
-	case s.frozen != nil: // the last try has failed
+	case s.frozen != nil: // the last attempt failed
 		return true
 	case p.weight == 0:
 		return false
@@ -70,10 +71,10 @@ func (s *Store) flushIfDue(ctx context.Context) error {
 	return s.flush(newPacer(ctx, func() bool { return d.tight.Load() || d.clock.Load()-began > d.flushBytes()/2 }))
 }
 
-// Flush makes everything durable that was committed, without a rest.
+// Flush makes all committed changes durable, without throttling.
 func (s *Store) Flush(ctx context.Context) error {
 	p := newPacer(ctx, always)
-	if err := s.flush(p); err != nil { // what an earlier one has left, if anything
+	if err := s.flush(p); err != nil { // may only finish an earlier, failed flush
 		return err
 	}
 	return s.flush(p)
@@ -83,9 +84,9 @@ func (s *Store) Flush(ctx context.Context) error {
 // A few kilobytes of log can fill a head faster than a flush begins. The caller holds the lock.
 func (s *Store) HeadFull() bool { return s.pending.decoded >= maxHeadDecoded && s.failed == nil }
 
-// Throttle flushes a full head. Otherwise it waits for the flush under way if the heads of the
-// host weigh too much. While flushes fail it does not wait: the statement that frees room must
-// get through.
+// Throttle flushes a full head. Otherwise it waits for the running flush if the host has too much
+// unflushed data. It does not wait while flushes are failing, because a statement that frees
+// disk space must still be applied.
 func (s *Store) Throttle() {
 	s.Lock()
 	behind := s.failed == nil && s.cfg.Disk.heads.Load() >= backlog*s.cfg.Disk.flushBytes()
@@ -122,7 +123,8 @@ func (s *Store) flush(p *pacer) error {
 	return err
 }
 
-// freeze is the generation to be written; nil if there is none. A new head takes rows at once.
+// freeze returns the generation to flush, or nil. If it freezes the head, a new head accepts rows
+// immediately.
 func (s *Store) freeze() *generation {
 	s.Lock()
 	defer s.Unlock()
@@ -133,8 +135,8 @@ func (s *Store) freeze() *generation {
 	return s.frozen
 }
 
-// overhead is the room that a flush or a merge takes beside blocks and records: the manifest, and
-// what a file system rounds up.
+// overhead is the disk space that a flush or merge needs in addition to blocks and records: the
+// manifest and the file system's rounding.
 const overhead = 256 << 10
 
 func (s *Store) save(g *generation, p *pacer) error {
@@ -173,11 +175,11 @@ func (s *Store) save(g *generation, p *pacer) error {
 	return err
 }
 
-// run is what becomes one file: blocks of one window, in order.
+// run is the content of one file: the sorted blocks of one window.
 type run struct {
 	window Span
 	blocks []*Block
-	bytes  int64 // with their index
+	bytes  int64 // including index entries
 }
 
 func (r *run) write(w *writer, p *pacer) error {
@@ -190,13 +192,14 @@ func (r *run) write(w *writer, p *pacer) error {
 	return w.cut()
 }
 
-// packing makes long blocks of the rows of some heads, series by series.
+// packing packs the rows of one or more heads into large blocks, one series at a time.
 type packing struct {
 	catalog Catalog
 	reader  *Reader
 	left    []Series
-	blocks  []*Block // so far
-	// tailsOnly leaves all other blocks as they are. So no series is much work, however long.
+	blocks  []*Block // output so far
+	// tailsOnly packs only the tails and leaves other blocks unchanged, which bounds the work per
+	// series.
 	tailsOnly bool
 }
 
@@ -213,7 +216,8 @@ func (s *Store) beginPacking(heads []head, records Records) (*packing, error) {
 	return &packing{catalog: catalog, reader: newReader(heads, nil), left: slices.Compact(series)}, nil
 }
 
-// reach packs until there are n blocks, or all. After an error the packing is of no more use.
+// reach packs until there are at least n blocks or no series is left. After an error, k must not
+// be used.
 func (k *packing) reach(n int, p *pacer) (err error) {
 	keep := func(b *Block) error {
 		own := b.clone()

@@ -11,36 +11,36 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
-// head is the blocks that no file has yet.
+// head holds the blocks that have not been flushed.
 type head map[Series]*recent
 
-// recent is those of one series. A copy of it is a snapshot: both slices are only appended
-// to, unless nobody has a copy.
+// recent holds the unflushed blocks of one series. A shallow copy is a snapshot, because blocks
+// and tail are append-only while they are shared.
 type recent struct {
 	blocks []Block
 	tail   tail
 	older  Span  // covers all blocks but the last overlapLook
 	due    int32 // rows until the tail is packed
-	shared bool  // a view has the tail
+	shared bool  // a view references the tail
 }
 
 const (
-	// tailRows is after how many rows a tail is packed. A reader decodes so many short
-	// blocks of a table at most.
+	// tailRows is the number of rows after which a tail is packed. It limits the number of short
+	// blocks that a reader decodes per table.
 	tailRows = 256
-	// What blocks weigh beside their bytes in the log: each its entry, and one that lies over
-	// others its decoded size, as a reader holds them all decoded. That is at least
-	// overlapWeight for each row.
+	// Blocks weigh more than their bytes in the log. Each block adds blockWeight for its entry. A
+	// block that overlaps others also adds its decoded size, at least overlapWeight per row,
+	// because a reader holds all overlapping blocks decoded.
 	blockWeight   = rowHeadBytes
 	overlapWeight = 32
-	// overlapLook is with how many blocks a new one is compared one by one.
+	// overlapLook is the number of recent blocks that are checked individually for overlap.
 	overlapLook = 16
 )
 
-// firstTail is after how many rows a series packs its tail first. Tables that are written
-// alike, as a plant's are, would all be due in one entry otherwise.
+// firstTail returns the number of rows after which a series first packs its tail. It varies by
+// series; otherwise tables written at the same rate would all be packed in the same entry.
 func firstTail(of Series) int32 {
-	const golden = 0x9e3779b97f4a7c15 // 2^64 by the golden ratio: neighbours come far apart
+	const golden = 0x9e3779b97f4a7c15 // 2^64 divided by the golden ratio; spreads consecutive numbers
 	return tailRows/4 + int32(uint64(of)*golden>>32%tailRows)
 }
 
@@ -48,7 +48,7 @@ func firstTail(of Series) int32 {
 // short blocks of a series as they are until the next flush.
 var ErrKeepTail = errors.New("tail is not packed")
 
-// Add stores a copy of a block. Now and then it has pack join the short ones of the series.
+// Add stores a copy of b. Periodically it calls pack to combine the short blocks of the series.
 // The caller holds the lock.
 func (s *Store) Add(b *Block, pack Packer) error {
 	s.pending.open = true
@@ -58,7 +58,7 @@ func (s *Store) Add(b *Block, pack Packer) error {
 		x = &recent{due: firstTail(b.Series)}
 		s.head[b.Series] = x
 	}
-	if !b.Long() { // a flush joins it with others, and may then use no dictionary
+	if !b.Long() { // a flush combines it with other blocks, possibly without a dictionary
 		s.addDecoded(int64(b.Decoded.TextBytes))
 	}
 	if b.Rows >= tailRows/4 || b.Long() {
@@ -94,7 +94,7 @@ func (s *Store) packTail(of Series, x *recent, pack Packer) error {
 	return err
 }
 
-// add keeps a copy of a block as it is, and returns what it weighs for lying over others.
+// add stores an unchanged copy of b and returns its extra weight for overlapping other blocks.
 func (x *recent) add(b *Block) (weight int64) {
 	n := len(x.blocks)
 	overlaps := n > overlapLook && x.older.meets(b.First, b.Last)
@@ -115,7 +115,7 @@ func (x *recent) add(b *Block) (weight int64) {
 	return weight
 }
 
-// clone is a block whose Data stays valid.
+// clone returns a copy of b whose Data stays valid.
 func (b *Block) clone() Block {
 	own := *b
 	if !b.lasting {
@@ -124,7 +124,7 @@ func (b *Block) clone() Block {
 	return own
 }
 
-// appendBlocks appends those that have rows in a span, in no order.
+// appendBlocks appends the blocks that overlap span, in no particular order.
 func (x *recent) appendBlocks(list []Block, span Span) []Block {
 	for i := range x.blocks {
 		if b := &x.blocks[i]; span.meets(b.First, b.Last) {
@@ -134,11 +134,11 @@ func (x *recent) appendBlocks(list []Block, span Span) []Block {
 	return x.tail.appendBlocks(list, span)
 }
 
-// tail is the short blocks of a series, as they came. It is in memory only. Most are one row of
-// this cluster, which has a form that costs no decoding:
+// tail holds the short blocks of a series in arrival order, in memory only. Most are single rows
+// from the local cluster, so these have a fixed layout that needs no decoding:
 //
-//	uint16 size │ int64 timestamp │ uint64 stamp │ data       one row, of the origin of base
-//	uint16 0    │ entry, as a difference from base │ data     any other
+//	uint16 size │ int64 timestamp │ uint64 stamp │ data       one row with the origin of base
+//	uint16 0    │ entry, delta-encoded from base │ data       any other block
 type tail struct {
 	bytes []byte
 	base  base
@@ -146,7 +146,7 @@ type tail struct {
 
 const rowHeadBytes = 2 + 8 + 8
 
-// Row is a block of one row that was written at once.
+// A Row is a block of a single row whose values share one HLC timestamp.
 type Row struct {
 	Time  int64
 	Stamp hlc.Stamp
@@ -167,7 +167,8 @@ func (t *tail) add(b *Block) {
 	t.bytes = append(binary.LittleEndian.AppendUint64(dst, uint64(b.Stamp)), b.Data...)
 }
 
-// cutRow reads the row that rest begins with. Without Data it is a block of the other form.
+// cutRow decodes the row at the start of rest and returns the remaining bytes. If the row's Data
+// is nil, they start with a block in the general layout.
 func cutRow(rest []byte) (Row, []byte) {
 	end := rowHeadBytes + int(binary.LittleEndian.Uint16(rest))
 	if end == rowHeadBytes {
@@ -176,14 +177,14 @@ func cutRow(rest []byte) (Row, []byte) {
 	return Row{int64(binary.LittleEndian.Uint64(rest[2:])), hlc.Stamp(binary.LittleEndian.Uint64(rest[10:])), rest[rowHeadBytes:end]}, rest[end:]
 }
 
-// appendBlocks appends those that have rows in a span.
+// appendBlocks appends the blocks that overlap span.
 func (t *tail) appendBlocks(list []Block, span Span) []Block {
 	for rest := t.bytes; len(rest) > 0; {
 		var row Row
 		if row, rest = cutRow(rest); row.Data == nil {
 			var b Block
 			r := unpack.From(rest)
-			b.readEntry(&r, t.base) // add wrote it
+			b.readEntry(&r, t.base) // written by add, so it is valid
 			if b.Data, rest = r.Bytes(uint64(b.Size)), r.Rest(); span.meets(b.First, b.Last) {
 				list = append(list, b)
 			}
@@ -197,9 +198,9 @@ func (t *tail) appendBlocks(list []Block, span Span) []Block {
 	return list
 }
 
-// SingleRows is a short cut for a Packer: all that the reader has of a series, in strictly rising
-// order of time, if that is single rows of one origin. Otherwise it is empty. It is valid until the
-// next call.
+// SingleRows is a fast path for a Packer. If the reader has only single rows of one origin with
+// distinct timestamps for the series, it returns them in time order, with the origin. Otherwise it
+// returns no rows. The result is valid until the next call.
 func (r *Reader) SingleRows(of Series) ([]Row, id.Cluster) {
 	if len(r.files) > 0 || len(r.heads) != 1 || r.heads[0][of] == nil || len(r.heads[0][of].blocks) > 0 {
 		return nil, 0
@@ -209,7 +210,7 @@ func (r *Reader) SingleRows(of Series) ([]Row, id.Cluster) {
 		var row Row
 		row, rest = cutRow(rest)
 		at := len(rows)
-		for rows = append(rows, row); at > 0 && rows[at-1].Time > row.Time; at-- { // few are late
+		for rows = append(rows, row); at > 0 && rows[at-1].Time > row.Time; at-- { // insertion sort: few rows are out of order
 			rows[at], rows[at-1] = rows[at-1], row
 		}
 		if row.Data == nil || at > 0 && rows[at-1].Time == row.Time {

@@ -13,31 +13,31 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// survey is what is known of the garbage in files.
+// survey is the result of the last scan for garbage in the files.
 type survey struct {
-	garbage map[*file]int64 // bytes; nil: nobody has looked
-	index   id.Index        // as of this entry
-	tight   bool            // the disk was so
+	garbage map[*file]int64 // bytes per file; nil before the first scan
+	index   id.Index        // log index as of which the scan ran
+	tight   bool            // disk space was low during the scan
 	ended   time.Time
 	took    time.Duration
-	idle    *generation // with it nothing was left to do
+	idle    *generation // generation for which no work was left
 }
 
 const (
-	// surveyEvery is how often files are looked through for rows that have grown old, and
-	// tightSurveyEvery that on a tight disk.
+	// surveyEvery is the interval between scans for expired rows. tightSurveyEvery applies when
+	// disk space is low.
 	surveyEvery      = time.Hour
 	tightSurveyEvery = 10 * time.Second
-	// surveyRests is how many times as long as a survey took there is no other: it reads every
-	// index, a thousandth of the store or more.
+	// surveyRests is the minimum pause after a scan, as a multiple of its duration. A scan reads
+	// every index, which is a thousandth of the store or more.
 	surveyRests = 10
-	// mergeSpare is what a merge that frees nothing leaves free beside twice Disk.Needed: a
-	// segment of the log.
+	// mergeSpare is the size of a WAL segment. A merge that reclaims no space must leave this
+	// much free in addition to twice Disk.Needed.
 	mergeSpare = 64 << 20
 )
 
-// Compact replaces damaged files, removes those that are too old, sweeps and merges, until nothing is
-// worth it. Run calls it. One store of a host works at a time.
+// Compact rewrites damaged files, removes expired files, and sweeps and merges files until no
+// worthwhile work is left. Run calls it. Only one store per host compacts at a time.
 func (s *Store) Compact(ctx context.Context) error {
 	d := s.cfg.Disk
 	for more := true; more; {
@@ -50,7 +50,7 @@ func (s *Store) Compact(ctx context.Context) error {
 		renewed, failed := s.renewOne(p)
 		compacted, err := s.compactOnce(p)
 		more = renewed || compacted
-		err = errors.Join(failed, err, s.removeDead(ctx)) // the next step may need the room
+		err = errors.Join(failed, err, s.removeDead(ctx)) // the next step may need the disk space
 		<-d.merging
 		if err != nil {
 			return err
@@ -59,7 +59,8 @@ func (s *Store) Compact(ctx context.Context) error {
 	return nil
 }
 
-// compactOnce takes the most urgent step, if there is one. Nobody else takes files away.
+// compactOnce performs the most urgent compaction step, if any. The caller holds the compaction
+// token, so no other goroutine removes files.
 func (s *Store) compactOnce(p *pacer) (did bool, err error) {
 	s.Lock()
 	files, saved := s.files, s.saved
@@ -91,10 +92,11 @@ func (s *Store) compactOnce(p *pacer) (did bool, err error) {
 	return true, s.merge(files, catalog, saved, p)
 }
 
-// merge writes the rows that exist of some files of one window again, the oldest file first.
+// merge rewrites the live rows of files into one file. The files must belong to one window and be
+// ordered oldest first.
 func (s *Store) merge(files []*file, catalog Catalog, saved *generation, p *pacer) error {
 	w := s.newWriter(fileInfo{window: files[0].window, born: files[0].born, swept: saved.index})
-	w.limit = math.MaxInt64 // fewer files, or merges would never end
+	w.limit = math.MaxInt64 // must reduce the number of files, or merging would never end
 	r := newReader(nil, slices.SortedFunc(slices.Values(files), byFirst)).around(saved.losses)
 	defer r.Close()
 	r.sequential = true
@@ -113,7 +115,7 @@ func (s *Store) merge(files []*file, catalog Catalog, saved *generation, p *pace
 	return s.replace(files, w, nil)
 }
 
-// choose picks the most urgent sweep or merge for which there is room, and reserves that.
+// choose picks the most urgent sweep or merge that fits on the disk and reserves space for it.
 func (s *Store) choose(all []*file, saved *generation, tight bool) (files []*file, release func()) {
 	type job struct {
 		files          []*file
@@ -128,14 +130,14 @@ func (s *Store) choose(all []*file, saved *generation, tight bool) (files []*fil
 	jobs := []job{
 		sweep,
 		{files: chooseMerge(all, d.fileBytes(), s.number.Load()), spare: plenty},
-		{files: chooseMerge(all, min(d.fileBytes(), mergeMost*smallFile), s.number.Load())}, // a tight disk makes many small files
+		{files: chooseMerge(all, min(d.fileBytes(), mergeMost*smallFile), s.number.Load())}, // low disk space causes many small files
 	}
 	if jobs = slices.DeleteFunc(jobs, func(j job) bool { return j.files == nil }); len(jobs) == 0 {
 		s.survey.idle = saved
 	}
 	for _, j := range jobs {
 		if d.lingering.Load() > 0 && slices.ContainsFunc(j.files, func(f *file) bool { return f.users.Load() > 1 }) {
-			j.spare = plenty // who reads them may take hours: until then nothing is freed
+			j.spare = plenty // a reader may hold the files for hours, and nothing is freed until then
 		}
 		if release, err := d.reserve(sizeOf(j.files)-j.garbage+overhead, j.spare); err == nil {
 			return j.files, release
@@ -155,7 +157,7 @@ func (v *survey) isDue(saved *generation, tight bool) bool {
 	}
 }
 
-// take looks through the indexes of all files.
+// take scans the indexes of all files and estimates their garbage.
 func (v *survey) take(files []*file, catalog Catalog, index id.Index, tight bool, p *pacer) error {
 	found, began := map[*file]int64{}, time.Now()
 	oldest, width := catalog.Kept()
@@ -163,7 +165,7 @@ func (v *survey) take(files []*file, catalog Catalog, index id.Index, tight bool
 	defer r.Close()
 	for i, f := range files {
 		expired := Span{From: math.MinInt64, To: oldest}
-		if f.last-2*width < oldest && !tight { // it will soon go as a whole
+		if f.last-2*width < oldest && !tight { // the whole file expires soon
 			expired.To = math.MinInt64
 		}
 		var all, dead float64
@@ -172,7 +174,7 @@ func (v *survey) take(files []*file, catalog Catalog, index id.Index, tight bool
 			all, dead = all+float64(b.Size), dead+float64(max(erased, b.Share(expired)))
 			return cmp.Or(err, p.step())
 		})
-		if err != nil && !errors.Is(err, ErrDamaged) { // the file is marked, and the others have their turn
+		if err != nil && !errors.Is(err, ErrDamaged) { // a damaged file is already marked; continue with the others
 			return err
 		}
 		if err == nil && dead > 0 {
@@ -183,7 +185,7 @@ func (v *survey) take(files []*file, catalog Catalog, index id.Index, tight bool
 	return nil
 }
 
-// dirtiest is the file that frees most for what has to be written; nil if none is worth it.
+// dirtiest returns the file with the largest share of garbage, or nil if none is worth sweeping.
 func (v *survey) dirtiest(files []*file, tight bool) (best *file) {
 	share := func(f *file) float64 { return float64(v.garbage[f]) / float64(f.size) }
 	for _, f := range files {
@@ -194,19 +196,20 @@ func (v *survey) dirtiest(files []*file, tight bool) (best *file) {
 	return best
 }
 
-// What goes into which file. Everything here is pure.
+// The remaining functions decide which blocks go into which file. They are pure.
 
-// windowOf is the window of a timestamp.
+// windowOf returns the time window that contains ts.
 func windowOf(ts, width int64) Span {
 	from := ts - (ts%width+width)%width
 	return Span{From: from, To: min(from, math.MaxInt64-width) + width}
 }
 
-// windowsAtOnce bounds the files of one flush, each of which costs a sync. Who loads ten years at
-// once gets the smaller windows in one file; KEEP sweeps such a file instead of removing it.
+// windowsAtOnce limits the number of files per flush, because each costs a sync. If a bulk load
+// spans more windows, the smaller ones share a file. KEEP then sweeps that file instead of
+// removing it.
 const windowsAtOnce = 8
 
-// intoWindows sorts blocks into the windows where they end, and keeps their order.
+// intoWindows groups blocks by the window of their last timestamp, preserving their order.
 func intoWindows(blocks []*Block, width int64) []*run {
 	sizes := map[Span]int{}
 	for _, b := range blocks {
@@ -233,19 +236,20 @@ func intoWindows(blocks []*Block, width int64) []*run {
 }
 
 const (
-	// mergeLeast is how many neighbours make a merge while their window is written, mergeMost
-	// how many one takes.
+	// mergeLeast is the minimum number of files in a merge while their window is still written.
+	// mergeMost is the maximum number of files in any merge.
 	mergeLeast = 6
 	mergeMost  = 32
-	// smallFile is what smaller files count as: they are not worth tiers.
+	// smallFile is the size assumed for smaller files, which are not worth tiering.
 	smallFile = 256 << 10
-	// coldAfter is after how many files that were made for others a window counts as complete.
+	// coldAfter is the number of newer files, all for other windows, after which a window is
+	// considered complete.
 	coldAfter = 64
 )
 
-// chooseMerge picks files to become one of at most limit bytes; nil if none should. They are of one
-// window and neighbours in age, so rows that came in order stay in order. newest is the highest
-// number that a file has.
+// chooseMerge picks files to merge into one of at most limit bytes, or returns nil. The files
+// belong to one window and are consecutive in age, so rows that arrived in order stay in order.
+// newest is the highest file number.
 func chooseMerge(files []*file, limit int64, newest uint64) (best []*file) {
 	files = slices.SortedFunc(slices.Values(files), func(a, b *file) int {
 		return cmp.Or(cmp.Compare(a.window.From, b.window.From), cmp.Compare(a.window.To, b.window.To), byAge(a, b))
@@ -269,9 +273,9 @@ func byAge(a, b *file) int {
 	return cmp.Or(cmp.Compare(a.born, b.born), cmp.Compare(a.number, b.number))
 }
 
-// worthMerging is the longest start of some files that is worth a merge. Each byte gets into a
-// file four times as large, which bounds how often it is written; in a complete window, where it
-// is the last time, a third larger is enough.
+// worthMerging returns the longest prefix of files that is worth merging. The output must be four
+// times as large as the largest input, which bounds write amplification. In a complete (cold)
+// window this is the last merge, so a third larger is enough.
 func worthMerging(files []*file, limit int64, cold bool) (some []*file) {
 	var bytes, sum, largest int64
 	for i, f := range files {
@@ -286,12 +290,12 @@ func worthMerging(files []*file, limit int64, cold bool) (some []*file) {
 	return some
 }
 
-// worthSweeping reports whether a file is to be written again without so much garbage.
+// worthSweeping reports whether a file has enough garbage to be rewritten.
 func worthSweeping(size, garbage int64, tight bool) bool {
 	return 4*garbage >= size || tight && 100*garbage >= size
 }
 
-// Share is about how many bytes of a block are of rows in a span.
+// Share estimates how many bytes of b belong to rows in span.
 func (b *Block) Share(span Span) int {
 	if !span.meets(b.First, b.Last) {
 		return 0

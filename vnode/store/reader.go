@@ -7,20 +7,20 @@ import (
 	"slices"
 )
 
-// View is a store as of one entry. Any number of goroutines may read it. Its files stay on the
-// disk until it is closed.
+// A View is a snapshot of a store as of one log entry. It is safe for concurrent reads. Its files
+// stay on disk until it is closed.
 type View struct {
 	Records
 	store *Store
 	heads []head
-	files []*file // in order of their first timestamp
+	files []*file // sorted by first timestamp
 
 	losses     losses
 	ignoreGaps bool
 }
 
-// View opens a view of some series, or of all if there is no list, in a span. The caller holds
-// the lock.
+// View returns a view of the given series in span, or of all series if series is nil. The caller
+// holds the lock.
 func (s *Store) View(series []Series, span Span) *View {
 	v := &View{Records: s.records.clone(), store: s, losses: s.losses}
 	n := len(s.head)
@@ -54,33 +54,34 @@ func (s *Store) View(series []Series, span Span) *View {
 	return v
 }
 
-// Close ends a view whose readers are closed. It may be called twice.
+// Close releases the view's files. Its readers must be closed first. Close may be called more
+// than once.
 func (v *View) Close() {
 	v.store.release(v.files)
 	v.files = nil
 }
 
-// Reader gives the blocks of one series after the other, in order of their first timestamp.
-// Its memory does not grow with their number. It belongs to one goroutine.
+// A Reader iterates over the blocks of one series at a time, in order of first timestamp. Its
+// memory use does not grow with the number of blocks. It is not safe for concurrent use.
 type Reader struct {
 	heads      []head
 	files      []fileCursor
 	opened     []*fileCursor
-	sequential bool   // most blocks are wanted
-	uncached   bool   // files are read past the page cache
-	gaps       losses // at which it fails
-	page       []byte // memory
-	rows       []Row  // likewise
+	sequential bool   // most blocks will be read, so read ahead
+	uncached   bool   // bypass the page cache
+	gaps       losses // damaged ranges at which Next fails
+	page       []byte // reused buffer
+	rows       []Row  // reused buffer
 
 	of     Series
 	span   Span
-	recent []Block       // of the heads
-	given  int           // of these
-	begun  int           // of files
-	active []*fileCursor // begun, and not at their end
+	recent []Block       // blocks from the heads
+	given  int           // number of blocks in recent already returned
+	begun  int           // number of files already considered
+	active []*fileCursor // started and not yet exhausted
 }
 
-// Reader makes a reader, which the caller closes.
+// Reader returns a new reader of v. The caller must close it.
 func (v *View) Reader() *Reader {
 	r := newReader(v.heads, v.files).around(v.losses)
 	if !v.ignoreGaps {
@@ -97,12 +98,12 @@ func newReader(heads []head, files []*file) *Reader {
 	return r
 }
 
-// maxOpen bounds the descriptors of one reader. Nobody else keeps a file open.
+// maxOpen limits the file descriptors of one reader. Only readers keep files open.
 const maxOpen = mergeMost
 
 func (r *Reader) open(c *fileCursor) (input, error) {
 	if len(r.opened) == maxOpen {
-		i := rand.IntN(maxOpen) // files are asked in a circle: the oldest is the next one needed
+		i := rand.IntN(maxOpen) // files are read round-robin, so the oldest is the next one needed
 		r.opened[i].release()
 		r.opened = slices.Delete(r.opened, i, i+1)
 	}
@@ -121,10 +122,10 @@ func (r *Reader) Close() {
 	r.opened = nil
 }
 
-// Begin stands before the blocks of a series that have rows in a span.
+// Begin positions r before the blocks of the series that overlap span.
 func (r *Reader) Begin(of Series, span Span) {
 	r.of, r.span, r.recent, r.given, r.begun, r.active = of, span, r.recent[:0], 0, 0, r.active[:0]
-	for _, h := range slices.Backward(r.heads) { // the older first: most come in order
+	for _, h := range slices.Backward(r.heads) { // older head first, because most blocks arrive in order
 		if x := h[of]; x != nil {
 			r.recent = x.appendBlocks(r.recent, span)
 		}
@@ -138,8 +139,9 @@ func (r *Reader) Begin(of Series, span Span) {
 	}
 }
 
-// Next is the next block, nil if there is none. It is valid until the next call; a copy of it
-// for as long as the reader. At a gap it fails, and can go on behind it.
+// Next returns the next block, or nil at the end. The pointer is valid until the next call; a copy
+// of the Block is valid as long as the reader. At a Gap, Next returns a *DamageError, and the
+// following call continues after it.
 func (r *Reader) Next() (next *Block, err error) {
 	if r.given < len(r.recent) {
 		next = &r.recent[r.given]
@@ -177,7 +179,7 @@ func (r *Reader) Next() (next *Block, err error) {
 	return next, nil
 }
 
-// beginFile makes one more file active, if there is one that may have a block before next.
+// beginFile activates one more file if it may have a block that precedes next.
 func (r *Reader) beginFile(next *Block) error {
 	for r.begun < len(r.files) && (next == nil || r.files[r.begun].first < next.First) {
 		c := &r.files[r.begun]
@@ -189,8 +191,8 @@ func (r *Reader) beginFile(next *Block) error {
 	return nil
 }
 
-// Load gives a block of this reader its Data, in *memory if it has to be read. The error is a
-// *DamageError if the disk has lost it.
+// Load sets the Data of b, a block from r, reading it into *memory if necessary. It returns a
+// *DamageError if the data is damaged.
 func (r *Reader) Load(b *Block, memory *[]byte) (err error) {
 	if b.Data == nil {
 		*memory, err = b.in.read(b.part(), *memory)
@@ -199,8 +201,8 @@ func (r *Reader) Load(b *Block, memory *[]byte) (err error) {
 	return err
 }
 
-// Latest is where the last block of a series begins that has rows in a span. Next needs a Begin
-// after it.
+// Latest returns the first timestamp of the last block of the series that overlaps span. Begin must
+// be called again before Next.
 func (r *Reader) Latest(of Series, span Span) (first int64, ok bool, err error) {
 	first = math.MinInt64
 	if r.Begin(of, span); len(r.recent) > 0 {
@@ -220,7 +222,7 @@ func (r *Reader) Latest(of Series, span Span) (first int64, ok bool, err error) 
 	return first, ok, nil
 }
 
-// after is the first series behind one that the files have; zero if there is none.
+// after returns the first series in the files that is greater than of, or zero.
 func (r *Reader) after(of Series) (next Series, err error) {
 	for i := range r.files {
 		x, err := r.files[i].after(of)

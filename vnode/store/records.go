@@ -16,42 +16,42 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 )
 
-// Records is small values by key, in memory: the catalog, statement ids, erasures. A key begins
-// with a letter. Keys and values that it gives out must not be changed.
+// Records is an in-memory ordered map of small values: the catalog, statement IDs and range
+// tombstones. Every key begins with a letter. Returned keys and values must not be modified.
 type Records struct {
 	tree  *btree.BTreeG[record]
-	bytes int64 // no less than they take on the disk
+	bytes int64 // upper bound of the size on disk
 }
 
-// record is a key and its value in one piece of memory.
+// record is a key and its value in one allocation.
 type record struct {
 	both []byte
 	key  int
 }
 
-// recordBytes is what a table takes for a record beside key and value.
+// recordBytes is the overhead of a record in an on-disk table.
 const recordBytes = 24
 
 func newRecords() Records {
-	const degree = 16 // a change copies a node of each level while a view has them
+	const degree = 16 // small, because a change copies one node per level while a view shares the tree
 	return Records{tree: btree.NewG(degree, func(a, b record) bool { return bytes.Compare(a.both[:a.key], b.both[:b.key]) < 0 })}
 }
 
-// clone is a snapshot, in constant time.
+// clone returns a snapshot in constant time.
 func (r Records) clone() Records { return Records{r.tree.Clone(), r.bytes} }
 
-// Get is the value of a key; nil if there is none.
+// Get returns the value of key, or nil.
 func (r Records) Get(key []byte) []byte {
 	x, _ := r.tree.Get(record{key, len(key)})
 	return x.both[x.key:]
 }
 
-// Walk calls do for every key with a prefix, in order, until it fails.
+// Walk calls do for every key with the prefix, in order. It stops at the first error.
 func (r Records) Walk(prefix []byte, do func(key, value []byte) error) error {
 	return r.WalkFrom(prefix, prefix, do)
 }
 
-// WalkFrom is Walk from a key on, which has the prefix.
+// WalkFrom is like Walk but starts at the key from, which must have the prefix.
 func (r Records) WalkFrom(from, prefix []byte, do func(key, value []byte) error) (err error) {
 	r.tree.AscendGreaterOrEqual(record{from, len(from)}, func(x record) bool {
 		key := x.both[:x.key:x.key]
@@ -64,7 +64,7 @@ func (r Records) WalkFrom(from, prefix []byte, do func(key, value []byte) error)
 	return err
 }
 
-// set returns the new record, and the one that it replaces or a zero one.
+// set returns the new record and the replaced one, which is zero if the key is new.
 func (r *Records) set(key, value []byte) (x, old record) {
 	x = record{append(append(make([]byte, 0, len(key)+len(value)), key...), value...), len(key)}
 	r.bytes += int64(len(x.both)) + recordBytes
@@ -78,7 +78,7 @@ func (r *Records) forget(old record, was bool) record {
 	return old
 }
 
-// Set keeps a copy of a value. The caller holds the lock.
+// Set stores a copy of value under key. The caller holds the lock.
 func (s *Store) Set(key, value []byte) {
 	s.pending.open = true
 	x, old := s.records.set(key, value)
@@ -109,11 +109,11 @@ func (s *Store) addMemory(bytes int64) {
 	}
 }
 
-// Records is the records as they are, for as long as the caller holds the lock.
+// Records returns the current records. They are valid only while the caller holds the lock.
 func (s *Store) Records() Records { return s.records }
 
-// On the disk the records are tables of Badger, each inside a checksum of ours, and an empty one
-// as their end. Badger's own engine would write them through a mapping.
+// On disk, the records are a sequence of Badger tables, each in a checksummed frame, followed by
+// an empty frame. Badger's engine is not used because it writes through a memory mapping.
 const (
 	recordsSuffix = ".records"
 	tableBytes    = 256 << 10
@@ -124,7 +124,7 @@ var (
 	tableOptions = table.Options{BlockSize: 4 << 10}
 )
 
-// write makes a file of the records durable, except for its name.
+// write writes the records to a new file and syncs it. It does not sync the directory.
 func (r Records) write(path string, p *pacer) error {
 	out, err := create(path)
 	if err != nil {
@@ -144,7 +144,8 @@ func (r Records) write(path string, p *pacer) error {
 	return nil
 }
 
-// table is a table of the records from a key on, and the first key that is not in it, if any.
+// table encodes one table of records starting at the key from. next is the first key that did not
+// fit, or nil.
 func (r Records) table(from []byte) (content, next []byte) {
 	b := table.NewTableBuilder(tableOptions)
 	defer b.Close()
@@ -171,7 +172,7 @@ func readRecords(path string) (Records, error) {
 		if content, rest, err = checkfile.Cut(recordsMagic, rest); err == nil && len(content) == 0 {
 			return r, nil
 		} else if err == nil {
-			err = r.addTable(bytes.Clone(content)) // aligned, as Badger reads numbers in place
+			err = r.addTable(bytes.Clone(content)) // the copy is aligned; Badger reads numbers in place
 		}
 	}
 	if errors.Is(err, checkfile.ErrCorrupt) || errors.Is(err, fs.ErrNotExist) {

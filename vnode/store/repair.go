@@ -19,20 +19,20 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
-// The steps of a repair; damage.go has their order. One goroutine at a time calls Admit, Fill and
-// Reread.
+// This file implements the steps of a repair; damage.go shows their order. Admit, Fill and Reread
+// must not be called concurrently.
 
-// Damage is what is wrong with one file.
+// Damage describes one damaged file.
 type Damage struct {
-	What  string   // was found first
-	More  bool     // there is something to Admit
-	Gaps  []Gap    // in order; not to be changed
-	Holds id.Index // a replica that has applied this entry can fill them
+	What  string   // the first error found
+	More  bool     // lost parts are waiting for Admit
+	Gaps  []Gap    // sorted; must not be modified
+	Holds id.Index // a replica that has applied this entry can fill Gaps
 
 	file *file
 }
 
-// Damage lists the files that are to be written again.
+// Damage returns the files that must be rewritten.
 func (s *Store) Damage() (list []Damage) {
 	s.Lock()
 	defer s.Unlock()
@@ -50,14 +50,14 @@ func (s *Store) Damage() (list []Damage) {
 	return list
 }
 
-// lossOf is a copy of what is admitted of a file.
+// lossOf returns a copy of the registered damage of f.
 func (s *Store) lossOf(f *file) loss {
 	s.Lock()
 	defer s.Unlock()
 	return *cmp.Or(s.losses[f], &loss{holds: cmp.Or(f.swept, s.saved.index)})
 }
 
-// setLossLocked does nothing for a file that is gone.
+// setLossLocked records l as the damage of f. It does nothing if f has been replaced.
 func (s *Store) setLossLocked(f *file, l loss) {
 	if !slices.Contains(s.files, f) {
 		return
@@ -69,7 +69,7 @@ func (s *Store) setLossLocked(f *file, l loss) {
 	}
 }
 
-// flushSoonLocked has records and manifest written, even if no entry has come.
+// flushSoonLocked schedules a write of the records and the manifest, even without new entries.
 func (s *Store) flushSoonLocked() {
 	p := &s.pending
 	if p.urgent = true; !p.open {
@@ -78,14 +78,14 @@ func (s *Store) flushSoonLocked() {
 	s.flushDue.Ring()
 }
 
-// Admit turns the lost parts that were found in a file into gaps. series is all that exist, in
-// order, and newest the stamp of the last statement.
+// Admit registers the lost parts found in a file and turns them into damaged ranges. series lists
+// all existing series, sorted. newest is the HLC timestamp of the last statement.
 func (s *Store) Admit(d Damage, series []Series, newest hlc.Stamp) {
 	newest = s.firstStamp(d.file, newest)
 	l, parts := s.lossOf(d.file), map[int64]part{}
 	gaps := slices.Clone(l.gaps)
 	for _, p := range d.file.takeFound() {
-		if !l.all && !l.has(p.offset) { // older views meet it again
+		if !l.all && !l.has(p.offset) { // older views may report a part again
 			parts[p.offset], gaps, l.all = p, p.appendGaps(gaps, series, newest), p.high == math.MaxUint64
 		}
 	}
@@ -99,9 +99,9 @@ func (s *Store) Admit(d Damage, series []Series, newest hlc.Stamp) {
 	s.setLossLocked(d.file, l)
 }
 
-// Fill adds blocks of another replica to the head, after which a file has only some gaps left. That
-// replica had applied d.Holds, and nothing that this store has not. Unless the gaps become smaller
-// nothing is done.
+// Fill adds blocks from another replica to the head and reduces the file's damaged ranges to left.
+// That replica must have applied d.Holds, and no entry that this store has not applied. Fill does
+// nothing if the ranges are unchanged.
 func (s *Store) Fill(d *Damage, blocks []Block, left []Gap) (smaller bool, err error) {
 	l := s.lossOf(d.file)
 	if left = united(left); slices.Equal(left, l.gaps) {
@@ -132,8 +132,9 @@ func (s *Store) Fill(d *Damage, blocks []Block, left []Gap) (smaller bool, err e
 	return true, nil
 }
 
-// lacking removes the blocks that the store can read already: the gaps of a page or a file are
-// wider than what was lost. One that is there twice costs room and time, and changes no answer.
+// lacking filters out the blocks that the store can already read, because the damaged ranges of a
+// page or file are wider than the actual loss. A duplicate block would cost space and time, but
+// would not change any result.
 func (s *Store) lacking(blocks []Block) []Block {
 	series := make([]Series, len(blocks))
 	for i := range blocks {
@@ -157,8 +158,8 @@ func (s *Store) lacking(blocks []Block) []Block {
 	})
 }
 
-// Reread closes the gaps of a file if the disk returns its lost parts after all: a cable was loose,
-// or somebody has put the file back.
+// Reread reads the lost parts of a file again and reports whether all are intact, for example
+// after a cable was reconnected or the file was restored. If so, it clears the damaged ranges.
 func (s *Store) Reread(d Damage) bool {
 	l, r := s.lossOf(d.file), s.probe(d.file)
 	defer r.Close()
@@ -179,25 +180,25 @@ func (s *Store) Reread(d Damage) bool {
 	return true
 }
 
-// Reachable reports whether the file system still gives anything of the store. One that was shut
-// down or unmounted fails every read, which says nothing about the files.
+// Reachable reports whether the store's file system is still accessible. One that was shut down or
+// unmounted fails every read, which does not prove that the files are damaged.
 func (s *Store) Reachable() bool {
 	_, err := os.ReadFile(filepath.Join(s.cfg.Dir, manifestName))
-	if errors.Is(err, fs.ErrNotExist) { // as before the first flush
+	if errors.Is(err, fs.ErrNotExist) { // there is no manifest before the first flush
 		_, err = os.Stat(s.cfg.Dir)
 	}
 	return err == nil
 }
 
-// Outdated reports whether a reader of a new view may get further than one that has failed.
+// Outdated reports whether a read that failed with e may get further with a new view.
 func (s *Store) Outdated(e *DamageError) bool {
 	s.Lock()
 	defer s.Unlock()
 	return s.losses[e.file] != e.known || !slices.Contains(s.files, e.file)
 }
 
-// renewOne examines a damaged file, or writes one again that has no gaps. The caller has the turn
-// to merge.
+// renewOne examines one damaged file, or rewrites one that has no damaged ranges left. The caller
+// holds the compaction token.
 func (s *Store) renewOne(p *pacer) (did bool, err error) {
 	s.Lock()
 	files, saved, known := s.files, s.saved, s.losses
@@ -214,7 +215,7 @@ func (s *Store) renewOne(p *pacer) (did bool, err error) {
 			continue
 		}
 		if err := s.renew(f, saved, p); IsShortage(err) {
-			continue // sweeps make room
+			continue // a sweep may free disk space
 		} else if err != nil {
 			return false, fmt.Errorf("repair %s: %w", f.path, err)
 		}
@@ -238,7 +239,7 @@ func (s *Store) renew(f *file, saved *generation, p *pacer) error {
 	return s.merge([]*file{f}, catalog, saved, p)
 }
 
-// Examine finds the other lost parts of a file now, and not when Compact gets to it.
+// Examine searches the file of met for other lost parts now, instead of waiting for Compact.
 func (s *Store) Examine(ctx context.Context, met *DamageError) error {
 	if met.file.examined.Load() {
 		return nil
@@ -246,7 +247,7 @@ func (s *Store) Examine(ctx context.Context, met *DamageError) error {
 	return s.examine(met.file, newPacer(ctx, always))
 }
 
-// examine finds all lost parts of a file: they seldom come alone.
+// examine finds all lost parts of f. Damage is rarely limited to one part.
 func (s *Store) examine(f *file, p *pacer) error {
 	what, _ := f.finding()
 	s.cfg.Log.Warn("file is damaged", "found", what)
@@ -267,33 +268,33 @@ func (f *file) findDamage(known *loss, p *pacer) error {
 	return r.files[0].verify(func(int) error { return p.step() })
 }
 
-// Request asks another replica for its blocks in some gaps: docs/format/store.md.
+// A Request asks another replica for its blocks in damaged ranges. See docs/format/store.md.
 type Request struct {
-	Applied id.Index // it must have applied so much
+	Applied id.Index // the replica must have applied this entry
 	Gaps    []Gap
 }
 
-// Patch answers the first gaps of a Request.
+// A Patch is the repair data for the first ranges of a Request.
 type Patch struct {
-	Applied  id.Index // by the replica that gives it
-	Answered int      // so many gaps, except for:
-	Lost     []Gap    // where it has gaps itself
-	Rest     []Gap    // what did not fit
-	Blocks   []Block  // with their Data
+	Applied  id.Index // applied index of the responding replica
+	Answered int      // number of ranges answered, except for Lost and Rest
+	Lost     []Gap    // ranges that are damaged on the responding replica too
+	Rest     []Gap    // ranges that did not fit
+	Blocks   []Block  // with Data set
 }
 
 const (
 	patchVersion = 1
-	// patchBytes is about how long a Patch is at most: writes share the wire with it.
+	// patchBytes is the approximate size limit of a Patch, which shares the network with writes.
 	patchBytes = 256 << 10
 )
 
-// Encode is the request on the wire.
+// Encode returns the wire encoding of q.
 func (q Request) Encode() []byte {
 	return encodeGaps(binary.AppendUvarint([]byte{patchVersion}, uint64(q.Applied)), q.Gaps)
 }
 
-// ParseRequest reads what Encode wrote.
+// ParseRequest decodes the output of Request.Encode.
 func ParseRequest(src []byte) (Request, error) {
 	r := unpack.From(src)
 	version := r.Byte()
@@ -304,7 +305,7 @@ func ParseRequest(src []byte) (Request, error) {
 	return q, nil
 }
 
-// Encode is the patch on the wire.
+// Encode returns the wire encoding of p.
 func (p *Patch) Encode() []byte {
 	dst := binary.AppendUvarint(binary.AppendUvarint(make([]byte, 4), uint64(p.Applied)), uint64(p.Answered))
 	dst = encodeGaps(encodeGaps(dst, p.Lost), p.Rest)
@@ -315,7 +316,7 @@ func (p *Patch) Encode() []byte {
 	return dst
 }
 
-// ParsePatch reads the answer to a request, in the memory of src.
+// ParsePatch decodes the response to q. The block data in the result aliases src.
 func (q Request) ParsePatch(src []byte) (*Patch, error) {
 	r := unpack.From(src)
 	sum := r.Uint32()
@@ -333,7 +334,7 @@ func (q Request) ParsePatch(src []byte) (*Patch, error) {
 	return p, nil
 }
 
-// Patch reads the blocks that reach into some gaps, until it has enough. The caller sets Applied.
+// Patch reads the blocks that overlap gaps, up to about patchBytes. The caller sets Applied.
 func (v *View) Patch(gaps []Gap) (*Patch, error) {
 	r := v.Reader()
 	defer r.Close()
@@ -356,7 +357,7 @@ func (p *Patch) add(r *Reader, g Gap, room *int) error {
 		if next == nil {
 			return err
 		}
-		if *room <= 0 && next.First > g.From { // by time, as the next request may meet other blocks
+		if *room <= 0 && next.First > g.From { // split by time, because the next request may see different blocks
 			p.Rest = []Gap{{g.Series, Span{next.First, g.To}, g.Stamp}}
 			return nil
 		}

@@ -8,12 +8,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 )
 
-// errGone ends the scrub of a file that the store has let go of. Its room is wanted.
+// errGone aborts the scrub of a replaced file, so that its disk space can be freed.
 var errGone = errors.New("the file was replaced")
 
-// Scrub reads every byte that the store has on the disk, past the page cache, and has what is
-// wrong repaired. After each piece rest is called with its bytes; its error ends the scrub.
-// It keeps no file from being removed, and has one open at a time.
+// Scrub reads all of the store's data on disk, bypassing the page cache, and marks damage for
+// repair. It calls rest with the size of each chunk and stops if rest returns an error. Scrub
+// does not prevent the removal of files and has one file open at a time.
 func (s *Store) Scrub(rest func(bytes int) error) error {
 	s.Lock()
 	files := s.files
@@ -31,12 +31,13 @@ func (s *Store) Scrub(rest func(bytes int) error) error {
 	return cmp.Or(s.scrubSaved(rest), failed)
 }
 
-// probe is a reader of one file that knows nothing of it, and keeps what it finds to itself.
+// probe returns a reader of f that uses no cached state and does not record damage in f.
 func (s *Store) probe(f *file) *Reader {
 	return newReader(nil, []*file{newFile(s.cfg.Dir, f.fileInfo)})
 }
 
-// scrubFile marks a bad file, but none of its parts: memory may still have what the disk has lost.
+// scrubFile marks f if it is damaged, but marks none of its parts as lost: the data may still be
+// cached in memory.
 func (s *Store) scrubFile(f *file, rest func(bytes int) error) error {
 	r := s.probe(f)
 	defer r.Close()
@@ -55,7 +56,7 @@ func (s *Store) scrubFile(f *file, rest func(bytes int) error) error {
 		return rest(bytes)
 	})
 	if c.found.first != nil && err == nil && len(s.lossOf(f).gaps) > 0 {
-		f.examined.Store(false) // it has waited for its repair, and may have lost more
+		f.examined.Store(false) // the file is awaiting repair and may have lost more parts
 	}
 	if errors.Is(err, errGone) {
 		return nil
@@ -63,7 +64,7 @@ func (s *Store) scrubFile(f *file, rest func(bytes int) error) error {
 	return err
 }
 
-// verify reads a file from end to end. A lost part is marked and is no error.
+// verify reads the whole file. It marks lost parts and does not return them as errors.
 func (c *fileCursor) verify(rest func(bytes int) error) error {
 	magic := part{size: len(fileMagic), sum: checksum([]byte(fileMagic))}
 	_, err := c.read(magic, nil)
@@ -89,7 +90,8 @@ func (c *fileCursor) verify(rest func(bytes int) error) error {
 	return upTo(c.size)
 }
 
-// verifyBlocks reads those of the page at hand, many at once, and says where each read begins.
+// verifyBlocks verifies the blocks of the current page in large reads. It calls upTo with the
+// offset of each read.
 func (c *fileCursor) verifyBlocks(upTo func(offset int64) error) (err error) {
 	var memory []byte
 	var fetched int64
@@ -109,7 +111,7 @@ func (c *fileCursor) verifyBlocks(upTo func(offset int64) error) (err error) {
 	return nil
 }
 
-// scrubPiece is how much is read at once: what a sync of the log may find in front of it.
+// scrubPiece is the size of a scrub read. It limits the I/O that can be queued ahead of a WAL sync.
 const scrubPiece = 256 << 10
 
 func unlessDamage(err error) error {
@@ -119,7 +121,7 @@ func unlessDamage(err error) error {
 	return err
 }
 
-// scrubSaved checks manifest and records. Memory has both, so a flush repairs them.
+// scrubSaved verifies the manifest and the records file. Both are in memory, so a flush repairs them.
 func (s *Store) scrubSaved(rest func(bytes int) error) error {
 	s.Lock()
 	saved := s.saved
@@ -136,14 +138,14 @@ func (s *Store) scrubSaved(rest func(bytes int) error) error {
 		path = numbered(s.cfg.Dir, saved.number, recordsSuffix)
 		content, err = readUncached(path, rest)
 	}
-	for table := []byte{0}; err == nil && len(table) > 0; { // an empty one is the end
+	for table := []byte{0}; err == nil && len(table) > 0; { // an empty frame ends the file
 		table, content, err = checkfile.Cut(recordsMagic, content)
 	}
 	if !provesDamage(err) {
 		return err
 	}
 	s.Lock()
-	current := s.saved == saved // or both files are new
+	current := s.saved == saved // otherwise both files have been rewritten
 	if current {
 		s.flushSoonLocked()
 	}

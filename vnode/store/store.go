@@ -27,34 +27,36 @@ import (
 
 // Config configures a store. All fields but RecordMemory are required.
 type Config struct {
-	Dir     string // it exists; files of other kinds in it are left alone
+	Dir     string // must exist; unrelated files in it are ignored
 	Disk    *Disk
 	Catalog func(Records) (Catalog, error)
 	Log     *slog.Logger
-	// RecordMemory estimates the heap bytes that a record costs, with what the caller derives from
-	// it. It must depend on its arguments only. Nil counts nothing.
+	// RecordMemory estimates the heap bytes of a record, including any data that the caller
+	// derives from it. It must depend only on its arguments. If nil, nothing is counted.
 	RecordMemory func(key, value []byte) int64
 }
 
-// Store is the blocks and records of one replica. Whoever applies the log holds its lock from the
-// first change of a batch to Commit, so a view and a flush see entries wholly or not at all.
+// A Store holds the blocks and records of one replica. The goroutine that applies the log holds
+// the store's lock from the first change of a batch until Commit, so views and flushes never see
+// a partly applied entry.
 //
-// Lock order: flushing or Disk.merging, naming, the lock, dead. Locks are never held over I/O.
+// Lock order: flushing or Disk.merging, naming, the embedded mutex, dead. No mutex is held
+// during I/O.
 type Store struct {
 	sync.Mutex
-	contents // guarded by the lock
+	contents // guarded by the embedded mutex
 
 	cfg      Config
-	number   atomic.Uint64 // of the last file that was begun
+	number   atomic.Uint64 // most recently allocated file number
 	memory   atomic.Int64  // see RecordMemory
 	flushing chan struct{} // holds a token during a flush
-	naming   chan struct{} // and while the manifest is replaced
+	naming   chan struct{} // holds a token while the manifest is replaced
 	flushDue loop.Bell
 	mergeDue loop.Bell
-	survey   survey // owned by who has the turn to merge
+	survey   survey // guarded by the Disk.merging token
 	dead     struct {
 		sync.Mutex
-		paths []string // that nobody needs any more
+		paths []string // obsolete files waiting for removal
 	}
 }
 
@@ -62,33 +64,33 @@ type contents struct {
 	records Records
 	head    head
 	pending pending
-	frozen  *generation // on its way to the disk; nil: none is
-	saved   *generation // what the manifest names
-	files   []*file     // likewise, in order of their first timestamp; replaced, never changed
-	losses  losses      // of these
-	failed  error       // of the last flush
-	tails   Reader      // memory
+	frozen  *generation // being flushed, or nil
+	saved   *generation // the generation in the manifest
+	files   []*file     // the files in the manifest, by first timestamp; copy-on-write
+	losses  losses      // registered damage in files
+	failed  error       // error of the last flush
+	tails   Reader      // reused by packTail
 }
 
-// pending describes what was applied since the head began.
+// pending describes the changes applied since the current head was created.
 type pending struct {
 	index   id.Index
-	oldest  int64    // timestamp that is kept
-	garbage id.Index // the last entry that made some
-	weight  int64    // zero: there is nothing to flush
-	decoded int64    // the part of the weight that is memory for decoded blocks
-	clock   int64    // of the disk, when it began
+	oldest  int64    // oldest retained timestamp
+	garbage id.Index // last entry that created garbage
+	weight  int64    // in bytes; zero if there is nothing to flush
+	decoded int64    // part of weight that is memory for decoded blocks
+	clock   int64    // Disk.clock at the head's first Commit
 	since   time.Time
-	records int64 // bytes that the disk knows of
-	urgent  bool  // a repair, or a log beyond its budget, waits for the flush
+	records int64 // record bytes already counted in Disk.records
+	urgent  bool  // a repair or an over-budget log is waiting for the flush
 
-	// Since the last Commit:
-	open     bool // something was changed
+	// State since the last Commit:
+	open     bool // there are uncommitted changes
 	littered bool
-	extra    int64 // weight
+	extra    int64 // additional weight
 }
 
-// Open opens the store in a directory, or begins one. It writes nothing, and reads no rows.
+// Open opens the store in cfg.Dir, or starts an empty one. It writes nothing and reads no rows.
 func Open(cfg Config) (*Store, error) {
 	s := &Store{
 		cfg: cfg, flushing: make(chan struct{}, 1), naming: make(chan struct{}, 1),
@@ -97,14 +99,14 @@ func Open(cfg Config) (*Store, error) {
 	m, err := readManifest(cfg.Dir)
 	if err == nil && m.records != 0 {
 		s.records, err = readRecords(numbered(cfg.Dir, m.records, recordsSuffix))
-		err = errors.Join(err, checkfile.SyncDir(cfg.Dir)) // who wrote the manifest may have died before
+		err = errors.Join(err, checkfile.SyncDir(cfg.Dir)) // the manifest's writer may have crashed before this sync
 	}
 	var highest uint64
 	if err == nil {
 		s.dead.paths, highest, err = m.orphans(cfg.Dir)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("open store: %w", err) // it names a file there
+		return nil, fmt.Errorf("open store: %w", err) // err includes the path
 	}
 	s.number.Store(highest)
 	s.files, s.pending = m.open(cfg.Dir), pending{index: m.index, oldest: math.MinInt64, records: s.records.bytes}
@@ -118,13 +120,13 @@ func Open(cfg Config) (*Store, error) {
 	return s, nil
 }
 
-// Litter says that the batch at hand drops or erases rows: their room is freed soon. The caller
-// holds the lock.
+// Litter notes that the current batch drops or deletes rows, so that their disk space is
+// reclaimed soon. The caller holds the lock.
 func (s *Store) Litter() { s.pending.littered = true }
 
-// Commit ends a batch: the store holds the entries up to index. weight is what they cost to keep
-// in the log and to replay, in bytes; oldest is the smallest timestamp that is kept. Changes
-// without a Commit are never flushed. The caller holds the lock.
+// Commit ends a batch: the store now contains the entries up to index. weight is their cost in
+// log space and replay, in bytes. oldest is the oldest retained timestamp. Uncommitted changes
+// are never flushed. The caller holds the lock.
 func (s *Store) Commit(index id.Index, weight, oldest int64) {
 	p, d := &s.pending, s.cfg.Disk
 	if p.weight == 0 {
@@ -143,8 +145,8 @@ func (s *Store) Commit(index id.Index, weight, oldest int64) {
 	}
 }
 
-// Durable is the index up to which the store needs no log. The error says why it can't get
-// further, unless that is a shortage.
+// Durable returns the index up to which the store is durable without the log. It also returns
+// the error of the last flush, unless IsShortage is true for that error.
 func (s *Store) Durable() (id.Index, error) {
 	s.Lock()
 	defer s.Unlock()
@@ -154,7 +156,7 @@ func (s *Store) Durable() (id.Index, error) {
 	return s.saved.index, s.failed
 }
 
-// Size is how many bytes the files take, and about how many the head will.
+// Size returns the size of the files plus an estimate for unflushed data, in bytes.
 func (s *Store) Size() uint64 {
 	s.Lock()
 	defer s.Unlock()
@@ -176,7 +178,8 @@ func (s *Store) Run(ctx context.Context) {
 	both.Wait()
 }
 
-// repeat works every second, and when a bell rings. After a failure the data is safe.
+// repeat calls work every second and whenever bell rings. A failure loses no data, so the work
+// is simply retried.
 func (s *Store) repeat(ctx context.Context, name string, bell loop.Bell, work func(context.Context) error) {
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
@@ -200,7 +203,7 @@ func (s *Store) repeat(ctx context.Context, name string, bell loop.Bell, work fu
 	}
 }
 
-// Close gives up what was not flushed. Nothing else runs any more.
+// Close discards unflushed data. No other method may be running.
 func (s *Store) Close() {
 	s.Lock()
 	defer s.Unlock()
@@ -214,7 +217,7 @@ func (s *Store) newWriter(like fileInfo) *writer {
 	return &writer{dir: s.cfg.Dir, like: like, limit: s.cfg.Disk.fileBytes(), number: func() uint64 { return s.number.Add(1) }}
 }
 
-// release ends one use of each of some files.
+// release drops one reference to each file and schedules unreferenced files for removal.
 func (s *Store) release(files []*file) {
 	for _, f := range files {
 		if f.users.Add(-1) == 0 {
@@ -227,14 +230,14 @@ func (s *Store) release(files []*file) {
 	}
 }
 
-// removeLater has a file removed in the background.
+// removeLater schedules a file for removal in the background.
 func (s *Store) removeLater(path string) {
 	s.dead.Lock()
 	defer s.dead.Unlock()
 	s.dead.paths = append(s.dead.paths, path)
 }
 
-// removeDead removes the files that nobody needs. What it does not get to goes after the next start.
+// removeDead removes obsolete files. Any that it misses are removed after the next Open.
 func (s *Store) removeDead(ctx context.Context) (failed error) {
 	s.dead.Lock()
 	paths := s.dead.paths
@@ -256,10 +259,10 @@ const manifestName = "store.manifest"
 
 var manifestMagic = checkfile.Magic{'T', 'A', 'R', 'S', 'T', 'O', 'R', '1'}
 
-// manifest says which files are the store.
+// manifest lists the files that make up the store.
 type manifest struct {
-	index   id.Index // they hold the entries up to here, and no others
-	records uint64   // number of their file; zero: nothing was ever flushed
+	index   id.Index // the files contain exactly the entries up to this index
+	records uint64   // number of the records file; zero before the first flush
 	files   []fileInfo
 }
 
@@ -304,11 +307,11 @@ func readManifest(dir string) (manifest, error) {
 	return parseManifest(content)
 }
 
-// errInDoubt says that a start may find the manifest that failed, or the one before. The files
-// of both must stay.
+// errInDoubt means that the next Open may find either the new manifest or the previous one.
+// The files of both must be kept.
 var errInDoubt = errors.New("the manifest may have been replaced")
 
-// write makes m the manifest of a directory, in which its files are synced.
+// write installs m as the manifest of dir. The files that m lists must already be synced.
 func (m *manifest) write(dir string) error {
 	if err := checkfile.SyncDir(dir); err != nil {
 		return err
@@ -324,7 +327,7 @@ func (m *manifest) write(dir string) error {
 	return fmt.Errorf("%w: %w", errInDoubt, failed)
 }
 
-// open is the files that m names, in order of their first timestamp.
+// open returns the files listed in m, sorted by first timestamp.
 func (m *manifest) open(dir string) []*file {
 	files := make([]*file, len(m.files))
 	for i, info := range m.files {
@@ -344,7 +347,7 @@ func infos(files []*file) []fileInfo {
 	return list
 }
 
-// orphans is the files of a store in dir that m does not name, and the highest number in use.
+// orphans returns the store files in dir that m does not list, and the highest file number in use.
 func (m *manifest) orphans(dir string) (paths []string, highest uint64, err error) {
 	named, highest := map[uint64]bool{m.records: true}, m.records
 	for _, f := range m.files {
@@ -361,8 +364,8 @@ func (m *manifest) orphans(dir string) (paths []string, highest uint64, err erro
 	return paths, highest, err
 }
 
-// replace puts what w has written in the place of some files, on the disk and then for readers.
-// A flush also names its generation. After an error the store is as it was.
+// replace replaces the files in gone with those written by w, first in the manifest and then for
+// readers. A flush also passes its generation. On error the in-memory state is unchanged.
 func (s *Store) replace(gone []*file, w *writer, flushed *generation) error {
 	s.naming <- struct{}{}
 	defer func() { <-s.naming }()
@@ -374,7 +377,7 @@ func (s *Store) replace(gone []*file, w *writer, flushed *generation) error {
 	now := cmp.Or(flushed, was)
 	m := manifest{index: now.index, records: now.number, files: infos(files)}
 	if err := m.write(s.cfg.Dir); errors.Is(err, errInDoubt) {
-		return err // the next start removes the orphans
+		return err // the next Open finds the orphans
 	} else if err != nil {
 		return errors.Join(err, w.discard())
 	}

@@ -7,15 +7,14 @@ import (
 )
 
 const (
-	// directFlag opens a file so that reads go to the disk.
+	// directFlag is the open flag that bypasses the page cache.
 	directFlag = unix.O_DIRECT
-	// errBadStructure is what a file system says that finds itself damaged.
+	// errBadStructure is the error that a file system returns when it detects its own corruption.
 	errBadStructure = unix.EUCLEAN
 )
 
-// writeOut sends n written bytes of a file to the disk and waits until it has
-// taken them. They are not durable by that: a sync comes later, and finds little
-// to do.
+// writeOut writes back n bytes of f at offset at and waits for completion. This does not make
+// them durable, but it keeps the later fsync short.
 func writeOut(f *os.File, at, n int) error {
 	err := unix.SyncFileRange(int(f.Fd()), int64(at), int64(n),
 		unix.SYNC_FILE_RANGE_WAIT_BEFORE|unix.SYNC_FILE_RANGE_WRITE|unix.SYNC_FILE_RANGE_WAIT_AFTER)
