@@ -8,10 +8,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// owed is about answers that wait for the disk.
+// owed tracks the responses of one record or cluster that wait for the disk.
 type owed struct {
-	due   uint64 // the Write that they must wait for
-	waits int    // those in Machine.waiting
+	due   uint64 // Seq of the Write that they wait for
+	waits int    // number of them in Machine.waiting
 }
 
 // pendingAnswer is an answer that waits for a Write.
@@ -23,15 +23,16 @@ type pendingAnswer struct {
 	msg     peer.Message
 }
 
-// maxWaits bounds the answers of one record that wait for a hung disk. Beyond
-// it newer ones are dropped: whoever asked repeats it.
+// maxWaits limits the responses of one record that wait for a hung disk. Further responses are
+// dropped, and the requester retries.
 const maxWaits = 8
 
-// answer sends msg once the record's last Write is durable: at once when it is.
+// answer sends msg as soon as the record's last Write is durable.
 func (m *Machine) answer(rep *replica, to id.UUID, msg peer.Message) {
 	m.owe(&rep.owed, rep.Cluster, to, msg)
 }
 
+// owe sends msg as soon as Write by.due is durable, or drops it if maxWaits is reached.
 func (m *Machine) owe(by *owed, c id.Cluster, to id.UUID, msg peer.Message) {
 	switch {
 	case by.due <= m.durable:
@@ -44,7 +45,7 @@ func (m *Machine) owe(by *owed, c id.Cluster, to id.UUID, msg peer.Message) {
 	}
 }
 
-// forgetAnswers drops what waits: it no longer holds.
+// forgetAnswers drops the pending responses of by, which have become invalid.
 func (m *Machine) forgetAnswers(by *owed) {
 	m.waiting = slices.DeleteFunc(m.waiting, func(a pendingAnswer) bool { return a.by == by })
 	by.waits = 0
@@ -78,16 +79,16 @@ func (m *Machine) send(c id.Cluster, to id.UUID, msg peer.Message) {
 }
 
 const (
-	// refusesAgain is longer than a host that takes this directory for an old copy
-	// waits until it tries again, and says so again: 10 s.
+	// refusesAgain is how long a refusal counts as recent. It exceeds the 10 s after which a
+	// host that found this directory stale reconnects and refuses it again.
 	refusesAgain = 30 * time.Second
-	// dialsWithin is how long the hosts need at most, those included, to be heard of
-	// after a start of this process.
+	// dialsWithin is the longest time that hosts, including refusing ones, need to connect
+	// after this process starts.
 	dialsWithin = 12 * time.Second
 )
 
-// refusals holds when each host last took this directory for an old copy (R30). It
-// is for status screens; what follows for votes is the machine's business.
+// refusals records when each host last refused this directory as stale (R30). It is used only for
+// status output; the machine handles the effect on votes.
 type refusals map[id.Cluster]map[id.UUID]time.Time
 
 func (r refusals) note(c id.Cluster, host id.UUID, now time.Time) {
@@ -97,14 +98,15 @@ func (r refusals) note(c id.Cluster, host id.UUID, now time.Time) {
 	r[c][host] = now
 }
 
-// lately reports whether a host has refused this directory lately.
+// lately reports whether host has refused this directory within refusesAgain.
 func (r refusals) lately(c id.Cluster, host id.UUID, now time.Time) bool {
 	at, ok := r[c][host]
 	return ok && now.Sub(at) < refusesAgain
 }
 
-// stand reports whether the directory is an old copy for a cluster. A host that has
-// said so and is away would say so again, unless another directory is in its place.
+// stand reports whether cluster c still considers this directory stale. The refusal of a
+// disconnected host stays in effect while it is recent, or until another directory replaces that
+// host.
 func (r refusals) stand(c id.Cluster, hosts map[id.Host]Member, connected map[id.UUID]bool, now time.Time) bool {
 	for host := range r[c] {
 		if !connected[host] && r.lately(c, host, now) {
@@ -119,8 +121,8 @@ func (r refusals) stand(c id.Cluster, hosts map[id.Host]Member, connected map[id
 	return false
 }
 
-// ping answers at once a host that asks whether the arbitrator is there. One that names a
-// record asks whether that could vote (R48), and is answered as a vote is: after a sync.
+// ping responds immediately to a liveness ping. A ping that addresses a record checks whether the
+// record could vote (R48), so it is answered like a vote, after a sync.
 func (m *Machine) ping(r *Received, msg *peer.Message) {
 	if cl := m.clusters[r.Cluster]; cl != nil && msg.Ping.Election > 0 {
 		cl.election = min(msg.Ping.Election, longestElection)

@@ -10,34 +10,33 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
-// All records share one budget of memory, whoever invents how many clusters. It has
-// two parts: each cluster's own share, which nobody else can fill, and what is common,
-// first come, first served. There are at most MaxClusters, so the whole has a bound.
+// All records share one memory budget, which holds even if a client invents clusters. Each cluster
+// has a reserved share (Config.Share). Beyond it, clusters use a common pool (Config.Common), first
+// come, first served. MaxClusters therefore bounds the total.
 //
-// Only what is new is ever refused. A vote is never forgotten for want of room: records
-// that were on the disk count, also above the budget.
+// Only new records are refused. A vote is never dropped for lack of memory: records read from disk
+// are loaded and charged even if they exceed the budget.
 
 // MaxClusters bounds the clusters that an arbitrator serves.
 const MaxClusters = 1024
 
-// What things count, in bytes: measured, with all that the program and its log keep
-// beside them.
+// Budget costs in bytes. They were measured, and include the overhead in the program and the WAL.
 const (
-	// groupBytes is for a group, with a record, the one that takes its place some day,
-	// and a tombstone: a group that has a vote here always gets a new one.
+	// groupBytes covers a group with groupRoom records: the current one, its replacement and a
+	// tombstone. An enrolled group can thus always replace its record.
 	groupBytes  = 2 << 10
 	groupRoom   = 3
-	recordBytes = 1 << 10 // of each record above
+	recordBytes = 1 << 10 // for each record beyond groupRoom
 )
 
-// maxRecords bounds the records of one group: more is nonsense.
+// maxRecords limits the records of one group. A valid cluster never needs more.
 const maxRecords = 8
 
-// keptDropped is how many dropped groups of a cluster are remembered at least. An
-// enrolment that was under way when the group was dropped must find it.
+// keptDropped is the minimum number of dropped groups whose tombstones a cluster retains. They
+// reject enrolments that were in flight when the group was dropped.
 const keptDropped = 8
 
-// bytesOf is what a group with so many records counts, but for their runs.
+// bytesOf returns the budget cost of a group with the given number of records.
 func bytesOf(records int) int {
 	if records == 0 {
 		return 0
@@ -45,33 +44,33 @@ func bytesOf(records int) int {
 	return groupBytes + recordBytes*max(0, records-groupRoom)
 }
 
-// takes reports whether there is room for one more record of a group.
+// takes reports whether the limits allow one more record in group g. It may evict tombstones of
+// dropped groups.
 func (m *Machine) takes(c *cluster, g id.Group) bool {
 	n := len(c.groups[g])
 	return n < maxRecords && (n > 0 || len(c.groups)-len(c.dropped) < m.cfg.MaxGroups) && m.fits(c, bytesOf(n+1)-bytesOf(n))
 }
 
-// charge notes that the records of c have grown.
+// charge adds bytes, which may be negative, to the budget usage of c.
 func (m *Machine) charge(c *cluster, bytes int) {
 	m.common -= max(0, c.bytes-m.cfg.Share)
 	c.bytes += bytes
 	m.common += max(0, c.bytes-m.cfg.Share)
 }
 
-// fits reports whether c may grow by so many bytes. What it remembers of dropped groups
-// gives way first: it takes no common room.
+// fits reports whether c may grow by bytes. It first evicts tombstones of dropped groups, so that
+// they do not use the common pool.
 func (m *Machine) fits(c *cluster, bytes int) bool {
 	if bytes <= 0 {
-		return true // also where there is more already than may be
+		return true // even if the budget is already exceeded
 	}
 	m.trim(c, bytes)
 	more := c.bytes + bytes - m.cfg.Share
 	return more <= 0 || m.common+more-max(0, c.bytes-m.cfg.Share) <= m.cfg.Common
 }
 
-// trim forgets dropped groups, the oldest first, until c has so many bytes left in its
-// share: their numbers are never given again. The lowest is the oldest, because groups
-// are numbered in order.
+// trim evicts dropped groups until c has bytes free in its share or only keptDropped remain. Group
+// ids are assigned in order and never reused, so it evicts the lowest, which are the oldest, first.
 func (m *Machine) trim(c *cluster, bytes int) {
 	for i := 0; c.bytes+bytes > m.cfg.Share && len(c.dropped) > keptDropped && i < len(c.dropped); {
 		if !m.forget(c, c.dropped[i]) {
@@ -80,7 +79,8 @@ func (m *Machine) trim(c *cluster, bytes int) {
 	}
 }
 
-// forget removes the tombstones of a dropped group, unless the disk has yet to take one.
+// forget removes the tombstones of a dropped group. It returns false and removes nothing if one has
+// an unwritten change or a pending response.
 func (m *Machine) forget(c *cluster, g id.Group) bool {
 	for _, rep := range c.groups[g] {
 		if rep.inDirty || rep.waits > 0 {
@@ -101,13 +101,13 @@ func (m *Machine) remove(c *cluster, rep *replica) {
 		delete(c.groups, rep.Group)
 	}
 	c.retired--
-	m.charge(c, bytesOf(left)-bytesOf(left+1)) // a tombstone has no runs
+	m.charge(c, bytesOf(left)-bytesOf(left+1))
 	c.noteDropped(rep.Group)
 	m.removed = append(m.removed, rep.Key)
 	m.write = true
 }
 
-// noteDropped keeps c.dropped true after a change of a group.
+// noteDropped updates c.dropped after a change to group g.
 func (c *cluster) noteDropped(g id.Group) {
 	dropped := len(c.groups[g]) > 0
 	for _, rep := range c.groups[g] {
@@ -121,8 +121,8 @@ func (c *cluster) noteDropped(g id.Group) {
 	}
 }
 
-// outdate removes the tombstones that a newer one of the same group stands for: the ids
-// of replicas are counted, so none below a retired one is ever enrolled again (R38).
+// outdate removes the older tombstones that tombstone by makes redundant. Replica ids increase
+// within a group, so no id below a retired one is ever enrolled again (R38).
 func (m *Machine) outdate(c *cluster, by *replica) {
 	for _, rep := range c.groups[by.Group] {
 		if rep.Retired && rep.Replica < by.Replica && !rep.inDirty && rep.waits == 0 {
@@ -131,44 +131,45 @@ func (m *Machine) outdate(c *cluster, by *replica) {
 	}
 }
 
-// Room is how much of the budget is in use.
+// Room is the usage of the memory budget that all clusters share.
 type Room struct {
-	Common int `json:"common_bytes"` // in use, of what clusters share
+	Common int `json:"common_bytes"` // bytes in use
 	Limit  int `json:"common_limit_bytes"`
 }
 
-// Full reports whether a cluster that has used up its own share gets nothing more.
+// Full reports whether the shared budget is too small for another group. Clusters can then grow
+// only within their own share.
 func (r Room) Full() bool { return r.Common+groupBytes > r.Limit }
 
 // Room returns how much of the budget is in use.
 func (m *Machine) Room() Room { return Room{Common: m.common, Limit: m.cfg.Common} }
 
-// The bounds of what waits for the machine.
+// Limits on the frames queued for the machine.
 const (
-	maxFrames   = 64   // of one cluster: a connection that brings more is held back (R11b)
-	maxQueued   = 8192 // messages in them; a single frame may hold more
-	maxMessages = 1024 // of one cluster in one Step
-	minMessages = 16   // ... however many clusters there are
-	// maxWaiting bounds the messages of all clusters. Beyond it each may have one frame.
+	maxFrames   = 64   // frames per cluster; more block the connection (R11b)
+	maxQueued   = 8192 // messages per cluster; a single frame may exceed this
+	maxMessages = 1024 // most messages per cluster in one Step
+	minMessages = 16   // lower bound of that quota, however many clusters there are
+	// maxWaiting limits the queued messages of all clusters. Beyond it, each cluster may queue
+	// only one frame.
 	maxWaiting = 16384
 )
 
-// frame is what one frame brought.
+// frame holds the sender and the messages of one received frame.
 type frame struct {
 	remote   peer.Remote
 	messages []peer.Message
 }
 
-// intake holds the frames of all clusters until the machine's owner takes them,
-// some of every cluster each time: a cluster that floods waits for itself, and
-// nobody waits for it.
+// intake queues frames per cluster for the server's loop. Each take serves every cluster, so a
+// cluster that floods the arbitrator delays only itself. It is safe for concurrent use.
 type intake struct {
 	ready loop.Bell // there may be something to take
 
 	mu struct {
 		sync.Mutex
 		queues  map[id.Cluster]*queue
-		order   []*queue // those that hold frames, the one served longest ago first
+		order   []*queue // non-empty queues, least recently served first
 		waiting int      // messages in all of them
 	}
 }
@@ -187,7 +188,7 @@ func newIntake() *intake {
 	return in
 }
 
-// put adds a frame. While its cluster has too many it waits.
+// put queues f. It blocks while the cluster's queue is full, and drops f if ctx ends first.
 func (in *intake) put(ctx context.Context, f frame) {
 	for {
 		room := in.offer(f)
@@ -202,7 +203,8 @@ func (in *intake) put(ctx context.Context, f frame) {
 	}
 }
 
-// offer adds f, or returns what tells when to try again.
+// offer queues f and returns nil. If the queue is full, it returns a channel that signals when to
+// retry.
 func (in *intake) offer(f frame) (room <-chan struct{}) {
 	in.mu.Lock()
 	defer in.mu.Unlock()

@@ -13,18 +13,18 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
-// hungAfter is when a sync that has not returned is called a hung disk (R43).
+// hungAfter is how long a sync may take before the disk is considered hung (R43).
 const hungAfter = 500 * time.Millisecond
 
-// DiskState says whether the disk of the votes takes writes.
+// DiskState describes whether the arbitrator's disk accepts writes.
 type DiskState uint8
 
 // The states of a disk.
 const (
-	DiskUnknown DiskState = iota // a newer program has named a state that this one lacks
+	DiskUnknown DiskState = iota // a state from a newer version
 	DiskOK
-	DiskFull  // the arbitrator still votes: it writes over its own old records
-	DiskStuck // full, and no such record is left
+	DiskFull  // full, but voting continues by overwriting old records
+	DiskStuck // full, with no old records left to overwrite
 	DiskHung  // a sync does not return
 )
 
@@ -32,17 +32,17 @@ var diskStates = [...]string{"unknown", "ok", "full", "full and stuck", "hung"}
 
 func (s DiskState) String() string { return diskStates[s] }
 
-// Disk is the condition of the disk of the votes. In /status it is one string:
-// "ok", "full", "full and stuck for 3s" or "hung for 3s".
+// Disk is the condition of the arbitrator's disk. In /status it is one string: "ok", "full",
+// "full and stuck for 3s" or "hung for 3s".
 type Disk struct {
 	State DiskState
 	For   time.Duration // the age of the oldest write, if the disk is stuck or hung
 }
 
-// writable reports whether the disk takes what must be on it before an answer.
+// writable reports whether the disk accepts the writes that responses depend on.
 func (d Disk) writable() bool { return d.State == DiskOK || d.State == DiskFull }
 
-// full reports whether the disk has no room, writable or not.
+// full reports whether the disk is out of space, writable or not.
 func (d Disk) full() bool { return d.State == DiskFull || d.State == DiskStuck }
 
 func (d Disk) String() string {
@@ -65,7 +65,7 @@ func (d *Disk) UnmarshalText(text []byte) (err error) {
 	return err
 }
 
-// disk is called by the loop.
+// disk returns the condition of the disk. Only the loop may call it.
 func (s *Server) disk() Disk {
 	if len(s.pending) > 0 {
 		if age := time.Since(s.pending[0].since); age > hungAfter {
@@ -83,28 +83,27 @@ func (s *Server) disk() Disk {
 }
 
 const (
-	// leastRoom is a segment and what the log leaves for others: with less it makes
-	// no new segments and writes over its old ones.
+	// leastRoom is one segment plus the space that the WAL leaves for other users. With less
+	// free space, the WAL overwrites old segments instead of creating new ones.
 	leastRoom = 20 << 20
-	// roomEvery is how soon an operator sees that the disk is full. Nothing else
-	// depends on it.
+	// roomEvery is the polling interval for free space. It affects only reporting.
 	roomEvery = time.Second
 )
 
-// room says whether the disk has any left. An arbitrator goes on without, so its
-// log does not tell in time for an operator to help.
+// room monitors free disk space. The arbitrator keeps working on a full disk, so WAL errors would
+// come too late to warn an operator.
 //
-// A disk that hangs may hold up who asks it. So that is run, never the loop.
+// Querying a hung disk may block, so only run does that, never the server's loop.
 type room struct {
-	disk wal.Roomy // nil: it can't be asked, and is taken for one with room
+	disk wal.Roomy // nil if free space is unavailable; it is then assumed sufficient
 	log  *slog.Logger
 	none atomic.Bool
-	free atomic.Uint64 // bytes; zero until the disk has been asked
-	// reserve: the log has met the end of the disk and lives on its reserve.
+	free atomic.Uint64 // bytes; zero until the first poll
+	// reserve is true while the WAL is out of space and uses its reserve.
 	reserve atomic.Bool
 }
 
-// run looks until ctx ends.
+// run polls the free space until ctx ends.
 func (r *room) run(ctx context.Context) {
 	if r.disk == nil {
 		return
@@ -117,8 +116,8 @@ func (r *room) run(ctx context.Context) {
 	}
 }
 
-// note has the room grow by a quarter before it is enough again, so that a disk at
-// the edge does not flap.
+// note updates and logs the disk-full state. To avoid flapping, the state clears only when the free
+// space exceeds leastRoom by a quarter.
 func (r *room) note(free uint64) {
 	was, least := r.none.Load(), uint64(leastRoom)
 	if was {

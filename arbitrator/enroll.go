@@ -8,8 +8,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
-// lookup returns the record called k, or nil. A newer tombstone of the group stands
-// for all that were retired before it.
+// lookup returns the record for k. If there is none, it returns the group's newest tombstone with a
+// higher replica id, which covers all earlier ids, or else nil.
 func (m *Machine) lookup(k Key) *replica {
 	c := m.clusters[k.Cluster]
 	if c == nil {
@@ -27,7 +27,7 @@ func (m *Machine) lookup(k Key) *replica {
 	return newest
 }
 
-// cluster returns what is kept of a cluster, making it if need be.
+// cluster returns the state of cluster c, creating it if needed.
 func (m *Machine) cluster(c id.Cluster) *cluster {
 	cl := m.clusters[c]
 	if cl == nil {
@@ -55,12 +55,12 @@ func (m *Machine) add(c *cluster, rep *replica) {
 	}
 	m.charge(c, bytesOf(len(replicas))-bytesOf(len(replicas)-1))
 	c.noteDropped(rep.Group)
-	m.removed = slices.DeleteFunc(m.removed, func(k Key) bool { return k == rep.Key }) // forgotten a moment ago
+	m.removed = slices.DeleteFunc(m.removed, func(k Key) bool { return k == rep.Key }) // cancel a pending removal
 }
 
-// identify returns the record that msg is meant for, or refuses msg (R25 (1)
-// and (2)). It never makes one: a vote for an unknown group would be a vote
-// without memory (pitfall 11).
+// identify returns the record that msg is addressed to, or refuses msg and returns nil (R25 (1) and
+// (2)). It never creates a record, because a new record could contradict an earlier vote that was
+// lost.
 func (m *Machine) identify(r *Received, msg *peer.Message) *replica {
 	key := Key{r.Cluster, msg.Group, msg.To}
 	rep := m.lookup(key)
@@ -84,8 +84,7 @@ func (m *Machine) identify(r *Received, msg *peer.Message) *replica {
 	return nil
 }
 
-// refuse answers msg with a reason instead of a vote, after the record's last
-// Write.
+// refuse responds to msg with a refusal, once the record's last Write is durable.
 func (m *Machine) refuse(rep *replica, from id.UUID, msg *peer.Message, why peer.Refusal) {
 	m.refuseHost(rep.Cluster, from, rep, msg, why)
 }
@@ -97,14 +96,14 @@ func (m *Machine) refuseHost(c id.Cluster, from id.UUID, rep *replica, msg *peer
 		m.send(c, from, out)
 		return
 	}
-	if rep.reported != why { // once, until the record is of use again
+	if rep.reported != why { // log once, until the record accepts a message again
 		rep.reported = why
 		m.report(false, "message refused", rep.Key, "why", why.String(), "host", from.Short())
 	}
 	m.answer(rep, from, out)
 }
 
-// enroll makes or retires a record. Asking twice is harmless.
+// enroll creates or retires a record. It is idempotent.
 func (m *Machine) enroll(r *Received, msg *peer.Message) {
 	key := Key{r.Cluster, msg.Group, msg.To}
 	rep, retire := m.lookup(key), msg.Kind == peer.KindRetire
@@ -117,9 +116,9 @@ func (m *Machine) enroll(r *Received, msg *peer.Message) {
 			why = peer.Full
 		}
 	case retire && m.isTool(r):
-		why = peer.Full // the one refusal that it heeds
+		why = peer.Full // the only refusal that tnode recover acts on
 	case retire && rep != nil && rep.Retired, !retire && rep != nil && !rep.Retired:
-		// Already so.
+		// The record is already in the requested state.
 	case !retire && rep != nil:
 		why = peer.Retired // R24
 	case retire:
@@ -143,11 +142,11 @@ func (m *Machine) enroll(r *Received, msg *peer.Message) {
 	m.answer(rep, r.From, out)
 }
 
-// admit makes the record of a replica that was never enrolled before.
+// admit creates the record of a new replica, or returns peer.Full.
 func (m *Machine) admit(key Key) (*replica, peer.Refusal) {
 	c := m.cluster(key.Cluster)
 	if !m.takes(c, key.Group) {
-		if !c.full { // once, until there is room again
+		if !c.full { // log once, until an enrolment succeeds again
 			c.full = true
 			m.report(true, "no room for another replica of this cluster: tarbitrator status says what to do", key, "has", c.live)
 		}
@@ -162,10 +161,10 @@ func (m *Machine) admit(key Key) (*replica, peer.Refusal) {
 	return rep, 0
 }
 
-// retire turns a record, or the lack of one, into a tombstone: the replica id
-// is never enrolled again, not even by a message that was under way (R24). Nil:
-// there was none, and there is no room to remember that. Nothing is lost by it: a
-// record that is made later has never voted.
+// retire replaces rep, which may be nil, with a tombstone and returns it. The replica id can then
+// never be enrolled again, even by a delayed message (R24). It returns nil if there was no record
+// and there is no capacity for a tombstone. That is safe, because a record created later has never
+// voted.
 func (m *Machine) retire(key Key, rep *replica) *replica {
 	c := m.cluster(key.Cluster)
 	switch {
@@ -198,18 +197,18 @@ func (m *Machine) leaveTombstone(c *cluster, rep *replica) {
 	m.trim(c, 0)
 }
 
-// A cluster that changes its secret ends the old one as soon as the arbitrator has let
-// somebody in with the new one. So that must not be forgotten any more:
+// A cluster that rotates its secret revokes the old one as soon as the arbitrator has accepted a
+// host with the new one. New keys must therefore be durable before they take effect:
 //
-//	told by a host ── Announce ──▶ on the way to the disk ── Confirm ──▶ in force
+//	received from a host ── Announce ──▶ being written ── Confirm ──▶ in force
 
-// announced are keys on their way to the disk.
+// announced holds a cluster's new keys while they are being written.
 type announced struct {
 	cluster id.Cluster
 	votes   peer.VotesKeys
 }
 
-// newest are the votes keys that k was told last.
+// newest returns the latest keys of k, including announced keys that are not yet durable.
 func (k *knownCluster) newest() peer.VotesKeys {
 	if k.announced.Newest != (peer.VotesKey{}) && k.announced.Follows(k.votes) {
 		return k.announced
@@ -217,13 +216,13 @@ func (k *knownCluster) newest() peer.VotesKeys {
 	return k.votes
 }
 
-// follows reports whether r tells newer keys of its cluster, and may: whoever has only the
-// secret before the newest one was perhaps dropped.
+// follows reports whether r presents newer keys and is authorized to. It must have proved the
+// current secret, because a host with only the previous one may have been dropped from the cluster.
 func (k *knownCluster) follows(r *peer.Remote) bool {
 	return r.Votes.Follows(k.newest()) && r.Proved == k.votes.Newest
 }
 
-// TellsKeys reports whether a host that has connected knows newer keys than this store.
+// TellsKeys reports whether host r presents newer keys that Announce would accept.
 func (s *Store) TellsKeys(r peer.Remote) bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -231,8 +230,8 @@ func (s *Store) TellsKeys(r peer.Remote) bool {
 	return k != nil && k.follows(&r)
 }
 
-// Announce takes the keys that a host tells, if they are news, and returns the operation
-// that makes them durable. Confirm comes after that.
+// Announce accepts newer keys from host r and returns the operation that stores them, or false if
+// there are none. Call Confirm once the operation is durable.
 func (s *Store) Announce(r peer.Remote) (wal.Op, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

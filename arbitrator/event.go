@@ -8,31 +8,31 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// Config holds the machine's one timing and its bounds. Fixed after NewMachine.
+// Config holds the machine's timeouts and limits. It is fixed after NewMachine.
 type Config struct {
-	// Election is how long a cluster that has not said so bears the silence of a
-	// leader. Default 500 ms.
+	// Election is the election timeout assumed for a cluster that has not reported its own.
+	// Default 500 ms.
 	Election time.Duration
 	// MaxGroups bounds the groups of one cluster with a vote here; default 4,096.
 	MaxGroups int
-	// Share is how many bytes of records each cluster may have whatever the others
-	// have; default 36 KiB, which is 18 groups. MaxClusters of them are 36 MiB.
+	// Share is the budget for records, in bytes, that is reserved for each cluster. The
+	// default is 36 KiB, or 18 groups, which totals 36 MiB for MaxClusters.
 	Share int
-	// Common is how many more all clusters may have together; default 28 MiB.
+	// Common is the additional budget, in bytes, that all clusters share. Default 28 MiB.
 	Common int
-	// Runs is how many terms a record names at most, the newest; default 8. A healthy
-	// record has one or none.
+	// Runs is the maximum number of terms that a record stores; it keeps the newest. A
+	// healthy record has at most one. Default 8.
 	Runs int
-	// Watch is how long others are waited for before a host may go on alone
-	// (R35). Default 5 s: one that lives dials again within two.
+	// Watch is how long to wait for other hosts before permitting a forced recovery (R35).
+	// The default is 5 s; a live host redials within 2 s.
 	Watch time.Duration
 }
 
-// recordRuns bounds what the store reads, too.
+// recordRuns is the default of Config.Runs, and the most runs that the store accepts when reading.
 const recordRuns = 8
 
-// DefaultConfig holds the hosts' default and bounds far above what a cluster of two
-// hosts uses.
+// DefaultConfig returns the hosts' default election timeout, and limits far above the needs of a
+// two-host cluster.
 func DefaultConfig() Config {
 	return Config{Election: 500 * time.Millisecond, MaxGroups: 4096, Share: 36 << 10, Common: 28 << 20, Runs: recordRuns, Watch: 5 * time.Second}
 }
@@ -49,8 +49,8 @@ func (k Key) Compare(o Key) int {
 	return cmp.Or(cmp.Compare(k.Cluster, o.Cluster), cmp.Compare(k.Group, o.Group), cmp.Compare(k.Replica, o.Replica))
 }
 
-// Record is everything that is remembered of one replica (R27): its vote, and
-// its log as positions without data.
+// A Record is the persistent state of one replica (R27): its vote, and its log as positions without
+// data.
 //
 // Invariants:
 //
@@ -58,46 +58,45 @@ func (k Key) Compare(o Key) int {
 //	Runs[i+1].First > Runs[i].First, Runs[i+1].Term > Runs[i].Term, all First <= Last
 //	a Retired record holds nothing else
 //
-// The slice in Runs is never changed once a Record carries it.
+// The elements of Runs are never modified once the slice is assigned.
 type Record struct {
 	Key
 	Term       id.Term
 	Vote       id.Replica // zero: none in Term
-	Commit     id.Index   // everything up to here is committed, and forgotten
+	Commit     id.Index   // entries up to this index are committed and compacted
 	CommitTerm id.Term    // of the entry at Commit
 	Last       id.Index
-	Runs       []peer.Run // the terms of the entries up to Last, the newest of them
-	Tainted    bool       // behind what it once acknowledged: votes no more (R25)
+	Runs       []peer.Run // the newest terms of the entries in (Commit, Last]
+	Tainted    bool       // behind its own acknowledgements: no longer votes (R25)
 	Retired    bool       // tombstone: this replica id is never enrolled again (R24)
 }
 
-// Event is one thing that happened to the arbitrator.
+// An Event is an input to Machine.Step.
 type Event interface{ event() }
 
 // The events.
 type (
-	// Received holds messages of one cluster, as one frame brought them. The
-	// shell has checked that From is a host of the cluster; To is the directory
-	// that the sender means, which the machine checks (R25).
+	// Received holds the messages of one frame. The shell has verified that From is a host of
+	// the cluster. To is the intended arbitrator directory, which the machine checks (R25).
 	Received struct {
 		Cluster  id.Cluster
 		From     id.UUID
 		To       id.UUID
 		Messages []peer.Message
-		// Process tells one process over the directory From from the next.
+		// Process distinguishes successive processes that use directory From.
 		Process uint64
-		// Others are the cluster's hosts, but for From, that are connected now. It
-		// is filled in where a message asks to go on alone.
+		// Others lists the cluster's connected hosts, except From. It is set only if a message
+		// requests a forced recovery.
 		Others []Present
-		// NoPlace: the cluster is not known, and no more clusters are taken.
+		// NoPlace is true if the cluster is unknown and MaxClusters is reached.
 		NoPlace bool
 	}
 
-	// Synced says that every Write up to and including Seq is durable.
+	// Synced reports that every Write up to and including Seq is durable.
 	Synced struct{ Seq uint64 }
 
-	// RolledBack says that a host of the cluster has seen this directory further
-	// than it now is: it is an old copy (R30).
+	// RolledBack reports that a host of the cluster has seen a later state of this directory,
+	// which is therefore stale (R30).
 	RolledBack struct{ Cluster id.Cluster }
 )
 
@@ -112,14 +111,14 @@ type Effect interface{ effect() }
 
 // The effects.
 type (
-	// Write changes the store, all of it or, after a crash, a prefix of it. The
-	// shell answers with Synced{Seq}. Seq grows by one over the life of the
-	// directory: it is the generation of R30.
+	// Write changes the store. A crash may leave only a prefix of the changes. The shell
+	// responds with Synced{Seq}. Seq increases by one with each Write over the life of the
+	// directory; it is the generation of R30.
 	Write struct {
 		Seq       uint64
 		Survivors []Survivor // new ones, to be written before Records
 		Records   []Record   // changed or new; no key twice
-		Removed   []Key      // forgotten; none of Records
+		Removed   []Key      // deleted; disjoint from Records
 	}
 
 	// Send hands messages to a host as one frame. It may be lost.
@@ -129,11 +128,11 @@ type (
 		Messages []peer.Message
 	}
 
-	// Report says that something an operator may ask about has changed.
+	// Report is an event to be logged for operators.
 	Report struct {
 		What string // a constant message, for the log
 		Args []any  // slog pairs
-		Bad  bool   // someone must come
+		Bad  bool   // an operator must intervene
 	}
 )
 

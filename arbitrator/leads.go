@@ -6,50 +6,49 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// talk is when this process last heard what about the lead of a group, by the
-// clock of Step; zero: not yet. It is for status screens: no vote depends on it,
-// and it is not stored.
+// talk records when this process last saw leader and election activity in a group. Times are on the
+// clock of Step, and zero means never. It is used only for status output and is not stored.
 //
-// No message says whether the data hosts agree. But heartbeats come only while the
-// feed is not shut (R9): a data host is away then, or catches up. What a leader
-// says without them is a pulse, of a group in sync (R19).
+// No message states whether the data hosts are in sync, so that is inferred. Heartbeats arrive only
+// while the arbitrator is not idle (R9), which means that a data host is down or catching up.
+// Without heartbeats, a leader's messages are the pulses of a group in sync (R19).
 type talk struct {
-	leader time.Duration // the leader of the record's term spoke last
-	needs  time.Duration // ... and its feed was not shut
-	// A vote was asked for again and again, from then to then, and no leader has
-	// spoken since.
+	leader time.Duration // last message from the leader of the record's term
+	needs  time.Duration // last such message while the arbitrator was not idle
+	// seekFrom and seekTo delimit the latest series of vote requests with no message from a
+	// leader since.
 	seekFrom, seekTo time.Duration
 }
 
 const (
-	// beatsWithin is longer than leaders that need this vote are ever silent: they
-	// send a heartbeat every 50 ms, or more often.
+	// beatsWithin exceeds the longest silence of a leader that depends on this arbitrator. Such
+	// a leader sends a heartbeat at least every 50 ms.
 	beatsWithin = time.Second
-	// seekWithin is longer than a host takes to ask again for a vote that it did not
-	// get: twice as long as its cluster bears the silence of a leader, or more.
+	// The larger of seekWithin and seekElections election timeouts exceeds the time after which
+	// a failed candidate retries, which can be two election timeouts or more.
 	seekWithin, seekElections = 3 * time.Second, 3
-	// pulseWithin is how old the word of a leader may be when not all hosts are
-	// connected: another one might lead by now and have no way to say so. Two
-	// pulses (R19).
+	// pulseWithin is how long a leader's last message stays valid when some hosts are
+	// disconnected, as one of those may have become leader unnoticed. It is two pulses (R19).
 	pulseWithin = 10 * time.Second
-	// aliveWithin is longer than a host that is well is ever silent: it asks every
-	// few seconds whether this arbitrator is there.
+	// aliveWithin exceeds the longest silence of a healthy host, which pings the arbitrator
+	// every few seconds.
 	aliveWithin = 15 * time.Second
 )
 
-// heard notes a word of the leader. needs: its feed is not shut.
+// heard records a message from the leader. needs is true if the arbitrator is not idle.
 func (t *talk) heard(now time.Duration, needs bool) {
 	if t.leader, t.seekFrom, t.seekTo = now, 0, 0; needs {
 		t.needs = now
 	}
 }
 
-// again is how long who did not get a vote takes at most to ask again.
+// again returns the longest time after which a failed candidate in cluster c retries.
 func (m *Machine) again(c id.Cluster) time.Duration {
 	return max(seekWithin, seekElections*m.electionOf(c))
 }
 
-// sought notes that a candidate asks for a vote, as it would within again.
+// sought records a vote request. It starts a new series if the previous request is older than
+// again.
 func (t *talk) sought(now, again time.Duration) {
 	if t.seekFrom == 0 || now-t.seekTo > again {
 		t.seekFrom = now
@@ -57,16 +56,16 @@ func (t *talk) sought(now, again time.Duration) {
 	t.seekTo = now
 }
 
-// DataStatus counts the groups of a cluster in which the arbitrator votes, by what
-// their leaders let it know. The rest of Groups is not known.
+// DataStatus counts the groups of a cluster in which the arbitrator votes, by the state inferred
+// from their leaders' messages. Groups also includes those whose state is unknown.
 type DataStatus struct {
 	Groups     int `json:"groups"`
-	Sync       int `json:"sync"`       // the data hosts agree without the arbitrator
-	Async      int `json:"async"`      // one of them is away, or catches up
-	Leaderless int `json:"leaderless"` // votes are asked for, and nobody wins
+	Sync       int `json:"sync"`       // the data hosts commit without the arbitrator
+	Async      int `json:"async"`      // a data host is down or catching up
+	Leaderless int `json:"leaderless"` // elections keep failing
 }
 
-// sight is what the shell knows of a cluster at one moment.
+// sight is the server's current view of a cluster's connections.
 type sight struct {
 	now       time.Duration // as in Step
 	heard     time.Duration // the last frame of any host; zero: none yet
@@ -75,7 +74,7 @@ type sight struct {
 	again     time.Duration // Machine.again; leads fills it in
 }
 
-// leads says how the groups of a cluster are, and how many of them each host leads.
+// leads returns the group counts of cluster c, and the number of groups that each host leads.
 func (m *Machine) leads(c id.Cluster, s *sight) (d DataStatus, by map[id.UUID]int) {
 	by = make(map[id.UUID]int)
 	cl := m.clusters[c]
@@ -105,7 +104,7 @@ func (m *Machine) leads(c id.Cluster, s *sight) (d DataStatus, by map[id.UUID]in
 	return d, by
 }
 
-// standing is how a group is, as far as the arbitrator can tell.
+// standing is the state of a group as inferred by the arbitrator.
 type standing uint8
 
 const (
@@ -124,15 +123,15 @@ func (r *replica) standing(s *sight) standing {
 	case t.leader == 0 || !s.connected[r.leaseFrom]:
 		return standsUnknown
 	case t.needs > 0 && s.heard-t.needs < beatsWithin:
-		return standsAsync // also when its heartbeats have ended, until a host speaks without them
+		return standsAsync // even after heartbeats stop, until a host sends a later frame
 	case !s.all && s.now-t.leader > pulseWithin:
 		return standsUnknown
 	}
 	return standsInSync
 }
 
-// spokenTo returns the record of a group that its leader spoke to last: while the
-// group gives the arbitrator a new membership there are two. Nil: none is live.
+// spokenTo returns the live record of a group that a leader contacted last, or nil if there is
+// none. A group has two live records while the arbitrator's replica is being replaced.
 func spokenTo(replicas map[id.Replica]*replica) (last *replica) {
 	for _, rep := range replicas {
 		if !rep.Retired && (last == nil || rep.talk.leader > last.talk.leader) {

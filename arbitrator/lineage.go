@@ -11,10 +11,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
-// Begin counts this start of the directory and makes it durable: nothing may be
-// said to anybody before (R42). What a start found in its log is the generation,
-// which hosts hear with every answer (R30). It must come before anything else is
-// appended to the log, and once.
+// Begin durably records this start of the directory, with the current generation, which hosts
+// receive in responses (R30). It must be called exactly once, before any message is sent (R42) and
+// before anything else is appended to the WAL.
 func (s *Store) Begin(nonce uint64) error {
 	if s.startsSlot == 0 {
 		s.startsSlot = s.take()
@@ -26,12 +25,12 @@ func (s *Store) Begin(nonce uint64) error {
 	return nil
 }
 
-// Lineage is what the directory says of itself.
+// Lineage returns the directory's history of starts.
 func (s *Store) Lineage() peer.Lineage { return s.starts }
 
-// Verify decides whether a host's directory continues what was seen of it, and
-// remembers it if so (R42). news reports that the directory was not refused
-// before. Of a host that has said nothing yet there is nothing to verify.
+// Verify returns an error if lineage l does not continue the recorded history of host directory u,
+// and otherwise records l (R42). It also refuses a process that Overruled has detected. news is
+// true if the directory is refused as stale for the first time. Unknown hosts are accepted.
 func (s *Store) Verify(c id.Cluster, u id.UUID, l peer.Lineage) (news bool, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -61,8 +60,8 @@ func (s *Store) Verify(c id.Cluster, u id.UUID, l peer.Lineage) (news bool, err 
 	return false, nil
 }
 
-// Heard notes how far the log of a host has come. For a host that follows, and
-// so has nothing else to say here, it is the first that is heard of it.
+// Heard records a host's WAL sequence number. It also registers the host, because a follower may
+// send the arbitrator nothing else.
 func (s *Store) Heard(from peer.Remote, sequence uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -79,7 +78,7 @@ func (s *Store) Heard(from peer.Remote, sequence uint64) {
 	}
 }
 
-// overrule notes whom a survivor went on over.
+// overrule records the directory that survivor x has declared lost.
 func (s *Store) overrule(x *Survivor) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -88,9 +87,9 @@ func (s *Store) overrule(x *Survivor) {
 	}
 }
 
-// Overruled reports whether a process serves from the directory of a survivor that
-// was called lost. From now on Verify refuses it. Only who serves tells how far its
-// log has come, so tnode recover may still ask on behalf of that directory.
+// Overruled reports whether from uses the directory of a survivor that was declared lost. If so,
+// Verify refuses that process from now on. The server calls it on sequence reports, which only
+// serving hosts send, so tnode recover can still use that directory.
 func (s *Store) Overruled(from peer.Remote) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -102,8 +101,8 @@ func (s *Store) Overruled(from peer.Remote) bool {
 	return true
 }
 
-// UnsavedHosts returns the operations that make durable what Verify and Heard have
-// noted since the last call.
+// UnsavedHosts returns the operations that store the changes made by Verify and Heard since the
+// last call.
 func (s *Store) UnsavedHosts() []wal.Op {
 	s.mu.Lock()
 	defer s.mu.Unlock()

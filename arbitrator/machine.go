@@ -1,10 +1,20 @@
-// Package arbitrator is the vote-only member of every group with an even number
-// of data replicas: it remembers votes and positions, durable before it
-// answers, for many clusters.
+// Package arbitrator implements the vote-only member of every Raft group with an even number of
+// data replicas. It stores votes and log positions for many clusters, and makes them durable before
+// it responds. It stores no data, never ticks Raft, opens no connections and never campaigns.
 //
-// It stores no data, ticks no clock, dials nobody and never campaigns. Machine
-// holds every rule (R6, R8, R11b, R12, R13, R24 to R30, R35); Server is the shell
-// that gives it a disk and a port.
+// For each replica, the arbitrator keeps a [Record] of tens of bytes: term, vote, commit index and
+// the terms of the uncommitted entries. To handle a message, it builds a temporary Raft node from
+// the record, steps the message through it, stores the changes and then responds. Records are
+// created only by explicit enrolment, so a wiped arbitrator cannot vote twice in a term.
+//
+// Leaders use the arbitrator lazily; see package consensus/core. While a group's data replicas form
+// a quorum, the arbitrator is idle and receives only the commit index every few seconds (a pulse).
+// Otherwise it is engaged: it receives heartbeats, and feeds, which carry log positions in place of
+// appends. It refuses its vote to a candidate whose log is behind those positions.
+//
+// [Machine] is a pure state machine that implements the rules of docs/quorum.md (R6, R8, R11b, R12,
+// R13, R24 to R30, R35). [Store] maps its state to a WAL. [Server] connects both to the disk and
+// the network.
 package arbitrator
 
 import (
@@ -16,86 +26,86 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// Machine decides what the arbitrator remembers and answers. It reads no clock,
-// starts no goroutine and touches no file or socket: its owner calls Step and
-// carries the effects out, in order.
+// Machine decides which state the arbitrator stores and how it responds. It reads no clock, starts
+// no goroutine and does no I/O. Its owner calls Step and performs the effects in order. It is not
+// safe for concurrent use.
 //
-// Invariant: no answer leaves before the last Write of its own record is
-// durable, so nothing that was ever said can be forgotten.
+// Invariant: no response is sent before the last Write of its record is durable, so a crash cannot
+// lose a vote or an acknowledgement.
 type Machine struct {
 	cfg      Config
 	self     id.UUID
 	clusters map[id.Cluster]*cluster
 	counts   Counts
 
-	handed  uint64          // Seq of the last Write handed out
+	handed  uint64          // Seq of the last Write emitted
 	durable uint64          // Seq of the last Write known to be durable: the generation (R30)
-	waiting []pendingAnswer // answers that wait for a Write, in the order of their making
+	waiting []pendingAnswer // responses that wait for a Write, oldest first
 
-	// What the Step under way has gathered.
+	// State of the current Step.
 	step    uint64
 	dirty   []*replica
 	removed []Key
-	write   bool // dirty and removed can't wait for a later Write
-	common  int  // bytes in use of what clusters share (budget.go)
+	write   bool // this Step must emit a Write
+	common  int  // bytes used of the shared budget (budget.go)
 
-	survivors []Survivor // new ones
-	copied    bool       // a host of a cluster with records here has said that this directory is an old copy
+	survivors []Survivor // to be written
+	copied    bool       // a known cluster has reported this directory as stale
 	sends     []Send
 	reports   []Report
 }
 
-// Counts says what the machine holds, and what it has done since its start.
+// Counts holds the machine's record counts, and its counters since startup.
 type Counts struct {
-	// Records held.
+	// Stored records.
 	Clusters int `json:"clusters"`
 	Replicas int `json:"replicas"` // live
 	Retired  int `json:"retired"`
 	Tainted  int `json:"tainted"`
 
 	Votes      uint64 `json:"votes"`        // votes and pre-votes considered
-	Leased     uint64 `json:"votes_leased"` // ... ignored because of a lease (R26)
+	Leased     uint64 `json:"votes_leased"` // vote requests ignored because of a lease (R26)
 	Heartbeats uint64 `json:"heartbeats"`
 	Feeds      uint64 `json:"feeds"`
 	Superseded uint64 `json:"feeds_superseded"` // dropped for a newer one in the same batch (R12)
 	Refusals   uint64 `json:"refusals"`
-	Dropped    uint64 `json:"answers_dropped"` // because too many of the record waited for the disk
+	Dropped    uint64 `json:"answers_dropped"` // responses dropped because maxWaits was reached
 }
 
-// cluster is what the machine keeps of one cluster.
+// cluster is the machine's state for one cluster.
 type cluster struct {
 	id      id.Cluster
 	groups  map[id.Group]map[id.Replica]*replica
 	live    int        // records that are not retired
 	retired int        // tombstones
-	dropped []id.Group // those with nothing but tombstones, in order
-	bytes   int        // what all records count
-	full    bool       // it was told that there is no room, once
-	// election is how long the hosts bear the silence of a leader, as they said last.
+	dropped []id.Group // groups that have only tombstones, sorted
+	bytes   int        // budget charged for all records
+	full    bool       // a refusal for lack of capacity has been logged
+	// election is the election timeout that the cluster's hosts last reported.
 	election time.Duration
 
-	owed              // to who asks to go on alone
-	survivor Survivor // zero: nobody ever went on alone
+	owed              // pending responses to forced recovery requests
+	survivor Survivor // zero: there was never a forced recovery
 	watch    watch
-	tools    map[id.UUID]uint64 // the processes of tnode recover, by their directories
+	tools    map[id.UUID]uint64 // process nonces of tnode recover, by directory
 }
 
-// replica is a record and what the machine knows about it besides.
+// replica is a Record with its in-memory state.
 type replica struct {
 	Record
 	leaseUntil time.Duration // R26; zero: none
-	leaseFrom  id.UUID       // the host whose leader spoke last
+	leaseFrom  id.UUID       // the host of the most recent leader
 	talk       talk
 	owed
 	inDirty  bool
 	changed  change
 	newest   newestFeed
-	reported peer.Refusal // the last one that was reported
+	reported peer.Refusal // the last refusal that was logged
 }
 
 // newestFeed names the newest feed for a record among the events of one Step.
 type newestFeed struct {
-	step uint64 // of Machine.step; the rest holds for no other
+	step uint64 // the other fields are valid only if this equals Machine.step
 	term id.Term
 	seq  uint64
 }
@@ -105,18 +115,17 @@ func (n newestFeed) after(f *peer.Feed) bool {
 	return n.term > f.Term || n.term == f.Term && n.seq > f.Seq
 }
 
-// change says how a record differs from what the store has.
+// change describes how a record differs from its stored version.
 type change uint8
 
 const (
 	unchanged change = iota
-	lazily           // a commit moved: goes along with the next Write, nobody waits for it (R25 (6))
-	mustSync         // vote, term or log: answers wait for it
+	lazily           // only the commit index: deferred to the next Write (R25 (6))
+	mustSync         // vote, term or log: responses wait for the Write
 )
 
-// NewMachine returns a machine for the directory self whose store holds
-// records and survivors, durably, as of generation (the Seq of the last Write;
-// zero when there was none).
+// NewMachine returns a machine for directory self, initialized with the durable records and
+// survivors of its store. generation is the Seq of the last Write, or zero if there was none.
 func NewMachine(cfg Config, self id.UUID, generation uint64, records []Record, survivors ...Survivor) *Machine {
 	m := &Machine{
 		cfg: cfg, self: self, handed: generation, durable: generation,
@@ -131,8 +140,7 @@ func NewMachine(cfg Config, self id.UUID, generation uint64, records []Record, s
 	return m
 }
 
-// Step handles events in order and returns what must be done about them. now is
-// any clock that does not go back.
+// Step processes events in order and returns the resulting effects. now is a monotonic time.
 func (m *Machine) Step(now time.Duration, events []Event) []Effect {
 	m.step++
 	m.findNewestFeeds(events)
@@ -188,8 +196,8 @@ func (m *Machine) receive(now time.Duration, r *Received, msg *peer.Message) {
 	}
 }
 
-// findNewestFeeds notes for every record the newest feed among events, so that
-// the older ones cost nothing (R12).
+// findNewestFeeds marks the newest feed for each record among events, so that older ones can be
+// skipped (R12).
 func (m *Machine) findNewestFeeds(events []Event) {
 	for _, e := range events {
 		r, ok := e.(Received)
@@ -212,12 +220,12 @@ func (m *Machine) findNewestFeeds(events []Event) {
 	}
 }
 
-// longestElection bounds what a cluster may say; it is the most that hosts can be
-// configured for.
+// longestElection caps the election timeout that a cluster may report. It equals the maximum that
+// hosts can be configured with.
 const longestElection = time.Minute
 
-// leaseOf is how long a leader that asked for it is spared elections: what its cluster
-// bears, but for two ticks of ten, so that who campaigns then is heard (R26).
+// leaseOf returns the duration of a leader lease in cluster c: eight tenths of the election
+// timeout, so that the lease has expired when a follower campaigns (R26).
 func (m *Machine) leaseOf(c id.Cluster) time.Duration { return m.electionOf(c) * 8 / 10 }
 
 func (m *Machine) electionOf(c id.Cluster) time.Duration {
@@ -227,16 +235,16 @@ func (m *Machine) electionOf(c id.Cluster) time.Duration {
 	return m.cfg.Election
 }
 
-// lease grants or ends a lease, as the leader of the current term wants it. It
-// lives in memory only: losing it costs an election, never data (R26).
+// lease grants or ends a lease, as requested by the leader of the current term. Leases are not
+// stored: losing one may cost an election, but never data (R26).
 func (r *replica) lease(now, length time.Duration, from id.UUID, wanted bool) {
 	if r.leaseUntil, r.leaseFrom = 0, from; wanted {
 		r.leaseUntil = now + length
 	}
 }
 
-// goodbye ends the leases that a stopping host asked for: its groups may
-// campaign at once (R32).
+// goodbye ends the leases of a host that has stopped, so that its groups can elect a new leader
+// immediately (R32).
 func (m *Machine) goodbye(c id.Cluster, from id.UUID) {
 	if m.clusters[c] == nil {
 		return
@@ -250,8 +258,8 @@ func (m *Machine) goodbye(c id.Cluster, from id.UUID) {
 	}
 }
 
-// taint ends the votes of a record that is behind what it acknowledged, for
-// ever: the mnode replaces the replica (R25, R23).
+// taint permanently disables a record that is behind its own acknowledgements. The mnode then
+// replaces the replica (R25, R23).
 func (m *Machine) taint(rep *replica, args ...any) {
 	m.endVotes(rep)
 	m.report(true, "vote record is behind what it acknowledged: replace this replica", rep.Key, args...)
@@ -263,10 +271,9 @@ func (m *Machine) endVotes(rep *replica) {
 	m.settle(rep, nil)
 }
 
-// rolledBack ends the votes of a whole cluster: what this directory has
-// forgotten may be any of them, and the host that remembers may be away when the
-// next one is asked for (R30). Other clusters are not believed to be concerned
-// before one of their own hosts says so.
+// rolledBack taints all live records of a cluster that has found this directory stale. Any of them
+// may have lost state, and the host that detected this may be down at the next election (R30).
+// Other clusters are unaffected until one of their own hosts reports the same.
 func (m *Machine) rolledBack(c id.Cluster) {
 	cl := m.clusters[c]
 	if cl == nil {
@@ -290,8 +297,8 @@ func (m *Machine) rolledBack(c id.Cluster) {
 	}
 }
 
-// Spent reports whether this directory is an old copy in which no vote is left, of
-// any cluster: nobody loses anything if it begins anew.
+// Spent reports whether this directory is stale and has no record left that can vote, in any
+// cluster. It can then be reinitialized without loss.
 func (m *Machine) Spent() bool {
 	if !m.copied {
 		return false
@@ -308,8 +315,8 @@ func (m *Machine) Spent() bool {
 	return true
 }
 
-// settle enters what run has changed in rep into the Write under way. An error
-// of run taints the record (R5).
+// settle queues the changes to rep for the next Write. A non-nil err, from replica.run, taints the
+// record instead (R5).
 func (m *Machine) settle(rep *replica, err error) {
 	if err != nil {
 		m.taint(rep, "err", err)
@@ -329,13 +336,13 @@ func (m *Machine) settle(rep *replica, err error) {
 	rep.changed = unchanged
 }
 
-// report tells an operator something about one record.
+// report emits a log message about one record.
 func (m *Machine) report(bad bool, what string, k Key, args ...any) {
 	args = append([]any{"cluster", uint64(k.Cluster), "group", uint32(k.Group), "replica", uint64(k.Replica)}, args...)
 	m.reports = append(m.reports, Report{What: what, Args: args, Bad: bad})
 }
 
-// effects hands out what the Step has gathered.
+// effects returns the effects collected during this Step.
 func (m *Machine) effects() []Effect {
 	out := make([]Effect, 0, 1+len(m.sends)+len(m.reports))
 	if m.write {
@@ -360,7 +367,7 @@ func (m *Machine) effects() []Effect {
 // Generation returns the Seq of the last Write known to be durable (R30).
 func (m *Machine) Generation() uint64 { return m.durable }
 
-// Counts returns what the machine holds and has done.
+// Counts returns the current record counts and counters.
 func (m *Machine) Counts() Counts {
 	c := m.counts
 	c.Clusters = len(m.clusters)

@@ -13,8 +13,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// campaignTransfer marks the votes of an election that the leader itself asked
-// for: a lease does not stand in its way. The library sends it as Context.
+// campaignTransfer is the Context that the library sets on the vote requests of a leader transfer.
+// Such requests bypass the lease.
 var campaignTransfer = []byte("CampaignTransfer")
 
 // raftMessage handles a message of the Raft library: votes and heartbeats. All
@@ -29,11 +29,11 @@ func (m *Machine) raftMessage(now time.Duration, rep *replica, from id.UUID, msg
 	switch in.GetType() {
 	case raftpb.MsgVote, raftpb.MsgPreVote:
 		if u, ok := peer.GoneLeader(in.GetContext()); ok && rep.leaseFrom == u {
-			rep.leaseUntil = 0 // R32: its process has ended
+			rep.leaseUntil = 0 // R32: the lease holder's process has exited
 		}
 		if now < rep.leaseUntil && term > rep.Term && !bytes.Equal(in.GetContext(), campaignTransfer) {
 			m.counts.Leased++
-			return // R26: the leader is well, says the leader
+			return // R26: the leader's lease is still valid
 		}
 		rep.talk.sought(now, m.again(rep.Cluster))
 		m.counts.Votes++
@@ -55,7 +55,7 @@ func (m *Machine) raftMessage(now time.Duration, rep *replica, from id.UUID, msg
 	}
 	if in.GetType() == raftpb.MsgHeartbeat && term == rep.Term {
 		rep.lease(now, m.leaseOf(rep.Cluster), from, msg.Lease)
-		rep.talk.heard(now, true) // R9: there are none while the feed is shut
+		rep.talk.heard(now, true) // R9: an idle arbitrator receives no heartbeats
 	}
 	for _, o := range out {
 		if o.GetTo() == uint64(msg.From) {
@@ -64,7 +64,7 @@ func (m *Machine) raftMessage(now time.Duration, rep *replica, from id.UUID, msg
 	}
 }
 
-// feed handles what a leader says about its log, with exactly one answer (R12).
+// feed applies a leader's log positions and sends at most one response (R12).
 func (m *Machine) feed(now time.Duration, rep *replica, from id.UUID, msg *peer.Message) {
 	f := msg.Feed
 	if rep.newest.step == m.step && rep.newest.after(f) {
@@ -87,12 +87,12 @@ func (m *Machine) feed(now time.Duration, rep *replica, from id.UUID, msg *peer.
 	}
 	if f.Term == rep.Term {
 		rep.lease(now, m.leaseOf(rep.Cluster), from, f.Lease)
-		rep.talk.heard(now, f.Lease || f.Last > f.Base) // or else it is a pulse (R19)
+		rep.talk.heard(now, f.Lease || f.Last > f.Base) // otherwise it is a pulse (R19)
 	}
 	if len(out) == 0 {
 		return
 	}
-	last := out[len(out)-1] // the jump's answer is not for the leader (R12)
+	last := out[len(out)-1] // the response to a jump is not forwarded (R12)
 	a := &peer.Answer{Seq: f.Seq, Term: id.Term(last.GetTerm()), Reject: last.GetReject()}
 	if !a.Reject && a.Term == f.Term {
 		a.Last = id.Index(last.GetIndex())
@@ -100,9 +100,9 @@ func (m *Machine) feed(now time.Duration, rep *replica, from id.UUID, msg *peer.
 	m.answer(rep, from, peer.Message{Kind: peer.KindAnswer, Group: msg.Group, From: msg.To, To: msg.From, Answer: a})
 }
 
-// fromFeed turns a feed into what the leader could have sent as a stock member
-// of the group: a jump, where our log does not reach the feed's base and the
-// base is committed, and an append of entries without data.
+// fromFeed converts a feed into standard Raft messages. If the feed's base is committed and missing
+// from this log, the first is a snapshot that jumps to the base. The last is an append of entries
+// without data.
 func (r *replica) fromFeed(f *peer.Feed, leader id.Replica) []*raftpb.Message {
 	var in []*raftpb.Message
 	from, to, term := new(uint64(leader)), new(uint64(r.Replica)), new(uint64(f.Term))
@@ -121,9 +121,9 @@ func (r *replica) fromFeed(f *peer.Feed, leader id.Replica) []*raftpb.Message {
 	})
 }
 
-// run builds a RawNode from the record, steps in, which is what f says if there is
-// one, through it and takes the changed state back (R25 (5)). The node lives no longer than the call. After
-// an error, which is a panic of the library (R5), the record is as before.
+// run builds a temporary RawNode from the record, steps the messages through it, updates the record
+// and returns the node's responses (R25 (5)). f is the feed that the messages came from, or nil. On
+// an error, including a panic of the library (R5), the record is unchanged.
 func (r *replica) run(f *peer.Feed, in ...*raftpb.Message) (out []*raftpb.Message, err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -133,9 +133,9 @@ func (r *replica) run(f *peer.Feed, in ...*raftpb.Message) (out []*raftpb.Messag
 	node, err := raft.NewRawNode(&raft.Config{
 		ID: uint64(r.Replica), Storage: storage{&r.Record, f},
 		ElectionTick: 10, HeartbeatTick: 1, // it never ticks
-		PreVote: true, CheckQuorum: true, // so that it answers stale leaders with its term
+		PreVote: true, CheckQuorum: true, // so that it responds to stale leaders with its term
 		MaxInflightMsgs: 1,
-		// Committed entries are of no interest: have as few as possible made.
+		// Committed entries are not used, so load as few as possible.
 		MaxCommittedSizePerReady: 1,
 		Logger:                   quiet{},
 	})
@@ -155,7 +155,7 @@ func (r *replica) run(f *peer.Feed, in ...*raftpb.Message) (out []*raftpb.Messag
 	return rd.Messages, nil
 }
 
-// take applies what the library wants stored and notes what has changed.
+// take applies the changes in rd to the record and updates r.changed.
 func (r *replica) take(rd *raft.Ready, f *peer.Feed) {
 	next := r.Record
 	if !raft.IsEmptySnap(rd.Snapshot) {
@@ -169,7 +169,7 @@ func (r *replica) take(rd *raft.Ready, f *peer.Feed) {
 	}
 	if !raft.IsEmptyHardState(rd.HardState) {
 		if id.Term(rd.GetTerm()) != r.Term {
-			r.leaseUntil = 0 // it was the old leader's
+			r.leaseUntil = 0 // the lease belonged to the previous leader
 			r.talk.leader, r.talk.needs = 0, 0
 		}
 		next.Term, next.Vote = id.Term(rd.GetTerm()), id.Replica(rd.GetVote())
@@ -181,7 +181,7 @@ func (r *replica) take(rd *raft.Ready, f *peer.Feed) {
 			if !next.vague(c) {
 				term, known = next.termAt(c), true
 			}
-			if known { // or else it moves with a later word
+			if known { // otherwise a later message advances the commit index
 				next.compact(c, term)
 				r.changed = max(r.changed, lazily)
 			}
@@ -190,8 +190,8 @@ func (r *replica) take(rd *raft.Ready, f *peer.Feed) {
 	r.Record = next
 }
 
-// quiet is a logger that says nothing, except when the library finds its own
-// state broken: then it panics, and run turns that into an error.
+// quiet is a raft.Logger that discards all output. It panics on Fatal and Panic, which indicate
+// broken state, and run turns the panic into an error.
 type quiet struct{}
 
 func (quiet) Debug(...any)            {}

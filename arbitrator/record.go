@@ -12,8 +12,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// Check reports the first broken invariant of r. The store calls it on what it
-// reads; behind that check the machine trusts its records.
+// Check returns an error for the first invariant that r violates. The store checks every record
+// that it reads, so the machine can assume valid records.
 func (r *Record) Check() error {
 	switch {
 	case r.Cluster == 0 || r.Group == 0 || !usable(r.Replica):
@@ -40,35 +40,33 @@ func (r *Record) Check() error {
 	return nil
 }
 
-// usable reports whether the Raft library takes r for the id of a replica: zero
-// is nobody and the two highest are its own storage threads.
+// usable reports whether r is a valid replica id for the Raft library, which reserves zero for none
+// and the two highest values for its storage threads.
 func usable(r id.Replica) bool { return r != 0 && r < math.MaxUint64-1 }
 
-// An uncommitted end of a log may span any number of terms: a host that wins one
-// election after the other, and never gets as far as a commit, adds one each time. A
-// record names the newest of them. Of the older entries, those between Commit and
-// Runs[0], it knows only that their terms are not above that of Runs[0], and it takes the
-// word of whoever leads for the rest.
+// The uncommitted tail of a log may span any number of terms: each election that is not followed by
+// a commit adds one. A record stores only the newest terms. For the older entries, between Commit
+// and Runs[0], it only bounds the term by that of Runs[0], and otherwise trusts the current leader.
 //
-// That is as safe as to know them. A vote looks at the last entry, which is always named.
-// A leader counts on an acknowledgement only for entries of its own term, which is above
-// all that the record has from others, so that they are never taken for what was there.
-// And what is not certainly different is kept: nothing acknowledged is ever given up for
-// having been forgotten.
+// This is as safe as storing all terms. A vote depends on the last entry, whose term is always
+// stored. A leader uses an acknowledgement only to commit entries of its own term, which is higher
+// than any term from earlier leaders, so its entries are never confused with older ones. Finally,
+// an entry is replaced only if it certainly conflicts, so no acknowledged entry is dropped because
+// its term was discarded.
 
-// vague reports whether the record has forgotten the term of entry i.
+// vague reports whether the term of entry i has been discarded.
 func (r *Record) vague(i id.Index) bool {
 	return i > r.Commit && len(r.Runs) > 0 && i < r.Runs[0].First
 }
 
-// forget keeps the newest runs.
+// forget discards the oldest runs until no more than most remain.
 func (r *Record) forget(most int) {
 	if n := len(r.Runs); n > most {
 		r.Runs = slices.Clone(r.Runs[n-most:])
 	}
 }
 
-// told returns the term of entry i as a leader tells it, if it does.
+// told returns the term of entry i according to feed f, and false if f does not cover i.
 func told(f *peer.Feed, i id.Index) (id.Term, bool) {
 	if f == nil || i < f.Base || i > f.Last {
 		return 0, false
@@ -122,8 +120,8 @@ func (r *Record) replace(entries []*raftpb.Entry) {
 	r.Runs, r.Last = runs, id.Index(entries[len(entries)-1].GetIndex())
 }
 
-// compact moves Commit up to i, which is in the log and of that term, and forgets what
-// is below.
+// compact advances Commit to entry i, which must be in the log and have the given term, and
+// discards the runs below it.
 func (r *Record) compact(i id.Index, term id.Term) {
 	runs := r.Runs
 	if !r.vague(i + 1) {
@@ -140,40 +138,39 @@ func (r *Record) compact(i id.Index, term id.Term) {
 	r.Commit, r.CommitTerm, r.Runs = i, term, runs
 }
 
-// storage shows a Record to the Raft library, with what the feed that it works on tells
-// of vague entries. It is read only: what the library wants written comes back through
-// Ready.
+// storage adapts a Record to raft.Storage. It takes the terms of vague entries from the current
+// feed. It is read-only: the library returns its changes through Ready.
 type storage struct {
 	rec  *Record
-	feed *peer.Feed // nil: it is another message
+	feed *peer.Feed // nil if the current message is not a feed
 }
 
-// termAt is the term of entry i. For a vague one it is what the leader says, unless that
-// can't be so: then another one.
+// termAt returns the term of entry i. For a vague entry it returns the leader's term for that
+// entry, clamped to the possible range, so that an impossible term shows as a conflict.
 func (s storage) termAt(i id.Index) id.Term {
 	if !s.rec.vague(i) {
 		return s.rec.termAt(i)
 	}
-	term, _ := told(s.feed, i) // nobody asks for the others
+	term, _ := told(s.feed, i) // the library asks only for entries that the feed covers
 	return min(max(term, s.rec.CommitTerm), s.rec.Runs[0].Term)
 }
 
-// InitialState names no member: votes and appends look at no configuration, so
-// the arbitrator needs none (R8), and one that is none can't campaign (R6).
+// InitialState returns an empty configuration. Votes and appends do not depend on it (R8), and a
+// node that is not a member cannot campaign (R6).
 func (s storage) InitialState() (*raftpb.HardState, *raftpb.ConfState, error) {
 	return &raftpb.HardState{
 		Term: new(uint64(s.rec.Term)), Vote: new(uint64(s.rec.Vote)), Commit: new(uint64(s.rec.Commit)),
 	}, &raftpb.ConfState{}, nil
 }
 
-// onlyVoter is the configuration in a jump: the library takes a snapshot only if
-// it names whoever it is for.
+// onlyVoter returns the configuration for a jump. The library accepts a snapshot only if its
+// configuration includes the recipient.
 func onlyVoter(r id.Replica) *raftpb.ConfState {
 	return &raftpb.ConfState{Voters: []uint64{uint64(r)}}
 }
 
-// Entries returns at least one entry; how many bytes of them does not matter,
-// because nobody reads them.
+// Entries returns at least one entry. It applies maxBytes only approximately, because the entries
+// are never used.
 func (s storage) Entries(lo, hi, maxBytes uint64) ([]*raftpb.Entry, error) {
 	if id.Index(lo) <= s.rec.Commit {
 		return nil, raft.ErrCompacted
@@ -181,7 +178,7 @@ func (s storage) Entries(lo, hi, maxBytes uint64) ([]*raftpb.Entry, error) {
 	if id.Index(hi) > s.rec.Last+1 {
 		return nil, raft.ErrUnavailable
 	}
-	const entryBytes = 16 // about what the library counts for one without data
+	const entryBytes = 16 // approximate size of an entry without data
 	n := min(hi-lo, max(1, maxBytes/entryBytes))
 	s2 := newSlab(int(n))
 	for i := lo; i < lo+n; i++ {
@@ -204,12 +201,12 @@ func (s storage) Term(i uint64) (uint64, error) {
 func (s storage) LastIndex() (uint64, error)  { return uint64(s.rec.Last), nil }
 func (s storage) FirstIndex() (uint64, error) { return uint64(s.rec.Commit) + 1, nil }
 
-// Snapshot is asked for by leaders only, which the arbitrator never is.
+// Snapshot is called only on leaders, and the arbitrator never leads.
 func (s storage) Snapshot() (*raftpb.Snapshot, error) {
 	return nil, raft.ErrSnapshotTemporarilyUnavailable
 }
 
-// slab makes entries without data in three allocations, however many they are.
+// slab builds any number of entries without data in three allocations.
 type slab struct {
 	entries []*raftpb.Entry
 	values  []raftpb.Entry
@@ -232,7 +229,7 @@ func (s *slab) add(i id.Index, term id.Term) {
 	s.entries = append(s.entries, e)
 }
 
-// entriesOf spells a feed's runs out.
+// entriesOf expands the runs of a feed into entries without data.
 func entriesOf(f *peer.Feed) []*raftpb.Entry {
 	s := newSlab(int(f.Last - f.Base))
 	for k, run := range f.Runs {

@@ -22,26 +22,25 @@ import (
 )
 
 const (
-	// keepSeenEvery is how often what hosts told is written down: the rhythm
-	// of the pulse (R19).
+	// keepSeenEvery is how often the hosts' reported positions are saved. It matches the pulse
+	// interval (R19).
 	keepSeenEvery = 5 * time.Second
-	// generationEvery is how often all hosts are told the generation. Leaders
-	// hear it with every answer, so it is for the others, and dear: to tell two
-	// hosts costs 320 bytes on the wire with all headers.
+	// generationEvery is how often the generation is sent to all hosts. Only followers need
+	// this, because every response to a leader includes it. It is infrequent because sending
+	// it to two hosts costs 320 bytes on the wire, including headers.
 	generationEvery = 15 * time.Second
 )
 
-// maxOutstanding is how many batches may wait for the disk before the machine
-// takes no more: one that is being synced and one that gathers. Connections are
-// held back meanwhile.
+// maxOutstanding is the number of batches that may wait for the disk: one being synced and one
+// queued. At this limit the loop takes no more frames, which applies backpressure to connections.
 const maxOutstanding = 2
 
-// Server gives a Machine a disk and a port. Its loop owns the machine and the
-// store; a Writer syncs, all clusters' changes together; the transport's
-// goroutines only fill the intake.
+// A Server connects a Machine to a disk and a network port. Its loop owns the machine and the
+// store. A wal.Writer syncs the changes of all clusters together. The transport's goroutines queue
+// incoming frames in the intake.
 type Server struct {
 	addr    string
-	enrol   peer.Secret // what clusters must have that are not known yet; zero: nothing
+	enrol   peer.Secret // enrolment key required of new clusters; zero: none
 	store   *Store
 	writer  *wal.Writer
 	net     *peer.Net
@@ -53,7 +52,7 @@ type Server struct {
 	synced loop.Bell     // done has changed
 	room   room
 	asked  chan chan<- Status
-	copied chan peer.Remote // a host says that this directory is an old copy; full: it will say so again
+	copied chan peer.Remote // hosts that report this directory as stale; dropped if full, as they retry
 
 	// ---- owned by Run's loop ----
 	machine *Machine
@@ -61,21 +60,21 @@ type Server struct {
 	pending []pending // batches that are not durable yet, oldest first
 	seen    map[id.Cluster]time.Time
 	refused refusals
-	told    uint64 // generation that all hosts were told
-	full    bool   // it was said that there is no place for another cluster
+	told    uint64 // last generation sent to all hosts
+	full    bool   // reaching MaxClusters has been logged
 }
 
-// pending is a batch on its way to the disk.
+// pending is a batch that is not yet durable.
 type pending struct {
 	number uint64
 	seq    uint64 // of the machine's Write in it, or of the last one before
 	since  time.Time
-	keys   announced // in it; of no cluster: none
+	keys   announced // keys stored by this batch; zero if none
 }
 
-// NewServer returns a server for a store that OpenStore returned, and the
-// records that were in it. addr is where it listens, for status screens. enrol is the
-// enrolment key: clusters that are not known yet must have it; zero: anybody may enrol.
+// NewServer returns a server for a store from OpenStore and its records. addr is the listen
+// address, used only in status output. enrol is the key that new clusters must have; if it is zero,
+// any cluster may enrol.
 func NewServer(store *Store, records []Record, addr string, enrol peer.Secret, log *slog.Logger) *Server {
 	if enrol == (peer.Secret{}) { // any machine can invent a cluster and cause its log records
 		log = loglimit.New(log)
@@ -94,12 +93,13 @@ func NewServer(store *Store, records []Record, addr string, enrol peer.Secret, l
 	return s
 }
 
-// ErrRenewed means that the directory was an old copy, and has begun anew.
+// ErrRenewed means that the data directory was stale and has been reinitialized with a new
+// identity.
 var ErrRenewed = errors.New("the data directory was an old copy: it has begun anew")
 
-// Run serves connections of l until ctx ends (the answer is nil) or the disk
-// fails: then nobody knows what is on it, and the process must stop. After
-// ErrRenewed the store is to be opened and served again. Run closes l and the store.
+// Run serves connections from l until ctx is cancelled, and then returns nil. It returns an error
+// if the disk fails; the stored state is then unknown and the process must exit. After ErrRenewed,
+// the caller should reopen the store and serve it again. Run closes l and the store.
 func (s *Server) Run(ctx context.Context, l net.Listener) error {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
@@ -110,12 +110,12 @@ func (s *Server) Run(ctx context.Context, l net.Listener) error {
 		return errors.Join(fmt.Errorf("vote store: %w", err), s.store.Log().Close())
 	}
 	s.net = peer.NewNet(peer.Config{
-		Key: s.store.Key(), Keys: s.store, AdmissionKey: s.enrol, // no Addr: hosts know best where they reach it
+		Key: s.store.Key(), Keys: s.store, AdmissionKey: s.enrol, // no Addr: hosts use their configured address
 		Lineage: s.store.Lineage(), Verify: s.verify, OnRefusedAsCopy: s.refusedAsCopy,
 		OnFrame: func(from peer.Remote, _ peer.Class, msgs []peer.Message) { s.intake.put(ctx, frame{from, msgs}) },
 		OnSequence: func(from peer.Remote, sequence uint64) {
 			s.heard(from, sequence)
-			if s.store.TellsKeys(from) { // a cluster that needs no votes now may say no more than this
+			if s.store.TellsKeys(from) { // an idle cluster may send no other frame
 				s.intake.put(ctx, frame{remote: from})
 			}
 		},
@@ -159,16 +159,15 @@ func (s *Server) Run(ctx context.Context, l net.Listener) error {
 	return nil
 }
 
-// loop owns the machine: it hands it what came in and what became durable, and
-// carries out what it answers. It ends with ctx, or when the directory turns out to
-// be an old copy without a vote.
+// loop passes incoming frames and completed syncs to the machine and performs its effects. It
+// returns false when ctx ends, and true when the directory is stale and has no usable vote left.
 func (s *Server) loop(ctx context.Context) (spent bool) {
 	save, tell := time.NewTicker(keepSeenEvery), time.NewTicker(generationEvery)
 	defer func() {
 		save.Stop()
 		tell.Stop()
 		s.saveHosts()
-		s.tellGeneration() // a goodbye
+		s.tellGeneration() // final update before shutdown
 	}()
 	for ctx.Err() == nil {
 		ready := s.intake.ready
@@ -207,7 +206,8 @@ func (s *Server) loop(ctx context.Context) (spent bool) {
 	return false
 }
 
-// settle tells the machine what has become durable.
+// settle removes the durable batches from s.pending and appends a Synced event if they include a
+// Write.
 func (s *Server) settle(events []Event) []Event {
 	done, seq := s.done.Load(), uint64(0)
 	for len(s.pending) > 0 && s.pending[0].number <= done {
@@ -221,12 +221,11 @@ func (s *Server) settle(events []Event) []Event {
 	return append(events, Synced{Seq: seq})
 }
 
-// receive takes the frames that wait. A cluster is known from its first
-// enrolment on: until then, nothing but enrolment is heard; afterwards, nobody
-// who can't prove its secret.
+// receive turns queued frames into events. A cluster becomes known with its first enrolment. Before
+// that it has no records to use; afterwards its hosts must prove the cluster's secret.
 func (s *Server) receive(events []Event) []Event {
 	now := time.Now()
-	links := sync.OnceValue(s.net.Links) // of all clusters: whoever asks much must not cost the others much
+	links := sync.OnceValue(s.net.Links) // lists all clusters, so compute it at most once per batch
 	for _, f := range s.intake.take() {
 		votes, known := s.store.VotesKeys(f.remote.Cluster)
 		noPlace := false
@@ -262,7 +261,7 @@ func (s *Server) receive(events []Event) []Event {
 	return events
 }
 
-// others lists the hosts of a cluster, but for one, that are connected.
+// others returns the other connected hosts in the cluster of but.
 func others(links []peer.Link, but peer.Remote) (list []Present) {
 	for _, l := range links {
 		if r := l.Remote; r.Cluster == but.Cluster && r.UUID != but.UUID && l.Classes[peer.Beats] {
@@ -272,8 +271,8 @@ func others(links []peer.Link, but peer.Remote) (list []Present) {
 	return list
 }
 
-// enrols reports whether a cluster asks for something here that must be remembered: a
-// replica, or permission to go on alone.
+// enrols reports whether messages include a request that creates state on this arbitrator: an
+// enrolment or a forced recovery.
 func (s *Server) enrols(messages []peer.Message) bool {
 	return slices.ContainsFunc(messages, func(m peer.Message) bool {
 		return m.Kind == peer.KindEnroll && m.Enroll.Witness == s.store.UUID() ||
@@ -281,8 +280,8 @@ func (s *Server) enrols(messages []peer.Message) bool {
 	})
 }
 
-// adopt makes a cluster known, if there is a place for it. What proves its
-// hosts becomes durable before the record, and so before any answer.
+// adopt registers the cluster of r, and returns false if MaxClusters is reached. The cluster's keys
+// become durable before its first record, and thus before any response.
 func (s *Server) adopt(r peer.Remote) bool {
 	op, ok := s.store.Adopt(r.Cluster, r.Votes)
 	if !ok {
@@ -297,7 +296,7 @@ func (s *Server) adopt(r peer.Remote) bool {
 	return true
 }
 
-// verify is a peer.Config's Verify.
+// verify implements peer.Config.Verify.
 func (s *Server) verify(c id.Cluster, u id.UUID, l peer.Lineage) error {
 	news, err := s.store.Verify(c, u, l)
 	if news {
@@ -307,17 +306,17 @@ func (s *Server) verify(c id.Cluster, u id.UUID, l peer.Lineage) error {
 	return err
 }
 
-// heard takes how far the log of a host has come.
+// heard records a host's WAL sequence number, and disconnects a host that was declared lost.
 func (s *Server) heard(from peer.Remote, sequence uint64) {
 	s.store.Heard(from, sequence)
 	s.store.Lives(from, time.Now())
 	if s.store.Overruled(from) {
 		s.log.Error("a host that was called lost serves: it is refused", "cluster", uint64(from.Cluster), "host", uint32(from.Host), "addr", from.Source)
-		s.net.Close(from) // when it connects again it is told why, and stops
+		s.net.Close(from) // on reconnecting it receives the reason and stops
 	}
 }
 
-// refusedAsCopy is a peer.Config's OnRefusedAsCopy.
+// refusedAsCopy implements peer.Config.OnRefusedAsCopy.
 func (s *Server) refusedAsCopy(by peer.Remote, _ string) {
 	s.log.Debug("a host refuses this directory", "cluster", uint64(by.Cluster), "host", uint32(by.Host), "addr", by.Source)
 	select {
@@ -326,8 +325,7 @@ func (s *Server) refusedAsCopy(by peer.Remote, _ string) {
 	}
 }
 
-// tellGeneration tells the hosts how far this directory has come, if that is
-// news (R30).
+// tellGeneration sends the generation to all hosts if it has advanced (R30).
 func (s *Server) tellGeneration() {
 	if g := s.machine.Generation(); g > s.told {
 		s.told = g
@@ -335,7 +333,7 @@ func (s *Server) tellGeneration() {
 	}
 }
 
-// saveHosts makes durable what no other write has taken along.
+// saveHosts writes the host changes that no other batch has included.
 func (s *Server) saveHosts() {
 	if ops := s.store.UnsavedHosts(); len(ops) > 0 {
 		s.append(ops, 0)
@@ -359,7 +357,7 @@ func (s *Server) act(effects []Effect) {
 		case Write:
 			s.append(append(s.store.Ops(e), s.store.UnsavedHosts()...), e.Seq)
 		case Send:
-			// A frame that finds no room is lost; the hosts repeat themselves.
+			// The frame is dropped if the send queue is full; the hosts retry.
 			s.net.SendTo(e.Cluster, e.To, peer.Beats, e.Messages)
 		case Report:
 			if e.Bad {
@@ -371,11 +369,11 @@ func (s *Server) act(effects []Effect) {
 	}
 }
 
-// lookupRequest and lookupReply are the call cluster.lookup: does somebody know
-// a cluster that has a host with this end point?
+// lookupRequest and lookupReply are the messages of the cluster.lookup call, which finds the
+// cluster that has a host with a given endpoint.
 type lookupRequest struct {
 	EndPoint string     `json:"end_point"`
-	Cluster  id.Cluster `json:"cluster,string"` // of who asks; zero: none yet
+	Cluster  id.Cluster `json:"cluster,string"` // the caller's cluster; zero: none yet
 }
 
 type lookupReply struct {
@@ -383,14 +381,14 @@ type lookupReply struct {
 	Cluster id.Cluster `json:"cluster,string"`
 	Dnode   id.Host    `json:"dnode"`
 	Witness string     `json:"witness"`
-	Others  []string   `json:"others,omitempty"` // end points of the cluster's other hosts
-	// Lives: the host with that end point was heard so many nanoseconds ago. Zero: not
-	// since the arbitrator started.
+	Others  []string   `json:"others,omitempty"` // endpoints of the cluster's other hosts
+	// Lives is the time, in nanoseconds, since that host was last heard from. It is zero if
+	// the host has not been heard from since the arbitrator started.
 	Lives time.Duration `json:"lives,omitempty"`
 }
 
-// lookup answers a host that wonders whether to found a cluster. It needs no
-// secret: the caller knows the end point already.
+// lookup serves a host that must decide whether to create a new cluster. It requires no secret,
+// because the caller already has the endpoint.
 func (s *Server) lookup(_ context.Context, _ peer.Remote, req []byte) ([]byte, error) {
 	var q lookupRequest
 	if err := json.Unmarshal(req, &q); err != nil {

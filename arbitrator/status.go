@@ -15,14 +15,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// Status is what an operator may want to know. Its JSON form is the answer of
-// /status.
+// Status is the arbitrator's state for operators. /status serves it as JSON.
 type Status struct {
 	Identity   string          `json:"uuid"`
 	Address    string          `json:"address"`
 	Started    time.Time       `json:"started"`
 	Generation uint64          `json:"generation"`
-	Open       bool            `json:"open"` // anybody may enrol a cluster: there is no enrolment key
+	Open       bool            `json:"open"` // no enrolment key is set: any cluster may enrol
 	Disk       Disk            `json:"disk"`
 	Free       uint64          `json:"disk_free_bytes"`
 	Counts     Counts          `json:"counts"`
@@ -32,15 +31,15 @@ type Status struct {
 	Received   uint64          `json:"bytes_received"`
 }
 
-// ClusterStatus is one cluster that is served.
+// ClusterStatus is the status of one cluster that the arbitrator serves.
 type ClusterStatus struct {
 	Cluster  id.Cluster   `json:"cluster,string"` // JSON readers lose digits above 2^53
 	Replicas int          `json:"replicas"`
 	Retired  int          `json:"retired"`
 	Tainted  int          `json:"tainted"`
-	Heard    *time.Time   `json:"heard,omitempty"` // since the start of this process
+	Heard    *time.Time   `json:"heard,omitempty"` // last frame; nil if none since this process started
 	Data     DataStatus   `json:"data"`
-	OldCopy  bool         `json:"old_copy,omitempty"` // a host has seen this arbitrator's directory further than it is
+	OldCopy  bool         `json:"old_copy,omitempty"` // a host has reported this arbitrator's directory as stale
 	Hosts    []HostStatus `json:"hosts"`
 }
 
@@ -50,13 +49,14 @@ type HostStatus struct {
 	UUID      string  `json:"uuid"`
 	EndPoint  string  `json:"end_point"`
 	Connected bool    `json:"connected"`
-	OldCopy   bool    `json:"old_copy,omitempty"` // of its directory is refused in its place
-	Leads     int     `json:"leads"`              // groups, of those in ClusterStatus.Data
-	Refuses   bool    `json:"refuses,omitempty"`  // this arbitrator, because its directory is an old copy
-	Awaited   bool    `json:"awaited,omitempty"`  // it is not connected, and this process has only just started
+	OldCopy   bool    `json:"old_copy,omitempty"` // the host is refused because its directory is stale
+	Leads     int     `json:"leads"`              // how many of the groups in ClusterStatus.Data it leads
+	Refuses   bool    `json:"refuses,omitempty"`  // the host refuses this arbitrator's directory as stale
+	Awaited   bool    `json:"awaited,omitempty"`  // not connected, but this process has only just started
 }
 
-// Status asks the loop. It fails when ctx ends first.
+// Status returns the current status, or an error if ctx ends before the server's loop accepts the
+// request. It is safe for concurrent use.
 func (s *Server) Status(ctx context.Context) (Status, error) {
 	answer := make(chan Status, 1)
 	select {
@@ -67,7 +67,7 @@ func (s *Server) Status(ctx context.Context) (Status, error) {
 	}
 }
 
-// status is called by the loop.
+// status builds the Status. Only the loop may call it.
 func (s *Server) status() Status {
 	st := Status{
 		Identity: s.store.UUID().String(), Address: s.addr, Started: s.started,
@@ -121,7 +121,7 @@ func (s *Server) Handler() http.Handler {
 		w.Header().Set("Content-Type", "application/json")
 		enc := json.NewEncoder(w)
 		enc.SetIndent("", "  ")
-		_ = enc.Encode(st) // the reader has gone
+		_ = enc.Encode(st) // fails only if the client has disconnected
 	}))
 	mux.HandleFunc("GET /healthz", s.withStatus(func(w http.ResponseWriter, st Status) {
 		if !st.Disk.writable() {
@@ -137,8 +137,8 @@ func (s *Server) Handler() http.Handler {
 	return mux
 }
 
-// withStatus answers a request with the status, or says that the loop does not
-// answer.
+// withStatus returns a handler that calls answer with the current status. It responds with 503 if
+// the loop is unresponsive for 2 s.
 func (s *Server) withStatus(answer func(http.ResponseWriter, Status)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := context.WithTimeout(r.Context(), 2*time.Second)
@@ -203,9 +203,9 @@ func writeMetrics(w io.Writer, st Status) {
 	}
 }
 
-// Findings says what is wrong with an arbitrator and with the clusters' way to
-// it, and what to do about each. It is a pure function of the Status; how safe
-// data is, only the hosts know.
+// Findings returns the problems of the arbitrator and of its clusters' connections to it, each with
+// a remedy. It is a pure function of st. It does not cover data safety, which only the hosts can
+// assess.
 func (st Status) Findings() []alarm.Finding {
 	var out []alarm.Finding
 	add := func(code alarm.Code, object, what, next string) {
@@ -233,9 +233,9 @@ func (st Status) Findings() []alarm.Finding {
 	return out
 }
 
-// oldCopy reports that hosts refuse this directory as an old copy. Any machine can enrol
-// a cluster at an open arbitrator and say so. There it is only a notice until every
-// cluster that has votes agrees.
+// oldCopy reports that hosts refuse this directory as stale. With open enrolment, any machine can
+// enrol a cluster and make that claim, so it is only a notice until every cluster with live records
+// agrees.
 func (st *Status) oldCopy() []alarm.Finding {
 	first := slices.IndexFunc(st.Clusters, func(c ClusterStatus) bool { return c.OldCopy })
 	switch {
@@ -259,7 +259,7 @@ func unverified(object, what string) alarm.Finding {
 	}
 }
 
-// full says what there is no more room for; empty: there is.
+// full describes the capacity limit that is reached, or returns "" if none is.
 func (st *Status) full() string {
 	switch {
 	case len(st.Clusters) >= MaxClusters:
@@ -271,10 +271,11 @@ func (st *Status) full() string {
 	return ""
 }
 
-// findings is what is wrong between a cluster and an arbitrator that is no old copy.
+// findings returns the problems of one cluster and its hosts. A stale arbitrator directory is
+// reported by oldCopy instead.
 func (c *ClusterStatus) findings(open bool) (out []alarm.Finding) {
 	if c.Replicas == 0 {
-		return nil // it has left for another arbitrator: its hosts owe this one nothing
+		return nil // the cluster has moved to another arbitrator; its hosts need not connect
 	}
 	awaited := len(c.Hosts) > 0 && !slices.ContainsFunc(c.Hosts, func(h HostStatus) bool { return !h.Awaited })
 	if c.Tainted > 0 && !c.OldCopy && !awaited {
@@ -287,7 +288,7 @@ func (c *ClusterStatus) findings(open bool) (out []alarm.Finding) {
 	for _, h := range c.Hosts {
 		f := alarm.Finding{Object: fmt.Sprintf("dnode %d of cluster %d", h.Host, c.Cluster)}
 		switch {
-		case h.OldCopy && open: // it may have claimed the end point of a healthy host
+		case h.OldCopy && open: // an impostor may have claimed a healthy host's endpoint
 			f = unverified(f.Object, "it is refused as an old copy of its directory")
 		case h.OldCopy:
 			f.Code, f.What = alarm.OldCopy, "the directory at "+h.EndPoint+" is an old copy of itself and is not listened to"

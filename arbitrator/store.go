@@ -19,76 +19,75 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
-// Store is everything that an arbitrator remembers: who it is, the clusters
-// that it serves, and the machine's records. It turns changes into operations
-// of a log, one log group ("slot") for each thing, and back when it is opened.
+// Store is the arbitrator's persistent state: its identity, the clusters that it serves and the
+// machine's records. It encodes changes as WAL operations, with one WAL group (a slot) per object,
+// and decodes them when it is opened.
 //
-// It does no I/O of its own after OpenStore: the owner appends the operations,
-// in the order in which they were made, and syncs. The directory's identity is
-// in the log itself, so a wiped or replaced log is another directory (R29,
-// pitfall 14).
+// Only OpenStore, Begin and Renew do I/O. The owner appends all other operations in the order in
+// which they were returned, and syncs. The identity is stored in the WAL itself, so a wiped or
+// replaced WAL is a different directory (R29).
 //
-// All methods belong to one goroutine, except VotesKeys, TellsKeys, Lookup, Clusters, Verify
-// and Heard.
+// VotesKeys, TellsKeys, Lookup, Clusters, Verify, Heard, Lives and Overruled are safe for
+// concurrent use. All other methods must be called from one goroutine.
 type Store struct {
 	log        *wal.Log
-	disk       wal.Roomy // nil: it does not say how much room it has
+	disk       wal.Roomy // nil if the file system does not report free space
 	key        peer.Key
 	uuid       id.UUID // of key
 	generation uint64
-	starts     peer.Lineage     // this start, once it has begun, and those before
+	starts     peer.Lineage     // earlier starts and, after Begin, this one
 	startsSlot id.Group         // zero: never started
-	records    []Record         // as read by OpenStore; given away by Records
+	records    []Record         // as read by OpenStore; cleared by Records
 	survivors  []Survivor       // as read by OpenStore
-	slots      map[Key]id.Group // a cluster's survivor is at the Key with nothing but the cluster
-	free       []id.Group       // slots that were given back
+	slots      map[Key]id.Group // a survivor's Key has only Cluster set
+	free       []id.Group       // slots available for reuse
 	next       id.Group
 
 	mu struct {
 		sync.RWMutex
 		clusters map[id.Cluster]*knownCluster
-		unsaved  map[id.Cluster]bool // what was seen of its hosts has changed
+		unsaved  map[id.Cluster]bool // clusters with unwritten changes to their hosts
 	}
 }
 
 // knownCluster is a cluster that has enrolled a replica here.
 type knownCluster struct {
 	slot      id.Group
-	votes     peer.VotesKeys // which tell its hosts from others
-	announced peer.VotesKeys // the last that were told; newer than votes until they are durable
+	votes     peer.VotesKeys // authenticate its hosts
+	announced peer.VotesKeys // last announced; newer than votes until they are durable
 	hosts     map[id.Host]Member
-	over      id.UUID // a survivor that an operator called lost (R35); kept with its successor
-	serves    uint64  // ... and the process of it that serves: its Nonce
+	over      id.UUID // a survivor declared lost (R35); stored in its successor's Survivor.Over
+	serves    uint64  // nonce of the process that was found serving from over
 }
 
-// Member is a host of a cluster as it was last heard from.
+// A Member is the last known state of one host of a cluster.
 type Member struct {
 	UUID    id.UUID
 	Addr    string        // host:port
 	Seen    peer.LastSeen // of its directory (R42)
-	OldCopy bool          // in its place an old copy of it was met; not stored
+	OldCopy bool          // a stale version of its directory was refused; not stored
 	heard   time.Time     // not stored
 }
 
-// The bounds of what clusters may leave here.
+// Limits on the state stored for clusters.
 const (
-	maxMembers = 64   // hosts remembered of one cluster
-	manyHosts  = 8192 // hosts of all clusters, from where on only so many of one are:
+	maxMembers = 64   // hosts stored per cluster
+	manyHosts  = 8192 // total hosts at which the limit drops to fewMembers
 	fewMembers = 8
 	maxAddr    = 255
 )
 
-// identitySlot holds the identity and the generation; things have those above.
+// identitySlot holds the identity and the generation. All other objects use higher slots.
 const identitySlot id.Group = 1
 
-// StoreOptions suit the log of an arbitrator: small records, few of them, no
-// entries. With the reserve it takes some 16 MiB of disk.
+// StoreOptions returns WAL options for an arbitrator, which has few, small records and no entries.
+// Including its reserve, the WAL takes about 16 MiB of disk.
 func StoreOptions() wal.Options {
 	return wal.Options{SegmentBytes: 4 << 20, CacheBytes: 4 << 10}
 }
 
-// OpenStore reads the store in fs, or makes a new one with a new identity. What
-// it returns is durable.
+// OpenStore reads the store in fs, or creates one with a new identity. The returned state is
+// durable.
 func OpenStore(fs wal.FS, opt wal.Options) (*Store, error) {
 	log, err := wal.Open(fs, opt)
 	if err != nil {
@@ -136,9 +135,9 @@ func (s *Store) load() error {
 	return nil
 }
 
-// Renew makes a new arbitrator of the directory: another identity, and nothing
-// remembered (R29). For that all votes in it must be over. The store is to be opened
-// again afterwards. Whatever a power cut leaves has either identity, and no vote.
+// Renew reinitializes the directory with a new identity and no records (R29). The caller must
+// ensure that no record can still vote, and must reopen the store afterwards. A power failure
+// leaves either identity, but never a usable vote.
 func (s *Store) Renew() error {
 	s.draw()
 	s.generation = 0
@@ -154,7 +153,7 @@ func (s *Store) Renew() error {
 	return nil
 }
 
-// draw gives the directory an identity.
+// draw generates a new identity.
 func (s *Store) draw() {
 	s.key = peer.NewKey()
 	s.uuid = s.key.UUID()
@@ -175,16 +174,16 @@ func (s *Store) write(ops []wal.Op) error {
 // Log returns the log that operations are appended to. The owner closes it.
 func (s *Store) Log() *wal.Log { return s.log }
 
-// Key is that of the directory.
+// Key returns the directory's private key.
 func (s *Store) Key() peer.Key { return s.key }
 
-// UUID names the directory.
+// UUID returns the directory's identity, which is derived from its key.
 func (s *Store) UUID() id.UUID { return s.uuid }
 
 // Generation returns the Seq of the last Write in the store.
 func (s *Store) Generation() uint64 { return s.generation }
 
-// Records returns what OpenStore has read, ordered by Key, once.
+// Records returns the records that OpenStore read, ordered by Key. Later calls return nil.
 func (s *Store) Records() []Record {
 	out := s.records
 	s.records = nil
@@ -192,7 +191,7 @@ func (s *Store) Records() []Record {
 	return out
 }
 
-// Survivors returns what OpenStore has read.
+// Survivors returns the survivors that OpenStore read.
 func (s *Store) Survivors() []Survivor { return s.survivors }
 
 // Ops turns a Write of the machine into operations of the log.
@@ -216,7 +215,7 @@ func (s *Store) Ops(w Write) []wal.Op {
 	return append(ops, s.identityOp())
 }
 
-// slot returns where a thing lives, which is a new place for a new thing.
+// slot returns the slot of k, allocating one if needed.
 func (s *Store) slot(k Key) id.Group {
 	slot, ok := s.slots[k]
 	if !ok {
@@ -226,7 +225,7 @@ func (s *Store) slot(k Key) id.Group {
 	return slot
 }
 
-// take returns a slot that nothing has.
+// take allocates an unused slot.
 func (s *Store) take() id.Group {
 	if n := len(s.free); n > 0 {
 		slot := s.free[n-1]
@@ -239,7 +238,8 @@ func (s *Store) take() id.Group {
 
 // ---- clusters ----
 
-// VotesKeys returns what tells the hosts of a cluster. It is a peer.Keyring's method.
+// VotesKeys returns the keys that authenticate the hosts of cluster c, and false if the cluster is
+// unknown. It implements peer.Keyring.
 func (s *Store) VotesKeys(c id.Cluster) (peer.VotesKeys, bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -250,17 +250,17 @@ func (s *Store) VotesKeys(c id.Cluster) (peer.VotesKeys, bool) {
 	return k.votes, true
 }
 
-// Place is what is known of an end point.
+// A Place describes the host that is registered at an endpoint.
 type Place struct {
 	Cluster id.Cluster
 	Dnode   id.Host
-	Others  []string  // end points of the cluster's other hosts
+	Others  []string  // endpoints of the cluster's other hosts
 	Heard   time.Time // when the host was last heard; zero: not since this process started
 }
 
-// Lookup says which cluster has a host with that end point. Two that share an arbitrator
-// may both have one, as private addresses are used again and again: of those it is the
-// one that was heard the longest ago. Of names the only cluster that is meant; zero: any.
+// Lookup returns the host with endpoint addr. Several clusters may use the same private address; it
+// then returns the host that has been silent longest. If of is not zero, only that cluster is
+// searched.
 func (s *Store) Lookup(addr string, of id.Cluster) (place Place, ok bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -286,7 +286,7 @@ func (s *Store) Lookup(addr string, of id.Cluster) (place Place, ok bool) {
 	return place, true
 }
 
-// Lives notes that a host was heard.
+// Lives records that host r was heard from at now.
 func (s *Store) Lives(r peer.Remote, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -309,8 +309,8 @@ func (s *Store) Clusters() map[id.Cluster]map[id.Host]Member {
 	return out
 }
 
-// Adopt remembers a cluster that has introduced itself, and returns the operation
-// that makes it durable. False: there is no room.
+// Adopt registers a new cluster and returns the operation that makes it durable. It returns false
+// if MaxClusters is reached.
 func (s *Store) Adopt(c id.Cluster, votes peer.VotesKeys) (wal.Op, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -322,8 +322,8 @@ func (s *Store) Adopt(c id.Cluster, votes peer.VotesKeys) (wal.Op, bool) {
 	return wal.Op{Group: k.slot, Meta: appendCluster(nil, c, k)}, true
 }
 
-// Note remembers where a host was heard from, and its directory if that is new. It returns the
-// operation that makes it durable, and false when it was known already.
+// Note records the endpoint and directory of host r, and returns the operation that makes them
+// durable. It returns false if nothing changed.
 func (s *Store) Note(r peer.Remote) (wal.Op, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -335,7 +335,7 @@ func (s *Store) Note(r peer.Remote) (wal.Op, bool) {
 	return wal.Op{Group: k.slot, Meta: appendCluster(nil, r.Cluster, k)}, true
 }
 
-// noteLocked enters r into its cluster. It reports whether r is news.
+// noteLocked records host r in cluster k and reports whether that changed anything.
 func (s *Store) noteLocked(k *knownCluster, r peer.Remote) bool {
 	if r.Host == 0 || !isEndPoint(r.Addr) {
 		return false
@@ -349,14 +349,14 @@ func (s *Store) noteLocked(k *knownCluster, r peer.Remote) bool {
 	}
 	m.Addr = r.Addr
 	if !known && len(k.hosts) >= s.membersLocked() {
-		delete(k.hosts, slices.Min(slices.Collect(maps.Keys(k.hosts)))) // the longest gone, as numbers grow
+		delete(k.hosts, slices.Min(slices.Collect(maps.Keys(k.hosts)))) // evict the oldest: host numbers increase
 	}
 	k.hosts[r.Host] = m
 	return true
 }
 
-// isEndPoint reports whether addr can be one. It is shown to operators of other clusters,
-// and anybody may have sent it.
+// isEndPoint reports whether addr is a plausible endpoint. The address is untrusted input and is
+// shown to operators of other clusters.
 func isEndPoint(addr string) bool {
 	strange := func(r rune) bool {
 		return r > unicode.MaxASCII || !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune(".-_:[]%", r)
@@ -364,7 +364,7 @@ func isEndPoint(addr string) bool {
 	return addr != "" && len(addr) <= maxAddr && !strings.ContainsFunc(addr, strange)
 }
 
-// membersLocked is how many hosts are remembered of one cluster now.
+// membersLocked returns the current limit on hosts stored per cluster.
 func (s *Store) membersLocked() int {
 	all := 0
 	for _, k := range s.mu.clusters {
@@ -376,9 +376,9 @@ func (s *Store) membersLocked() int {
 	return maxMembers
 }
 
-// The format of docs/format/votes.md.
+// The code below implements the format in docs/format/votes.md.
 
-// What a slot holds: the first byte of its Meta.
+// The slot kinds, stored in the first byte of a slot's Meta.
 const (
 	slotIdentity byte = 1
 	slotCluster  byte = 2
@@ -462,7 +462,7 @@ func appendRecord(b []byte, r *Record) []byte {
 	return b
 }
 
-// read takes in what a slot holds.
+// read decodes one slot into s.
 func (s *Store) read(slot id.Group, meta []byte) error {
 	d := metaReader{unpack.From(meta)}
 	switch kind := d.Byte(); kind {
@@ -505,7 +505,7 @@ func (s *Store) read(slot id.Group, meta []byte) error {
 	return d.End()
 }
 
-// metaReader reads what a slot holds.
+// metaReader decodes the contents of a slot.
 type metaReader struct{ unpack.Reader }
 
 func (d *metaReader) cluster() (id.Cluster, *knownCluster) {

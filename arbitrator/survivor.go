@@ -9,17 +9,18 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// Survivor is the host of a cluster that the arbitrator let go on alone last.
+// A Survivor is the host of a cluster that was last granted a forced recovery, that is, permission
+// to continue without the other hosts (R35).
 type Survivor struct {
 	Cluster   id.Cluster
 	Directory id.UUID
-	Dnode     id.Host // of Directory, and when by its clock: for texts
-	At        uint64  // seconds since 1970
-	// Grown: a replica was enrolled since. So the cluster has a master again, and
-	// the permission is used up.
+	Dnode     id.Host // the dnode of Directory; for messages only
+	At        uint64  // Unix seconds by that host's clock; for messages only
+	// Grown is true if a replica has been enrolled since. The cluster then has a leader
+	// again, and the permission has expired.
 	Grown bool
-	// Over is the survivor before, which an operator called lost; zero: none. If it
-	// comes back and serves, it is refused.
+	// Over is the previous survivor if an operator declared it lost, and zero otherwise. It
+	// is refused if it serves again.
 	Over id.UUID
 }
 
@@ -29,19 +30,19 @@ type Present struct {
 	Dnode     id.Host
 }
 
-// A host that asks to go on alone is made to wait for Config.Watch, for others
-// may be about to connect: they lost their connection just now, or this process
-// has just started. The host repeats itself several times in watchGap; after a
-// longer silence the wait begins anew, for nobody was looked for meanwhile.
+// watchGap is the longest gap between repeated forced recovery requests. The requesting host must
+// wait for Config.Watch, because other hosts may be about to connect after a lost connection or a
+// restart of this process. It repeats its request several times per watchGap. A longer gap restarts
+// the wait, because connections are checked only on a request.
 const watchGap = time.Second
 
-// watch is how long one host has been asking while no other one was there.
+// watch tracks how long one host has requested a forced recovery with no other host connected.
 type watch struct {
 	by          id.UUID
 	since, last time.Duration
 }
 
-// over reports whether by has asked for long enough.
+// over records a request from by and reports whether its requests have spanned the duration long.
 func (w *watch) over(now time.Duration, by id.UUID, long time.Duration) bool {
 	if w.by != by || now-w.last > watchGap {
 		*w = watch{by: by, since: now}
@@ -50,16 +51,16 @@ func (w *watch) over(now time.Duration, by id.UUID, long time.Duration) bool {
 	return now-w.since >= long
 }
 
-// survive answers a host that wants to go on alone, and remembers it before it
-// says yes (R35). With the same Write all replicas of the cluster are retired:
-// nobody who comes back gets a vote, and nobody else can show one that lives.
+// survive handles a forced recovery request (R35). It makes the permission durable before granting
+// it. The same Write retires all replicas of the cluster, so a returning host gets no vote and no
+// other host can present a live replica.
 func (m *Machine) survive(now time.Duration, r *Received, ask *peer.Survive) {
 	if r.To != m.self || ask.Witness != m.self {
-		return // the handshake saw to that
+		return // the handshake already rules this out
 	}
 	c := m.cluster(r.Cluster)
 	answer, group := m.permit(now, c, r, ask)
-	if answer.Permission == peer.Permitted && (!c.permitted(r.From) || c.live > 0) { // a crash can leave the first part of the Write
+	if answer.Permission == peer.Permitted && (!c.permitted(r.From) || c.live > 0) { // a crash can leave a prefix of the Write
 		m.note(c, c.survivor.next(r, ask))
 		m.retireAll(c)
 		m.reports = append(m.reports, Report{What: "a host goes on alone", Args: []any{
@@ -67,17 +68,17 @@ func (m *Machine) survive(now time.Duration, r *Received, ask *peer.Survive) {
 		}})
 	}
 	if answer.Permission == peer.Permitted {
-		answer.Directory = c.survivor.Over // also when it asks once more
+		answer.Directory = c.survivor.Over // also for a repeated request
 	}
 	m.owe(&c.owed, c.id, r.From, peer.Message{Kind: peer.KindSurvivor, Group: group, Survivor: &answer})
 }
 
-// permit decides whether a host may go on alone; if not, what stands in its way,
-// and for LeftBehind in which group.
+// permit decides a forced recovery request. It returns the permission or the reason for refusal
+// and, for LeftBehind, the group concerned.
 //
-// A host that shows live votes belongs to the cluster as it is now. So a survivor
-// whose cluster has grown again is no obstacle to whoever outlives it, and a host
-// that was given up stays out.
+// A host that presents live replicas belongs to the current cluster. An earlier survivor whose
+// cluster has grown again therefore does not block a later recovery, while a host that an earlier
+// recovery excluded stays excluded.
 func (m *Machine) permit(now time.Duration, c *cluster, r *Received, ask *peer.Survive) (peer.Survivor, id.Group) {
 	if len(r.Others) > 0 {
 		c.watch = watch{}
@@ -91,7 +92,7 @@ func (m *Machine) permit(now time.Duration, c *cluster, r *Received, ask *peer.S
 	}
 	dead := slices.IndexFunc(ask.Seats, func(s peer.Seat) bool {
 		rep := c.groups[s.Group][s.Replica]
-		return rep == nil || rep.Retired || rep.Tainted // a tainted record may have forgotten a survivor
+		return rep == nil || rep.Retired || rep.Tainted // a tainted record may have missed a forced recovery
 	})
 	s := c.survivor
 	switch {
@@ -99,13 +100,13 @@ func (m *Machine) permit(now time.Duration, c *cluster, r *Received, ask *peer.S
 		return peer.Survivor{Permission: peer.Permitted}, 0
 	case !s.Directory.IsZero() && s.Directory != r.From:
 		return peer.Survivor{Permission: peer.OtherWentOn, Directory: s.Directory, Dnode: s.Dnode, At: s.At}, 0
-	case dead < 0: // it went on alone, and others have joined it since
+	case dead < 0: // this host was the survivor, and others have joined it since
 		return peer.Survivor{Permission: peer.LeftBehind}, 0
 	}
 	return peer.Survivor{Permission: peer.LeftBehind}, ask.Seats[dead].Group
 }
 
-// next returns who goes on alone after s: r.From, perhaps again.
+// next returns the Survivor that succeeds s when r.From is granted permission, possibly again.
 func (s Survivor) next(r *Received, ask *peer.Survive) Survivor {
 	n := Survivor{Cluster: r.Cluster, Directory: r.From, Dnode: ask.Dnode, At: ask.At}
 	switch {
@@ -117,14 +118,14 @@ func (s Survivor) next(r *Received, ask *peer.Survive) Survivor {
 	return n
 }
 
-// permitted reports whether a directory has permission already: it was interrupted, or
-// did not hear the answer.
+// permitted reports whether directory already has permission. A host asks again if it was
+// interrupted or the response was lost.
 func (c *cluster) permitted(directory id.UUID) bool {
 	return c.survivor.Directory == directory && !c.survivor.Grown
 }
 
-// note enters a survivor into the Write under way. Permission that somebody else was
-// given, and was not told yet, is void.
+// note adds survivor s to this Step's Write. It drops pending responses, which may grant permission
+// to another host.
 func (m *Machine) note(c *cluster, s Survivor) {
 	m.forgetAnswers(&c.owed)
 	m.survivors = slices.DeleteFunc(m.survivors, func(x Survivor) bool { return x.Cluster == c.id })
@@ -132,7 +133,8 @@ func (m *Machine) note(c *cluster, s Survivor) {
 	c.survivor, c.due, m.write = s, m.handed+1, true
 }
 
-// grown notes that a replica is enrolled, by whoever leads the cluster now.
+// grown marks the survivor's permission as expired, because the cluster's leader has enrolled a
+// replica.
 func (m *Machine) grown(c *cluster) {
 	if s := c.survivor; !s.Directory.IsZero() && !s.Grown {
 		s.Grown = true
@@ -140,8 +142,8 @@ func (m *Machine) grown(c *cluster) {
 	}
 }
 
-// retireAll turns every record of a cluster into a tombstone. There are no more
-// records than before, so that needs no room.
+// retireAll turns every record of a cluster into a tombstone. This adds no records, so it needs no
+// budget.
 func (m *Machine) retireAll(c *cluster) {
 	for _, g := range slices.Sorted(maps.Keys(c.groups)) {
 		for _, r := range slices.Sorted(maps.Keys(c.groups[g])) {
@@ -152,11 +154,11 @@ func (m *Machine) retireAll(c *cluster) {
 	}
 }
 
-// maxTools bounds the processes of tnode recover that are remembered.
+// maxTools limits the tnode recover processes that are tracked per cluster.
 const maxTools = 64
 
-// noteTool remembers that a process is tnode recover: nobody else asks for
-// positions.
+// noteTool marks the sender of a KindPosition request as tnode recover, the only program that sends
+// one.
 func (m *Machine) noteTool(r *Received) {
 	c := m.clusters[r.Cluster]
 	if c == nil {
@@ -168,9 +170,9 @@ func (m *Machine) noteTool(r *Received) {
 	c.tools[r.From] = r.Process
 }
 
-// isTool reports whether a process is tnode recover. Before there was KindSurvive
-// it had the replicas retired and took that for permission. A host that serves retires
-// replicas, too, and may.
+// isTool reports whether the sender is tnode recover. Versions that predate KindSurvive retired the
+// replicas and treated success as permission, so its retirements are refused. A serving host may
+// retire replicas.
 func (m *Machine) isTool(r *Received) bool {
 	c := m.clusters[r.Cluster]
 	if c == nil {

@@ -9,7 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// What the machine and its users speak of, see package core.
+// These types are defined and documented in package core.
 type (
 	Config    = core.Config
 	Member    = core.Member
@@ -35,6 +35,7 @@ type (
 	NotLeaderError = core.NotLeaderError
 )
 
+// These roles, modes, feed states and causes are documented in package core.
 const (
 	RoleOffline  = core.RoleOffline
 	RoleUnsynced = core.RoleUnsynced
@@ -66,38 +67,36 @@ const (
 	CauseNoQuorum = core.CauseNoQuorum
 )
 
-// StateMachine is what a group replicates. Apply is called with one batch at a
-// time; Checkpoint and LeaderChanged may be called while it runs; Close once
-// neither Apply nor Checkpoint runs. After an error of Apply only Close follows,
-// and LeaderChanged perhaps.
+// A StateMachine is the state that a group replicates. Apply is called with one batch at a time.
+// Checkpoint and LeaderChanged may be called concurrently with Apply. Close is called when neither
+// Apply nor Checkpoint is running. After Apply returns an error, only Close and possibly
+// LeaderChanged are called.
 type StateMachine interface {
 	Snapshotter
-	// Applied is the last entry whose effects the state holds. After an unclean
-	// stop it may lack earlier ones, until the log has been replayed.
+	// Applied returns the index of the last entry whose effects are in the state. After an unclean
+	// shutdown, effects of earlier entries may be missing until the log has been replayed.
 	Applied() id.Index
-	// Apply applies entries in log order and returns one result for each, which
-	// Propose returns on the host that proposed it. After an unclean stop it is
-	// called again with entries that it has applied before, so it must be
-	// idempotent over a state that already holds later effects. An error stops
-	// the group on this host (FAULTY); a statement that can't be carried out is
-	// a result, not an error.
+	// Apply applies entries in log order and returns one result for each. Propose returns that
+	// result on the proposing host. After an unclean shutdown, Apply is called again with entries
+	// that it has already applied, so it must be idempotent, even on a state that contains later
+	// effects. An error stops the group on this host (FAULTY). A statement that cannot be executed
+	// must be reported as a result, not as an error.
 	Apply(entries []Entry) (results []any, err error)
-	// Checkpoint returns up to which index the state survives a power cut, at most
-	// Applied; while that is less it is asked again. The host then notes the index in the log,
-	// durably before it asks for the next checkpoint: a replay starts at the
-	// last one or at the one before it. ErrDiskFull says that nothing has changed
-	// and that it may be asked again; any other error stops the group.
+	// Checkpoint returns the index up to which the state is durable, which is at most Applied.
+	// While it is less, Checkpoint is called again. The host records the index durably in the WAL
+	// before the next call, so replay starts at the last checkpoint or the one before it.
+	// ErrDiskFull means that nothing changed and the call may be retried. Any other error stops
+	// the group.
 	Checkpoint(ctx context.Context) (id.Index, error)
-	// LeaderChanged tells who leads now; self is true on the leader's host once
-	// it has applied an entry of its own term and may propose. It must not
-	// block.
+	// LeaderChanged reports the current leader. self is true on the leader's host once it has
+	// applied an entry of its own term and may propose. LeaderChanged must not block.
 	LeaderChanged(term id.Term, leader id.UUID, self bool)
-	// Close releases everything. No method is called after it.
+	// Close releases all resources. No method is called after it.
 	Close() error
 }
 
-// ApplyError is the error of a state machine that cannot apply one entry. The entry is at
-// fault, not the disk, so every replica is likely to stop at the same index.
+// An ApplyError reports that a state machine cannot apply an entry. The cause is the entry, not
+// the disk, so every replica is likely to stop at the same index.
 type ApplyError struct {
 	Group id.Group
 	Index id.Index
@@ -110,13 +109,13 @@ func (e *ApplyError) Error() string {
 
 func (e *ApplyError) Unwrap() error { return e.Err }
 
-// DefaultConfig holds the values that were simulated.
+// DefaultConfig returns the configuration that was tested in simulation.
 func DefaultConfig() Config { return core.DefaultConfig() }
 
-// ReadRemains lists the groups that the log of a stopped host holds, ordered by group.
+// ReadRemains lists the groups in the WAL of a stopped host, ordered by group.
 func ReadRemains(log core.LogReader) ([]Remains, error) { return core.ReadRemains(log) }
 
-// The errors that a caller must tell apart.
+// Errors that callers must distinguish. The aliases are documented in package core.
 var (
 	ErrStopped     = core.ErrStopped
 	ErrNoGroup     = core.ErrNoGroup
@@ -126,88 +125,77 @@ var (
 	ErrRetired     = core.ErrRetired
 	ErrWitnessFull = core.ErrWitnessFull
 
-	// ErrUnknownOutcome means that the proposal may or may not be in the log
-	// for ever: repeat it under the same id (R46).
+	// ErrUnknownOutcome means that the proposal may or may not be committed. The caller should
+	// retry it with the same ID (R46).
 	ErrUnknownOutcome = errors.New("outcome unknown")
-	// ErrLost means that the proposal is certainly not in the log and never
-	// will be.
+	// ErrLost means that the proposal was not committed and never will be.
 	ErrLost = errors.New("proposal lost to another leader")
 )
 
-// A replica that is too far behind for the log, or new, gets a copy of another
-// one's state. The copy arrives in pieces beside the state that it will replace;
-// it is durable and checked before the log names it, and the old state goes only
-// after that. So at every moment there is one whole state that the log's checkpoint
-// belongs to.
-
-// SnapshotID names one opening of a snapshot on one host: pieces of two of them
-// do not belong together.
+// A SnapshotID identifies one opening of a snapshot on one host. Chunks with different IDs must
+// not be combined.
 type SnapshotID [16]byte
 
-// Snapshotter is the part of a StateMachine that helps a replica which the log
-// can't help.
+// Snapshotter is the part of a StateMachine that sends and receives snapshots, for replicas that
+// cannot catch up from the log.
 type Snapshotter interface {
-	// Snapshot opens what Apply has done so far, to be read while Apply goes
-	// on. Called where Apply would be, so never while it runs; it must not take
-	// long.
+	// Snapshot opens a view of the applied state that can be read while Apply continues. It is
+	// never called concurrently with Apply, and must return quickly.
 	Snapshot() (Snapshot, error)
-	// Finished returns the image of a finished copy that was not installed, if one
-	// is there: this process, or the one before, has ended in between.
+	// Finished returns the image of a snapshot that was completely received but not installed,
+	// if there is one. It may have been received by an earlier process.
 	Finished() (Image, bool)
-	// Receive begins the copy of a snapshot, or goes on with it where a broken
-	// connection or a death of this process has left it. A copy of any other
-	// snapshot that is there is removed, and so is a finished one. May run beside
-	// Apply.
+	// Receive starts receiving a snapshot, or resumes after a broken connection or a crash. It
+	// deletes any other partly received snapshot, and any finished one. It may run concurrently
+	// with Apply.
 	Receive(snapshot SnapshotID, image Image) (Copy, error)
-	// Install makes the finished copy of the snapshot at index the state: it
-	// replaces everything that Apply has done. Called where Apply would be, once
-	// the log names index as its start and checkpoint, durably. A machine that is
-	// opened again does the same by itself: it takes the finished copy if it is
-	// the one at the log's checkpoint, and its old state if not. A finished copy that
-	// the checkpoint has passed is stale: the log has helped after all.
+	// Install replaces the whole state with the finished snapshot at index. It is never called
+	// concurrently with Apply, and only after the WAL durably records index as its start and
+	// checkpoint. A state machine that is reopened must do the same by itself: it installs the
+	// finished snapshot if that matches the WAL's checkpoint, and otherwise keeps its old state.
+	// A finished snapshot below the checkpoint is stale: the replica caught up from the log.
 	Install(index id.Index) error
 }
 
-// Snapshot is the state of one replica at one index. Its methods are called by
-// one goroutine at a time; it must be closed.
+// A Snapshot is the state of one replica at one index. Its methods are called by one goroutine at
+// a time. It must be closed.
 type Snapshot interface {
-	// Index is the last entry that is in it. The copy is called by that of the
-	// log, which may be higher: membership and elections have entries, too.
+	// Index returns the last entry that the snapshot contains. The transfer is identified by the
+	// log's index, which may be higher because elections and membership changes also add entries.
 	Index() id.Index
-	// Bytes is about how much there is to read, for those who wait.
+	// Bytes returns the approximate size, for progress reports.
 	Bytes() uint64
-	// Read returns the piece after a position, of at most some 64 KiB, and the
-	// position after it, which is never empty; the first piece is after nil. With
-	// nothing left the error is io.EOF. The same position gives the same piece
-	// again.
+	// Read returns the chunk that follows the position after, and the position that follows the
+	// chunk. A chunk is at most about 64 KiB, and next is never empty. A nil position selects the
+	// first chunk. The same position always yields the same chunk. At the end, Read returns io.EOF.
 	Read(after []byte) (piece, next []byte, err error)
-	// Digest is that of all pieces, to be compared by Copy.Finish. It may have
-	// to read everything.
+	// Digest returns a digest of all chunks, which Copy.Finish verifies. It may have to read the
+	// whole snapshot.
 	Digest(ctx context.Context) ([]byte, error)
 	Close() error
 }
 
-// RoomHolder is a Snapshot that can keep on the disk what its state machine has removed since.
-// If it does while the disk is tight it is closed, and its reader begins a smaller one.
+// A RoomHolder is a Snapshot that can pin disk space that its state machine has since freed. If it
+// does so while disk space is low, it is closed, and the receiver restarts with a smaller snapshot.
 type RoomHolder interface {
-	// HoldsRoom may be called at any time, beside the other methods.
+	// HoldsRoom reports whether the snapshot pins such space. It may be called concurrently with
+	// the other methods.
 	HoldsRoom() bool
 }
 
-// Copy is a snapshot on its way in. Its methods are called by one goroutine at a
-// time; it must be closed.
+// A Copy is a snapshot that is being received. Its methods are called by one goroutine at a time.
+// It must be closed.
 type Copy interface {
-	// After is the position to go on from: every piece before it is here. It is
-	// nil at the start, and the last position of Read once all is here.
+	// After returns the position to resume from; all earlier chunks have been received. It is nil
+	// at the start, and the last position returned by Snapshot.Read once all chunks have arrived.
 	After() []byte
-	// Write adds the piece that followed After. next is what Read returned with
-	// it.
+	// Write appends the chunk that follows After. next is the position that Snapshot.Read returned
+	// with it.
 	Write(piece, next []byte) error
-	// Finish compares digests and makes the copy durable. After an error a damaged
-	// copy is gone. One that could not be finished at this moment, for want of room
-	// or of descriptors, stays for Receive to go on with.
+	// Finish verifies the digest and makes the snapshot durable. If the snapshot is damaged, Finish
+	// deletes it and returns an error. After a temporary failure, such as a lack of disk space or
+	// file descriptors, the data is kept so that Receive can resume.
 	Finish(ctx context.Context, digest []byte) error
-	// Close lets go of the copy; what is on the disk stays, for Receive or
-	// Install.
+	// Close releases the Copy. The data on disk is kept for Receive or Install.
 	Close() error
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// replies matches the machine's answers with those who wait for them.
+// replies routes the machine's responses to the waiting callers. A ticket is a request ID.
 type replies struct {
 	mu struct {
 		sync.Mutex
@@ -21,15 +21,15 @@ type replies struct {
 	}
 }
 
-// call is one caller that waits for the answer to its ticket.
+// call is a caller that waits for the response to its ticket.
 type call struct {
-	replica *replica // whom to watch next; nil for an enrolment
+	replica *replica // the replica to wait on next; nil for an enrolment or a health check
 	out     chan outcome
 }
 
 func (r *replies) init() { r.mu.waiting = map[uint64]call{} }
 
-// begin draws a ticket. The channel gets exactly one outcome.
+// begin allocates a ticket. The returned channel receives exactly one outcome.
 func (r *replies) begin(on *replica) (uint64, chan outcome) {
 	out := make(chan outcome, 1)
 	r.mu.Lock()
@@ -43,7 +43,7 @@ func (r *replies) begin(on *replica) (uint64, chan outcome) {
 	return r.mu.next, out
 }
 
-// take ends the wait for a ticket's first answer.
+// take removes and returns the call for ticket, so that only the first response reaches it.
 func (r *replies) take(ticket uint64) (call, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -70,7 +70,7 @@ func (r *replies) done(ticket uint64) {
 	}
 }
 
-// end refuses everybody whose request the machine has not answered.
+// end fails all pending and future requests with ErrStopped.
 func (r *replies) end() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -87,9 +87,8 @@ func (h *Host) readReady(e core.ReadReady) {
 	}
 }
 
-// Propose appends data to the group's log and returns what the state machine
-// made of it. It returns ErrUnknownOutcome when ctx ends, or leadership is lost,
-// while the entry is on its way.
+// Propose appends data to the group's log and returns the state machine's result. It returns
+// ErrUnknownOutcome if ctx ends or leadership is lost while the entry is in flight.
 func (h *Host) Propose(ctx context.Context, g id.Group, data []byte) (any, error) {
 	if len(data) == 0 {
 		return nil, errors.New("an empty proposal means nothing")
@@ -115,14 +114,14 @@ func (h *Host) Propose(ctx context.Context, g id.Group, data []byte) (any, error
 	}
 }
 
-// Read returns once the local state may be read as if it were the only copy. It
-// is answered by the group's leader only.
+// Read blocks until a read of the local state is linearizable. It succeeds only on the group's
+// leader.
 func (h *Host) Read(ctx context.Context, g id.Group) error {
 	return h.ask(ctx, g, func(ticket uint64) core.Event { return core.Read{Group: g, Ticket: ticket} })
 }
 
-// ChangeMembers changes the group's membership and returns once the change is
-// applied here. Asking for what is already so is no error.
+// ChangeMembers changes the group's membership and returns once the change is applied on this
+// host. Requesting a change that is already in effect is not an error.
 func (h *Host) ChangeMembers(ctx context.Context, g id.Group, c Change) error {
 	return h.ask(ctx, g, func(ticket uint64) core.Event { return core.ChangeMembers{Group: g, Ticket: ticket, Change: c} })
 }
@@ -135,6 +134,8 @@ func (h *Host) ask(ctx context.Context, g id.Group, event func(ticket uint64) co
 	return h.wait(ctx, r, event)
 }
 
+// wait submits a request to the machine and waits for its outcome. It cancels the request if ctx
+// ends first.
 func (h *Host) wait(ctx context.Context, r *replica, event func(ticket uint64) core.Event) error {
 	ticket, out := h.replies.begin(r)
 	if !h.inbox.put(event(ticket)) {
@@ -152,13 +153,13 @@ func (h *Host) wait(ctx context.Context, r *replica, event func(ticket uint64) c
 	}
 }
 
-// Enroll asks the arbitrator to keep a record for a replica of a group, and
-// waits until it is durable there. Asking again is harmless.
+// Enroll asks the arbitrator to keep a record for a replica of a group, and waits until the record
+// is durable there. It is idempotent.
 func (h *Host) Enroll(ctx context.Context, g id.Group, r id.Replica, witness id.UUID) error {
 	return h.enrolment(ctx, core.EnrollWitness{Group: g, To: r, Witness: witness})
 }
 
-// Retire asks the arbitrator to forget a replica of a group for ever (R24).
+// Retire asks the arbitrator to remove a replica of a group permanently (R24).
 func (h *Host) Retire(ctx context.Context, g id.Group, r id.Replica, witness id.UUID) error {
 	return h.enrolment(ctx, core.EnrollWitness{Group: g, To: r, Witness: witness, Retire: true})
 }
@@ -171,8 +172,8 @@ func (h *Host) enrolment(ctx context.Context, e core.EnrollWitness) error {
 	return nil
 }
 
-// Transfer asks the group's leader, if it is this host, to hand the group to
-// another data voter. Watch Status for the result.
+// Transfer starts a leadership transfer to another data voter, if this host leads the group. The
+// result appears in Status.
 func (h *Host) Transfer(ctx context.Context, g id.Group, to id.Replica) error {
 	if h.replica(g) == nil {
 		return core.ErrNoGroup
@@ -180,11 +181,11 @@ func (h *Host) Transfer(ctx context.Context, g id.Group, to id.Replica) error {
 	return h.do(ctx, core.Transfer{Group: g, To: to})
 }
 
-// handOverWithin bounds HandOver: a host that is told to stop stops.
+// handOverWithin bounds HandOver, so that it cannot block a shutdown.
 const handOverWithin = time.Second
 
-// HandOver gives away every group that this host leads, waits until others lead
-// them, at most a second, and says goodbye (R32, R33).
+// HandOver transfers leadership of every group that this host leads, waits at most a second for
+// the transfers, and then announces the shutdown to its peers (R32, R33).
 func (h *Host) HandOver(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, handOverWithin)
 	defer cancel()
@@ -211,7 +212,7 @@ func (h *Host) HandOver(ctx context.Context) error {
 	return nil
 }
 
-// led counts the groups that this host leads and another could lead.
+// led returns the number of groups that this host leads and that have other members.
 func (h *Host) led() int {
 	n := 0
 	for _, s := range h.Statuses() {
@@ -222,8 +223,8 @@ func (h *Host) led() int {
 	return n
 }
 
-// RollCall finds out on whom this host could count now (R48). It takes at most
-// core.RollCallWithin.
+// RollCall runs a health check to find the voters that this host can currently rely on (R48). It
+// takes at most core.RollCallWithin.
 func (h *Host) RollCall(ctx context.Context) (core.Roll, error) {
 	ticket, out := h.replies.begin(nil)
 	defer h.replies.take(ticket)

@@ -12,17 +12,19 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
-// ErrCut means that the log of this replica begins later than what was asked for.
+// ErrCut means that the requested entries precede the start of this replica's log.
 var ErrCut = errors.New("the log was cut")
 
-// Retainer is a StateMachine for which the log is kept beyond its checkpoint, to be read by Committed.
+// A Retainer is a StateMachine that pins the log beyond its checkpoint, so that the entries can be
+// read with Committed.
 type Retainer interface {
-	// Retained is behind which entry the log is needed. Only Apply and Install change that, and Apply
-	// asks for no entry before its own that was not held. It must not wait.
+	// Retained returns the index after which entries must be kept; held is false if there is no
+	// pin. Only Apply and Install change the result. Apply must not pin entries before the one
+	// that it applies, unless they were already pinned. Retained must not block.
 	Retained() (after id.Index, held bool)
 }
 
-// retainedBy is the After of core.Retain.
+// retainedBy returns the value of core.Retain.After for sm, which is zero if it has no pin.
 func retainedBy(sm StateMachine) id.Index {
 	if r, ok := sm.(Retainer); ok {
 		if after, held := r.Retained(); held {
@@ -32,7 +34,7 @@ func retainedBy(sm StateMachine) id.Index {
 	return 0
 }
 
-// applied tells the machine how far a state machine is, and first what that holds by now.
+// applied reports the applied index to the machine, preceded by any change of the retention pin.
 func (w *worker) applied(r *replica, index id.Index) {
 	if after := retainedBy(r.sm); after != r.retained {
 		r.retained = after
@@ -41,17 +43,17 @@ func (w *worker) applied(r *replica, index id.Index) {
 	w.host.inbox.put(core.Applied{Group: r.group, Index: index})
 }
 
-// RetainAtMost bounds the bytes that the Retainer of a group pins on this disk. It never waits.
+// RetainAtMost limits the bytes that a group's Retainer may pin on this disk. It does not block.
 func (h *Host) RetainAtMost(g id.Group, bytes uint64) {
 	h.inbox.put(core.RetainAtMost{Group: g, Bytes: bytes})
 }
 
-// Committed returns the entries of a group that follow after: one, for which it waits, and then as many
-// as have so many bytes of data together. Those of elections and of changes of members have no Data.
-// Any replica answers. Data must not be changed.
+// Committed returns the group's entries that follow after. It waits for the first entry, and adds
+// more up to a total of bytes of data. Entries for elections and membership changes have no Data.
+// It works on any replica. The caller must not modify Data.
 //
-// Invariant: only what was applied here is read. That is committed, and the Raft library hands out
-// nothing before it is durable here, so the log holds no older entry in its place.
+// Invariant: only locally applied entries are read. They are committed, and the Raft library
+// releases no entry before it is durable here, so the WAL cannot hold an older one at that index.
 func (h *Host) Committed(ctx context.Context, g id.Group, after id.Index, bytes int) ([]Entry, error) {
 	r := h.replica(g)
 	if r == nil {
@@ -65,7 +67,7 @@ func (h *Host) Committed(ctx context.Context, g id.Group, after id.Index, bytes 
 	switch {
 	case errors.Is(err, wal.ErrCompacted):
 		return nil, ErrCut
-	case errors.Is(err, wal.ErrNoGroup), h.replica(g) != r: // the log may be that of a later replica
+	case errors.Is(err, wal.ErrNoGroup), h.replica(g) != r: // the log may belong to a later replica
 		return nil, ErrNoGroup
 	case err != nil:
 		return nil, fmt.Errorf("read the log of group %d after entry %d: %w", g, after, err)
@@ -73,7 +75,7 @@ func (h *Host) Committed(ctx context.Context, g id.Group, after id.Index, bytes 
 	return entries, nil
 }
 
-// appliedBeyond waits until more than an index is applied, and says how much.
+// appliedBeyond waits until the applied index exceeds index, and returns the applied index.
 func (r *replica) appliedBeyond(ctx context.Context, index id.Index) (id.Index, error) {
 	if index >= r.attached {
 		out := make(chan outcome, 1)
@@ -92,29 +94,28 @@ func (r *replica) appliedBeyond(ctx context.Context, index id.Index) (id.Index, 
 	return max(r.attached, r.mu.applied), nil
 }
 
-// maxHistory bounds what a host keeps of the changes of leader that it saw. The
-// mnode, which is told, keeps more and for longer.
+// maxHistory limits the leader changes that a host keeps. They are reported to the mnode, which
+// keeps more of them and for longer.
 const maxHistory = 16
 
-// History is what a host has seen of changes of leader, oldest first.
+// History lists the leader changes that a host has seen, oldest first.
 type History struct {
-	Failovers   []Failover   // it leads since
-	Depositions []Deposition // it led before
+	Failovers   []Failover   // this host became leader
+	Depositions []Deposition // this host lost leadership
 }
 
-// Empty reports whether there is nothing to tell.
+// Empty reports whether h contains no changes.
 func (h History) Empty() bool { return len(h.Failovers) == 0 && len(h.Depositions) == 0 }
 
-// History returns the newest changes of leader that this host has seen. The
-// slices must not be changed.
+// History returns the most recent leader changes that this host has seen. The caller must not
+// modify the slices.
 func (h *Host) History() History {
 	h.shared.Lock()
 	defer h.shared.Unlock()
 	return h.shared.history
 }
 
-// failedOver keeps what the machine knows of a change, instead of what it knew
-// of it before.
+// failedOver adds a failover to the history, or updates the existing record of it.
 func (h *Host) failedOver(now time.Duration, e core.FailedOver) {
 	clock := time.Now().Add(-now).UTC().Round(0)
 	e.At, e.Heard = clock.Add(e.ElectedAt), clock.Add(e.HeardAt)
@@ -137,7 +138,7 @@ func (h *Host) deposed(e core.Deposed) {
 	*list = keepNewest(*list, e.Deposition)
 }
 
-// keepNewest returns list with x, in a new array.
+// keepNewest returns a copy of list with x appended, limited to the last maxHistory elements.
 func keepNewest[T any](list []T, x T) []T {
 	return append(slices.Clone(list[max(0, len(list)+1-maxHistory):]), x)
 }

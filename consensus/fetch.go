@@ -16,21 +16,21 @@ import (
 )
 
 const (
-	// fetchCallWithin bounds one call of a fetch: the other host's disk may hang
-	// while its connection lives.
+	// fetchCallWithin is the timeout for one call of a fetch. The source's disk may hang while
+	// its connection stays up.
 	fetchCallWithin = time.Minute
-	// digestBytesPerSecond is what the slowest disk reads, to bound how long a
-	// digest may take.
+	// digestBytesPerSecond is the assumed read rate of the slowest disk. It determines the
+	// timeout for a digest.
 	digestBytesPerSecond = 5_000_000
-	// tellEvery is how often a copy under way is logged.
+	// tellEvery is the interval between progress logs of a snapshot transfer.
 	tellEvery = 10 * time.Second
 )
 
-// fetchers is how many copies can be received at once: one is for the metadata.
+// fetchers is the number of snapshots that can be received at once, including one for the mnode.
 const fetchers = core.MaxFetches + 1
 
-// fetches runs Fetch effects one after another until ctx ends. Each of the host's
-// fetchers is a goroutine of Run.
+// fetches runs Fetch effects one at a time until ctx ends. Run starts one such goroutine for each
+// fetcher.
 func (h *Host) fetches(ctx context.Context) {
 	for {
 		select {
@@ -42,8 +42,8 @@ func (h *Host) fetches(ctx context.Context) {
 	}
 }
 
-// startFetch hands a Fetch to a fetcher. The machine has no more of them under
-// way than there are; of replicas that were dropped one may linger.
+// startFetch passes f to a fetcher, or fails it if the queue is full. The machine never has more
+// fetches in flight than there are fetchers, but a fetch for a dropped replica may still be running.
 func (h *Host) startFetch(f core.Fetch) {
 	select {
 	case h.toFetch <- f:
@@ -64,9 +64,9 @@ func (h *Host) fetch(ctx context.Context, f core.Fetch) {
 	h.inbox.put(core.Fetched{Group: f.Group, Attempt: f.Attempt, Image: image, Err: err})
 }
 
-// copyFrom gets a copy of another host's state and makes it durable beside this
-// host's own. After a failure, or a death of this process, the next fetch
-// resumes the copy, if the other host still has the same snapshot open.
+// copyFrom fetches a snapshot from another host and stores it durably next to the local state.
+// After a failure or a crash, the next fetch resumes the transfer if the source still has the same
+// snapshot open.
 func (h *Host) copyFrom(ctx context.Context, f core.Fetch) (Image, error) {
 	r := h.replica(f.Group)
 	if r == nil {
@@ -109,8 +109,7 @@ func (h *Host) copyFrom(ctx context.Context, f core.Fetch) (Image, error) {
 	return o.image, nil
 }
 
-// hasCopy returns the image of the copy that an earlier Fetch has finished, if it
-// will do for this one.
+// hasCopy returns the image of a snapshot that an earlier Fetch completed, if it satisfies f.
 func (r *replica) hasCopy(f core.Fetch) (image Image, ok bool) {
 	err := r.guarded(func(sm Snapshotter) error {
 		image, ok = sm.Finished()
@@ -119,8 +118,8 @@ func (r *replica) hasCopy(f core.Fetch) (image Image, ok bool) {
 	return image, err == nil && ok && image.Index > f.Above && image.Index >= f.Begins
 }
 
-// giveUp ends the Fetch of a group that runs. It is the one that the machine
-// means: there is no other before it has heard the end of that.
+// giveUp cancels the group's running Fetch. It cannot cancel the wrong one, because the machine
+// starts no new Fetch until the previous one has reported its result.
 func (h *Host) giveUp(e core.GiveUp) {
 	if r := h.replica(e.Group); r != nil {
 		r.mu.Lock()
@@ -131,7 +130,7 @@ func (h *Host) giveUp(e core.GiveUp) {
 	}
 }
 
-// receive fills a copy and finishes it.
+// receive downloads the remaining chunks into c and finishes it.
 func (h *Host) receive(ctx context.Context, f core.Fetch, o openedCopy, c Copy) error {
 	at := atCopy{group: f.Group, snapshot: o.snapshot, after: c.After()}
 	log := h.log.With("group", f.Group, "peer", f.From.Short(), "index", o.image.Index)
@@ -172,13 +171,12 @@ func (h *Host) receive(ctx context.Context, f core.Fetch, o openedCopy, c Copy) 
 	return nil
 }
 
-// finish checks a copy and makes it durable. That may take long, so the source is
-// asked for what follows the last piece now and then: it lets the log behind its
-// snapshot go when it hears nothing.
+// finish verifies c and makes it durable. That can be slow, so finish periodically reads past the
+// last chunk as a keep-alive. Otherwise the source would release the log after its snapshot.
 func (h *Host) finish(ctx context.Context, f core.Fetch, at atCopy, c Copy, digest []byte) error {
 	stop := loop.Go(ctx, func(asking context.Context) {
 		for range loop.Every(asking, readIdle/3) {
-			// If the call fails, the source may drop a part of its log, which is then copied again.
+			// If the call fails, the source may compact its log, and the transfer is repeated.
 			_, _ = h.fetchCall(asking, f.From, callReadCopy, at.encode(), 0)
 		}
 	})
@@ -186,7 +184,8 @@ func (h *Host) finish(ctx context.Context, f core.Fetch, at atCopy, c Copy, dige
 	return c.Finish(ctx, digest)
 }
 
-// fetchCall makes one call, which may read so many bytes there.
+// fetchCall makes one call of a fetch. bytes is the amount that the source may have to read for
+// it, and extends the timeout.
 func (h *Host) fetchCall(ctx context.Context, to id.UUID, method string, req []byte, bytes uint64) ([]byte, error) {
 	within := fetchCallWithin + time.Duration(bytes/digestBytesPerSecond)*time.Second
 	ctx, cancel := context.WithTimeoutCause(ctx, within, errNoAnswer)
@@ -203,14 +202,14 @@ var (
 	errBusyFetching = errors.New("this host still ends other copies")
 )
 
-// install makes a finished copy the state, in the worker's turn and with nobody
-// else in the state machine.
+// install replaces the state with a finished snapshot. It runs on the group's worker, with
+// exclusive access to the state machine.
 func (w *worker) install(e core.Install) {
 	r := w.host.replica(e.Group)
 	if r == nil {
 		return
 	}
-	for _, s := range r.readings() { // of a state that goes
+	for _, s := range r.readings() { // snapshots of the state that is being replaced
 		if err := s.close(); err != nil {
 			w.host.log.Error("snapshot did not close cleanly", "group", e.Group, "err", err)
 		}
@@ -227,12 +226,12 @@ func (w *worker) install(e core.Install) {
 		return
 	}
 	w.applied(r, e.Index)
-	r.abandon() // nobody here knows what became of their entries
+	r.abandon() // the snapshot does not show the results of pending proposals
 	r.finished(nil, nil, e.Index)
 }
 
-// guarded calls f with the state machine. R5: one bad group must not kill the
-// host.
+// guarded calls f with the state machine and converts a panic into an error. R5: one faulty group
+// must not crash the host.
 func (r *replica) guarded(f func(Snapshotter) error) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -242,8 +241,8 @@ func (r *replica) guarded(f func(Snapshotter) error) (err error) {
 	return f(r.sm)
 }
 
-// untilEnd returns a context that ends with the replica, too, for the one Fetch
-// that runs.
+// untilEnd returns a context for the replica's single running Fetch, which is also cancelled when
+// the replica ends. ok is false if it has already ended.
 func (r *replica) untilEnd(ctx context.Context) (_ context.Context, done func(), ok bool) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	r.mu.Lock()
@@ -257,15 +256,17 @@ func (r *replica) untilEnd(ctx context.Context) (_ context.Context, done func(),
 }
 
 const (
-	// callReadLog is Committed for another member: docs/format/wire.md.
+	// callReadLog is the method that runs Committed for another member; see docs/format/wire.md.
 	callReadLog = "log.read"
-	// borrowWithin is how long a member may take to answer it, with borrowBytes at most beyond one entry.
+	// borrowWithin is the timeout for callReadLog. borrowBytes limits its response, beyond the
+	// first entry.
 	borrowWithin = 10 * time.Second
 	borrowBytes  = 4 << 20
 )
 
-// CommittedAnywhere is Committed, and asks the other members for what this log lacks: a replica that was
-// made from a copy has no entries from before it. ErrCut says that none who answers has them.
+// CommittedAnywhere is like Committed, but asks the other members for entries that the local log
+// lacks. A replica that was created from a snapshot has no entries from before it. It returns
+// ErrCut if no reachable member has the entries.
 func (h *Host) CommittedAnywhere(ctx context.Context, g id.Group, after id.Index, bytes int) ([]Entry, error) {
 	entries, err := h.Committed(ctx, g, after, bytes)
 	if !errors.Is(err, ErrCut) {
@@ -283,7 +284,7 @@ func (h *Host) CommittedAnywhere(ctx context.Context, g id.Group, after id.Index
 	return nil, ErrCut
 }
 
-// otherMembers is the directories beside this one that hold data of a group.
+// otherMembers returns the directories of the group's other data replicas.
 func (h *Host) otherMembers(g id.Group) (list []id.UUID) {
 	s, _ := h.Status(g)
 	for _, m := range s.Members {
@@ -294,6 +295,7 @@ func (h *Host) otherMembers(g id.Group) (list []id.UUID) {
 	return list
 }
 
+// borrow reads committed entries from another member.
 func (h *Host) borrow(ctx context.Context, from id.UUID, g id.Group, after id.Index, bytes int) ([]Entry, error) {
 	ctx, cancel := context.WithTimeout(ctx, borrowWithin)
 	defer cancel()
@@ -321,7 +323,7 @@ func (h *Host) lend(ctx context.Context, to id.UUID, request []byte) (answer []b
 	return answer, err
 }
 
-// parseLent reads one entry at least.
+// parseLent decodes a response to callReadLog, which must contain at least one entry.
 func parseLent(answer []byte, after id.Index) (entries []Entry, _ error) {
 	r := unpack.From(answer)
 	for r.Err() == nil && (len(entries) == 0 || len(r.Rest()) > 0) {

@@ -19,33 +19,31 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
-// Log is the write-ahead log as a Host needs it: a *wal.Log to read and a
-// *wal.Writer to append.
+// Log is the WAL as a Host uses it: a *wal.Log for reading and a *wal.Writer for appending.
 type Log struct {
 	core.LogReader
 	Appender
 }
 
-// Appender takes Writes. It does not wait for the disk; whoever owns it calls
-// Host.Durable with the highest durable number after each sync.
+// An Appender accepts the machine's Writes without waiting for the disk. After each sync, its
+// owner calls Host.Durable with the highest durable sequence number.
 type Appender interface {
 	Append(seq uint64, ops []wal.Op)
 }
 
-// Transport is what a Host needs of the network. *peer.Net is one. Send never
-// waits and reports whether the frame was queued; Raft repeats what was not.
+// Transport is the network as a Host uses it. *peer.Net implements it. Send does not block, and
+// reports whether the messages were queued. Raft resends dropped messages.
 type Transport interface {
 	Send(to id.UUID, class peer.Class, msgs []peer.Message) bool
-	// Call runs one of the other host's Methods and waits for its answer.
+	// Call invokes one of the other host's Methods and waits for the response.
 	Call(ctx context.Context, to id.UUID, method string, req []byte) ([]byte, error)
 }
 
-// Host runs all groups of this machine: the shell around Machine. It writes what
-// the machine wants written, sends what it wants sent, and calls the state
-// machines. It holds no rule.
+// A Host runs all groups of one server. It is the shell around core.Machine: it performs the
+// machine's WAL writes and sends, and calls the state machines. It contains no protocol rules.
 //
-// One goroutine, Run's, owns the Machine; everybody else puts events into the
-// inbox. Lock order: none is ever held while another is taken.
+// The goroutine of Run owns the machine. All other goroutines put events into the inbox.
+// Lock order: no lock is held while another is acquired.
 type Host struct {
 	conf    Config
 	self    id.UUID
@@ -56,27 +54,27 @@ type Host struct {
 	inbox   inbox
 	replies replies
 	workers []*worker
-	toFetch chan core.Fetch // the loop to the fetchers; never closed
+	toFetch chan core.Fetch // from the loop to the fetchers; never closed
 	copies  progresses
-	pace    pace        // of what is sent as copies
-	tight   atomic.Bool // the disk is
+	pace    pace        // rate limit for outgoing snapshots
+	tight   atomic.Bool // disk space is low
 	changed loop.Signal // see Changed
 
 	shared struct {
 		sync.Mutex
 		replicas map[id.Group]*replica
 		statuses []Status
-		ticked   time.Duration             // when Run has last moved all groups, by the host's clock
+		ticked   time.Duration             // time of the last publish, relative to start
 		diskHung time.Duration             // Machine.DiskHung at the last tick
-		tooFar   bool                      // Machine.WitnessTooFar then
-		heard    map[id.UUID]time.Duration // when, by the host's clock
+		tooFar   bool                      // Machine.WitnessTooFar at the last tick
+		heard    map[id.UUID]time.Duration // last contact with each peer, relative to start
 		history  History
 		ended    bool
 	}
 
 	// ---- owned by Run ----
 	machine *core.Machine
-	barrier []barrier // who waits for a Write, oldest first
+	barrier []barrier // callers waiting for a Write, oldest first
 }
 
 // barrier is a caller that waits until Write seq is durable.
@@ -85,12 +83,12 @@ type barrier struct {
 	done chan struct{} // closed once
 }
 
-// applyWorkers is how many goroutines run state machines. A group always meets
-// the same one.
+// applyWorkers is the number of goroutines that run the state machines of vgroups. A group always
+// uses the same one.
 const applyWorkers = 4
 
-// New returns a host that does nothing until Run. Whoever owns the log calls
-// Durable after each sync; whoever owns the network calls Receive and Linked.
+// New returns a Host that is idle until Run is called. The owner of the WAL must call Durable
+// after each sync, and the owner of the network must call Receive and Linked.
 func New(conf Config, self id.UUID, log Log, net Transport, logger *slog.Logger) *Host {
 	h := &Host{conf: conf, self: self, wal: log, net: net, log: logger, start: time.Now()}
 	h.inbox.init()
@@ -106,35 +104,34 @@ func New(conf Config, self id.UUID, log Log, net Transport, logger *slog.Logger)
 	return h
 }
 
-// Durable says that everything up to Write seq is durable. It never waits.
+// Durable records that all Writes up to seq are durable. It does not block.
 func (h *Host) Durable(seq uint64) { h.inbox.put(core.Written{Seq: seq}) }
 
-// DiskSpace says whether the log has room for entries. It never waits.
+// DiskSpace records whether the WAL's disk is too full for new entries. It does not block.
 func (h *Host) DiskSpace(full bool) { h.inbox.put(core.DiskSpace{Full: full}) }
 
-// DiskTight says how little of each log is to be kept for others while room is running
-// out; zero: it is not. It never waits.
+// DiskTight records that disk space is low, so that only keepBytes of each log are kept for other
+// replicas. Zero means that space is not low. It does not block.
 func (h *Host) DiskTight(keepBytes uint64) {
 	h.tight.Store(keepBytes > 0)
 	h.inbox.put(core.DiskTight{KeepBytes: keepBytes})
 }
 
-// DataHosts says how many the cluster has: of two, one leads everything (R44). It never waits.
+// DataHosts sets the number of data hosts in the cluster. With two, one host leads all groups
+// (R44). It does not block.
 func (h *Host) DataHosts(n int) { h.inbox.put(core.DataHosts{Count: n}) }
 
-// Receive takes one frame from a directory whose identity the transport has
-// checked. It waits while too many frames are unread, so that the sender's
-// connection fills up instead of this host's memory.
+// Receive accepts one frame from a directory that the transport has authenticated. It blocks while
+// too many frames are queued, which applies backpressure to the sender and bounds memory use.
 func (h *Host) Receive(from id.UUID, _ peer.Class, msgs []peer.Message) {
 	h.inbox.putWaiting(core.Received{From: from, Messages: msgs})
 }
 
-// Linked takes what the transport knows about the way to a directory.
+// Linked records the state of the transport's link to a directory.
 func (h *Host) Linked(u id.UUID, state peer.LinkState) { h.inbox.put(core.Link{Peer: u, State: state}) }
 
-// Run drives all groups until ctx ends. When it returns, every goroutine that it
-// started has returned, every state machine is closed, and every waiting caller
-// has been answered.
+// Run drives all groups until ctx ends. When it returns, all its goroutines have exited, all state
+// machines are closed, and all waiting callers have been released.
 func (h *Host) Run(ctx context.Context) error {
 	work, stop := context.WithCancel(context.Background())
 	var workers errgroup.Group
@@ -166,7 +163,7 @@ func (h *Host) loop(ctx context.Context) {
 			h.inbox.close()
 			return
 		case <-h.inbox.ready:
-		case <-ticker.C: // one tick, however long the process was frozen (pitfall 6)
+		case <-ticker.C: // a single tick, however long the process was frozen
 			ticked = true
 		}
 		events, after := h.inbox.take()
@@ -177,7 +174,7 @@ func (h *Host) loop(ctx context.Context) {
 	}
 }
 
-// step runs the machine once and acts on what it says.
+// step runs the machine once and performs its effects.
 func (h *Host) step(events []core.Event, after []chan struct{}, ticked bool) {
 	for _, e := range events {
 		if w, ok := e.(core.Written); ok {
@@ -250,7 +247,7 @@ func (h *Host) step(events []core.Event, after []chan struct{}, ticked bool) {
 	}
 }
 
-// release lets callers go on whose Write is durable.
+// release wakes the callers that wait for Writes up to seq.
 func (h *Host) release(seq uint64) {
 	n := 0
 	for n < len(h.barrier) && h.barrier[n].seq <= seq {
@@ -272,7 +269,7 @@ func (h *Host) report(r core.Report) {
 	log(r.What, args...)
 }
 
-// publish makes the machine's view readable by others.
+// publish makes the machine's status available to other goroutines.
 func (h *Host) publish(now time.Duration, changed bool) {
 	statuses := h.machine.Status()
 	h.copies.addTo(statuses)
@@ -303,14 +300,15 @@ func (h *Host) replica(g id.Group) *replica {
 	return h.shared.replicas[g]
 }
 
-// all lists the replicas that run here.
+// all returns the replicas that run on this host.
 func (h *Host) all() []*replica {
 	h.shared.Lock()
 	defer h.shared.Unlock()
 	return slices.Collect(maps.Values(h.shared.replicas))
 }
 
-// workerOf is who applies a group. The metadata have one more, as a vgroup may wait for its disk.
+// workerOf returns the worker that applies a group's entries. The mnode has its own, because a
+// vgroup may block on its disk.
 func (h *Host) workerOf(g id.Group) *worker {
 	if g == id.Mnode {
 		return h.workers[applyWorkers]
@@ -318,7 +316,7 @@ func (h *Host) workerOf(g id.Group) *worker {
 	return h.workers[g%applyWorkers]
 }
 
-// end answers everybody who still waits and closes the state machines.
+// end releases all waiting callers and closes the state machines.
 func (h *Host) end() {
 	h.shared.Lock()
 	replicas := h.shared.replicas
@@ -339,7 +337,7 @@ func (h *Host) end() {
 	}
 }
 
-// do hands an event to the machine and waits until what it wrote is durable.
+// do submits an event to the machine and waits until the resulting writes are durable.
 func (h *Host) do(ctx context.Context, e core.Event) error {
 	done := make(chan struct{})
 	if !h.inbox.putThen(e, done) {
@@ -362,8 +360,8 @@ func (h *Host) stopped() error {
 	return nil
 }
 
-// Stored lists the groups that the log holds, ordered by group: at start each of
-// them is to be attached or dropped.
+// Stored lists the groups in the WAL, ordered by group. At startup, the caller must attach or drop
+// each of them.
 func (h *Host) Stored() ([]Stored, error) { return core.ReadStored(h.wal) }
 
 // Attach starts a stored group with its state machine.
@@ -371,13 +369,13 @@ func (h *Host) Attach(ctx context.Context, g id.Group, sm StateMachine) error {
 	return h.begin(ctx, g, sm, core.Attach{Group: g, Applied: sm.Applied(), Retained: retainedBy(sm)})
 }
 
-// Create makes a new replica from the initial record (R40). When it returns nil
-// the replica survives a power cut; it stays passive until it is formed.
+// Create creates a replica from the initial record (R40). If it returns nil, the replica is
+// durable. The replica stays passive until it is formed.
 func (h *Host) Create(ctx context.Context, spec GroupSpec, sm StateMachine) error {
 	return h.begin(ctx, spec.Group, sm, core.Create{Spec: spec})
 }
 
-// begin gives a group its state machine and then its replica.
+// begin registers the group's state machine and then submits e, which starts the replica.
 func (h *Host) begin(ctx context.Context, g id.Group, sm StateMachine, e core.Event) error {
 	r := newReplica(g, sm)
 	h.shared.Lock()
@@ -394,11 +392,11 @@ func (h *Host) begin(ctx context.Context, g id.Group, sm StateMachine, e core.Ev
 	return h.do(ctx, e)
 }
 
-// Form lets a replica take part: the mnode has recorded that every member
-// confirmed its creation (R40).
+// Form activates a replica. It is called once the mnode has recorded that every member confirmed
+// its creation (R40).
 func (h *Host) Form(ctx context.Context, g id.Group) error { return h.do(ctx, core.Form{Group: g}) }
 
-// Drop stops a replica and forgets its log. Its state machine is closed.
+// Drop stops a replica, discards its log and closes its state machine.
 func (h *Host) Drop(ctx context.Context, g id.Group) error {
 	if err := h.do(ctx, core.Drop{Group: g}); err != nil {
 		return err
@@ -413,7 +411,7 @@ func (h *Host) Drop(ctx context.Context, g id.Group) error {
 	return nil
 }
 
-// Status returns one group as this host last saw it, at most a tick ago.
+// Status returns this host's view of a group, which is at most one tick old.
 func (h *Host) Status(g id.Group) (Status, bool) {
 	for _, s := range h.Statuses() {
 		if s.Group == g {
@@ -423,44 +421,45 @@ func (h *Host) Status(g id.Group) (Status, bool) {
 	return Status{}, false
 }
 
-// Statuses returns all groups, ordered by group. The slice must not be changed.
+// Statuses returns the status of all groups, ordered by group. The caller must not modify the
+// slice.
 func (h *Host) Statuses() []Status {
 	h.shared.Lock()
 	defer h.shared.Unlock()
 	return h.shared.statuses
 }
 
-// SinceTick is how long ago Run has last moved the groups. More than some ticks mean that
-// it hangs.
+// SinceTick returns the time since Run last advanced the groups. A value above a few ticks means
+// that Run is stuck.
 func (h *Host) SinceTick() time.Duration {
 	h.shared.Lock()
 	defer h.shared.Unlock()
 	return time.Since(h.start) - h.shared.ticked
 }
 
-// DiskHung is how long this host's disk has left a write unanswered, zero unless
-// that is too long. It is at most a tick old.
+// DiskHung returns how long a write to this host's disk has been pending, or zero unless the disk
+// counts as hung. The value is at most one tick old.
 func (h *Host) DiskHung() time.Duration {
 	h.shared.Lock()
 	defer h.shared.Unlock()
 	return h.shared.diskHung
 }
 
-// WitnessTooFar reports whether the arbitrator's answers take too long to count on it
-// when another host dies. It is at most a tick old.
+// WitnessTooFar reports whether the arbitrator responds too slowly to be relied on when another
+// host fails. The value is at most one tick old.
 func (h *Host) WitnessTooFar() bool {
 	h.shared.Lock()
 	defer h.shared.Unlock()
 	return h.shared.tooFar
 }
 
-// Changed returns a channel that is closed at the next change of any role,
-// leader or feed, and when History has more.
+// Changed returns a channel that is closed at the next change of any role, leader or feed state,
+// or of History.
 func (h *Host) Changed() <-chan struct{} {
 	return h.changed.Watch()
 }
 
-// Heard returns how long ago anything arrived from a directory.
+// Heard returns the time since the last message from a directory, and false if there was none.
 func (h *Host) Heard(u id.UUID) (time.Duration, bool) {
 	h.shared.Lock()
 	defer h.shared.Unlock()

@@ -8,22 +8,21 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
-// inbox gathers events for the machine. Proposals and reads that arrive while
-// the machine works are packed together, so that a busy group costs one pass.
+// inbox queues events for the machine. Proposals and reads that arrive during a step are batched,
+// so that a busy group costs one pass.
 //
-// Bounds: frames wait in putWaiting while maxFrames are unread; proposals are
-// bounded by the machine (ErrBusy) and by maxProposals here; everything else is
-// bounded by what the host itself has under way.
+// putWaiting blocks while maxFrames frames are queued. Proposals are bounded by maxProposals and
+// by the machine (ErrBusy). All other events are bounded by the host's own operations in flight.
 type inbox struct {
-	ready loop.Bell // there is something to take
+	ready loop.Bell // signals queued events
 
 	mu struct {
 		sync.Mutex
 		events    []core.Event
-		proposals map[id.Group]int // where in events the group's Propose is
+		proposals map[id.Group]int // index in events of each group's Propose
 		after     []chan struct{}
 		frames    int
-		waiting   int // proposals
+		waiting   int // number of queued proposals
 		closed    bool
 	}
 	room *sync.Cond // frames < maxFrames, or closed
@@ -40,10 +39,10 @@ func (b *inbox) init() {
 	b.room = sync.NewCond(&b.mu.Mutex)
 }
 
-// put adds an event that must not wait. It reports whether anybody will take it.
+// put adds an event without blocking. It returns false if the inbox is closed.
 func (b *inbox) put(e core.Event) bool { return b.putThen(e, nil) }
 
-// putThen closes done once the event has been handled and what it wrote is
+// putThen is like put, but done is closed once the event has been handled and its writes are
 // durable.
 func (b *inbox) putThen(e core.Event, done chan struct{}) bool {
 	b.mu.Lock()
@@ -59,7 +58,7 @@ func (b *inbox) putThen(e core.Event, done chan struct{}) bool {
 	return true
 }
 
-// putWaiting adds a frame as soon as there is room.
+// putWaiting adds a received frame. It blocks while maxFrames frames are queued.
 func (b *inbox) putWaiting(e core.Event) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -74,7 +73,7 @@ func (b *inbox) putWaiting(e core.Event) {
 	b.ready.Ring()
 }
 
-// propose adds a proposal to the group's pack.
+// propose adds a proposal to the group's batch.
 func (b *inbox) propose(g id.Group, ticket uint64, data []byte) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -98,7 +97,7 @@ func (b *inbox) propose(g id.Group, ticket uint64, data []byte) error {
 	return nil
 }
 
-// take empties the inbox.
+// take empties the inbox and returns the events and the done channels of putThen.
 func (b *inbox) take() ([]core.Event, []chan struct{}) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -115,7 +114,7 @@ func (b *inbox) take() ([]core.Event, []chan struct{}) {
 	return events, after
 }
 
-// close lets nobody wait any more.
+// close rejects further events and wakes the callers blocked in putWaiting.
 func (b *inbox) close() {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -12,73 +12,72 @@ import (
 )
 
 const (
-	// paceLeast is what copies get however slow writes are, in bytes per second,
-	// so that every copy ends: a terabyte within six days.
+	// paceLeast is the minimum transfer rate in bytes per second, however slow writes are. It
+	// ensures that every transfer ends: a terabyte takes at most six days.
 	paceLeast = 2e6
-	// paceWindow is how often the pace is set anew. Most writes take far less.
+	// paceWindow is the interval at which the rate is adjusted. Most writes take far less.
 	paceWindow = 500 * time.Millisecond
-	// paceSlower is what a bad window leaves.
+	// paceSlower multiplies the rate after a window in which writes were too slow.
 	paceSlower = 0.7
-	// paceCalmAfter is how long after the last of a copy writes count as those of
-	// calm times again: what it wrote is on its way to a disk.
+	// paceCalmAfter is the time after the last chunk until writes count towards the baseline
+	// latency again. Until then, the transferred data may still be being written to disk.
 	paceCalmAfter = 10 * time.Second
-	// paceCredit is how far a reader may fall behind between two of its requests, as
-	// the way to it and back takes time, and make up for it.
+	// paceCredit is the unused time that a receiver may make up for. It covers the round trip
+	// between two requests.
 	paceCredit = 20 * time.Millisecond
-	// paceMemory is how many windows make calm times: what a cluster does in the
-	// last 20 s tells best what it does next.
+	// paceMemory is the number of windows in the baseline. The last 20 s are the best predictor of
+	// the cluster's load.
 	paceMemory = 40
 )
 
-// gait is how hard a copy may press on writes.
+// gait sets how much a snapshot transfer may slow down writes.
 type gait struct {
-	begin, faster float64 // what it begins with, and what a good window adds, as parts of the most
-	tolerance     float64 // how many times as long as in calm times a write may take
+	begin, faster float64 // initial rate and increase per good window, as fractions of the maximum
+	tolerance     float64 // accepted write latency, as a multiple of the baseline
 }
 
 var (
-	// brisk is for rows that lack a replica: from the least to the most in some ten seconds.
+	// brisk is for under-replicated data. It goes from the minimum to the maximum rate in about
+	// ten seconds.
 	brisk = gait{begin: 0.25, faster: 0.05, tolerance: 1.5}
-	// gentle is for a move, during which nothing is at risk. It has to keep p99 within 1.5 times that
-	// of calm times, and p99 rises sooner than what pace compares (docs/benchmarks).
+	// gentle is for a move, during which no data is at risk. It must keep p99 latency within 1.5
+	// times the baseline, and p99 rises sooner than the measure that pace uses (docs/benchmarks).
 	gentle = gait{faster: 0.02, tolerance: 1.25}
 )
 
-// pace spreads what is sent as copies evenly over time, and less of it while
-// writes take longer than they do without a copy. It does not ask why they do: a
-// copy takes part of the wire, of two disks and of two processors, and any of
-// them may be what a write waits for.
+// pace is an adaptive rate limiter for outgoing snapshots. It spreads chunks evenly over time,
+// and lowers the rate while write latency exceeds the baseline measured without a transfer. It
+// ignores the cause: a transfer uses the network, two disks and two CPUs, and any of them can
+// delay a write.
 //
-// What is compared is how long somebody waits who comes while a write is under
-// way: half the sum of the squares of what each write took, over the sum. So one
-// stall counts as much as the writes that wait behind it, and it makes no
-// difference how many writes there are.
+// The latency measure is the expected wait of a request that arrives during a write:
+// sum(d²) / (2·sum(d)) over the write durations d. One stall thus weighs as much as the writes
+// queued behind it, and the measure does not depend on the number of writes.
 //
-// Between the least and the most the pace grows by steps and falls by parts, so
-// that it comes back to what is good for the writes again and again.
+// Between the minimum and the maximum, the rate increases additively and decreases
+// multiplicatively (AIMD), so it keeps returning to a rate that the writes tolerate.
 type pace struct {
-	bytesPerSecond uint64 // the most
+	bytesPerSecond uint64 // maximum rate
 
 	mu struct {
 		sync.Mutex
-		next    time.Time // when the next byte may go
-		rate    float64   // bytes per second; zero: no copy yet
-		gait    gait      // of the copy that is most in a hurry
-		hurried time.Time // when a brisk one last asked
-		sent    time.Time // when the last byte went
+		next    time.Time // when the next byte may be sent
+		rate    float64   // bytes per second; zero if no transfer has started
+		gait    gait      // of the most urgent transfer
+		hurried time.Time // time of the last brisk request
+		sent    time.Time // when the last byte was sent
 		window  struct {
 			since        time.Time
-			sum, squares float64 // of what writes took, in seconds
+			sum, squares float64 // of the write durations, in seconds
 		}
 		calm struct {
-			waits   [paceMemory]float64 // seconds, of the last windows
-			windows int                 // so far
+			waits   [paceMemory]float64 // ring of baseline latencies, in seconds
+			windows int                 // total number of windows recorded
 		}
 	}
 }
 
-// take says in how long n more bytes may go, which then count as gone; zero or
-// less: now.
+// take reserves n bytes and returns the delay until they may be sent. Zero or less means now.
 func (p *pace) take(n int, g gait) time.Duration {
 	now := time.Now()
 	p.mu.Lock()
@@ -102,8 +101,8 @@ func (p *pace) take(n int, g gait) time.Duration {
 	return at.Sub(now)
 }
 
-// gaitOf is that of a copy of a group that this host leads: gentle if two or more voters have its
-// rows, and none lacks any.
+// gaitOf returns the gait for a snapshot of a group that this host leads. It is gentle if the
+// group has at least two data voters and all of them are in sync.
 func gaitOf(s Status) gait {
 	voters := 0
 	for _, m := range s.Members {
@@ -120,14 +119,13 @@ func gaitOf(s Status) gait {
 	return gentle
 }
 
-// Pace waits until so many bytes may be read for something that writes must not feel:
-// it shares with the copies that this host sends what is left to them.
+// Pace blocks until bytes may be read by a background task that must not slow down writes. It
+// shares its rate limit with the snapshots that this host sends.
 func (h *Host) Pace(ctx context.Context, bytes int) error {
 	return loop.Pause(ctx, h.pace.take(bytes, brisk))
 }
 
-// wrote says how long a write took that this host led, from its proposal until it
-// was applied.
+// wrote records the latency of a write that this host led, from proposal to apply.
 func (p *pace) wrote(took time.Duration) {
 	now := time.Now()
 	p.mu.Lock()
@@ -137,7 +135,7 @@ func (p *pace) wrote(took time.Duration) {
 	p.mu.window.squares += took.Seconds() * took.Seconds()
 }
 
-// turnLocked ends the window, if it is over.
+// turnLocked adjusts the rate or the baseline and starts a new window, if the current one is over.
 func (p *pace) turnLocked(now time.Time) {
 	w, calm := &p.mu.window, &p.mu.calm
 	if w.since.IsZero() {
@@ -158,10 +156,10 @@ func (p *pace) turnLocked(now time.Time) {
 			calm.waits[calm.windows%paceMemory] = wait
 			calm.windows++
 		}
-	case p.mu.rate == 0: // the next copy begins
-	case wait == 0: // there is nobody to give way to
+	case p.mu.rate == 0: // take sets the rate when the next transfer starts
+	case wait == 0: // no writes to yield to
 		p.mu.rate = min(p.mu.rate+brisk.faster*p.most(), p.most())
-	case calm.windows == 0: // nobody knows what writes take here
+	case calm.windows == 0: // no baseline yet
 		p.mu.rate = p.begin(brisk)
 	case wait > p.mu.gait.tolerance*p.calmLocked():
 		p.mu.rate = max(p.mu.rate*paceSlower, p.least())
@@ -170,10 +168,10 @@ func (p *pace) turnLocked(now time.Time) {
 	}
 }
 
-// calmLocked is the wait of calm times: the median, for a single stall must not
-// hide what a copy does for as long as it is remembered.
+// calmLocked returns the baseline latency. It uses the median, so that a single stall in the
+// baseline does not mask the effect of a transfer.
 func (p *pace) calmLocked() float64 {
-	waits := p.mu.calm.waits // sorted beside
+	waits := p.mu.calm.waits // sort a copy
 	n := min(p.mu.calm.windows, paceMemory)
 	slices.Sort(waits[:n])
 	return waits[n/2]
@@ -183,7 +181,7 @@ func (p *pace) most() float64        { return float64(p.bytesPerSecond) }
 func (p *pace) least() float64       { return min(paceLeast, p.most()) }
 func (p *pace) begin(g gait) float64 { return max(g.begin*p.most(), p.least()) }
 
-// progresses is how far the copies are that this host receives or serves.
+// progresses tracks the snapshot transfers that this host receives or serves.
 type progresses struct {
 	mu struct {
 		sync.Mutex
@@ -191,12 +189,12 @@ type progresses struct {
 	}
 }
 
-// progress is how far the copy of a group is to directory to.
+// progress tracks the transfer of a group's snapshot to one directory.
 type progress struct {
 	of    *progresses
 	group id.Group
 	to    id.UUID
-	total uint64 // about
+	total uint64 // approximate
 	done  atomic.Uint64
 }
 
@@ -216,7 +214,7 @@ func (p *progress) end() {
 	p.of.mu.list = slices.DeleteFunc(p.of.mu.list, func(q *progress) bool { return q == p })
 }
 
-// addTo notes in the statuses, which are ordered by group, who is being copied to.
+// addTo adds the progress of each transfer to the receiving member in statuses.
 func (ps *progresses) addTo(statuses []Status) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()

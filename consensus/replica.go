@@ -14,14 +14,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
-// replica is a group's state machine on this host, with those who wait for what
-// it does.
+// replica holds a group's state machine on this host and the callers that wait for it.
 type replica struct {
 	group    id.Group
 	sm       StateMachine
-	attached id.Index // what sm held at first
-	// busy is shared by Apply, Checkpoint, Snapshot and a Copy, and exclusive to
-	// Install and Close. Lock order: busy, then mu.
+	attached id.Index // sm.Applied() when the replica was attached
+	// busy is held for reading during Apply, Checkpoint, Snapshot and the use of a Copy, and for
+	// writing during Install and Close. Lock order: busy, then mu.
 	busy sync.RWMutex
 
 	mu struct {
@@ -29,18 +28,18 @@ type replica struct {
 		applied   id.Index
 		proposals map[id.Index]proposal
 		readers   []reader
-		copies    map[id.UUID]*reading    // by other hosts
-		stopFetch context.CancelCauseFunc // of the Fetch that runs, or nil
-		ended     bool                    // closed, or an Apply has failed: nothing is applied any more
+		copies    map[id.UUID]*reading    // open snapshots, by receiving host
+		stopFetch context.CancelCauseFunc // cancels the running Fetch; may be nil
+		ended     bool                    // closed, or Apply failed; nothing more is applied
 	}
-	checkpointed id.Index // nothing up to here needs another checkpoint; owned by Host.checkpoints
-	retained     id.Index // as the machine was told last; owned by the worker
+	checkpointed id.Index // entries up to here need no further checkpoint; owned by Host.checkpoints
+	retained     id.Index // last value reported to the machine; owned by the worker
 }
 
-// proposal waits for the entry at its index.
+// proposal is a caller that waits for its entry to be applied.
 type proposal struct {
 	term id.Term
-	out  chan<- outcome // buffered; gets exactly one
+	out  chan<- outcome // buffered; receives exactly one outcome
 }
 
 type outcome struct {
@@ -48,7 +47,7 @@ type outcome struct {
 	err    error
 }
 
-// reader waits until index is applied.
+// reader is a caller that waits until index is applied.
 type reader struct {
 	index id.Index
 	out   chan<- outcome
@@ -60,21 +59,21 @@ func newReplica(g id.Group, sm StateMachine) *replica {
 	return r
 }
 
-// expect registers who waits for the entry at index.
+// expect registers out to receive the result of the entry at index.
 func (r *replica) expect(index id.Index, term id.Term, out chan<- outcome) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {
 	case r.mu.ended:
 		out <- outcome{err: ErrUnknownOutcome}
-	case index <= r.mu.applied: // a membership change that was already so
+	case index <= r.mu.applied: // a membership change that was already in effect
 		out <- outcome{}
 	default:
 		r.mu.proposals[index] = proposal{term: term, out: out}
 	}
 }
 
-// expectApplied registers who waits until index is applied.
+// expectApplied registers out to be notified when index is applied.
 func (r *replica) expectApplied(index id.Index, out chan<- outcome) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -88,7 +87,7 @@ func (r *replica) expectApplied(index id.Index, out chan<- outcome) {
 	}
 }
 
-// finished answers those who waited for entries up to last.
+// finished advances the applied index to last and responds to the callers that waited for it.
 func (r *replica) finished(entries []Entry, results []any, last id.Index) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -104,7 +103,7 @@ func (r *replica) finished(entries []Entry, results []any, last id.Index) {
 			p.out <- outcome{err: ErrLost}
 		}
 	}
-	if len(entries) < int(last-r.mu.applied) { // entries without data for sm
+	if len(entries) < int(last-r.mu.applied) { // some entries had no data for sm
 		for index, p := range r.mu.proposals {
 			if index <= last {
 				delete(r.mu.proposals, index)
@@ -121,8 +120,7 @@ func (r *replica) finished(entries []Entry, results []any, last id.Index) {
 	})
 }
 
-// abandon tells everybody who proposed that nobody here knows what becomes of
-// their entries.
+// abandon fails all pending proposals with ErrUnknownOutcome.
 func (r *replica) abandon() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -132,8 +130,8 @@ func (r *replica) abandon() {
 	}
 }
 
-// end lets nothing more be applied, copied or read, and answers everybody who
-// waits for it. It waits for nobody.
+// end stops further applies, snapshot transfers and reads, and fails all waiting callers. It does
+// not wait for running operations.
 func (r *replica) end() {
 	r.mu.Lock()
 	r.mu.ended = true
@@ -149,7 +147,7 @@ func (r *replica) end() {
 	}
 }
 
-// close answers everybody and closes the state machine.
+// close ends the replica and closes its snapshots and its state machine.
 func (r *replica) close(log *slog.Logger) {
 	r.end()
 	for _, s := range r.readings() {
@@ -157,7 +155,7 @@ func (r *replica) close(log *slog.Logger) {
 			log.Error("snapshot did not close cleanly", "group", r.group, "err", err)
 		}
 	}
-	r.busy.Lock() // nobody is in it any more
+	r.busy.Lock() // wait for running calls into sm
 	defer r.busy.Unlock()
 	if err := r.sm.Close(); err != nil {
 		log.Error("state machine did not close cleanly", "group", r.group, "err", err)
@@ -170,16 +168,15 @@ func (r *replica) hasEnded() bool {
 	return r.mu.ended
 }
 
-// worker calls the state machines of some of the groups. Its queue is bounded by
-// the Raft library, which hands out at most 8 MiB per group until they are
-// applied, and by maxPins.
+// worker calls the state machines of a subset of the groups. Its queue is bounded by maxPins and
+// by the Raft library, which hands out at most 8 MiB of unapplied entries per group.
 type worker struct {
 	host *Host
 	mu   struct {
 		sync.Mutex
 		jobs []core.Effect // Apply, Capture, Install
 	}
-	ready loop.Bell // there are jobs, or it is time to stop
+	ready loop.Bell // signals new jobs or shutdown
 }
 
 func newWorker(h *Host) *worker { return &worker{host: h, ready: loop.NewBell()} }
@@ -215,15 +212,15 @@ func (w *worker) run(ctx context.Context) {
 	}
 }
 
-// apply runs one batch. A group whose state machine is gone is passed over, and
-// so is one that has failed to apply an earlier batch: it would have a hole.
+// apply applies one batch. It skips a group whose state machine is closed, and one that failed to
+// apply an earlier batch, because its state would have a hole.
 func (w *worker) apply(a core.Apply) {
 	r := w.host.replica(a.Group)
 	if r == nil {
 		return
 	}
-	// Until the machine has been told: a later replica of the same group must
-	// not take this one's word for its own.
+	// Hold busy until the result is in the inbox. Otherwise the result could be attributed to a
+	// later replica of the same group.
 	r.busy.RLock()
 	defer r.busy.RUnlock()
 	if r.hasEnded() {
@@ -245,7 +242,7 @@ func (r *replica) apply(entries []Entry) (results []any, err error) {
 		return nil, nil
 	}
 	defer func() {
-		if p := recover(); p != nil { // R5: one bad group must not kill the host
+		if p := recover(); p != nil { // R5: one faulty group must not crash the host
 			err = fmt.Errorf("state machine: broken invariant: %v", p)
 		}
 	}()
@@ -256,14 +253,14 @@ func (r *replica) apply(entries []Entry) (results []any, err error) {
 	return results, err
 }
 
-// checkpointEvery is how often state machines are made to survive a power cut,
-// so that little must be replayed after one. On a tight disk the log has to go sooner.
+// checkpointEvery is the interval between checkpoints, which limits replay after a power failure.
+// tightCheckpointEvery applies while disk space is low, so that the WAL is truncated sooner.
 const (
 	checkpointEvery      = 5 * time.Second
 	tightCheckpointEvery = 500 * time.Millisecond
 )
 
-// checkpoints makes one group's state after another durable.
+// checkpoints periodically checkpoints all groups, one at a time, until ctx ends.
 func (h *Host) checkpoints(ctx context.Context) {
 	var waited time.Duration
 	for range loop.Every(ctx, tightCheckpointEvery) {
@@ -291,12 +288,12 @@ func (h *Host) checkpoint(ctx context.Context, r *replica) {
 	index, err := r.sm.Checkpoint(ctx)
 	switch {
 	case ctx.Err() != nil:
-	case errors.Is(err, core.ErrDiskFull): // the log keeps what the state lacks; the next round tries again
+	case errors.Is(err, core.ErrDiskFull): // the WAL keeps the entries; retry in the next round
 	case err != nil:
 		h.inbox.put(core.Failed{Group: r.group, Err: fmt.Errorf("checkpoint: %w", err)})
-	case index <= r.checkpointed && index < holds: // it is not due yet
+	case index <= r.checkpointed && index < holds: // no checkpoint is due yet
 	case h.do(ctx, core.Checkpointed{Group: r.group, Index: index}) == nil:
-		if r.checkpointed = index; index >= holds { // what else is applied by now holds no data
+		if r.checkpointed = index; index >= holds { // the entries between index and applied carry no data
 			r.checkpointed = max(index, applied)
 		}
 	}

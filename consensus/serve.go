@@ -23,46 +23,47 @@ import (
 )
 
 const (
-	// readIdle is how long an opened snapshot waits for its reader, with the log
-	// behind it: longer than a reader waits after a failure.
+	// readIdle is how long an unused snapshot, and the log after it, are kept for the receiver.
+	// It exceeds the receiver's backoff after a failure.
 	readIdle = time.Minute
-	// sweepEvery is how often somebody looks for those that nobody reads, or that hold room.
+	// sweepEvery is the interval between checks for snapshots that are idle or pin disk space.
 	sweepEvery = time.Second
-	// answerBytes ends the answer to one copy.read. One is under way at a time, so
-	// a reader that is far away gets no more than this in each round trip.
+	// answerBytes is the size at which a response to copy.read is cut off. Only one call is in
+	// flight at a time, so it also limits the transfer per round trip.
 	answerBytes = 256 << 10
 )
 
-// reading is a snapshot that another host reads here. It stays open when all was
-// read: what the reader made of it may be lost until its log has named the copy.
-// It ends when that host is back in the log, reads another one, or has got no
-// further for readIdle: a reader that has no room for it, or finds each copy damaged, would
-// have the log kept until the disk here is full.
+// reading is a local snapshot that another host is fetching. It stays open after the last chunk,
+// because the receiver can lose the data until its WAL refers to the snapshot.
+//
+// It ends when the receiver is replicating from the log again, opens another snapshot, or makes no
+// progress for readIdle. Without that limit, a receiver that lacks disk space or finds every
+// snapshot damaged would pin the log until this host's disk is full.
 type reading struct {
 	openedCopy
 	replica  *replica
 	by       id.UUID
 	progress *progress
-	holder   RoomHolder // snap, if it is one
+	holder   RoomHolder // snap, if it implements RoomHolder
 
-	// turn holds a token while nobody uses snap.
+	// turn is a cancellable lock for snap. It holds a token while snap is unused.
 	turn chan struct{}
 
-	// ---- owned by whoever has the turn ----
+	// ---- guarded by turn ----
 	snap  Snapshot // nil once closed
-	after []byte   // the furthest position that was read
-	again bool     // it is read anew from the start: another one would do as well
+	after []byte   // the furthest position read
+	again bool     // the receiver started over, so a new snapshot would serve as well
 
 	mu struct {
 		sync.Mutex
-		used   time.Time               // when it was last of use
-		cancel context.CancelCauseFunc // of whoever has the turn
-		ended  error                   // why nobody reads on; nil: somebody may
+		used   time.Time               // time of the last progress
+		cancel context.CancelCauseFunc // cancels the holder of turn
+		ended  error                   // why the transfer ended; nil while it may continue
 	}
 }
 
-// use calls f with the snapshot, one call after another. It ends f when the
-// reading ends.
+// use calls f with exclusive access to the snapshot. The context of f is cancelled when the
+// transfer ends.
 func (s *reading) use(ctx context.Context, f func(context.Context, Snapshot) error) error {
 	select {
 	case <-s.turn:
@@ -82,7 +83,8 @@ func (s *reading) use(ctx context.Context, f func(context.Context, Snapshot) err
 	return f(ctx, s.snap)
 }
 
-// helped notes that the reader has got further. Whoever calls it has the turn.
+// helped records that the receiver made progress, unless it has started over. The caller must
+// hold turn.
 func (s *reading) helped() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -91,7 +93,7 @@ func (s *reading) helped() {
 	}
 }
 
-// end lets nobody read on, and says why. It does not wait for who does.
+// end fails current and future reads with why. It does not wait for a running read.
 func (s *reading) end(why error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -101,8 +103,9 @@ func (s *reading) end(why error) {
 	}
 }
 
-// failed ends a reading whose snapshot can't be read, unless that is for want of descriptors. It
-// would hold on to a bad file that the replica repairs meanwhile: the next one does better.
+// failed ends the transfer after a read error, unless the process ran out of file descriptors, and
+// returns err. The snapshot would keep using a damaged file while the replica repairs it, so only
+// a new snapshot can succeed.
 func (s *reading) failed(err error) error {
 	if !errors.Is(err, syscall.EMFILE) && !errors.Is(err, syscall.ENFILE) {
 		s.end(err)
@@ -110,7 +113,7 @@ func (s *reading) failed(err error) error {
 	return err
 }
 
-// close ends the reading and closes the snapshot.
+// close ends the transfer and closes the snapshot.
 func (s *reading) close() error {
 	s.end(core.ErrNoCopy)
 	<-s.turn
@@ -124,24 +127,22 @@ func (s *reading) close() error {
 	return err
 }
 
-// state reports whether the reading has ended, and for how long it has helped
-// nobody.
+// state reports whether the transfer has ended, and the time since its last progress.
 func (s *reading) state() (ended bool, idle time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.mu.ended != nil, time.Since(s.mu.used)
 }
 
-// Methods are the calls that other hosts make to copy state from this one, for
-// whoever owns the network.
+// Methods returns the handlers with which other hosts fetch snapshots and log entries from this
+// host. The owner of the network must register them.
 func (h *Host) Methods() map[string]peer.Handler {
 	return map[string]peer.Handler{
 		callOpenCopy: h.serveOpen, callReadCopy: h.serveRead, callDigestCopy: h.serveDigest, callReadLog: h.lend,
 	}
 }
 
-// serveOpen opens a snapshot for from, or finds the one that it has begun to
-// read.
+// serveOpen opens a snapshot for from, or returns the one that it is already fetching.
 func (h *Host) serveOpen(ctx context.Context, from id.UUID, req []byte) ([]byte, error) {
 	o, err := decodeOpenCopy(req)
 	if err != nil {
@@ -167,13 +168,13 @@ func (h *Host) serveOpen(ctx context.Context, from id.UUID, req []byte) ([]byte,
 			return nil, a.err
 		}
 		return a.result.(*reading).encode(), nil
-	case <-ctx.Done(): // it finds the snapshot when it asks again
+	case <-ctx.Done(): // a retry finds the open snapshot
 		h.replies.take(ticket)
 		return nil, context.Cause(ctx)
 	}
 }
 
-// capture opens the state of a group, in the worker's turn.
+// capture opens a snapshot of a group and responds to the request. It runs on the group's worker.
 func (w *worker) capture(c core.Capture) {
 	s, err := w.open(c)
 	if err != nil {
@@ -221,7 +222,7 @@ func (w *worker) open(c core.Capture) (*reading, error) {
 	return s, nil
 }
 
-// readingOf finds what a request is about.
+// readingOf decodes a request and returns the open snapshot that it refers to.
 func (h *Host) readingOf(from id.UUID, req []byte) (*reading, atCopy, error) {
 	a, err := decodeAtCopy(req)
 	if err != nil {
@@ -238,9 +239,8 @@ func (h *Host) readingOf(from id.UUID, req []byte) (*reading, atCopy, error) {
 	return s, a, nil
 }
 
-// serveRead reads the piece that is due next, and those that were due meanwhile:
-// the less at once, the less of a processor or a wire is taken from a write that
-// comes just then.
+// serveRead returns the next chunk, and further chunks as long as the rate limit allows them
+// without delay. Small responses take less CPU time and bandwidth from a concurrent write.
 func (h *Host) serveRead(ctx context.Context, from id.UUID, req []byte) ([]byte, error) {
 	s, a, err := h.readingOf(from, req)
 	if err != nil {
@@ -252,7 +252,7 @@ func (h *Host) serveRead(ctx context.Context, from id.UUID, req []byte) ([]byte,
 		s.again = s.again || len(a.after) == 0 && s.after != nil
 		wait := time.Duration(0)
 		for n := 0; n < answerBytes && wait <= 0; {
-			further := bytes.Equal(a.after, s.after) // or it asks for what it has lost
+			further := bytes.Equal(a.after, s.after) // false if the receiver rereads chunks that it lost
 			if further {
 				s.helped()
 			}
@@ -293,7 +293,7 @@ func (h *Host) serveDigest(ctx context.Context, from id.UUID, req []byte) (diges
 	return digest, refusal(err)
 }
 
-// dismiss ends what a host reads. The sweeper closes it.
+// dismiss ends a host's snapshot transfer. sweep closes the snapshot later.
 func (h *Host) dismiss(e core.Dismiss) {
 	r := h.replica(e.Group)
 	if r == nil {
@@ -313,7 +313,7 @@ func (h *Host) dismiss(e core.Dismiss) {
 	s.end(core.ErrNoCopy)
 }
 
-// sweep closes what nobody reads any more, until ctx ends.
+// sweep periodically closes snapshots that are no longer in use, until ctx ends.
 func (h *Host) sweep(ctx context.Context) {
 	for range loop.Every(ctx, sweepEvery) {
 		for _, r := range h.all() {
@@ -324,6 +324,7 @@ func (h *Host) sweep(ctx context.Context) {
 	}
 }
 
+// sweepOne closes s if it has ended, is idle, or pins disk space while space is low.
 func (h *Host) sweepOne(s *reading) {
 	ended, idle := s.state()
 	if !ended && h.tight.Load() && s.holder != nil && s.holder.HoldsRoom() {
@@ -345,8 +346,8 @@ func (h *Host) sweepOne(s *reading) {
 	}
 }
 
-// addReading notes who reads a snapshot here, and returns what it has read
-// before. It does nothing once the replica has ended.
+// addReading registers s and returns the receiver's previous snapshot, if any. If the replica has
+// ended, it does nothing and ok is false.
 func (r *replica) addReading(s *reading) (before *reading, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -358,7 +359,7 @@ func (r *replica) addReading(s *reading) (before *reading, ok bool) {
 	return before, true
 }
 
-// removeReading forgets s, if it was not replaced.
+// removeReading unregisters s. It returns false if s is no longer the registered snapshot.
 func (r *replica) removeReading(s *reading) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -369,7 +370,7 @@ func (r *replica) removeReading(s *reading) bool {
 	return true
 }
 
-// reading returns what directory u reads here, or nil.
+// reading returns the snapshot that directory u is fetching, or nil.
 func (r *replica) reading(u id.UUID) *reading {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -382,19 +383,18 @@ func (r *replica) readings() []*reading {
 	return slices.Collect(maps.Values(r.mu.copies))
 }
 
-// The calls between two hosts of which one copies a group's state from the
-// other, see docs/format/wire.md. Whoever wants the copy asks for piece after
-// piece, so it is never sent more than it has asked for.
+// The methods of a snapshot transfer; see docs/format/wire.md. The receiver pulls the chunks, so
+// it never gets more data than it has requested.
 const (
 	callOpenCopy   = "copy.open"
 	callReadCopy   = "copy.read"
 	callDigestCopy = "copy.digest"
 )
 
-// codeCompacted is the number of the refusal that says ErrCompacted.
+// codeCompacted is the peer.CallError code for ErrCompacted.
 const codeCompacted = 1
 
-// refusal is an error as the other host is told it; refused is how that reads it.
+// refusal converts err to the form that is sent to the other host.
 func refusal(err error) error {
 	if errors.Is(err, core.ErrCompacted) {
 		return &peer.CallError{Code: codeCompacted, Text: core.ErrCompacted.Error()}
@@ -402,6 +402,7 @@ func refusal(err error) error {
 	return err
 }
 
+// refused is the inverse of refusal.
 func refused(err error) error {
 	if said, ok := errors.AsType[*peer.CallError](err); ok && said.Code == codeCompacted {
 		return core.ErrCompacted
@@ -409,32 +410,33 @@ func refused(err error) error {
 	return err
 }
 
-// openCopy asks for a snapshot that goes beyond an entry.
+// openCopy is a request for a snapshot with an index greater than above.
 type openCopy struct {
 	group id.Group
 	above id.Index
 }
 
-// openedCopy answers it.
+// openedCopy is the response to openCopy.
 type openedCopy struct {
 	snapshot SnapshotID
 	image    Image
-	bytes    uint64 // about
+	bytes    uint64 // approximate
 }
 
-// atCopy names an opened snapshot and, to read on, the position reached.
+// atCopy identifies an open snapshot and, for a read, the position to continue from.
 type atCopy struct {
 	group    id.Group
 	snapshot SnapshotID
-	after    []byte // nil: the beginning
+	after    []byte // nil means the beginning
 }
 
-// pieces is what follows a position.
+// pieces is the response to copy.read: the chunks that follow a position.
 type pieces struct {
 	list []piece
-	end  bool // nothing follows the last one
+	end  bool // the snapshot has no further chunks
 }
 
+// piece is one chunk of a snapshot and the position after it.
 type piece struct{ data, next []byte }
 
 func (o openCopy) encode() []byte {
@@ -495,7 +497,8 @@ func (p pieces) encode() []byte {
 	return b
 }
 
-// decodePieces checks them: every position that comes out of it can be asked for.
+// decodePieces decodes and validates a response. Every position in the result is non-empty, and
+// so is usable in the next request.
 func decodePieces(b []byte) (pieces, error) {
 	d := unpack.From(b)
 	p := pieces{end: d.Flags(1) != 0}

@@ -10,13 +10,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// Member is one replica of a group, bound to the directory that holds it. The
-// binding is part of the configuration that Raft agrees on (R29, R38).
+// A Member is one replica of a group, bound to the data directory that stores it. The binding is
+// part of the replicated Raft configuration (R29, R38).
 type Member struct {
 	Replica id.Replica
 	UUID    id.UUID
-	Witness bool // the arbitrator: votes and counts, holds no data
-	Learner bool // receives the log, does not count yet
+	Witness bool // the arbitrator: counts towards quorums, stores no data
+	Learner bool // receives the log, but does not count towards quorums
 }
 
 // GroupSpec is the initial record of a group (R40): every data member creates
@@ -24,45 +24,45 @@ type Member struct {
 // for this record.
 type GroupSpec struct {
 	Group   id.Group
-	Replica id.Replica // this host's own
+	Replica id.Replica // this host's replica
 	Members []Member
-	// Formed is false until the host has read in the mnode that every member
-	// confirmed its creation. A replica that is not formed is passive: it
-	// neither ticks, votes, campaigns nor answers (R40).
+	// Formed is false until the host has read from the mnode that every member
+	// has confirmed its creation. Until then the replica is passive: it does not
+	// tick, vote, campaign or respond (R40).
 	Formed bool
 }
 
-// Entry is one committed entry, as a state machine sees it. Data is never
-// empty and must not be changed or kept without a copy.
+// An Entry is a committed entry as passed to a state machine. In an Apply effect, Data is never
+// empty. The receiver must not modify Data, and must copy it to retain it.
 type Entry struct {
 	Index id.Index
 	Term  id.Term
 	Data  []byte
 }
 
-// Role is what a replica is to its group, in the words shown to users.
+// Role is a replica's role in its group, as shown to users.
 type Role uint8
 
-// The roles. The zero value is the cautious one.
+// The roles. The zero value is the most pessimistic.
 const (
 	RoleOffline  Role = iota // not reachable, or stopped
-	RoleUnsynced             // lacks something committed a second ago, is a learner, or knows no leader
+	RoleUnsynced             // over a second behind, a learner, or without a known leader
 	RoleSlave                // follower whose log has everything committed in the last second
 	RoleMaster               // leader that has applied an entry of its own term
 )
 
 func (r Role) String() string {
 	if r > RoleMaster {
-		r = RoleOffline // only a newer version on another host knows it
+		r = RoleOffline // sent by a host with a newer version
 	}
 	return [...]string{"offline", "unsynced", "slave", "master"}[r]
 }
 
-// Mode says how safe the data of a group is now. It is derived from Raft's
-// progress at every look and never stored (R20).
+// Mode describes the current redundancy of a group's data. It is derived from Raft's progress on
+// demand and is never stored (R20).
 type Mode uint8
 
-// The modes of R20, the cautious one first.
+// The modes of R20, most pessimistic first.
 const (
 	ModeUnknown     Mode = iota // no leader known here
 	ModeAsync                   // an acknowledged write may be on one data replica only
@@ -72,48 +72,51 @@ const (
 
 func (m Mode) String() string {
 	if m > ModeSync {
-		m = ModeUnknown // likewise
+		m = ModeUnknown // sent by a host with a newer version
 	}
 	return [...]string{"unknown", "async", "sync-recover", "sync"}[m]
 }
 
-// FeedState says how much the arbitrator is told of a group's new entries, see feed.
+// FeedState is the arbitrator's state in a group: idle, releasing or engaged. It determines which
+// log positions the leader sends to the arbitrator. See the package documentation.
 type FeedState uint8
 
-// The states of a feed. The more the arbitrator is told, the larger.
+// The feed states, in order of increasing involvement of the arbitrator.
 const (
 	FeedNone    FeedState = iota // no arbitrator, or another host leads
-	FeedShut                     // nothing
-	FeedClosing                  // nothing new, until the data replicas have what it knows
-	FeedOpen                     // everything
+	FeedShut                     // idle: no uncommitted positions are sent
+	FeedClosing                  // releasing: nothing new is sent while data replicas catch up
+	FeedOpen                     // engaged: all positions are sent
 )
 
 var feedStates = [...]string{"", "shut", "closing", "open"}
 
 func (s FeedState) String() string { return feedStates[s] }
 
-// MarshalText keeps the words that hosts have told each other since the first version.
+// MarshalText implements encoding.TextMarshaler. The names are part of the protocol between hosts
+// and must not change.
 func (s FeedState) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
-// UnmarshalText takes a word that only a newer version knows for none.
+// UnmarshalText implements encoding.TextUnmarshaler. An unknown name, from a newer version,
+// decodes as FeedNone.
 func (s *FeedState) UnmarshalText(b []byte) error {
 	*s = FeedState(max(slices.Index(feedStates[:], string(b)), 0))
 	return nil
 }
 
-// MemberStatus is one member as the asked host sees it.
+// MemberStatus is the status of one member as seen by the reporting host.
 type MemberStatus struct {
 	Member
 	Role  Role
 	Match id.Index // known on the leader only
-	// CopyBytes is about how much of a copy of the state this member is getting,
-	// zero if it gets none, and CopyDone how much of it has arrived there. Known
-	// to that member and to the host that it copies from.
+	// CopyBytes is the approximate size of the snapshot that this member is receiving, or
+	// zero if there is none. CopyDone is the number of bytes received so far. Both are
+	// available only on that member and on the sending host.
 	CopyBytes, CopyDone uint64
 }
 
-// Status is one group as this host sees it. Hosts report it in JSON, under the names that it
-// has had since the first version.
+// Status is the status of one group as seen by this host. Hosts exchange it as JSON, so the JSON
+// field names must not change.
 type Status struct {
 	Group   id.Group
 	Self    id.Replica `json:"Replica"`
@@ -126,18 +129,18 @@ type Status struct {
 	Mode    Mode // ModeUnknown unless this host leads
 	Feed    FeedState
 	Members []MemberStatus
-	Faulty  error `json:"-"` // not nil: the group is stopped here (R5), with the reason
+	Faulty  error `json:"-"` // if not nil, why the group is stopped on this host (R5)
 	Formed  bool
-	// Refusal says why the arbitrator votes no more for this group; zero unless
-	// this host leads and was refused.
+	// Refusal is the reason why the arbitrator no longer votes in this group. It is zero
+	// unless this host leads and was refused.
 	Refusal peer.Refusal `json:",omitzero"`
-	// Unanswered is how long the arbitrator has owed this host an answer; zero
-	// unless it leads. A connected arbitrator whose disk hangs gives none.
+	// Unanswered is how long a response from the arbitrator has been overdue. It is zero
+	// unless this host leads. An arbitrator with a hung disk stays connected but does not respond.
 	Unanswered time.Duration `json:",omitzero"`
 }
 
-// NotLeaderError says that this host can't take the request and, when it knows,
-// who can. Nothing was proposed.
+// NotLeaderError reports that this host cannot serve the request as the group's leader. It names
+// the leader if one is known. Nothing was proposed.
 type NotLeaderError struct {
 	Group  id.Group
 	Leader id.UUID // zero: no leader known
@@ -150,13 +153,13 @@ func (e *NotLeaderError) Error() string {
 	return fmt.Sprintf("group %d is led by host %s", e.Group, e.Leader.Short())
 }
 
-// The errors that a caller must tell apart.
+// Errors that callers must distinguish.
 var (
 	// ErrStopped is returned once the host or the group has been stopped.
 	// Nothing was proposed.
 	ErrStopped = errors.New("group stopped")
-	// ErrBusy means that uncommitted bytes are at their bound. Nothing was
-	// proposed; try later (SQL code 0x0917).
+	// ErrBusy means that the limit on uncommitted bytes is reached. Nothing was
+	// proposed; retry later (SQL code 0x0917).
 	ErrBusy = errors.New("too much is waiting to be committed")
 	// ErrNoGroup means that this host has no replica of the group.
 	ErrNoGroup = errors.New("no such group on this host")
@@ -164,36 +167,37 @@ var (
 	ErrChanging = errors.New("another membership change is under way")
 )
 
-// Change is one change of membership: entered and left as an explicit joint
-// change when it touches more than one voter (R22). Removing the current leader
-// is refused: transfer first (R21).
+// A Change is one membership change. If it adds a voter or removes a member, it is entered and
+// left as an explicit joint change (R22). Removing the current leader is refused: transfer
+// leadership first (R21).
 type Change struct {
 	AddLearner []Member
 	AddVoter   []Member // promotes a learner, or adds a witness
 	Remove     []id.Replica
-	// Voters, if any, are those that the change was planned for. With others it is refused
-	// with ErrChanging: two changes that each remove one of two must not both be made.
+	// Voters, if set, lists the voters that the change was planned for. If the actual voters
+	// differ, the change fails with ErrChanging. This prevents two changes that each remove one of
+	// two voters from both being applied.
 	Voters []id.Replica `json:",omitempty"`
 }
 
-// Cause says why a group has another leader.
+// Cause is the reason for a leader change.
 type Cause uint8
 
-// The causes. Their numbers are in the metadata: never reused.
+// The causes. Their numbers are stored in the metadata and must never be reused.
 const (
 	CauseUnknown  Cause = 0
-	CauseSilent   Cause = 1  // nothing came from it any more; it has not said why
-	CauseKilled   Cause = 2  // its process ended without a word
-	CauseStopped  Cause = 3  // it was told to stop, and said goodbye
-	CauseFrozen   Cause = 4  // its process stood still
-	CauseCut      Cause = 5  // it was well, and did not reach the others
+	CauseSilent   Cause = 1  // the old leader stopped sending, for an unknown reason
+	CauseKilled   Cause = 2  // its process exited without notice
+	CauseStopped  Cause = 3  // it shut down cleanly and sent a goodbye
+	CauseFrozen   Cause = 4  // its process was paused
+	CauseCut      Cause = 5  // it was healthy but could not reach the others
 	CauseDiskHung Cause = 6  // its disk hung (R43)
 	CauseDiskFull Cause = 7  // its disk was full
-	CauseMoved    Cause = 8  // back to the host that leads the mnode (R44)
-	CauseAsked    Cause = 9  // somebody asked for it
-	CauseMembers  Cause = 10 // it was to leave the group (R21)
-	CauseStart    Cause = 11 // the new leader has just started and knew of none
-	CauseNoQuorum Cause = 12 // it led before, too: nobody answered it for a while
+	CauseMoved    Cause = 8  // moved back to the host that leads the mnode (R44)
+	CauseAsked    Cause = 9  // a transfer was requested
+	CauseMembers  Cause = 10 // it was being removed from the group (R21)
+	CauseStart    Cause = 11 // the new leader had just started and had seen no leader
+	CauseNoQuorum Cause = 12 // the same host was re-elected after losing its quorum
 	causes              = 13
 )
 
@@ -207,8 +211,8 @@ func (c Cause) String() string {
 	}[c]
 }
 
-// panicLogger silences the Raft library, whose lines an operator can't use, but
-// keeps its panics: they mean that an invariant of the group is broken (R5).
+// panicLogger discards the Raft library's log output, which is of no use to operators. It keeps
+// the panics, which indicate a broken invariant in the group (R5).
 type panicLogger struct{}
 
 func (panicLogger) Debug(...any)            {}

@@ -2,35 +2,35 @@ package core
 
 import "time"
 
-// Config holds the timing and the bounds of Raft on one host. Fixed after New.
+// Config holds the Raft timeouts and limits of one host. It is fixed after NewMachine.
 type Config struct {
-	Tick         time.Duration // unit of Raft's timing, from one heartbeat to the next; default 50 ms (R1)
-	ElectionTick int           // of silence until an election; default 10 (R1)
-	SilentAfter  time.Duration // D_open: a silent data replica opens the feed; default 250 ms (R18)
-	StallAfter   time.Duration // D_stall: an uncommitted durable entry opens it; default 500 ms (R18)
-	HealthyFor   time.Duration // H: answering this long before the feed closes; default 250 ms (R18)
-	OpenAtLeast  time.Duration // a feed stays open this long; default 500 ms (R18)
-	CloseWithin  time.Duration // closing that takes longer opens again; default 150 ms (R17)
-	PulseEvery   time.Duration // R19; default 5 s
-	HungAfter    time.Duration // D_hang: the oldest unsynced write; default 500 ms (R43)
-	CalmFor      time.Duration // R44: no move of leadership before this calm; default 5 s
+	Tick         time.Duration // Raft's time unit and heartbeat interval; default 50 ms (R1)
+	ElectionTick int           // ticks without a leader before an election; default 10 (R1)
+	SilentAfter  time.Duration // D_open: replica silence that engages the arbitrator; default 250 ms (R18)
+	StallAfter   time.Duration // D_stall: commit delay that engages it; default 500 ms (R18)
+	HealthyFor   time.Duration // H: healthy time before it is released; default 250 ms (R18)
+	OpenAtLeast  time.Duration // minimum time that it stays engaged; default 500 ms (R18)
+	CloseWithin  time.Duration // a slower release engages it again; default 150 ms (R17)
+	PulseEvery   time.Duration // commit index updates to an idle arbitrator; default 5 s (R19)
+	HungAfter    time.Duration // D_hang: age of an unsynced write on a hung disk; default 500 ms (R43)
+	CalmFor      time.Duration // stable time before leadership is moved; default 5 s (R44)
 
 	MaxUncommittedBytes     uint64 // per group; default 32 MiB
 	MaxHostUncommittedBytes uint64 // all groups together; default 64 MiB (R11b)
 
-	// KeepForReplicaBytes is how much of a group's log is kept for a replica that
-	// lacks it; with more it gets a copy. Default 1 GiB.
+	// KeepForReplicaBytes is how much of a group's log is retained for a lagging replica.
+	// A replica that lags further receives a snapshot. Default 1 GiB.
 	KeepForReplicaBytes uint64
-	// ReturnWithin is how long a log is kept beyond that for a member on its way back
-	// from a copy that comes no nearer, and by a new leader for those of which it has
-	// not heard. Default 1 min.
+	// ReturnWithin is how long the log is retained beyond KeepForReplicaBytes for a member that
+	// is catching up after a snapshot but makes no progress. A new leader retains the log equally
+	// long for members that have not responded yet. Default 1 min.
 	ReturnWithin time.Duration
-	// CopyBytesPerSecond bounds what this host sends as copies, all together. It
-	// sends less while that makes writes slower. Default 30 MB/s.
+	// CopyBytesPerSecond limits the total rate at which this host sends snapshots. The host
+	// throttles further while snapshots slow down writes. Default 30 MB/s.
 	CopyBytesPerSecond uint64
 }
 
-// DefaultConfig holds the values that were simulated (QUORUM rules R1, R18).
+// DefaultConfig returns the values that were simulated (docs/quorum.md, R1 and R18).
 func DefaultConfig() Config {
 	return Config{
 		Tick: 50 * time.Millisecond, ElectionTick: 10,
@@ -44,19 +44,17 @@ func DefaultConfig() Config {
 }
 
 const (
-	// longestTick is how often a host says at least that it is well, however long
-	// an election may take. Whatever else is measured in this package is longer than
-	// a few of them.
+	// longestTick is the maximum heartbeat interval, regardless of the election timeout.
+	// All other timeouts in this package span several ticks.
 	longestTick = 50 * time.Millisecond
-	// electionTicks and silentTicks are how many ticks silence lasts at least before
-	// a leader, or a replica, is taken for gone: one of them may be late.
+	// electionTicks and silentTicks are the minimum numbers of ticks before a leader or a
+	// replica, respectively, is considered down. They allow for a late tick.
 	electionTicks = 10
 	silentTicks   = 5
 )
 
-// Timed returns c for a cluster that elects another leader after so much silence of
-// one, and does without a replica after so much silence of that. Everything that
-// depends on either is derived here.
+// Timed returns c with the given election timeout and replica timeout (silence), after which the
+// leader proceeds without an unresponsive replica. All values that depend on them are derived here.
 func (c Config) Timed(election, silence time.Duration) Config {
 	c.Tick = min(longestTick, election/electionTicks, silence/silentTicks)
 	c.ElectionTick = int((election + c.Tick - 1) / c.Tick)
@@ -64,5 +62,5 @@ func (c Config) Timed(election, silence time.Duration) Config {
 	return c
 }
 
-// election is the least silence of a leader after which another one is elected.
+// election returns the minimum election timeout.
 func (c *Config) election() time.Duration { return c.Tick * time.Duration(c.ElectionTick) }

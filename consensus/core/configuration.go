@@ -13,19 +13,19 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
-// configuration is who belongs to a group from one entry of its log on.
+// configuration is the membership of a group as of one log entry.
 //
-// Invariant: the voters change only with a committed entry, or with a copy of the
-// state after one. Each voter and learner is bound to one directory (R29).
+// Invariant: the voters change only through a committed entry, or through a snapshot that includes
+// one. Each voter and learner is bound to one directory (R29).
 type configuration struct {
-	index    id.Index // of the entry that made it
+	index    id.Index // of the entry that created it
 	state    *raftpb.ConfState
-	members  map[id.Replica]Member // those that are leaving, too
+	members  map[id.Replica]Member // includes outgoing members
 	voters   [2][]id.Replica       // incoming, and outgoing while joint
 	learners []id.Replica
 
 	proposed id.Index               // last change that was proposed here
-	unknown  map[id.Replica]id.UUID // who spoke as a replica that members lacks
+	unknown  map[id.Replica]id.UUID // directories of senders that are not in members
 }
 
 func newConfiguration(index id.Index, members ...Member) configuration {
@@ -34,7 +34,7 @@ func newConfiguration(index id.Index, members ...Member) configuration {
 	return c
 }
 
-// bind notes which directories hold members.
+// bind records the directory of each member.
 func (c *configuration) bind(members []Member) {
 	for _, mem := range members {
 		c.members[mem.Replica] = mem
@@ -42,7 +42,7 @@ func (c *configuration) bind(members []Member) {
 	}
 }
 
-// set takes over who votes, and returns the members that it leaves out.
+// set adopts the voters and learners of cs, and returns the members that it removed.
 func (c *configuration) set(cs *raftpb.ConfState) (gone []id.Replica) {
 	c.state = cs
 	c.voters = [2][]id.Replica{replicas(cs.Voters), replicas(cs.VotersOutgoing)}
@@ -129,8 +129,8 @@ func (c *configuration) quorum(ok func(Member) bool) bool {
 
 func in(list []id.Replica, r id.Replica) bool { return slices.Contains(list, r) }
 
-// ErrRemovesLeader means that a change would remove the leader that was asked
-// for it: hand the group over first (R21).
+// ErrRemovesLeader means that a change would remove the current leader. Transfer leadership first
+// (R21).
 var ErrRemovesLeader = errors.New("the leader can't be removed: transfer leadership first")
 
 // changeMembers proposes a change. The binding of replica ids to directories
@@ -173,7 +173,7 @@ func (m *Machine) proposeChange(g *group, e ChangeMembers) error {
 	for _, r := range e.Change.Remove {
 		add(raftpb.ConfChangeRemoveNode, r)
 	}
-	if len(cc.Changes) > 0 { // R22: whatever touches voters is entered and left explicitly
+	if len(cc.Changes) > 0 { // R22: voter changes use an explicit joint configuration
 		cc.Transition = raftpb.ConfChangeTransitionJointExplicit.Enum()
 	}
 	for _, mem := range e.Change.AddLearner {
@@ -189,8 +189,8 @@ func (m *Machine) proposeChange(g *group, e ChangeMembers) error {
 	return nil
 }
 
-// already reports whether the configuration is what c asks for: whoever repeats
-// a change until it is done need not know whether it was.
+// already reports whether the configuration already satisfies c. This makes changes idempotent, so
+// callers can retry without knowing the outcome.
 func (g *group) already(c Change) bool {
 	for _, mem := range c.AddVoter {
 		if !in(g.conf.voters[0], mem.Replica) {
@@ -210,9 +210,9 @@ func (g *group) already(c Change) bool {
 	return true
 }
 
-// applyConf applies a committed change of membership. Changes that the record
-// of the group already holds are passed over: after a restart the log is
-// replayed from the state machine's checkpoint, which may be older.
+// applyConf applies a committed membership change. It skips changes that the group's record already
+// includes, because replay after a restart begins at the state machine's checkpoint, which may be
+// older.
 func (m *Machine) applyConf(g *group, e *raftpb.Entry) {
 	index := id.Index(e.GetIndex())
 	if index <= g.conf.index {
@@ -228,7 +228,7 @@ func (m *Machine) applyConf(g *group, e *raftpb.Entry) {
 	if g.leading() {
 		for _, r := range g.conf.dataVoters() {
 			if _, ok := g.heard[r]; !ok {
-				g.heard[r] = m.now // new: give it D_open to answer
+				g.heard[r] = m.now // allow a new voter D_open to respond
 			}
 		}
 		had := len(g.feeders) > 0
@@ -243,7 +243,7 @@ func (m *Machine) applyConf(g *group, e *raftpb.Entry) {
 		"voters", fmt.Sprint(g.conf.voters[0]), "outgoing", fmt.Sprint(g.conf.voters[1]), "learners", fmt.Sprint(g.conf.learners))
 }
 
-// reconfigure takes over the configuration that the entry at index has made.
+// reconfigure adopts the configuration created by the entry at index.
 func (g *group) reconfigure(index id.Index, bound []Member, cs *raftpb.ConfState) {
 	g.conf.index = index
 	g.conf.bind(bound)
@@ -253,8 +253,7 @@ func (g *group) reconfigure(index id.Index, bound []Member, cs *raftpb.ConfState
 	}
 }
 
-// decodeChange reads a change of members as it stands in the log, with the directories
-// that it binds.
+// decodeChange decodes a membership change entry and the directory bindings that it carries.
 func decodeChange(b []byte) (*raftpb.ConfChangeV2, []Member, error) {
 	cc := &raftpb.ConfChangeV2{}
 	if err := proto.Unmarshal(b, cc); err != nil {

@@ -11,21 +11,20 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
-// disk knows what is on its way to the disk and whether the disk hangs (R43).
+// disk tracks pending writes and whether the disk hangs (R43).
 type disk struct {
-	writes []pendingWrite // handed out and not durable, oldest first
+	writes []pendingWrite // emitted and not yet durable, oldest first
 	hung   bool
-	// probeAt is when an idle disk is asked whether it still syncs.
+	// probeAt is the time of the next probe write to an idle disk.
 	probeAt   time.Duration
 	saidHung  time.Duration
 	hungSince time.Duration
 }
 
-// pendingWrite is one Write that is not durable yet, with what the Raft library
-// wants to hear or to say once it is.
+// pendingWrite is a Write that is not yet durable, with the Raft messages to deliver once it is.
 type pendingWrite struct {
 	seq       uint64
-	since     time.Duration // later, if the process has stood still (slept)
+	since     time.Duration // when it was emitted, adjusted for process pauses (slept)
 	groups    []*group      // whose entries or votes are in it
 	responses []response
 }
@@ -61,20 +60,20 @@ func (d *disk) at(seq uint64, now time.Duration) *pendingWrite {
 	return &d.writes[uint64(n-1)-(d.writes[n-1].seq-seq)]
 }
 
-// pending reports whether Write seq is handed out, or being made, and not
-// durable yet.
+// pending reports whether Write seq is not yet durable. last is the Seq of the last Write emitted;
+// a higher seq is still being built.
 func (d *disk) pending(seq, last uint64) bool {
 	return seq > last || (len(d.writes) > 0 && seq >= d.writes[0].seq)
 }
 
-// slept keeps sleep out of the age of writes.
+// slept excludes a process pause from the age of pending writes.
 func (d *disk) slept(still time.Duration) {
 	for i := range d.writes {
 		d.writes[i].since += still
 	}
 }
 
-// written delivers what waited for everything up to Write seq.
+// written marks all Writes up to seq as durable and delivers the messages that waited for them.
 func (m *Machine) written(seq uint64) {
 	n := 0
 	for n < len(m.disk.writes) && m.disk.writes[n].seq <= seq {
@@ -100,8 +99,8 @@ func (m *Machine) written(seq uint64) {
 	m.watchDisk()
 }
 
-// durable moves a group's durable index and, on a leader, notes when it moved:
-// that is what D_stall is measured from (R16b).
+// durable advances a group's durable index. A leader also records the time, from which D_stall is
+// measured (R16b).
 func (m *Machine) durable(g *group, seq uint64) {
 	was := g.log.durable
 	g.log.written(seq)
@@ -113,8 +112,7 @@ func (m *Machine) durable(g *group, seq uint64) {
 	}
 }
 
-// deliver hands over messages that had to wait for a sync: to this replica
-// itself, or to others.
+// deliver passes messages that waited for a sync to the local Raft node or to other replicas.
 func (m *Machine) deliver(g *group, msgs []*raftpb.Message) {
 	m.touch(g)
 	for _, msg := range msgs {
@@ -125,7 +123,7 @@ func (m *Machine) deliver(g *group, msgs []*raftpb.Message) {
 			if msg.GetType() == raftpb.MsgStorageAppendResp && msg.GetSnapshot() != nil {
 				m.install(g)
 			}
-			_ = g.node.Step(msg) // stale ones are refused, which is right
+			_ = g.node.Step(msg) // the library rejects stale messages, as intended
 		}
 	}
 }
@@ -150,8 +148,8 @@ func (m *Machine) watchDisk() {
 	}
 }
 
-// DiskHung is how long the oldest write to the disk has waited, zero unless it
-// is so long that the disk hangs.
+// DiskHung returns the age of the oldest pending write if the disk is considered hung, and zero
+// otherwise.
 func (m *Machine) DiskHung() time.Duration {
 	if !m.disk.hung || len(m.disk.writes) == 0 {
 		return 0
@@ -159,8 +157,8 @@ func (m *Machine) DiskHung() time.Duration {
 	return m.now - m.disk.writes[0].since
 }
 
-// sayHung asks the others to take over what this host leads while its disk
-// hangs (R43(2)). It goes on leading: whoever can, will be elected.
+// sayHung asks other replicas to take over this host's groups while its disk hangs (R43(2)). The
+// host remains the leader until one of them is elected.
 func (m *Machine) sayHung() {
 	if !m.disk.hung || m.now-m.disk.saidHung < sayHungEvery {
 		return
@@ -181,10 +179,9 @@ func (m *Machine) sayHung() {
 	}
 }
 
-// writes is what a group has in the log's queue, and what is to join it: the next
-// Write that somebody waits for takes it along. Losing that in a crash costs nothing:
-// Raft finds commit indexes again, and an older start of the log only means more to
-// keep.
+// writes holds a group's last Write and its deferred updates, which are added to the next Write
+// that must be synced anyway. Losing them in a crash is harmless: Raft recovers the commit index,
+// and a lost compaction only retains more entries.
 type writes struct {
 	seq uint64 // last Write that this group needs; zero: none yet
 
@@ -204,7 +201,7 @@ func (m *Machine) write(g *group, op wal.Op) {
 	}
 }
 
-// writeLazily puts what g.writes holds into the next Write.
+// writeLazily schedules the deferred updates in g.writes for the next Write.
 func (m *Machine) writeLazily(g *group) {
 	if !g.writes.queued {
 		g.writes.queued = true
@@ -212,7 +209,7 @@ func (m *Machine) writeLazily(g *group) {
 	}
 }
 
-// gatherLazy adds what waited to this Step's Write, if there is one.
+// gatherLazy adds the deferred updates to this Step's Write, if there is one.
 func (m *Machine) gatherLazy() {
 	if !m.out.mustSync {
 		return

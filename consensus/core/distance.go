@@ -5,20 +5,19 @@ import (
 	"time"
 )
 
-// An arbitrator may be far away: in another town, behind a satellite. Whoever needs
-// its vote must wait for it, and who has just been elected by it must hear from it
-// once before the library asks whether a quorum is there. So the library's clock runs
-// slower for a replica that leads or wants to, by as much as the way to the arbitrator
-// takes. Safety does not depend on it, and a near arbitrator changes nothing: then
-// every tick counts. A follower's clock is never slowed: it misses its leader as soon
-// as ever.
+// An arbitrator may have a high latency, for example in another city or over a satellite link. A
+// candidate must wait for its vote, and a new leader needs one response from it before the Raft
+// library's quorum check. The library's clock therefore runs slower on leaders and candidates, in
+// proportion to the arbitrator's round-trip time (R47). Safety does not depend on this, and a
+// nearby arbitrator causes no slowdown. A follower's clock is never slowed, so it detects a failed
+// leader as quickly as usual.
 
-// distance is how long an arbitrator took to answer the last few pings, which wait for
-// no disk. The shortest of them counts: others may have met a frozen process, or waited
-// behind a cut. They were a second apart, or more.
+// distance holds the round-trip times of the last few pings to an arbitrator. The pings are at
+// least a second apart and involve no disk I/O. The minimum is used, because the other samples may
+// include a process pause or a network partition.
 type distance struct {
 	last [3]time.Duration
-	n    int // measured so far
+	n    int // number of samples so far
 }
 
 func (d *distance) measured(took time.Duration) {
@@ -28,10 +27,10 @@ func (d *distance) measured(took time.Duration) {
 
 func (d *distance) known() bool { return d.n >= len(d.last) }
 
-// near reports whether it is known, and was less than a tick each time.
+// near reports whether there are enough samples and all are shorter than a tick.
 func (d *distance) near(tick time.Duration) bool { return d.known() && slices.Max(d.last[:]) < tick }
 
-// usual is zero until it is known.
+// usual returns the minimum round-trip time, or zero until there are enough samples.
 func (d *distance) usual() time.Duration {
 	if !d.known() {
 		return 0
@@ -39,11 +38,11 @@ func (d *distance) usual() time.Duration {
 	return slices.Min(d.last[:])
 }
 
-// farthest is how long an arbitrator may take to answer and still be of help: a second
-// for the way there and back, and half of one for a bad day. Nobody waits for longer.
+// farthest is the longest round-trip time at which an arbitrator is still useful: one second, plus
+// half a second of margin. Timeouts are not extended for longer round trips.
 const farthest = 1500 * time.Millisecond
 
-// wayToWitness is how long the answer of the farthest arbitrator of g usually takes.
+// wayToWitness returns the round-trip time of g's slowest arbitrator, capped at farthest.
 func (m *Machine) wayToWitness(g *group) time.Duration {
 	way := time.Duration(0)
 	for _, mem := range g.conf.members {
@@ -54,8 +53,8 @@ func (m *Machine) wayToWitness(g *group) time.Duration {
 	return min(way, farthest)
 }
 
-// WitnessTooFar reports whether this host could not count on an arbitrator of one of
-// its groups, because the answers take too long.
+// WitnessTooFar reports whether an arbitrator of one of this host's groups responds too slowly to
+// be relied on.
 func (m *Machine) WitnessTooFar() bool {
 	for _, g := range m.groups {
 		for _, mem := range g.conf.members {

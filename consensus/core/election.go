@@ -13,25 +13,24 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// An election begins when a replica asks for votes. The library asks after an election
-// timeout, at the pace of tickRaft, and when a leader hands over (handover.go). Whoever
-// knows sooner that there is nobody to wait for, asks at once:
+// The Raft library starts an election after an election timeout, measured by tickRaft, and on a
+// leader transfer (handover.go). A replica campaigns earlier when waiting is known to be useless:
 //
-//	it is the only voter                              campaignAlone
-//	its group is formed beside the mnode's master     campaignBesideMnode (R44)
-//	a copy has become its state, and nobody leads     campaignAfterCopy (R3)
-//	its leader's process has ended                    gone (R32)
-//	its leader's disk hangs                           peerHangs (R43)
-//	two have asked in one term, and neither has won   breakTie (R32)
+//	it is the only voter                                 campaignAlone
+//	its group is formed on the mnode leader's host       campaignBesideMnode (R44)
+//	it has installed a snapshot and there is no leader   campaignAfterCopy (R3)
+//	its leader's process has exited                      gone (R32)
+//	its leader's disk hangs                              peerHangs (R43)
+//	two candidates have split the vote                   breakTie (R32)
 //
-// Invariants: only a voter that works and is formed asks (canLead), and none whose state
-// is about to be replaced by a copy (route). Nothing here decides who wins: to ask in
-// vain costs a moment, never an entry.
+// Invariants: only a formed voter that has not failed campaigns (canLead), and never while it
+// installs a snapshot (route). This file does not influence which candidate may win, so a needless
+// campaign costs time but never an entry.
 
-// election is what a replica remembers of elections.
+// election is a replica's election state.
 type election struct {
-	previous   previousLeader // the leadership before
-	partOfTick time.Duration  // that the library has not been told of (tickRaft)
+	previous   previousLeader
+	partOfTick time.Duration // fraction of a tick not yet passed to the library (tickRaft)
 	tie        tie
 	takeover   takeover
 	moved      moved
@@ -42,39 +41,39 @@ func (g *group) canLead() bool {
 	return g.formed && g.fault == nil && !g.leading() && (in(g.conf.voters[0], g.self) || in(g.conf.voters[1], g.self))
 }
 
-// campaign asks for votes, if this replica may. The library refuses at worst.
+// campaign starts an election if this replica may lead. A refusal by the library is harmless.
 func (g *group) campaign() {
 	if g.canLead() {
 		_ = g.node.Campaign()
 	}
 }
 
-// campaignAlone is for a replica that starts: nobody else could lead, so why wait?
+// campaignAlone makes a starting replica campaign immediately if it is the only voter.
 func (g *group) campaignAlone() {
 	if g.conf.alone() {
 		g.campaign()
 	}
 }
 
-// campaignBesideMnode is for a new group: the host that leads the mnode leads it, too (R44).
+// campaignBesideMnode makes a new group's replica campaign if this host leads the mnode (R44).
 func (m *Machine) campaignBesideMnode(g *group) {
 	if mn := m.groups[id.Mnode]; mn != nil && mn.leading() {
 		g.campaign()
 	}
 }
 
-// campaignAfterCopy makes up for what this replica did not ask while it took the copy.
+// campaignAfterCopy campaigns if there is no leader. Campaigns were suppressed while the snapshot
+// was being installed.
 func (g *group) campaignAfterCopy() {
 	if g.leader == 0 {
 		g.campaign()
 	}
 }
 
-// gone handles a host whose process is known to have ended: nobody needs to
-// wait for its silence. Of several hosts that could take over, the one with the
-// lowest replica id does, at once; the others forget their leader, so that they
-// may vote (R32). A host's campaigns share frames and one sync, so they need no
-// bound.
+// gone handles a host whose process is known to have exited, without waiting for a timeout. In each
+// group that it led, the remaining data voter with the lowest replica id campaigns immediately. The
+// others forget their leader, so that they can vote (R32). A host's campaigns share frames and one
+// sync, so they need no limit.
 func (m *Machine) gone(u id.UUID, cause Cause) {
 	l := m.peer(u)
 	l.refused, l.goodbye = true, l.goodbye || cause == CauseStopped
@@ -97,7 +96,7 @@ func (m *Machine) gone(u id.UUID, cause Cause) {
 	}
 }
 
-// firstAlive is the data voter with the lowest id whose process is not known to have ended.
+// firstAlive returns the data voter with the lowest id whose process is not known to have exited.
 func (g *group) firstAlive(m *Machine) id.Replica {
 	for _, r := range g.conf.dataVoters() {
 		if r == g.self || !m.peer(g.conf.members[r].UUID).refused {
@@ -107,17 +106,16 @@ func (g *group) firstAlive(m *Machine) id.Replica {
 	return g.self
 }
 
-// tie is an election in which another replica asks for votes, too, and this one is to
-// try again first.
+// tie is a split vote after which this replica is to retry first.
 type tie struct {
 	term id.Term // zero: none
 	at   time.Duration
 }
 
-// tied notes a request for votes in a term in which this replica asks for them itself.
-// With the third member away neither gets a majority, and both would wait for another
-// election timeout, perhaps an equal one. Instead the one with the longer log, of
-// equals the one with the lower id, tries again earlier (R32).
+// tied handles a vote request for a term in which this replica is also a candidate. If the third
+// member is down, neither gets a majority, and both would wait for another election timeout,
+// possibly an equal one. Instead, the candidate with the longer log retries early. If the logs are
+// equal, the lower id does (R32).
 func (m *Machine) tied(g *group, r *raftpb.Message) {
 	own, last := g.node.BasicStatus(), g.log.last
 	if own.RaftState != raft.StateCandidate || own.GetTerm() != r.GetTerm() {
@@ -130,7 +128,7 @@ func (m *Machine) tied(g *group, r *raftpb.Message) {
 	}
 }
 
-// breakTie tries again, unless a slow arbitrator has decided the election meanwhile.
+// breakTie retries a split election, unless a slow arbitrator has decided it in the meantime.
 func (m *Machine) breakTie(g *group) {
 	if g.election.tie.term == 0 || m.now-g.election.tie.at < m.conf.SilentAfter+2*m.wayToWitness(g) {
 		return
@@ -141,9 +139,9 @@ func (m *Machine) breakTie(g *group) {
 	g.election.tie = tie{}
 }
 
-// takeover is a try to lead in place of a leader whose disk hangs.
+// takeover is an attempt to replace a leader whose disk hangs.
 type takeover struct {
-	from  id.Replica // that leader; zero: no try
+	from  id.Replica // that leader; zero if there is no attempt
 	until time.Duration
 }
 
@@ -161,26 +159,26 @@ func (m *Machine) peerHangs(g *group, msg *peer.Message) {
 	}
 }
 
-// wellAgain notes that a leader leads on and has not said for a while that its disk hangs:
-// it syncs again. One that others lead has to show it (answeredInTerm).
+// wellAgain clears the hung flag of a leader that still sends heartbeats and has not reported a
+// hung disk recently. A follower must instead acknowledge an append (see answeredInTerm).
 func (m *Machine) wellAgain(u id.UUID) {
 	if l := m.peer(u); l.hung && m.now-l.hungAt > 3*sayHungEvery {
 		l.hung = false
 	}
 }
 
-// ignores reports whether a word of the hung leader is to be passed over. The next one
-// of its entries would end the try before the arbitrator has answered, and it sends
-// them all the time. The try is as short as the way there allows, so that a leader that
-// stays is soon heard again.
+// ignores reports whether to drop an append or heartbeat from a hung leader during a takeover. The
+// leader sends them continuously, and each would abort the pre-vote before the arbitrator responds.
+// The window is as short as the arbitrator's round trip allows, so that replication resumes quickly
+// if the leader stays.
 func (g *group) ignores(from id.Replica, now time.Duration) bool {
 	try := g.election.takeover
 	return try.from == from && now < try.until && g.node.BasicStatus().RaftState == raft.StatePreCandidate
 }
 
-// patience is by how much longer than usual an election of g takes, and a leader of g
-// may lack a quorum: from the silence of a replica on, the arbitrator must be asked and
-// have answered, though it takes twice as long as it usually does.
+// patience returns the extension of g's election timeout and quorum check for a distant arbitrator.
+// The extended timeout covers detecting a silent replica and then querying the arbitrator, even at
+// twice its usual round-trip time.
 func (m *Machine) patience(g *group) time.Duration {
 	if way := m.wayToWitness(g); way > 0 {
 		return max(0, m.conf.SilentAfter+2*m.conf.Tick+2*way-m.conf.election())
@@ -188,8 +186,8 @@ func (m *Machine) patience(g *group) time.Duration {
 	return 0
 }
 
-// tickRaft moves the library's clock by one tick, or, for a replica that waits for a far
-// arbitrator, by a part of one. A leader says all the same that it is well.
+// tickRaft advances the library's clock by one tick. For a leader or candidate with a distant
+// arbitrator it skips some ticks, but a leader still sends a heartbeat on each.
 func (m *Machine) tickRaft(g *group) {
 	if g.role != raft.StateFollower {
 		election := m.conf.election()
@@ -203,8 +201,9 @@ func (m *Machine) tickRaft(g *group) {
 	g.node.Tick()
 }
 
-// beat says what the library's heartbeat would. g.role and g.term are those of the last
-// drain: a message earlier in this step may have ended that leadership.
+// beat sends the heartbeats of a tick that tickRaft skipped. It checks the library's term because
+// g.role and g.term date from the last drain, and an earlier message in this Step may have ended
+// the leadership.
 func (m *Machine) beat(g *group) {
 	if !g.leading() || g.hardTerm() != g.term {
 		return
@@ -213,7 +212,7 @@ func (m *Machine) beat(g *group) {
 		if r != g.self {
 			m.route(g, &raftpb.Message{
 				Type: raftpb.MsgHeartbeat.Enum(), From: new(uint64(g.self)), To: new(uint64(r)), Term: new(uint64(g.term)),
-				Commit: new(uint64(min(g.match(r), g.commit()))), // what it certainly has
+				Commit: new(uint64(min(g.match(r), g.commit()))), // never above the member's log
 			})
 		}
 	}

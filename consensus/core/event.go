@@ -6,69 +6,68 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
-// Event is one thing that happened to this host. A shell hands events to
-// Machine.Step in the order in which they happened.
+// An Event is an input to the machine. The shell passes events to Machine.Step in the order in
+// which they happened.
 type Event interface{ event() }
 
 // The events.
 type (
-	// Tick says that one tick has passed. After a freeze the shell sends one,
-	// never several to make up for the lost time (pitfall 6).
+	// Tick signals that one tick has passed. After a process pause the shell sends a single
+	// Tick, never several to make up for the lost time.
 	Tick struct{}
 
-	// Received holds messages from the directory From, as one frame brought
-	// them. The shell has checked who From is.
+	// Received holds the messages of one frame from directory From. The shell has
+	// authenticated From.
 	Received struct {
 		From     id.UUID
 		Messages []peer.Message
 	}
 
-	// Link says what is known about the connection to a directory.
+	// Link reports the state of the connection to a directory.
 	Link struct {
 		Peer  id.UUID
 		State peer.LinkState
 	}
 
-	// Written says that every Write up to and including Seq is durable.
+	// Written reports that every Write up to and including Seq is durable.
 	Written struct{ Seq uint64 }
 
-	// Applied says that the state machine of Group has applied everything up to
-	// Index.
+	// Applied reports that the state machine of Group has applied all entries up to Index.
 	Applied struct {
 		Group id.Group
 		Index id.Index
 	}
 
-	// Checkpointed says that the state machine of Group survives a power cut
-	// up to Index.
+	// Checkpointed reports that the state machine of Group is durable up to Index.
 	Checkpointed struct {
 		Group id.Group
 		Index id.Index
 	}
 
-	// Retain says that the log of Group is read from outside behind After; zero: it is not. It comes
-	// before the Applied of the entry that has changed this, so no checkpoint overtakes it.
+	// Retain pins the entries of Group above After for readers outside the group. Zero removes
+	// the pin. Retain precedes the Applied event of the entry that changed the pin, so that no
+	// checkpoint overtakes it.
 	Retain struct {
 		Group id.Group
 		After id.Index
 	}
 
-	// RetainAtMost bounds what Retain pins on the disk. Until it is said there is no bound.
+	// RetainAtMost limits the disk space that Retain may pin. By default there is no limit.
 	RetainAtMost struct {
 		Group id.Group
 		Bytes uint64
 	}
 
-	// Propose asks to append entries to the group's log; one ticket for each.
-	// Every ticket gets exactly one Accepted or Refused.
+	// Propose appends entries to the group's log, with one ticket per entry. Every ticket
+	// gets exactly one Accepted or Refused.
 	Propose struct {
 		Group   id.Group
 		Tickets []uint64
 		Data    [][]byte
 	}
 
-	// Read asks for an index that a linearizable read must have applied. The
-	// ticket gets exactly one ReadReady or Refused.
+	// Read requests the index that must be applied before a linearizable read. The ticket
+	// gets exactly one ReadReady or Refused.
 	Read struct {
 		Group  id.Group
 		Ticket uint64
@@ -77,40 +76,39 @@ type (
 	// Create opens a new replica from the initial record (R40).
 	Create struct{ Spec GroupSpec }
 
-	// Attach starts a replica that the log already holds, once its state
-	// machine is ready. Until then the group is silent.
+	// Attach starts a replica that already exists in the WAL, once its state machine is ready.
+	// Until then the replica sends no messages.
 	Attach struct {
 		Group    id.Group
 		Applied  id.Index // StateMachine.Applied
 		Retained id.Index // as After of Retain
 	}
 
-	// Form says that the mnode has committed the group as formed: the replica
-	// may take part (R40).
+	// Form reports that the mnode has committed the group as formed, which activates the
+	// replica (R40).
 	Form struct{ Group id.Group }
 
 	// Drop removes the replica and its log.
 	Drop struct{ Group id.Group }
 
-	// ChangeMembers proposes a membership change; the ticket gets Accepted or
-	// Refused, the change itself shows in Status once applied.
+	// ChangeMembers proposes a membership change. The ticket gets Accepted or Refused. The
+	// change appears in Status once it is applied.
 	ChangeMembers struct {
 		Group  id.Group
 		Ticket uint64
 		Change Change
 	}
 
-	// Transfer asks the leader to hand the group to a data voter. No answer:
-	// watch Status.
+	// Transfer asks the leader to transfer leadership to a data voter. There is no response;
+	// the result appears in Status.
 	Transfer struct {
 		Group id.Group
 		To    id.Replica
 	}
 
-	// EnrollWitness asks the arbitrator Witness to keep a record for replica
-	// To of Group (Retire: to drop it for ever). The ticket gets Enrolled or
-	// Refused once the arbitrator has answered; an unanswered one is repeated
-	// every second.
+	// EnrollWitness asks the arbitrator Witness to create a record for replica To of Group or,
+	// with Retire, to retire it permanently. The request is resent every second until the
+	// arbitrator responds. The ticket then gets Enrolled or Refused.
 	EnrollWitness struct {
 		Group   id.Group
 		To      id.Replica
@@ -119,25 +117,24 @@ type (
 		Ticket  uint64
 	}
 
-	// Forget gives up a ticket of EnrollWitness or Read.
+	// Forget cancels a ticket of EnrollWitness or Read.
 	Forget struct{ Ticket uint64 }
 
-	// DiskSpace says whether the disk has room for entries. While it has none,
-	// proposals are refused, appended entries are dropped and leadership is
-	// offered to the other hosts; votes and truncation go on from the log's
-	// reserve.
+	// DiskSpace reports whether the disk is full. While it is, proposals are refused, incoming
+	// entries are dropped and leadership is offered to other hosts. Votes and truncation
+	// continue, using the WAL's reserved space.
 	DiskSpace struct{ Full bool }
 
-	// DiskTight says that room is running out: of each log only KeepBytes stay for
-	// replicas and pipes that lack them, and nothing for copies (R3). Zero ends that.
+	// DiskTight reports that disk space is low. Each log then retains only KeepBytes for lagging
+	// replicas and pipes, and nothing for snapshots (R3). A zero KeepBytes ends this state.
 	DiskTight struct{ KeepBytes uint64 }
 
-	// DataHosts says how many the cluster has. With more than two, groups stay where
-	// they are led (R44). Until it is said there are two.
+	// DataHosts reports the number of data hosts in the cluster; the default is two. With more
+	// than two, leadership does not follow the mnode's leader (R44).
 	DataHosts struct{ Count int }
 
-	// AskCopy says that directory For wants a copy of the group's state that goes
-	// beyond entry Above. The ticket gets exactly one Capture or Refused.
+	// AskCopy requests, for directory For, a snapshot of the group that is newer than entry
+	// Above. The ticket gets exactly one Capture or Refused.
 	AskCopy struct {
 		Group  id.Group
 		For    id.UUID
@@ -145,23 +142,23 @@ type (
 		Ticket uint64
 	}
 
-	// Release says that For has not read the capture of Index for a good while,
-	// or can't any more, so the log behind it may go.
+	// Release reports that For has stopped reading the snapshot at Index, or can no longer read
+	// it. The log after that snapshot may then be compacted.
 	Release struct {
 		Group id.Group
 		For   id.UUID
 		Index id.Index
 	}
 
-	// Opened says that a Fetch gets a copy of the state at Index.
+	// Opened reports that a Fetch is receiving the snapshot at Index.
 	Opened struct {
 		Group   id.Group
 		Attempt uint64
 		Index   id.Index
 	}
 
-	// Fetched ends a Fetch. Without an error the copy of Image is complete,
-	// checked and durable beside the state.
+	// Fetched ends a Fetch. If Err is nil, the snapshot described by Image is complete,
+	// verified and durable next to the current state.
 	Fetched struct {
 		Group   id.Group
 		Attempt uint64
@@ -169,19 +166,19 @@ type (
 		Err     error
 	}
 
-	// Failed says that the state machine of Group has returned an error: the
-	// group stops (R5).
+	// Failed reports that the state machine of Group has returned an error. The group
+	// stops (R5).
 	Failed struct {
 		Group id.Group
 		Err   error
 	}
 
-	// Stopping says that this host is about to stop: the groups that it leads
-	// are handed over (R33).
+	// Stopping reports that this host is about to stop. The machine transfers the groups that
+	// it leads (R33).
 	Stopping struct{}
 
-	// Leaving says that this host stops now: goodbye is said, so that others
-	// need not wait for its silence (R32).
+	// Leaving reports that this host stops now. The machine sends a goodbye, so that other
+	// hosts need not wait for a timeout (R32).
 	Leaving struct{}
 )
 
@@ -214,13 +211,13 @@ func (Failed) event()        {}
 func (Stopping) event()      {}
 func (Leaving) event()       {}
 
-// Effect is one thing that the shell must do. Effects of one Step are in the
-// order in which they must begin: writes, sends, applies, answers, reports.
+// An Effect is an action that the shell must perform. Step returns effects in the order in which
+// they must be started: writes, sends, applies, responses, reports.
 type Effect interface{ effect() }
 
 // The effects.
 type (
-	// Write appends to the log. The shell answers with Written{Seq} once it is
+	// Write appends to the WAL. The shell responds with Written{Seq} once the write is
 	// durable. Seq counts from 1 without gaps.
 	Write struct {
 		Seq uint64
@@ -234,19 +231,18 @@ type (
 		Messages []peer.Message
 	}
 
-	// Apply hands committed entries to the state machine of Group. Entries
-	// without data for it (new leader, membership) are left out, so Entries
-	// may be empty; the shell answers Applied{Group, Index} all the same.
+	// Apply passes committed entries to the state machine of Group. Entries without data for it
+	// (new leader, membership) are omitted, so Entries may be empty. The shell always responds
+	// with Applied{Group, Index}.
 	Apply struct {
 		Group   id.Group
 		Entries []Entry
 		Index   id.Index
 	}
 
-	// Capture opens what the state machine of Group holds for a host that wants
-	// to copy it. It stands among the Apply effects: what has been applied when
-	// its turn comes is the state of Image. The shell says Release once For has
-	// stopped reading.
+	// Capture opens a snapshot of the state machine of Group for directory For. It is ordered
+	// with the Apply effects: when the shell reaches it, the applied state matches Image. The
+	// shell sends Release once For has stopped reading.
 	Capture struct {
 		Group  id.Group
 		Ticket uint64
@@ -254,8 +250,8 @@ type (
 		Image  Image
 	}
 
-	// Dismiss ends the capture of Index that For reads. Without an error it is back
-	// in the log; ErrCompacted says that the log behind the capture is gone.
+	// Dismiss closes the snapshot at Index that For reads. A nil Err means that For replicates
+	// from the log again. ErrCompacted means that the log after the snapshot is gone.
 	Dismiss struct {
 		Group id.Group
 		For   id.UUID
@@ -263,38 +259,38 @@ type (
 		Err   error
 	}
 
-	// Install makes the copy that was fetched the state of Group. It stands among
-	// the Apply effects; the shell answers Applied{Group, Index}.
+	// Install replaces the state of Group with the fetched snapshot. It is ordered with the
+	// Apply effects. The shell responds with Applied{Group, Index}.
 	Install struct {
 		Group id.Group
 		Index id.Index
 	}
 
-	// Fetch gets a copy of the group's state from directory From, beside the
-	// state that is there, while Apply goes on. The shell answers exactly one
+	// Fetch downloads a snapshot of the group from directory From. The shell stores it next to
+	// the current state and keeps applying entries meanwhile. It responds with exactly one
 	// Fetched, unless the group is halted or dropped.
 	Fetch struct {
 		Group   id.Group
 		Attempt uint64
 		From    id.UUID
-		// An older copy is of no use: it holds nothing new, or the leader's log no
-		// longer follows it.
+		// A snapshot is useless if its index is not above Above (it has nothing new) or is
+		// below Begins (the leader's log does not continue from it).
 		Above, Begins id.Index
 	}
 
-	// GiveUp ends the Fetch of Group, which the leader's log no longer follows. The
-	// shell answers Fetched with ErrCompacted.
+	// GiveUp aborts the Fetch of Group, because the leader's log no longer continues from the
+	// snapshot. The shell responds with Fetched and ErrCompacted.
 	GiveUp struct{ Group id.Group }
 
-	// Halt says that the group has stopped for good (R5): whoever waits for what
-	// its state machine does waits in vain.
+	// Halt reports that the group has stopped permanently (R5). Requests that wait for its
+	// state machine will never complete.
 	Halt struct {
 		Group id.Group
-		Err   error // why
+		Err   error // the cause
 	}
 
-	// Accepted says where the leader put a proposal. It is committed if and
-	// only if the entry that is applied at Index has this Term.
+	// Accepted reports the log position of a proposal. The proposal is committed if and only if
+	// the entry that is applied at Index has this Term.
 	Accepted struct {
 		Group  id.Group
 		Ticket uint64
@@ -302,39 +298,38 @@ type (
 		Term   id.Term
 	}
 
-	// Refused says that nothing was proposed or read for this ticket.
+	// Refused reports that nothing was proposed or read for this ticket.
 	Refused struct {
 		Ticket uint64
 		Err    error
 	}
 
-	// ReadReady says that a read may be served once Index is applied.
+	// ReadReady reports that a read may be served once Index is applied.
 	ReadReady struct {
 		Group  id.Group
 		Ticket uint64
 		Index  id.Index
 	}
 
-	// Enrolled says that the arbitrator's record is durable (or gone, for
-	// Retire).
+	// Enrolled reports that the arbitrator has durably created or retired the record.
 	Enrolled struct{ Ticket uint64 }
 
-	// Report says that something an operator may ask about has changed.
+	// Report is an event to be logged for operators.
 	Report struct {
 		Group id.Group
 		What  string // a constant message, for the log
 		Args  []any  // slog pairs
-		Bad   bool   // someone must come
+		Bad   bool   // an operator must intervene
 	}
 
-	// FeedChange says that this leader tells the arbitrator more or less from now on.
+	// FeedChange reports that this leader has changed the arbitrator's state in Group.
 	FeedChange struct {
 		Group    id.Group
 		From, To FeedState
-		Index    id.Index // committed so far
+		Index    id.Index // the commit index at the time
 	}
 
-	// LeaderChange tells the state machine who leads (StateMachine.LeaderChanged).
+	// LeaderChange notifies the state machine of the current leader (StateMachine.LeaderChanged).
 	LeaderChange struct {
 		Group  id.Group
 		Term   id.Term

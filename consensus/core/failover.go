@@ -10,114 +10,114 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// Two hosts see a change of leader. The new leader knows when it last heard
-// of the old one, how it learned that it had to act, and how long that took; of
-// a leader that just went silent it can't know why. The old one, if it lives,
-// knows better: whether it stood still, its disk hung, or it was well and could
-// not be heard. Both say what they saw; the mnode puts it together.
+// Two hosts observe a leader change. The new leader has the time of the old leader's last message,
+// the trigger of the election and its duration, but no cause if the old leader just went silent.
+// The old leader, if it is alive, can determine whether it was paused, had a hung disk or was
+// partitioned. Both hosts report their observations, and the mnode merges them.
 
-// Leadership is one term of one group: at most one host leads it (I1), so it
-// names a change of leader.
+// A Leadership is one term of one group. At most one host leads in a term (I1), so it identifies a
+// leader change.
 type Leadership struct {
 	Group id.Group
 	Term  id.Term
 }
 
-// Failover is a change of leader as the new leader sees it. Groups that leave
-// the same host within a second are one change.
+// A Failover is a leader change as seen by the new leader. Groups that move from the same host
+// within a second count as one change.
 type Failover struct {
-	Leadership              // of the first group; names the change
-	Groups     int          // how many
+	Leadership              // of the first group; identifies the change
+	Groups     int          // number of groups
 	Ended      []Leadership // the leaderships that ended, the first maxEnded of them
-	From       id.UUID      // who led before, zero if this host knew of nobody
-	At         time.Time    // when the first group had its new leader, by this host's clock
-	Heard      time.Time    // last word of the old leader, by the same clock
+	From       id.UUID      // the previous leader; zero if this host had seen none
+	At         time.Time    // when the first group was won, by this host's clock
+	Heard      time.Time    // last message from the old leader, by the same clock
 	Cause      Cause
-	Mode       Mode // then
-	// Detection is from the last word of the old leader to the first campaign,
-	// Vote from there until all the groups had their leader. FirstWrite is from
-	// the last word of the old leader to the first committed write of a client,
-	// zero while there was none.
+	Mode       Mode // at the time of the change
+	// Detection is the time from the old leader's last message to the first campaign.
+	// Vote is the time from then until all groups had a leader. FirstWrite is the time
+	// from the old leader's last message to the first committed client write, or zero if
+	// there was none yet.
 	Detection, Vote, FirstWrite time.Duration
 }
 
-// Deposition is a change of leader as the one that led before sees it.
+// A Deposition is a leader change as seen by the old leader.
 type Deposition struct {
 	Ended []Leadership
 	Cause Cause
-	// Stood is how long this host's process had stood still, or its disk had
-	// hung, when it lost the groups. Zero for the other causes.
+	// Stood is how long this host's process had been paused, or its disk had hung, when it
+	// lost leadership. It is zero for other causes.
 	Stood time.Duration
 }
 
 const (
-	// gatherFor is how long groups that change together are gathered at least, and
-	// when news of them is first told.
+	// gatherFor is the minimum window in which groups are combined into one change. It is also
+	// the delay before the change is first reported.
 	gatherFor = time.Second
-	// awaitWrite is how long the first write is waited for.
+	// awaitWrite is how long a change waits for its first write.
 	awaitWrite = 30 * time.Second
-	// maxEnded bounds what a change lists. Both sides list the lowest
-	// groups of those that they saw, so that they meet.
+	// maxEnded limits the groups listed in a change. Both hosts list the lowest group ids, so
+	// that their lists overlap.
 	maxEnded = 16
 )
 
-// The effects of this file.
+// The effects that report leader changes.
 type (
-	// FailedOver says what this host knows of a change that made it leader. The
-	// same change may come again, with more: its Leadership tells.
+	// FailedOver reports a change that made this host the leader. The same change, identified by
+	// its Leadership, may be reported again with more details.
 	FailedOver struct {
 		Failover
-		// At and Heard by the machine's clock; the shell knows the hour.
+		// ElectedAt and HeardAt are At and Heard on the machine's clock. The shell converts
+		// them to wall-clock time.
 		ElectedAt, HeardAt time.Duration
 	}
 
-	// Deposed says what this host knows of a change that ended its leadership.
+	// Deposed reports a change that ended this host's leadership.
 	Deposed struct{ Deposition }
 )
 
 func (FailedOver) effect() {}
 func (Deposed) effect()    {}
 
-// previousLeader is what a replica remembers of the leadership before.
+// previousLeader describes the previous leader as seen by this replica.
 type previousLeader struct {
 	leader     id.UUID // zero: none since this host has started
 	term       id.Term
 	cause      Cause
-	heardAt    time.Duration // the leader's last word
+	heardAt    time.Duration // the leader's last message
 	campaignAt time.Duration // first campaign since; zero: none yet
-	told       Cause         // by a leader that hands over in term toldTerm
+	told       Cause         // cause sent with a leader transfer in toldTerm
 	toldTerm   id.Term
 }
 
-// transfer is why a leader hands its group over.
+// transfer records the cause and start time of a leader transfer.
 type transfer struct {
 	why Cause
 	at  time.Duration
 }
 
-// change is a Failover that is being gathered.
+// change is a Failover whose details are still being collected.
 type change struct {
 	Failover
 	heardAt, campaignAt, electedAt time.Duration
-	data                           bool // a group of a database is among them
-	told                           bool // as an effect, with what was known
-	news                           bool // something since
+	data                           bool // includes a group other than the mnode
+	told                           bool // reported at least once as FailedOver
+	news                           bool // changed since it was last reported
 }
 
-// changes is what a machine remembers to tell why leaders changed.
+// changes holds the state for reporting leader changes and their causes.
 type changes struct {
-	young     []*change // to be told, or without a write yet
+	young     []*change // not yet reported, or waiting for the first write
 	lost      *Deposition
 	lostAt    time.Duration
 	tickedAt  time.Duration
-	stood     time.Duration // the last time that this process stood still
+	stood     time.Duration // length of the last process pause
 	stoodTill time.Duration
 }
 
-// ---- what a follower sees ----
+// ---- follower ----
 
-// recordEnd notes the end of a leadership and the beginning of campaigns, before
-// the replica's own state follows.
+// recordEnd records the end of a leadership and the start of the first campaign. It must run before
+// g.leader and g.term are updated.
 func (m *Machine) recordEnd(g *group, lead id.Replica, role raft.StateType) {
 	if g.leader != 0 && lead != g.leader {
 		u := g.conf.members[g.leader].UUID
@@ -132,7 +132,7 @@ func (m *Machine) recordEnd(g *group, lead id.Replica, role raft.StateType) {
 	}
 }
 
-// whyEnded says why the leader u of g is given up, from what is known now.
+// whyEnded infers why u is no longer the leader of g.
 func (m *Machine) whyEnded(g *group, u id.UUID) Cause {
 	l := m.peer(u)
 	switch {
@@ -153,7 +153,7 @@ func (m *Machine) whyEnded(g *group, u id.UUID) Cause {
 	return CauseSilent
 }
 
-// recordHandOver notes what a leader says with the message that hands over.
+// recordHandOver records the cause carried by the leader's MsgTimeoutNow.
 func (g *group) recordHandOver(r *raftpb.Message) {
 	g.election.previous.told, g.election.previous.toldTerm = CauseAsked, id.Term(r.GetTerm())
 	if c := r.GetContext(); len(c) == 1 && Cause(c[0]) < causes {
@@ -161,7 +161,7 @@ func (g *group) recordHandOver(r *raftpb.Message) {
 	}
 }
 
-// recordCause names the cause of young changes that looked like silence only.
+// recordCause replaces CauseSilent with cause in recent changes away from host u.
 func (m *Machine) recordCause(u id.UUID, cause Cause) {
 	for _, c := range m.changes.young {
 		if c.From == u && c.Cause == CauseSilent {
@@ -170,10 +170,10 @@ func (m *Machine) recordCause(u id.UUID, cause Cause) {
 	}
 }
 
-// ---- what a new leader sees ----
+// ---- new leader ----
 
-// recordElection adds the group, which this host leads now, to a change. The first
-// leader of a new group succeeds nobody.
+// recordElection adds g, which this host has just won, to a change. The first election of a new
+// group is not a change.
 func (m *Machine) recordElection(g *group) {
 	p := g.election.previous
 	if p.leader.IsZero() {
@@ -206,10 +206,11 @@ func (m *Machine) recordElection(g *group) {
 	g.change = c
 }
 
-// gathered is when no more groups are added to a change: their elections differ by less.
+// gathered returns the window in which elections are combined into one change. Elections caused by
+// the same failure fall within it.
 func (m *Machine) gathered() time.Duration { return max(gatherFor, 2*m.conf.election()) }
 
-// gathering is the young change from this host.
+// gathering returns the change away from the given host that still accepts groups, or nil.
 func (m *Machine) gathering(from id.UUID) *change {
 	for _, c := range m.changes.young {
 		if c.From == from && m.now-c.electedAt < m.gathered() {
@@ -219,14 +220,14 @@ func (m *Machine) gathering(from id.UUID) *change {
 	return nil
 }
 
-// with adds l to a list of the maxEnded lowest groups.
+// with inserts l into a list sorted by group and keeps the first maxEnded elements.
 func with(list []Leadership, l Leadership) []Leadership {
 	at, _ := slices.BinarySearchFunc(list, l, func(a, b Leadership) int { return int(a.Group) - int(b.Group) })
 	list = slices.Insert(list, at, l)
 	return list[:min(len(list), maxEnded)]
 }
 
-// recordWrite notes a write that g, which has changed its leader, has committed.
+// recordWrite records a write that g has committed after a leader change.
 func (m *Machine) recordWrite(g *group) {
 	if c := g.change; c.FirstWrite == 0 && g.id != id.Mnode {
 		c.FirstWrite, c.Mode, c.news = max(m.now-c.heardAt, 1), m.mode(g), true
@@ -236,16 +237,16 @@ func (m *Machine) recordWrite(g *group) {
 	}
 }
 
-// ---- what the old leader sees ----
+// ---- old leader ----
 
-// withCause puts into the message that hands g over why it does.
+// withCause returns a copy of a MsgTimeoutNow that carries the cause of the transfer.
 func (g *group) withCause(msg *raftpb.Message) *raftpb.Message {
 	return &raftpb.Message{
 		Type: msg.Type, To: msg.To, From: msg.From, Term: msg.Term, Context: []byte{byte(g.transfer.why)},
 	}
 }
 
-// recordLoss adds the group, which this host leads no more, to what it has to tell.
+// recordLoss adds g, which this host no longer leads, to the pending Deposition.
 func (m *Machine) recordLoss(g *group) {
 	all := &m.changes
 	if all.lost == nil {
@@ -255,7 +256,7 @@ func (m *Machine) recordLoss(g *group) {
 	all.lost.Ended = with(all.lost.Ended, Leadership{g.id, g.election.previous.term})
 }
 
-// whyLost says why this host loses a group that it led.
+// whyLost infers why this host has lost leadership of g.
 func (m *Machine) whyLost(g *group) (why Cause, stood time.Duration) {
 	election := m.conf.election()
 	if g.transfer.why != CauseUnknown && m.now-g.transfer.at <= 2*election {
@@ -264,11 +265,11 @@ func (m *Machine) whyLost(g *group) (why Cause, stood time.Duration) {
 	if m.disk.hung {
 		return CauseDiskHung, m.now - m.disk.writes[0].since
 	}
-	// Others elect after an election timeout of silence, of which the last beat
-	// and the way take a part.
+	// A pause slightly shorter than the election timeout is enough to cause an election,
+	// because the heartbeat interval and the network latency add to it.
 	all := &m.changes
 	enough := election * 4 / 5
-	if still := m.now - all.tickedAt; still >= enough { // just thawed, and no tick yet
+	if still := m.now - all.tickedAt; still >= enough { // just resumed, no tick yet
 		return CauseFrozen, still
 	}
 	if all.stood >= enough && m.now-all.stoodTill <= 2*election {
@@ -279,8 +280,8 @@ func (m *Machine) whyLost(g *group) (why Cause, stood time.Duration) {
 
 // ---- both ----
 
-// tellChanges measures how regular the ticks are, and says what has been
-// gathered.
+// tellChanges runs every tick. It detects process pauses from gaps between ticks and emits the
+// FailedOver and Deposed effects that are due.
 func (m *Machine) tellChanges() {
 	all := &m.changes
 	if gap := m.now - all.tickedAt; gap > 2*m.conf.Tick && all.tickedAt > 0 {
@@ -313,7 +314,7 @@ func (m *Machine) tellChanges() {
 	})
 }
 
-// lookAtMode takes the worst mode of the groups of a change.
+// lookAtMode sets c.Mode to the worst mode among c's groups, unless c was already reported.
 func (m *Machine) lookAtMode(c *change) {
 	worst := ModeUnknown
 	for _, g := range m.sorted() {
@@ -328,7 +329,7 @@ func (m *Machine) lookAtMode(c *change) {
 	}
 }
 
-// reportChange is the one line for an operator.
+// reportChange logs a summary of a completed change.
 func (m *Machine) reportChange(c *change) {
 	from, write := c.From.Short(), "none"
 	if c.From.IsZero() {

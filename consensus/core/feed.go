@@ -9,43 +9,41 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// feed decides whether the arbitrator is told about new log entries.
+// feed decides whether the leader sends new log positions to the arbitrator.
 //
-// While the data replicas form a quorum of their own the arbitrator is kept in
-// the dark: its messages are held back, which Raft can't tell from a slow wire.
-// When that quorum is lost, or answers but does not commit (its disk hangs), the
-// arbitrator is needed for every commit and the feed opens (R16). It shuts again
-// only when the data quorum holds everything that the arbitrator was ever told,
-// so that each of them can win its vote (R17, I7).
+// While the data replicas form a quorum by themselves, the arbitrator is idle: the leader withholds
+// its messages, which Raft cannot distinguish from a slow network. When that quorum is lost, or
+// responds without committing (a hung disk), every commit needs the arbitrator and it is engaged
+// (R16). It becomes idle again only when the data quorum has every entry that was sent to the
+// arbitrator, so that each replica of that quorum can win its vote (R17, I7).
 //
-//	                    elected
-//	                       │
-//	     quorum lost,      ▼          150 ms without it
-//	     or stalled    closing ◀────┐ ──────────────┐
-//	┌───────────────────── │        │               ▼
-//	│                      │        └──────────── open
-//	│  holds all it heard  ▼   healthy for H        ▲
-//	│                    shut ──────────────────────┤
-//	└───────────────────────────────────────────────┘
-//	                           quorum lost, or stalled
+//	                          elected
+//	                             │
+//	     quorum has all          ▼       healthy for H
+//	     that was sent       releasing   and caught up
+//	idle ◀──────────────── (FeedClosing) ◀────────────────── engaged
+//	(FeedShut) ──────────▶               ──────────────────▶ (FeedOpen)
+//	  │    membership change             quorum lost, stalled,  ▲
+//	  │                                  or after 150 ms        │
+//	  └─────────────────────────────────────────────────────────┘
+//	                   quorum lost, or stalled
 //
-// A new leader starts closing, not shut: it does not know what an earlier leader
-// has told the arbitrator, only that it is not more than its own log. A change of
-// membership takes the feed from shut to closing too.
+// A new leader starts in releasing, not idle. It has no record of the positions that earlier
+// leaders sent; they are only known not to exceed its own log.
 //
-// feed is a pure value: it reads no clock and sends nothing. Its owner is the
-// machine, which calls step at every tick and whenever progress was made.
+// feed is a pure value: it reads no clock and sends nothing. The machine calls step on every tick
+// and after any progress.
 type feed struct {
 	state FeedState
 	since time.Duration // when state was entered
-	// healthyFrom is since when the data quorum has been answering and keeping
-	// up without a break; negative while it is not.
+	// healthyFrom is the start of the current period in which the data quorum has
+	// responded and kept up. It is negative if the quorum is unhealthy.
 	healthyFrom time.Duration
-	// hold is H, how long it must be healthy before the feed closes. It doubles
-	// with every opening within reopenWindow, up to maxHold (R18).
+	// hold is H, the healthy time required before the arbitrator is released. It doubles
+	// with every engagement within reopenWindow of the previous one, up to maxHold (R18).
 	hold     time.Duration
-	openedAt time.Duration // last opening; negative before the first
-	opened   int           // openings in this term, for status
+	openedAt time.Duration // last engagement; negative before the first
+	opened   int           // engagements in this term, for status
 }
 
 const (
@@ -53,30 +51,28 @@ const (
 	maxHold      = 30 * time.Second // R18
 )
 
-// sight is what a leader knows about its data replicas at one moment.
+// sight is the input of feed.step: the leader's current view of its data replicas.
 type sight struct {
 	now time.Duration
-	// answering: the responsive data voters are a quorum of every half of the
+	// answering is true if the responsive data voters form a quorum in each half of the
 	// configuration (R15, R16a).
 	answering bool
-	// stalled: an entry has been durable here and uncommitted for longer than
+	// stalled is true if an entry has been durable here but uncommitted for longer than
 	// D_stall (R16b).
 	stalled bool
-	// keepsUp: responsive data voters with everything that was committed a second
-	// ago are a quorum of every half. Under load the newest commits are never
-	// on all of them at once, so caughtUp can't be asked for without a break.
+	// keepsUp is true if such a quorum has all entries that were committed a second ago.
+	// Under load the newest commits are not always on all replicas, so caughtUp cannot be
+	// required to hold continuously.
 	keepsUp bool
-	// caughtUp: responsive data voters with everything committed are a quorum
-	// of every half (R17).
+	// caughtUp is true if such a quorum has all committed entries (R17).
 	caughtUp bool
-	// drained: the same, with everything that the arbitrator was ever sent,
-	// which is itself committed (R17).
+	// drained is true if, in addition, all entries ever sent to the arbitrator are
+	// committed and on such a quorum (R17).
 	drained bool
 }
 
-// doubt makes a shut feed prove again that it may be, and reports whether it was
-// shut: a data replica has become a voter, and may lack what the arbitrator has
-// been told.
+// doubt moves an idle arbitrator to releasing, and reports whether it was idle. It is called after
+// a membership change, because a new data voter may lack entries that were sent to the arbitrator.
 func (f *feed) doubt(now time.Duration) bool {
 	if f.state != FeedShut {
 		return false
@@ -90,7 +86,7 @@ func newFeed(conf Config, now time.Duration) feed {
 	return feed{state: FeedClosing, since: now, healthyFrom: -1, hold: conf.HealthyFor, openedAt: -1}
 }
 
-// step returns the state after s.
+// step updates the state from s and returns the new state.
 func (f *feed) step(conf Config, s sight) FeedState {
 	switch {
 	case !s.keepsUp || s.stalled:
@@ -115,7 +111,7 @@ func (f *feed) step(conf Config, s sight) FeedState {
 	if next == f.state {
 		return next
 	}
-	if f.state == FeedShut { // a failed attempt to close is no new opening
+	if f.state == FeedShut { // a failed release does not count as a new engagement
 		if f.openedAt >= 0 && s.now-f.openedAt < reopenWindow {
 			f.hold = min(2*f.hold, maxHold)
 		} else {
@@ -128,43 +124,41 @@ func (f *feed) step(conf Config, s sight) FeedState {
 	return next
 }
 
-// feeder tells one witness about one group's log, on the leader (R9 to R13). It
-// replaces the Raft library's own appends to the witness: those would read and
-// send everything since the feed was last open, this is one message that says
-// the same at any lag.
+// feeder runs on the leader and sends one group's log positions to one arbitrator (R9 to R13). It
+// replaces the Raft library's appends, which would read and send every entry since the arbitrator
+// was last engaged. A feed conveys the same information in one message, whatever the lag.
 //
-// Invariant: sent is never above what was durable on this host when it was sent
-// (R10), nor above the cap of a leader that is on its way out (R10b).
+// Invariant: sent never exceeds the index that was durable on this host at the time of sending
+// (R10), nor the limit for a leader that is being removed (R10b).
 type feeder struct {
 	to Member
 
-	match id.Index // the witness has acknowledged everything up to here
-	sent  id.Index // highest entry it may have heard of
-	// rebase: it has rejected a feed, the next starts at the commit index (R13).
+	match id.Index // highest index that the arbitrator has acknowledged
+	sent  id.Index // highest index that it may have received
+	// rebase is set after a rejection: the next feed starts at the commit index (R13).
 	rebase bool
 
 	seq      uint64           // of the newest feed
-	inflight bool             // it is not answered
-	asked    time.Duration    // since when the witness owes an answer, while inflight
+	inflight bool             // the newest feed is unanswered
+	asked    time.Duration    // start of the wait for a response, while inflight
 	sentAt   [8]time.Duration // of the newest feeds, at seq modulo 8
-	answer   time.Duration    // smoothed answer time
-	repeats  int              // sent again without any answer since
+	answer   time.Duration    // smoothed response time
+	repeats  int              // resends since the last response
 
-	refusal peer.Refusal // why it gives no answers; zero: it does
+	refusal peer.Refusal // why the arbitrator refuses feeds; zero if it accepts them
 }
 
-// resendAfter is how long a feed may stay unanswered (R12). It doubles with every
-// repetition, so that a witness that has become slow is not flooded before its
-// first answer tells how slow.
+// resendAfter returns the timeout for an unanswered feed (R12). It doubles with every resend, so
+// that a slow arbitrator is not flooded before its first response updates the response time.
 func (f *feeder) resendAfter() time.Duration {
 	first := 20*time.Millisecond + 2*f.answer
 	return min(first<<min(f.repeats, 6), max(first, longestResend))
 }
 
-const longestResend = time.Second // unless the answers themselves take as long
+const longestResend = time.Second // exceeded only if responses are that slow
 
-// unanswered is how long the witness has left a feed without any answer that it
-// should have given, the way there and back included. A refusal is one.
+// unanswered returns how long the leader has been waiting for the arbitrator to respond to a feed,
+// including the round-trip time. A refusal counts as a response.
 func (f *feeder) unanswered(now time.Duration) time.Duration {
 	if !f.inflight || f.refusal != 0 || f.match >= f.sent {
 		return 0
@@ -172,8 +166,8 @@ func (f *feeder) unanswered(now time.Duration) time.Duration {
 	return now - f.asked
 }
 
-// slept keeps sleep out of the time that answers take. Else the next feed that is lost would be
-// repeated only after twice as long.
+// slept excludes a process pause from the response time. Otherwise the next lost feed would be
+// resent only after twice the inflated time.
 func (f *feeder) slept(still time.Duration) {
 	f.asked += still
 	for i := range f.sentAt {
@@ -181,8 +175,8 @@ func (f *feeder) slept(still time.Duration) {
 	}
 }
 
-// measured takes the answer to feed seq into account, also if a newer one is
-// out: a slow witness answers those first.
+// measured updates the response time from the response to feed seq. It also accepts superseded
+// feeds, because a slow arbitrator responds to those first.
 func (f *feeder) measured(seq uint64, now time.Duration) {
 	if seq <= f.seq && f.seq-seq < uint64(len(f.sentAt)) {
 		f.answer += (now - f.sentAt[seq%uint64(len(f.sentAt))] - f.answer) / 4
@@ -190,9 +184,9 @@ func (f *feeder) measured(seq uint64, now time.Duration) {
 	}
 }
 
-// equipFeeders makes a feeder for each witness of the configuration. What a
-// witness may have heard from earlier leaders is not above this leader's log:
-// it was durable on one of them, and whoever was elected held it (R10).
+// equipFeeders creates a feeder for each arbitrator in the configuration that lacks one. Positions
+// sent by earlier leaders cannot exceed this leader's log: they were durable on the sender, and
+// every later leader had them when it was elected (R10).
 func (m *Machine) equipFeeders(g *group) {
 	var fresh []*feeder
 	for _, half := range g.conf.voters {
@@ -218,7 +212,7 @@ func find(fs []*feeder, r id.Replica) *feeder {
 	return nil
 }
 
-// told is the highest entry that any witness may have heard of.
+// told returns the highest index that any arbitrator may have received.
 func (g *group) told() id.Index {
 	var t id.Index
 	for _, f := range g.feeders {
@@ -227,9 +221,9 @@ func (g *group) told() id.Index {
 	return t
 }
 
-// feedLimit is the last entry that a witness may hear of: durable here (R10) and,
-// for a leader that the new configuration leaves out, durable on a data voter
-// that stays (R10b).
+// feedLimit returns the highest index that may be sent to an arbitrator. The entry must be durable
+// here (R10) and, if the new configuration excludes this leader, also on a remaining data voter
+// (R10b).
 func (g *group) feedLimit() id.Index {
 	limit := g.log.durable
 	if in(g.conf.voters[0], g.self) {
@@ -244,14 +238,14 @@ func (g *group) feedLimit() id.Index {
 	return min(limit, stays)
 }
 
-// feedWitnesses sends what the state of the feed asks for.
+// feedWitnesses sends the feeds that are due, if the arbitrator is engaged.
 func (m *Machine) feedWitnesses(g *group) {
 	if g.feed.state != FeedOpen {
 		return
 	}
 	limit := g.feedLimit()
 	if limit < g.termStart || g.termStart == 0 {
-		return // nothing could be committed, and the next feed would wait for this one's answer
+		return // this feed could commit nothing, and would delay the next one
 	}
 	for _, f := range g.feeders {
 		due := f.match < limit || f.rebase
@@ -264,8 +258,8 @@ func (m *Machine) feedWitnesses(g *group) {
 	}
 }
 
-// sendFeed builds one feed (R11): from what the witness is known to hold, or may
-// jump to, up to limit.
+// sendFeed sends one feed (R11). It starts at the commit index or at the arbitrator's last
+// acknowledged index, and ends at limit at the latest. A pulse carries only the commit index.
 func (m *Machine) sendFeed(g *group, f *feeder, limit id.Index, pulse bool) {
 	commit := g.commit()
 	base := max(commit, f.match)
@@ -329,7 +323,7 @@ func (m *Machine) answered(g *group, from Member, a *peer.Answer) {
 	if f == nil || !g.leading() || a.Term != g.term {
 		return
 	}
-	f.refusal, f.asked = 0, m.now // a late answer is one, too
+	f.refusal, f.asked = 0, m.now // a late response also shows that the arbitrator works
 	newest := a.Seq == f.seq
 	f.measured(a.Seq, m.now)
 	f.inflight = f.inflight && !newest
@@ -343,8 +337,8 @@ func (m *Machine) answered(g *group, from Member, a *peer.Answer) {
 	}
 }
 
-// stepAppResp tells the library what the witness has acknowledged. It moves the
-// witness's progress whatever state that is in.
+// stepAppResp passes the arbitrator's acknowledgement to the Raft library. The library advances
+// the arbitrator's progress in any progress state.
 func (m *Machine) stepAppResp(g *group, from id.Replica, term id.Term, index id.Index) {
 	f, t, i, self := uint64(from), uint64(term), uint64(index), uint64(g.self)
 	_ = g.node.Step(&raftpb.Message{
@@ -352,7 +346,7 @@ func (m *Machine) stepAppResp(g *group, from id.Replica, term id.Term, index id.
 	})
 }
 
-// toWitness passes what the library says to a witness, or swallows it (R6, R9).
+// toWitness forwards a message from the Raft library to an arbitrator, or drops it (R6, R9).
 func (m *Machine) toWitness(g *group, to Member, msg *raftpb.Message) {
 	switch msg.GetType() {
 	case raftpb.MsgVote, raftpb.MsgPreVote:
@@ -364,7 +358,7 @@ func (m *Machine) toWitness(g *group, to Member, msg *raftpb.Message) {
 			return
 		}
 	default:
-		return // appends are the feeder's business
+		return // feeds replace appends
 	}
 	m.out.send(to.UUID, peer.Beats, peer.Message{
 		Kind: peer.KindRaft, Group: g.id, From: g.self, To: to.Replica, Raft: msg,
@@ -372,8 +366,8 @@ func (m *Machine) toWitness(g *group, to Member, msg *raftpb.Message) {
 	})
 }
 
-// pulse tells the witnesses of all shut groups what is committed, in one frame
-// (R19). It limits what a restored old copy of a data host could lose.
+// pulse sends the commit index of every group with an idle arbitrator, all in one frame (R19). This
+// limits the data that can be lost if a data host is restored from a stale data directory.
 func (m *Machine) pulse() {
 	if m.now < m.pulseAt {
 		return

@@ -12,16 +12,15 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
-// group is one replica of one group. Owned by its Machine.
+// group is this host's replica of one Raft group. It is owned by its Machine.
 //
-// Each part of it has one owner, which alone writes it and says what may never
-// happen there. What the library and the state machine hold is asked for
-// everywhere, so those two are embedded, like what only a leader has.
+// Each part of the struct is written by one part of the code and documents its own invariants.
+// raftState, applying and leadership are read everywhere, so they are embedded.
 type group struct {
 	id     id.Group
 	self   id.Replica
 	formed bool  // R40
-	fault  error // not nil: stopped for good (R5)
+	fault  error // if not nil, the group is stopped permanently (R5)
 	dirty  bool  // to be drained before this Step ends
 
 	raftState
@@ -35,10 +34,9 @@ type group struct {
 	writes    writes
 }
 
-// raftState is the Raft library's part of a replica, and what it last said. It
-// follows the library, in drain.
+// raftState holds the Raft library's node and a cache of its state, which drain updates.
 //
-// Invariant: term never goes back.
+// Invariant: term never decreases.
 type raftState struct {
 	node *raft.RawNode
 	log  *groupLog
@@ -46,30 +44,31 @@ type raftState struct {
 	role        raft.StateType
 	term        id.Term
 	leader      id.Replica
-	leaderSince time.Duration // or since when there is none
+	leaderSince time.Duration // when leader last changed, including to none
 	announced   announcement
 
-	commitSeen   id.Index // what the leader said is committed
-	commitBefore id.Index // the same, a second ago
+	commitSeen   id.Index // the leader's commit index as last seen
+	commitBefore id.Index // commitSeen as of a second ago
 }
 
-// applying is what the state machine has, and what is on its way to it.
+// applying tracks the progress of the state machine.
 //
-// Invariants: only committed entries are on their way, each once and in order;
-// applied never goes back, and never passes what the state machine has confirmed.
+// Invariants: only committed entries are passed to it, each once and in order. applied never
+// decreases and never exceeds the index that the state machine has confirmed.
 type applying struct {
-	applied  id.Index // the state machine has everything up to here
-	replayTo id.Index // it began with this entry, and perhaps without some before it
-	batches  []batch  // handed to it and not finished, oldest first
+	applied  id.Index // all entries up to this index are applied
+	replayTo id.Index // its index at startup; earlier entries may be missing until replayed
+	batches  []batch  // passed to it and not yet applied, oldest first
 }
 
-// batch is some committed entries, and what the library hears once they are applied.
+// batch is a run of committed entries, with the messages to step into the Raft library once they
+// are applied.
 type batch struct {
 	last id.Index
 	msgs []*raftpb.Message
 }
 
-// announcement is what the state machine was last told about leadership.
+// announcement is the content of the last LeaderChange sent to the state machine.
 type announcement struct {
 	term   id.Term
 	who    id.Replica
@@ -78,19 +77,18 @@ type announcement struct {
 
 func (g *group) leading() bool { return g.role == raft.StateLeader }
 
-// ready reports whether this leader may take proposals and reads: it has applied
-// an entry of its own term, so it holds and has applied everything that was
-// ever acknowledged (R39, R46).
+// ready reports whether this replica may serve proposals and reads. That requires a leader that
+// has applied an entry of its own term, and thus every acknowledged entry (R39, R46).
 func (g *group) ready() bool {
 	return g.leading() && g.termStart > 0 && g.applied >= g.termStart
 }
 
-// match is the last entry that a member is known to hold durably. This leader is no
-// exception: all of its log was durable when it asked for votes (drain), and the library
-// counts a later entry of its own once that is synced.
+// match returns the last index known to be durable on member r. This also holds for the leader
+// itself: its whole log was durable when it requested votes (see drain), and the library counts
+// its later entries only once they are synced.
 func (g *group) match(r id.Replica) id.Index { return id.Index(g.progress[r].Match) }
 
-// commit is what Raft has committed as far as this replica knows.
+// commit returns this replica's commit index.
 func (g *group) commit() id.Index { return id.Index(g.node.BasicStatus().GetCommit()) }
 
 // create makes a replica from the initial record (R40). The log starts after
@@ -117,7 +115,7 @@ func (m *Machine) create(spec GroupSpec) {
 	m.open(g)
 }
 
-// attach starts a replica that the log holds.
+// attach starts a replica that exists in the WAL.
 func (m *Machine) attach(e Attach) {
 	gid := e.Group
 	if m.groups[gid] != nil {
@@ -139,9 +137,9 @@ func (m *Machine) attach(e Attach) {
 	}
 	g.retention = retention{checkpoint: max(s.Checkpoint, s.Start.Index), allowed: s.Start.Index, hold: hold{after: e.Retained}}
 	g.applying = applying{applied: g.retention.checkpoint, replayTo: e.Applied}
-	// The commit index is written lazily: what the state machine holds, and what
-	// changed the configuration, was committed (R4). And it is written before the
-	// entries that it came with, which a death in the middle may have cut off.
+	// The stored commit index may be too low, because it is written lazily. Applied entries and
+	// the last configuration change are known to be committed (R4). It may also be too high: it
+	// is written before the entries that arrived with it, and a crash may have cut those off.
 	s.Hard.Commit = max(min(s.Hard.Commit, s.Last.Index), g.retention.checkpoint, e.Applied, g.conf.index)
 	g.log = &groupLog{
 		group: gid, reader: m.reader, start: s.Start, last: s.Last, durable: s.Last.Index,
@@ -173,12 +171,12 @@ func (m *Machine) open(g *group) {
 	})
 }
 
-// maxInflightBytes is how much of a group may be on its way to a replica. That
-// keeps a wire of 10 Gbit/s busy for as long as a disk takes to sync; what is
-// more only waits, and all that two hosts have to say and to sync behind it.
+// maxInflightBytes limits the unacknowledged appends of one group to one replica. It keeps a
+// 10 Gbit/s link busy for the duration of a disk sync. More would only queue up, and would delay
+// all other messages and syncs between the two hosts.
 const maxInflightBytes = 4 << 20
 
-// raftConfig is R1.
+// raftConfig returns the Raft library's configuration for g (R1).
 func (m *Machine) raftConfig(g *group) *raft.Config {
 	return &raft.Config{
 		ID: uint64(g.self), Storage: g.log, Applied: uint64(g.applied),
@@ -191,8 +189,8 @@ func (m *Machine) raftConfig(g *group) *raft.Config {
 	}
 }
 
-// form lets a replica take part: the mnode has recorded that every member
-// confirmed its creation (R40).
+// form activates a replica once the mnode has recorded that every member has confirmed its
+// creation (R40).
 func (m *Machine) form(g *group) {
 	if g.formed {
 		return
@@ -202,9 +200,8 @@ func (m *Machine) form(g *group) {
 	m.campaignBesideMnode(g)
 }
 
-// drop ends a replica and forgets its log, also that of a group which was never
-// attached: a host that died while it dropped one goes on with it at its next
-// start.
+// drop stops a replica and deletes its log. It also accepts a group that was never attached, so
+// that a host that crashed during a drop can resume it at the next start.
 func (m *Machine) drop(gid id.Group) {
 	g := m.groups[gid]
 	if g == nil {

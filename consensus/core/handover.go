@@ -11,8 +11,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// moved remembers when R44 last moved a group, and how long it must be calm before
-// the next time.
+// moved records when collocate last moved a group, and how long leadership must be stable before
+// the next move (R44).
 type moved struct {
 	at   time.Duration
 	calm time.Duration
@@ -24,8 +24,8 @@ const (
 	hungLately     = 30 * time.Second // R43(5)
 )
 
-// collocate moves leadership of g to the host that leads the mnode, so that with
-// two data hosts a cut between them leaves one host with everything (R44).
+// collocate transfers leadership of g to the host that leads the mnode. With two data hosts, a
+// partition between them then leaves one host leading all groups (R44).
 func (m *Machine) collocate(g *group) {
 	mn := m.groups[id.Mnode]
 	if g.id == id.Mnode || mn == nil || mn.leader == 0 || mn.leading() || !g.ready() || m.stopping {
@@ -53,8 +53,8 @@ func (m *Machine) collocate(g *group) {
 	m.transfer(g, to, CauseMoved)
 }
 
-// heir is the data voter of the incoming configuration that can take over
-// soonest, zero if nobody answers.
+// heir returns the data voter of the incoming configuration that can take over soonest, or zero if
+// none is available.
 func (m *Machine) heir(g *group) id.Replica {
 	var best id.Replica
 	for _, r := range g.conf.voters[0] {
@@ -68,8 +68,8 @@ func (m *Machine) heir(g *group) id.Replica {
 	return best
 }
 
-// diskSpace notes whether entries find room on the disk. A leader without room
-// refuses every write, so it gives way to a host that may have some.
+// diskSpace records whether the disk is full. A leader with a full disk refuses every write, so it
+// transfers leadership to a host that may have space.
 func (m *Machine) diskSpace(full bool) {
 	was := m.full
 	m.full = full
@@ -79,20 +79,20 @@ func (m *Machine) diskSpace(full bool) {
 	}
 }
 
-// yieldEvery keeps two hosts that are both full from passing their groups back
-// and forth: each move costs the readers an election.
+// yieldEvery limits how often two full hosts pass their groups back and forth. Each transfer
+// interrupts reads for an election.
 const yieldEvery = 30 * time.Second
 
-// yield offers the groups that a full host leads to whoever answers, unless
-// they could not commit without this host: it takes no entries from others.
+// yield transfers the groups that a full host leads to responsive replicas. It skips groups that
+// could not commit without this host, because a full host accepts no entries as a follower.
 func (m *Machine) yield() {
 	if !m.stopping && m.now >= m.yieldAt && m.handOver(m.othersCommit, CauseDiskFull) {
 		m.yieldAt = m.now + yieldEvery
 	}
 }
 
-// othersCommit reports whether the members of g that answer are enough without
-// this host, the arbitrator among them.
+// othersCommit reports whether the responsive members of g, including the arbitrator, form a quorum
+// without this host.
 func (m *Machine) othersCommit(g *group) bool {
 	return g.conf.quorum(func(mem Member) bool {
 		if mem.Witness {
@@ -103,11 +103,11 @@ func (m *Machine) othersCommit(g *group) bool {
 	})
 }
 
-// anyGroup leaves no group out.
+// anyGroup is a filter for handOver that accepts every group.
 func anyGroup(*group) bool { return true }
 
-// handOver gives away every group that this host leads (R33) and that may go. It
-// reports whether there was one with somebody to take it.
+// handOver starts a leader transfer for every group that this host leads and that may accepts
+// (R33). It reports whether it started any.
 func (m *Machine) handOver(may func(*group) bool, why Cause) (moved bool) {
 	for _, g := range m.sorted() {
 		if g.fault != nil || !g.leading() || g.handsOver() || !may(g) {
@@ -123,29 +123,29 @@ func (m *Machine) handOver(may func(*group) bool, why Cause) (moved bool) {
 	return moved
 }
 
-// transfer hands a group over, and remembers why.
+// transfer starts a leader transfer and records its cause.
 func (m *Machine) transfer(g *group, to id.Replica, why Cause) {
 	g.transfer = transfer{why: why, at: m.now}
 	g.node.TransferLeader(uint64(to))
 	m.touch(g)
 }
 
-// handOverFor is how long a replica may take to take over. Meanwhile the library refuses
-// proposals, and by itself it waits for as long as an election takes.
+// handOverFor is the timeout for a leader transfer. The library refuses proposals during a
+// transfer, and would otherwise wait for a full election timeout.
 const handOverFor = 500 * time.Millisecond
 
-// recall takes a hand-over back that nobody has followed.
+// recall cancels a leader transfer that has timed out.
 func (m *Machine) recall(g *group) {
 	if g.leading() && g.transfer.why != CauseUnknown && m.now-g.transfer.at >= handOverFor && g.handsOver() {
 		g.node.TransferLeader(uint64(g.self))
 	}
 }
 
-// handsOver reports whether a hand-over is under way.
+// handsOver reports whether a leader transfer is in progress.
 func (g *group) handsOver() bool { return g.node.BasicStatus().LeadTransferee != raft.None }
 
-// maxBehind is how many committed entries a replica may have to apply when it is
-// handed the lead: a few milliseconds of work (R33 wants less than 100 ms in all).
+// maxBehind is the number of committed entries that a replica may still have to apply when it
+// accepts a leader transfer. That takes a few milliseconds; R33 allows less than 100 ms in total.
 const maxBehind = 1024
 
 // servesSoon reports whether this replica could serve at once if it led.
@@ -153,16 +153,16 @@ func (g *group) servesSoon() bool {
 	return !g.takesCopy() && g.commit() <= g.applied+maxBehind
 }
 
-// askAgain is how long a replica that was not ready is left in peace.
+// askAgain is the delay before retrying a transfer to a replica that was not ready.
 const askAgain = 200 * time.Millisecond
 
-// unready takes a hand-over back, because the other replica would lead without
-// serving. Until then the library has refused proposals.
+// unready cancels a leader transfer whose target has responded that it could not serve at once.
+// The library then accepts proposals again.
 func (m *Machine) unready(g *group, msg *peer.Message) {
 	if !g.leading() || msg.Term != g.term || g.node.BasicStatus().LeadTransferee != uint64(msg.From) {
 		return
 	}
-	g.node.TransferLeader(uint64(g.self)) // takes it back
+	g.node.TransferLeader(uint64(g.self)) // a transfer to the leader itself cancels the pending one
 	g.notReady[msg.From] = m.now
 	if g.transfer.why == CauseDiskFull {
 		m.yieldAt = m.now + askAgain

@@ -12,8 +12,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
-// inbound is the copy of another replica's state that this one receives, because
-// its leader's log no longer reaches back to where its own ends.
+// inbound is the state of a snapshot that this replica receives because its leader has compacted
+// the entries that it needs.
 //
 //	       the leader's log      it is complete,      this term's leader      the record
 //	       begins too late       durable, checked     offered, all applied    is durable
@@ -22,27 +22,27 @@ import (
 //	 │                          │ log was compacted │ log was compacted                    │
 //	 └──────────────────────────┴───────────────────┴──────────────────────────────────────┘
 //
-// A process that ends while a copy is fetched or not named yet begins with none; the
-// next Fetch finds what is there, and ends at once if that is a whole copy.
+// A process that exits before the named state restarts in none. The next Fetch reuses the data on
+// disk, and completes immediately if the snapshot is whole.
 //
-// A leader that cannot send entries offers a snapshot, once a second until the
-// follower is back in its log: the offer is a small message without state, which
-// may be lost or come twice. A replica that needs no copy, or no longer, answers
-// with what it holds, so a lost acknowledgement repairs itself.
+// A leader that cannot send entries offers a snapshot once a second, until the follower replicates
+// from the log again. The offer is a small message without data and may be lost or duplicated. A
+// replica that needs no snapshot responds with its log position, which recovers from a lost
+// acknowledgement.
 //
-// Named means that one Write makes the log begin after the copy: start, hard
-// state, members and checkpoint together. Until it is durable a crash leaves the old
-// state and the old log, afterwards the copy and the new log, and only then is
-// the entry acknowledged (R3, R4). Vote and term stay what they are.
+// In the named state, one Write restarts the log after the snapshot. It sets the log start, hard
+// state, members and checkpoint together. A crash before it is durable leaves the old state and
+// log; a later crash leaves the snapshot and the new log. The snapshot is acknowledged only after
+// that Write is durable (R3, R4). Vote and term are preserved.
 type inbound struct {
 	state    inboundState
 	attempt  uint64 // of the Fetch
-	image    Image  // its Index while fetching, once it is known; all from fetched on
+	image    Image  // while fetching, at most Index is set; complete once fetched
 	conf     configuration
-	offer    *raftpb.Message // the newest, nil: none yet
+	offer    *raftpb.Message // the newest offer, or nil
 	offerBy  id.UUID
-	unfit    id.Index // copies up to here are of no use
-	failures int      // one after the other
+	unfit    id.Index // snapshots up to this index are unusable
+	failures int      // consecutive failures
 	retryAt  time.Duration
 }
 
@@ -56,28 +56,27 @@ const (
 	inboundInstalling
 )
 
-// MaxFetches is how many copies a host receives at once, beside that of the
-// metadata. Whoever finds no room is offered another one.
+// MaxFetches is the number of snapshots that a host receives concurrently, not counting the
+// mnode's. Other groups wait for a later offer.
 const MaxFetches = 2
 
 const (
-	maxPins = 4 // copies that others read here at once; more of them ask again
+	maxPins = 4 // snapshots served concurrently; further requesters must retry
 
-	retryFetch     = time.Second      // after a failure; doubled with each one after the other
-	retryFetchMost = 30 * time.Second // less than whoever serves it keeps what it has opened
+	retryFetch     = time.Second      // initial backoff; doubles with each consecutive failure
+	retryFetchMost = 30 * time.Second // shorter than the time that the sender keeps a snapshot open
 )
 
-// Image names what a state machine holds at one moment, with the configuration
-// that is in force then. Only Capture makes one; a state machine keeps that of a
-// copy as it is.
+// An Image identifies a snapshot: a log position and the configuration in force there. Images
+// originate in Capture effects. A state machine must store a received Image unchanged.
 type Image struct {
 	Index id.Index // of the last entry that was handed to the state machine
 	Term  id.Term  // of that entry
-	// Record is the configuration, encoded: only decodeConf reads it.
+	// Record is the encoded configuration. It is opaque outside this package.
 	Record []byte
 }
 
-// Check checks an image that another host has sent.
+// Check validates an Image received from another host.
 func (i Image) Check() error {
 	if _, err := decodeConf(i.Record); err != nil {
 		return err
@@ -88,9 +87,9 @@ func (i Image) Check() error {
 	return nil
 }
 
-// whereLogBegins is an offer as it goes over the wire: the library's, with the
-// position after which the sender's log begins in fields that it leaves empty.
-// A follower that has this entry needs no copy.
+// whereLogBegins returns the wire form of a snapshot offer: the library's message, with the start
+// of the sender's log in the otherwise unused Index and LogTerm fields. A follower that has that
+// entry needs no snapshot.
 func (g *group) whereLogBegins(msg *raftpb.Message) *raftpb.Message {
 	index, term := uint64(g.log.start.Index), uint64(g.log.start.Term)
 	return &raftpb.Message{
@@ -99,9 +98,9 @@ func (g *group) whereLogBegins(msg *raftpb.Message) *raftpb.Message {
 	}
 }
 
-// image is what the state machine will hold once everything handed to it is
-// applied. There is none while entries are replayed that are older than the
-// configuration, or than what the state machine holds already.
+// image describes the state machine's state once all entries passed to it are applied. It returns
+// false during a snapshot installation, and while replay has not yet reached the configuration's
+// index or the state machine's index at startup.
 func (g *group) image() (Image, bool) {
 	handed := g.applied
 	if n := len(g.batches); n > 0 {
@@ -117,8 +116,8 @@ func (g *group) image() (Image, bool) {
 	return Image{Index: handed, Term: term, Record: g.conf.encode(nil)}, true
 }
 
-// snapshotMetadata answers raft.Storage.Snapshot: a position and a
-// configuration, never data (R3).
+// snapshotMetadata implements raft.Storage.Snapshot. It returns a position and a configuration,
+// never data (R3).
 func (g *group) snapshotMetadata() (*raftpb.Snapshot, error) {
 	image, ok := g.image()
 	if !ok {
@@ -130,7 +129,7 @@ func (g *group) snapshotMetadata() (*raftpb.Snapshot, error) {
 
 // offered handles a leader's offer of a snapshot.
 func (m *Machine) offered(g *group, from id.UUID, msg *raftpb.Message) {
-	m.drain(g) // so that the log is the library's
+	m.drain(g) // bring g.log up to date with the library
 	begins := wal.Position{Index: id.Index(msg.GetIndex()), Term: id.Term(msg.GetLogTerm())}
 	g.inbound.offer, g.inbound.offerBy = msg, from
 	if m.outdated(g, msg, begins) {
@@ -155,9 +154,9 @@ func (m *Machine) offered(g *group, from id.UUID, msg *raftpb.Message) {
 	}
 }
 
-// outdated gives the copy up if it ends before the leader's log begins: with it this
-// replica would need another one at once. That is so when the leader has changed,
-// or had no room.
+// outdated aborts the inbound snapshot if it ends before the leader's log begins, and reports
+// whether it did. Such a snapshot would have to be followed by another immediately. This happens
+// after a leader change, or when the leader was low on disk space.
 func (m *Machine) outdated(g *group, offer *raftpb.Message, begins wal.Position) bool {
 	in := &g.inbound
 	if in.image.Index == 0 || in.image.Index >= begins.Index || offer.GetTerm() < uint64(g.hardTerm()) {
@@ -184,21 +183,21 @@ func (g *group) holds(p wal.Position) bool {
 	return err == nil && term == p.Term
 }
 
-// stepSnapshot hands the library a leader's offer with another position: that of
-// the copy, which it takes, or one that this replica holds. To that it answers
-// how far it is, after everything that it has yet to write.
+// stepSnapshot passes the leader's offer to the library with its position replaced by at. If at is
+// the fetched snapshot, the library accepts it. If at is already in the log, the library responds
+// with its position once its pending writes are durable.
 func (m *Machine) stepSnapshot(g *group, msg *raftpb.Message, at wal.Position, conf *raftpb.ConfState) {
 	index, term := uint64(at.Index), uint64(at.Term)
-	_ = g.node.Step(&raftpb.Message{ // of an older term: refused, which is right
+	_ = g.node.Step(&raftpb.Message{ // rejected if from an older term, as intended
 		Type: msg.Type, From: msg.From, To: msg.To, Term: msg.Term,
 		Snapshot: &raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: &index, Term: &term, ConfState: conf}},
 	})
 	m.drain(g)
 }
 
-// fetch begins a copy from a host whose log begins after an entry, if there is
-// room for one. There always is for the metadata: they are small, and a cluster that
-// waits for them does so for hours where shards come first.
+// fetch starts fetching a snapshot from a host whose log starts after begins, unless MaxFetches are
+// running. The mnode is exempt from the limit: its state is small, and the cluster could otherwise
+// wait hours for its metadata behind the vgroups.
 func (m *Machine) fetch(g *group, from id.UUID, begins id.Index) {
 	if g.inbound.state != inboundNone || m.full || m.stopping || m.now < g.inbound.retryAt {
 		return
@@ -220,7 +219,7 @@ func (m *Machine) shardFetches() (n int) {
 	return n
 }
 
-// opened notes what a Fetch gets.
+// opened records the index of the snapshot being fetched.
 func (m *Machine) opened(g *group, e Opened) {
 	if in := &g.inbound; in.state == inboundFetching && in.attempt == e.Attempt {
 		in.image.Index = e.Index
@@ -233,7 +232,7 @@ func (m *Machine) fetched(g *group, e Fetched) {
 	if in.state != inboundFetching || in.attempt != e.Attempt {
 		return
 	}
-	if e.Err != nil { // the shell has said so
+	if e.Err != nil { // the shell has logged the error
 		m.later(in)
 		return
 	}
@@ -247,27 +246,28 @@ func (m *Machine) fetched(g *group, e Fetched) {
 	}
 	in.conf = conf
 	in.state, in.image = inboundFetched, e.Image
-	// Of an older term: the next offer decides whether it is still needed.
+	// An offer from an older term is not replayed; the next offer decides whether the
+	// snapshot is still needed.
 	if in.offer != nil && in.offer.GetTerm() == uint64(g.hardTerm()) {
 		m.offered(g, in.offerBy, in.offer)
 	}
 }
 
-// later gives a copy up. An offer after a while begins another one.
+// later aborts the inbound snapshot. The first offer after a backoff starts another.
 func (m *Machine) later(in *inbound) {
 	wait := min(retryFetch<<min(in.failures, 6), retryFetchMost)
 	*in = inbound{unfit: in.unfit, failures: in.failures + 1, retryAt: m.now + wait}
 }
 
-// unfit gives up a copy that this replica can't use.
+// unfit aborts an unusable snapshot and makes the next Fetch request a newer one.
 func (m *Machine) unfit(g *group, image Image, err error) {
 	m.out.report(g.id, true, "copy refused", "err", err)
 	g.inbound.unfit = image.Index
 	m.later(&g.inbound)
 }
 
-// takeImage hands the library the copy in place of the leader's offer, of which
-// it knows no more than that. Any state that was committed and applied will do.
+// takeImage passes the fetched snapshot to the library in place of the one that the leader offered.
+// The positions may differ: any committed and applied state is valid.
 func (m *Machine) takeImage(g *group, msg *raftpb.Message) {
 	in := &g.inbound
 	m.stepSnapshot(g, msg, wal.Position{Index: in.image.Index, Term: in.image.Term}, in.conf.state)
@@ -278,7 +278,7 @@ func (m *Machine) takeImage(g *group, msg *raftpb.Message) {
 
 var errUnfit = errors.New("the copy does not fit this replica's log")
 
-// name makes the log begin after the copy.
+// name restarts the log after the fetched snapshot, in one Write.
 func (m *Machine) name(g *group, hard wal.HardState, s *raftpb.Snapshot) {
 	in := &g.inbound
 	at := wal.Position{Index: id.Index(s.GetMetadata().GetIndex()), Term: id.Term(s.GetMetadata().GetTerm())}
@@ -295,11 +295,10 @@ func (m *Machine) name(g *group, hard wal.HardState, s *raftpb.Snapshot) {
 	g.writes.hard, g.writes.compactTo = nil, 0
 }
 
-// install makes the copy the state, now that the log names it durably. The
-// library goes on as if it were: it can't tell where its log ends while it has
-// entries above a snapshot that it takes for unwritten. What it hands out from
-// here on stands behind the copy in the queue, and applied is only what has come
-// back from there.
+// install emits Install, once the log durably starts after the snapshot. The library proceeds as if
+// the installation were complete, because it cannot determine the end of its log while it has
+// entries above a snapshot that it considers unwritten. This is safe: later Apply effects are
+// queued behind Install, and g.applied advances only when the state machine confirms.
 func (m *Machine) install(g *group) {
 	in := &g.inbound
 	in.state = inboundInstalling
@@ -307,11 +306,11 @@ func (m *Machine) install(g *group) {
 	m.out.applies = append(m.out.applies, Install{Group: g.id, Index: in.image.Index})
 }
 
-// takesCopy reports whether a copy is on its way to become the state: until then
-// this replica can serve nobody, so it does not ask for votes.
+// takesCopy reports whether a snapshot is being installed. The replica cannot serve during that
+// time, so it does not request votes.
 func (g *group) takesCopy() bool { return g.inbound.state >= inboundNamed }
 
-// installed ends a copy.
+// installed finishes the installation once the state machine has reached the snapshot's index.
 func (m *Machine) installed(g *group, i id.Index) {
 	if in := &g.inbound; in.state == inboundInstalling && i >= in.image.Index {
 		m.out.report(g.id, false, "copy installed", "index", in.image.Index)

@@ -13,25 +13,25 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// leadership is what only a leader keeps. It is made anew at each election, so
-// that nothing of an older term counts in this one.
+// leadership is the leader-only state of a replica. It is reset at each election, so that no state
+// carries over from an older term.
 type leadership struct {
 	feed      feed
-	feeders   []*feeder                    // one for each witness in either half, by replica id
-	heard     map[id.Replica]time.Duration // last answer in this term (R15)
+	feeders   []*feeder                    // one per arbitrator in either half, by replica id
+	heard     map[id.Replica]time.Duration // last response in this term (R15)
 	progress  map[id.Replica]tracker.Progress
 	termStart id.Index       // the leader's own first entry (R39)
 	lastIndex id.Index       // last entry of the library's log
 	waiting   []waitingEntry // durable here, not committed, oldest first
 	proposed  []proposedBytes
 	leaveAt   id.Index                     // the proposed end of a joint change; zero: none
-	transfer  transfer                     // the last hand-over
-	notReady  map[id.Replica]time.Duration // who was handed the group, and when it refused
-	returning map[id.Replica]returning     // who was offered a copy
-	change    *change                      // how it came to lead, while its first write is awaited
+	transfer  transfer                     // the last leader transfer
+	notReady  map[id.Replica]time.Duration // when each replica last refused a transfer
+	returning map[id.Replica]returning     // members that were offered a snapshot
+	change    *change                      // the failover that elected this leader, until its first write
 }
 
-// waitingEntry says since when the entries up to last have been durable here.
+// waitingEntry records when the entries up to last became durable on this host.
 type waitingEntry struct {
 	last  id.Index
 	since time.Duration
@@ -43,8 +43,8 @@ type proposedBytes struct {
 	bytes uint64
 }
 
-// lead does what a leader does whenever it may have made progress: it looks at
-// its members, moves the feed, feeds the witnesses and ends joint changes.
+// lead runs whenever a leader may have made progress. It refreshes the members' progress, steps the
+// feed state, sends feeds and ends joint changes.
 func (m *Machine) lead(g *group) {
 	if !g.leading() {
 		return
@@ -67,7 +67,7 @@ func (m *Machine) lead(g *group) {
 	m.endJoint(g)
 }
 
-// look gathers what the feed decides on.
+// look computes the input for feed.step.
 func (m *Machine) look(g *group, commit id.Index) sight {
 	told := g.told()
 	held, answering := m.heldByQuorum(g)
@@ -82,9 +82,9 @@ func (m *Machine) look(g *group, commit id.Index) sight {
 	}
 }
 
-// heldByQuorum returns up to where the data voters that answer hold the log on a
-// majority of every half of the configuration, witnesses counted as absent
-// (R16); and whether so many answer at all.
+// heldByQuorum returns the highest index that responsive data voters store on a majority of each
+// half of the configuration, counting arbitrators as absent (R16). answering is false if too few
+// data voters respond to form such a majority.
 func (m *Machine) heldByQuorum(g *group) (held id.Index, answering bool) {
 	held = math.MaxUint64
 	for _, half := range g.conf.voters {
@@ -108,10 +108,9 @@ func (m *Machine) heldByQuorum(g *group) (held id.Index, answering bool) {
 	return held, true
 }
 
-// responsive reports whether a data replica has answered this leader in this
-// term within D_open, its process is not known to be gone, and its disk not
-// known to hang (R15, R43(4)). The machine looks once a tick, so it counts one
-// tick less: a write never waits longer than D_open for a silent replica.
+// responsive reports whether data replica r has responded to this leader in this term within
+// D_open, and is not known to have exited or to have a hung disk (R15, R43(4)). The check runs once
+// per tick, so it subtracts one tick: a write never waits longer than D_open for a silent replica.
 func (m *Machine) responsive(g *group, r id.Replica) bool {
 	if r == g.self {
 		return true
@@ -134,7 +133,7 @@ func (m *Machine) sync(g *group) bool {
 	return true
 }
 
-// goodbye tells every other data host that this one stops now (R32).
+// goodbye notifies every other data host that this host stops now (R32).
 func (m *Machine) goodbye() {
 	for _, g := range m.sorted() {
 		for _, r := range g.conf.dataVoters() {
@@ -152,7 +151,7 @@ func (m *Machine) goodbye() {
 	}
 }
 
-// linkChanged handles what the transport knows about a peer's process.
+// linkChanged handles a change of connection state reported by the transport.
 func (m *Machine) linkChanged(e Link) {
 	switch e.State {
 	case peer.LinkUp:
@@ -164,9 +163,8 @@ func (m *Machine) linkChanged(e Link) {
 	}
 }
 
-// sample does what is needed once a second: roles look back one second, members
-// learn how far the log may go, and those that are offered a copy are offered it
-// again.
+// sample runs once a second and records the commit index from which roles are derived. A leader
+// also repeats its snapshot offers and sends the members the index up to which they may compact.
 func (m *Machine) sample(g *group) {
 	g.commitBefore = g.commitSeen
 	if !g.leading() {
@@ -190,8 +188,8 @@ func (m *Machine) sample(g *group) {
 	}
 }
 
-// endJoint ends a joint change as soon as it is applied. Only a leader that
-// stays may do so; another hands over first (R21, R22).
+// endJoint leaves a joint configuration as soon as it is applied. Only a leader that remains a
+// voter may do so; any other transfers leadership first (R21, R22).
 func (m *Machine) endJoint(g *group) {
 	if !g.conf.joint() || g.applied < g.conf.index || m.stopping || !g.ready() {
 		return

@@ -9,11 +9,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// Machine is all Raft groups of one host as a pure state machine: the same
-// events at the same times give the same effects, byte for byte, as long as
-// crypto/rand is the same (the Raft library draws election timeouts from it).
+// Machine runs all Raft groups of one host as a pure state machine. The same events at the same
+// times produce identical effects, provided that crypto/rand returns the same values (the Raft
+// library draws election timeouts from it).
 //
-// Owned by whoever calls Step: one goroutine, or the simulation.
+// A Machine is not safe for concurrent use. It is owned by the caller of Step.
 type Machine struct {
 	conf   Config
 	self   id.UUID
@@ -24,43 +24,43 @@ type Machine struct {
 	order  []id.Group // sorted keys of groups: effects come in a fixed order
 	peers  map[id.UUID]*link
 
-	seq   uint64   // last Write handed out
-	disk  disk     // what is on its way to the disk
-	out   effects  // what this Step has to say
+	seq   uint64   // Seq of the last Write emitted
+	disk  disk     // pending writes and disk health
+	out   effects  // effects of the current Step
 	dirty []*group // touched in this Step
-	clean []*group // room for the next ones
-	list  []Effect // what the last Step returned
-	lazy  []*group // with something in writes
-	full  bool     // the disk has no room for entries
+	clean []*group // spare buffer for dirty
+	list  []Effect // result of the last Step
+	lazy  []*group // groups with deferred writes
+	full  bool     // the disk has no space for entries
 	tight DiskTight
 
-	yieldAt time.Duration // next time that a full host offers its groups
+	yieldAt time.Duration // when a full host next offers its leaderships
 
 	uncommitted uint64 // bytes proposed here and not committed yet, all groups
 	pulseAt     time.Duration
 	secondAt    time.Duration // next once-a-second work
 	stopping    bool
-	moves       int  // transfers of R44 in this second
-	spread      bool // there are more than two data hosts: R44 does not hold
+	moves       int  // leader transfers for R44 in this second
+	spread      bool // more than two data hosts: R44 does not apply
 	enrolments  []enrolment
 	rollCalls   []*rollCall
-	attempts    uint64 // Fetches handed out
-	pins        []pin  // of the logs of all groups
+	attempts    uint64 // number of Fetch effects emitted
+	pins        []pin  // snapshot pins of all groups
 	changes     changes
 }
 
-// link is what the machine knows about one directory, host or arbitrator.
+// link is the machine's view of one remote directory: a data host or an arbitrator.
 type link struct {
 	refused   bool          // its process is known to be gone (R15, R32)
-	heard     bool          // anything ever arrived
+	heard     bool          // at least one frame has arrived
 	heardAt   time.Duration // last arrival
-	hung      bool          // it said that its disk hangs, and has not synced since (R43)
+	hung      bool          // it reported a hung disk and has not synced since (R43)
 	hungAt    time.Duration
 	pingedAt  time.Duration
 	isWitness bool
 	greeted   bool     // it has answered a ping since it was connected
-	distance  distance // of an arbitrator
-	goodbye   bool     // it said that it stops, and has not been connected since
+	distance  distance // round-trip time; arbitrators only
+	goodbye   bool     // it sent a goodbye and has not reconnected since
 }
 
 // NewMachine returns a machine without groups; Attach and Create add them.
@@ -69,15 +69,15 @@ func NewMachine(conf Config, self id.UUID, reader LogReader) *Machine {
 		conf: conf, self: self, reader: reader,
 		groups: map[id.Group]*group{}, peers: map[id.UUID]*link{},
 	}
-	// Hosts pulse at different moments (R19: jittered), the same host always at
-	// the same one.
+	// Derive the pulse's phase from the UUID. This staggers the hosts (R19) and is
+	// deterministic.
 	m.pulseAt = conf.PulseEvery * time.Duration(self[0]) / 256
 	return m
 }
 
-// slept keeps the time for which this process stood still out of what it measures of others:
-// its disk and the witnesses may have answered meanwhile, and nobody was there to hear it. A
-// machine is stepped at every tick; what is more than two is sleep.
+// slept excludes a pause of this process from the measured latencies of the disk and the
+// arbitrators, which may have responded during the pause. The machine is stepped every tick, so
+// Step treats any interval beyond two ticks as a pause.
 func (m *Machine) slept(still time.Duration) {
 	if still <= 0 {
 		return
@@ -90,8 +90,8 @@ func (m *Machine) slept(still time.Duration) {
 	}
 }
 
-// Step takes events in order and returns what must be done about them, in a list
-// that the next Step uses again.
+// Step processes events in order and returns the resulting effects. now is a monotonic time. The
+// returned slice is valid only until the next call.
 func (m *Machine) Step(now time.Duration, events []Event) []Effect {
 	m.slept(now - m.now - 2*m.conf.Tick)
 	m.now = now
@@ -112,7 +112,7 @@ func (m *Machine) Step(now time.Duration, events []Event) []Effect {
 	return m.flush()
 }
 
-// touch notes that g is to be settled before this Step ends.
+// touch marks g to be settled before this Step ends.
 func (m *Machine) touch(g *group) {
 	if !g.dirty {
 		g.dirty = true
@@ -190,14 +190,15 @@ func (m *Machine) take(e Event) {
 	}
 }
 
-// with runs f on a group that works. A panic of the Raft library in it stops
-// this group and no other (R5).
+// with runs f on the group, if it exists and has not failed. A panic in f, usually from the Raft
+// library, stops only this group (R5).
 func (m *Machine) with(gid id.Group, f func(*group)) {
 	if g := m.groups[gid]; g != nil && g.fault == nil {
 		m.guard(g, func() { m.touch(g); f(g) })
 	}
 }
 
+// guard runs f and turns a panic into a failure of g (R5).
 func (m *Machine) guard(g *group, f func()) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -207,8 +208,8 @@ func (m *Machine) guard(g *group, f func()) {
 	f()
 }
 
-// fail stops a group for good: it neither votes nor answers until it is restored
-// as a new member (R5).
+// fail stops a group permanently. The replica neither votes nor responds until it is restored as
+// a new member (R5).
 func (m *Machine) fail(g *group, err error) {
 	if g.fault != nil {
 		return
@@ -225,10 +226,10 @@ func (m *Machine) fail(g *group, err error) {
 	}
 }
 
-// tick moves all groups by one tick, in one frame per host (R34).
+// tick advances all groups by one tick. Their messages share one frame per host (R34).
 func (m *Machine) tick() {
 	m.watchDisk()
-	if m.stopping { // whoever was not ready may be now
+	if m.stopping { // retry: a replica that refused the transfer may be ready now
 		m.handOver(anyGroup, CauseStopped)
 	}
 	for _, g := range m.sorted() {
@@ -303,7 +304,7 @@ func (m *Machine) remove(gid id.Group) {
 	}
 }
 
-// peer returns what is known about a directory.
+// peer returns the link to directory u, creating it if needed.
 func (m *Machine) peer(u id.UUID) *link {
 	l := m.peers[u]
 	if l == nil {
@@ -313,8 +314,8 @@ func (m *Machine) peer(u id.UUID) *link {
 	return l
 }
 
-// Heard lists the directories that anything ever arrived from, with the time of the
-// last arrival.
+// Heard yields, in no particular order, each directory from which a frame has arrived, with the
+// time of the last arrival.
 func (m *Machine) Heard() iter.Seq2[id.UUID, time.Duration] {
 	return func(yield func(id.UUID, time.Duration) bool) {
 		for u, l := range m.peers {

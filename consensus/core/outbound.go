@@ -14,30 +14,30 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
-// pin keeps the log from being compacted above an image that another host reads here,
-// so that what follows it can be sent.
+// pin prevents log compaction above a snapshot that another host is reading, so that the entries
+// after the snapshot can still be sent.
 type pin struct {
 	group *group
 	by    id.UUID
 	index id.Index
 }
 
-// The errors of AskCopy beside those of every request.
+// Errors specific to snapshot transfers.
 var (
-	// ErrNotMember means that the asking directory holds no replica with data of
-	// the group.
+	// ErrNotMember means that the requesting directory has no data replica of the group.
 	ErrNotMember = errors.New("not a member of the group")
-	// ErrNoCopy means that there is nothing to copy at this moment.
+	// ErrNoCopy means that no suitable snapshot is available at the moment.
 	ErrNoCopy = errors.New("no copy to give now")
-	// ErrCompacted is why a copy ends that would be of no use: another one is needed.
+	// ErrCompacted means that the log no longer continues from the snapshot, so a newer
+	// snapshot is needed.
 	ErrCompacted = errors.New("the log that follows the copy was compacted")
 )
 
-// askCopy handles a host that wants a copy.
+// askCopy handles a snapshot request: it pins the log and emits Capture, or refuses.
 func (m *Machine) askCopy(e AskCopy) {
 	g := m.groups[e.Group]
 	var image Image
-	err := ErrNoGroup // or it breaks in there
+	err := ErrNoGroup // also the result if mayCopy panics
 	if g != nil {
 		m.guard(g, func() { image, err = m.mayCopy(g, e) })
 	}
@@ -50,8 +50,8 @@ func (m *Machine) askCopy(e AskCopy) {
 	m.out.applies = append(m.out.applies, Capture{Group: g.id, Ticket: e.Ticket, For: e.For, Image: image})
 }
 
-// mayCopy says what e.For may copy. The leader need not have committed anything
-// in its term: perhaps it can't before the replica that asks is back.
+// mayCopy returns the snapshot that e.For may read. The leader need not have committed an entry in
+// its term, because it may be unable to until the requesting replica has caught up.
 func (m *Machine) mayCopy(g *group, e AskCopy) (Image, error) {
 	switch {
 	case g.fault != nil:
@@ -79,23 +79,23 @@ func (m *Machine) mayCopy(g *group, e AskCopy) (Image, error) {
 	return image, nil
 }
 
-// replicaAt reports whether directory u holds a member with data.
+// replicaAt reports whether directory u has a data member of g.
 func (g *group) replicaAt(u id.UUID) bool {
 	return slices.ContainsFunc(g.conf.dataMembers(), func(r id.Replica) bool { return g.conf.members[r].UUID == u })
 }
 
-// released lets the log behind one image go.
+// released removes the pin of one snapshot.
 func (m *Machine) released(g *group, e Release) {
 	m.pins = slices.DeleteFunc(m.pins, func(p pin) bool { return p.group == g && p.by == e.For && p.index == e.Index })
 }
 
-// unpinAll forgets who reads g.
+// unpinAll removes all snapshot pins of g.
 func (m *Machine) unpinAll(g *group) {
 	m.pins = slices.DeleteFunc(m.pins, func(p pin) bool { return p.group == g })
 }
 
-// unpinDone lets those go who are back in the log: nobody else knows that a copy
-// was not read in vain.
+// unpinDone dismisses the snapshots whose readers replicate from the log again. Only the leader's
+// progress shows that a snapshot was installed successfully.
 func (m *Machine) unpinDone(g *group) {
 	m.pins = slices.DeleteFunc(m.pins, func(p pin) bool {
 		done := p.group == g && slices.ContainsFunc(g.conf.dataMembers(), func(r id.Replica) bool {
@@ -108,7 +108,7 @@ func (m *Machine) unpinDone(g *group) {
 	})
 }
 
-// unpinCompacted ends the copies that the log of g no longer follows.
+// unpinCompacted dismisses the snapshots from which the log of g no longer continues.
 func (m *Machine) unpinCompacted(g *group) {
 	m.pins = slices.DeleteFunc(m.pins, func(p pin) bool {
 		gone := p.group == g && p.index < g.log.start.Index
@@ -119,8 +119,8 @@ func (m *Machine) unpinCompacted(g *group) {
 	})
 }
 
-// pinned is the highest entry up to which the log of g may be compacted. With a full disk entries
-// come before copies: whoever reads begins again.
+// pinned lowers the compaction index to to the oldest snapshot pin of g. When disk space is low,
+// pins are ignored, and their readers must start again.
 func (m *Machine) pinned(g *group, to id.Index) id.Index {
 	if m.needsRoom() {
 		return to
@@ -133,9 +133,9 @@ func (m *Machine) pinned(g *group, to id.Index) id.Index {
 	return to
 }
 
-// offerAgain has the library look again at the members that it has offered a
-// snapshot: it waits for an acknowledgement, and the offer, what became of it,
-// or the acknowledgement may have been lost (R3).
+// offerAgain makes the library probe the members that were offered a snapshot. It would otherwise
+// wait for an acknowledgement indefinitely, although the offer, its outcome or the acknowledgement
+// may have been lost (R3).
 func (m *Machine) offerAgain(g *group) {
 	for _, r := range g.conf.dataMembers() {
 		if g.progress[r].State == tracker.StateSnapshot {
@@ -145,8 +145,7 @@ func (m *Machine) offerAgain(g *group) {
 	}
 }
 
-// effects gathers what one Step has to say, in the order in which the shell must
-// begin it.
+// effects collects the effects of one Step, grouped by kind so that flush can order them.
 type effects struct {
 	sends    []Send // one per directory and class
 	applies  []Effect
@@ -155,7 +154,7 @@ type effects struct {
 	reports  []Effect
 	ops      []wal.Op // this Step's Write
 	writers  []*group // whose operations are in ops
-	mustSync bool     // somebody waits for this Step's Write
+	mustSync bool     // this Step must emit a Write
 }
 
 func (o *effects) send(to id.UUID, class peer.Class, msg peer.Message) {
@@ -168,7 +167,8 @@ func (o *effects) send(to id.UUID, class peer.Class, msg peer.Message) {
 	o.sends = append(o.sends, Send{To: to, Class: class, Messages: []peer.Message{msg}})
 }
 
-// reset empties o. What the Write holds went with it; the rest has been copied.
+// reset empties o for the next Step. ops and writers are not reused, because the Write and its
+// pendingWrite now own them. The other slices have been copied.
 func (o *effects) reset() {
 	for _, list := range [...]*[]Effect{&o.applies, &o.answers, &o.leaders, &o.reports} {
 		clear(*list)
@@ -187,7 +187,7 @@ func (o *effects) report(g id.Group, bad bool, what string, args ...any) {
 	o.reports = append(o.reports, Report{Group: g, What: what, Args: args, Bad: bad})
 }
 
-// flush closes the Step's Write and returns the effects.
+// flush finishes this Step's Write and returns all effects in order.
 func (m *Machine) flush() []Effect {
 	m.gatherLazy()
 	o := &m.out
@@ -210,25 +210,25 @@ func (m *Machine) flush() []Effect {
 	return list
 }
 
-// route sends a message of the Raft library to where it belongs.
+// route sends a message from the Raft library to its recipient, or drops it.
 func (m *Machine) route(g *group, msg *raftpb.Message) {
 	to, known := g.conf.members[id.Replica(msg.GetTo())]
 	if !known {
 		u, met := g.conf.unknown[id.Replica(msg.GetTo())]
 		if !met {
-			return // it has left the group
+			return // the recipient has left the group
 		}
 		to = Member{Replica: id.Replica(msg.GetTo()), UUID: u}
 	}
 	if msg.GetType() == raftpb.MsgPreVote && g.takesCopy() {
-		return // it could not serve: installed asks again
+		return // it could not serve yet; installed campaigns later
 	}
 	if to.Witness {
 		m.toWitness(g, to, msg)
 		return
 	}
 	if msg.GetType() == raftpb.MsgHeartbeatResp && m.disk.hung {
-		return // R43(1): a host whose disk hangs does not look alive
+		return // R43(1): a host with a hung disk must not appear alive
 	}
 	if g.onlyCommits(msg) {
 		return
@@ -242,8 +242,8 @@ func (m *Machine) route(g *group, msg *raftpb.Message) {
 	}
 	class := peer.Beats
 	if msg.GetType() == raftpb.MsgApp {
-		// One without entries, too: it says what it follows. Where it overtakes
-		// that, it is refused, and all that is on its way is sent again.
+		// Empty appends use the same class, because they also name the preceding entry. One that
+		// overtook that entry would be rejected, and everything in flight would be resent.
 		class = peer.Bulk
 	}
 	m.out.send(to.UUID, class, peer.Message{
@@ -251,16 +251,16 @@ func (m *Machine) route(g *group, msg *raftpb.Message) {
 	})
 }
 
-// onlyCommits reports whether msg tells a replica nothing but that proposals which it has
-// acknowledged are committed. The next append or heartbeat says that too, and with its answer
-// it would double the frames of a write (R34). Hosts wait for their own replica of the metadata,
-// so that is told at once.
+// onlyCommits reports whether msg only advances the commit index over proposals that the replica
+// has already acknowledged. The next append or heartbeat carries the same information, and this
+// message and its response would double the frames per write (R34). The mnode group is exempt,
+// because hosts wait for their local metadata replica.
 func (g *group) onlyCommits(msg *raftpb.Message) (only bool) {
 	if msg.GetType() != raftpb.MsgApp || len(msg.GetEntries()) > 0 || g.id == id.Mnode {
 		return false
 	}
 	if len(g.proposed) == 0 || g.proposed[0].last > id.Index(msg.GetCommit()) {
-		return false // an election, or a change of members
+		return false // the commit is of an election or a membership change
 	}
 	g.node.WithProgress(func(r uint64, _ raft.ProgressType, p tracker.Progress) {
 		if r == msg.GetTo() {

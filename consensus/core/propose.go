@@ -11,11 +11,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// ErrDiskFull means that this host's log has no room. Nothing was proposed.
+// ErrDiskFull means that this host's WAL has no disk space. Nothing was proposed.
 var ErrDiskFull = errors.New("no room in the log: free space on the disk of dataDir, but delete nothing in dataDir itself")
 
-// propose appends proposals as one message to the Raft library, so that they
-// travel and are synced together.
+// propose passes all entries of e to the Raft library in one message, so that they are sent and
+// synced together.
 func (m *Machine) propose(e Propose) {
 	g := m.groups[e.Group]
 	err := m.mayPropose(g)
@@ -50,7 +50,7 @@ func (m *Machine) mayPropose(g *group) error {
 	return nil
 }
 
-// notLeader says who leads instead, if that is known and is not this replica.
+// notLeader returns a NotLeaderError that names the leader, if it is known and is another replica.
 func (g *group) notLeader() error {
 	if g.leader == g.self {
 		return &NotLeaderError{Group: g.id}
@@ -59,7 +59,7 @@ func (g *group) notLeader() error {
 }
 
 func (m *Machine) proposeTo(g *group, e Propose) error {
-	m.drain(g) // so that lastIndex is the library's
+	m.drain(g) // bring lastIndex up to date with the library
 	if !g.ready() {
 		return g.notLeader()
 	}
@@ -90,8 +90,8 @@ func (g *group) step(kind raftpb.MessageType, entries []*raftpb.Entry) error {
 	return g.node.Step(&raftpb.Message{Type: kind.Enum(), From: &self, Entries: entries})
 }
 
-// proposalError translates the library's refusal: it drops proposals while it
-// hands over leadership and while too much is uncommitted.
+// proposalError translates a proposal error of the Raft library, which drops proposals during a
+// leader transfer and when too many bytes are uncommitted.
 func proposalError(g *group, err error) error {
 	switch {
 	case !errors.Is(err, raft.ErrProposalDropped):
@@ -102,18 +102,17 @@ func proposalError(g *group, err error) error {
 	return ErrBusy
 }
 
-// refuseAll answers every read that waits in g.
+// refuseAll fails every pending read of g with err.
 func (m *Machine) refuseAll(g *group, err error) {
 	for _, t := range g.reads.take() {
 		m.out.refuse(t, err)
 	}
 }
 
-// reads holds the linearizable reads of one leader: those that wait for a round
-// of heartbeats, and those whose round is under way. One round at a time serves
-// all that came before it started.
+// reads holds a leader's pending linearizable reads. One heartbeat round runs at a time and serves
+// all reads that arrived before it started.
 type reads struct {
-	waiting []uint64 // tickets
+	waiting []uint64 // tickets for the next round
 	asked   []uint64 // tickets of the round under way
 	round   uint64   // its number, the context of ReadIndex
 }
@@ -140,10 +139,9 @@ func (m *Machine) read(e Read) {
 	}
 }
 
-// startReads asks the library to confirm leadership for the reads that wait. It
-// waits itself until this leader has applied an entry of its own term: the
-// library answers at once in a group of one voter, before it knows what is
-// committed (R39).
+// startReads starts a heartbeat round that confirms leadership for the waiting reads. It does
+// nothing until this leader has applied an entry of its own term, because in a single-voter group
+// the library responds immediately, before its commit index is current (R39).
 func (m *Machine) startReads(g *group) {
 	if len(g.reads.waiting) == 0 || len(g.reads.asked) > 0 || !g.ready() {
 		return
@@ -153,7 +151,7 @@ func (m *Machine) startReads(g *group) {
 	g.node.ReadIndex(binary.LittleEndian.AppendUint64(nil, g.reads.round))
 }
 
-// readsConfirmed answers the round that the library has confirmed.
+// readsConfirmed emits ReadReady for the round that the library has confirmed.
 func (m *Machine) readsConfirmed(g *group, states []raft.ReadState) {
 	for _, s := range states {
 		if len(s.RequestCtx) != 8 || binary.LittleEndian.Uint64(s.RequestCtx) != g.reads.round {
@@ -169,7 +167,7 @@ func (m *Machine) readsConfirmed(g *group, states []raft.ReadState) {
 	}
 }
 
-// forget gives up a ticket.
+// forget cancels the read or enrolment with the given ticket.
 func (m *Machine) forget(ticket uint64) {
 	for _, g := range m.sorted() {
 		g.reads.waiting = without(g.reads.waiting, ticket)

@@ -11,13 +11,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
-// drain takes everything that the Raft library has ready and turns it into
-// effects.
+// drain turns all pending Ready values of the Raft library into effects.
 //
-// The library lets a candidate ask for votes while its own is on its way to the
-// disk. Those of the others can suffice, and then a leader whose machine loses its
-// power has forgotten its term, and they would elect it for the same one again, with
-// another log. So it asks once its term and vote are durable (R4).
+// It delays vote requests until the candidate's own term and vote are durable (R4). The library
+// would send them earlier, and the other members' votes can be enough to win. A leader that then
+// lost power would forget its term, and could be elected for the same term again with a different
+// log.
 func (m *Machine) drain(g *group) {
 	for g.node.HasReady() {
 		rd := g.node.Ready()
@@ -42,7 +41,7 @@ func (m *Machine) drain(g *group) {
 	}
 }
 
-// onceDurable delivers msgs when all that g has written by now is durable.
+// onceDurable delivers msgs once all writes of g so far are durable.
 func (m *Machine) onceDurable(g *group, msgs []*raftpb.Message) {
 	switch {
 	case len(msgs) == 0:
@@ -53,8 +52,8 @@ func (m *Machine) onceDurable(g *group, msgs []*raftpb.Message) {
 	}
 }
 
-// append hands entries and hard state to the log. What waits for their
-// durability, here or elsewhere, waits in disk (R4).
+// append writes entries and hard state to the WAL. Responses that depend on them, local or remote,
+// are queued in m.disk until the write is durable (R4).
 func (m *Machine) append(g *group, msg *raftpb.Message) {
 	hard := g.log.hard
 	if msg.Term != nil || msg.Vote != nil || msg.Commit != nil {
@@ -109,12 +108,10 @@ func (m *Machine) noteTermStart(g *group, es []*raftpb.Entry) {
 	}
 }
 
-// hardTerm is the Raft library's own term, which may be ahead of what was
-// handed to the log.
+// hardTerm returns the Raft library's current term, which may be ahead of the term in the WAL.
 func (g *group) hardTerm() id.Term { return id.Term(g.node.BasicStatus().GetTerm()) }
 
-// apply hands committed entries to the state machine, and takes membership
-// changes itself.
+// apply passes committed entries to the state machine. It applies membership changes itself.
 func (m *Machine) apply(g *group, msg *raftpb.Message) {
 	es := msg.GetEntries()
 	last := id.Index(es[len(es)-1].GetIndex())
@@ -137,7 +134,7 @@ func (m *Machine) apply(g *group, msg *raftpb.Message) {
 	m.out.applies = append(m.out.applies, Apply{Group: g.id, Entries: data, Index: last})
 }
 
-// committed lets go of what waited for commitment up to i.
+// committed subtracts the proposals up to index i from the host's uncommitted bytes.
 func (m *Machine) committed(g *group, i id.Index) {
 	n := 0
 	for n < len(g.proposed) && g.proposed[n].last <= i {
@@ -147,7 +144,7 @@ func (m *Machine) committed(g *group, i id.Index) {
 	g.proposed = g.proposed[n:]
 }
 
-// release gives back what g counts against the host's bound.
+// release subtracts all proposals of g from the host's uncommitted bytes.
 func (m *Machine) release(g *group) {
 	for _, p := range g.proposed {
 		m.uncommitted -= p.bytes
@@ -155,7 +152,7 @@ func (m *Machine) release(g *group) {
 	g.proposed = nil
 }
 
-// applied notes what the state machine has done.
+// applied handles the state machine's confirmation of the entries up to i.
 func (m *Machine) applied(g *group, i id.Index) {
 	n := 0
 	for n < len(g.batches) && g.batches[n].last <= i {
@@ -188,8 +185,8 @@ func (m *Machine) softChanged(g *group, s raft.SoftState) {
 	m.announce(g)
 }
 
-// elected starts what a leader keeps. Replicas count as responsive for D_open if
-// anything came from them within D_open before; others don't (R15).
+// elected initializes the leader state. A replica starts out responsive, for D_open, only if a
+// frame from its host arrived within the last D_open (R15).
 func (m *Machine) elected(g *group) {
 	g.leadership = leadership{
 		feed: newFeed(m.conf, m.now), lastIndex: g.log.last.Index,
@@ -208,7 +205,7 @@ func (m *Machine) elected(g *group) {
 	m.out.report(g.id, false, "leads now", "term", g.term)
 }
 
-// deposed refuses what a leader had promised to answer.
+// deposed clears the leader state and fails the pending reads.
 func (m *Machine) deposed(g *group) {
 	m.recordLoss(g)
 	m.release(g)
@@ -217,7 +214,7 @@ func (m *Machine) deposed(g *group) {
 	m.out.report(g.id, false, "leads no more", "term", g.term)
 }
 
-// announce tells the state machine who leads, when that has changed.
+// announce emits a LeaderChange if the term, the leader or its readiness has changed.
 func (m *Machine) announce(g *group) {
 	now := announcement{term: g.term, who: g.leader, leader: g.ready()}
 	if g.leader == g.self && !now.leader {

@@ -12,7 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// receive takes one frame.
+// receive handles the messages of one frame.
 func (m *Machine) receive(e Received) {
 	l := m.peer(e.From)
 	l.heard, l.heardAt = true, m.now
@@ -41,9 +41,9 @@ func (m *Machine) receive(e Received) {
 	}
 }
 
-// receiveForGroup checks that a message is meant for this replica and comes from
-// the directory that its sender's id is bound to (R29, R31). A replica that is
-// not formed is deaf (R40).
+// receiveForGroup handles a message if it is addressed to this replica and comes from the directory
+// that its sender's id is bound to (R29, R31). A replica that is not formed ignores all messages
+// (R40).
 func (m *Machine) receiveForGroup(from id.UUID, msg *peer.Message) {
 	g := m.groups[msg.Group]
 	if g == nil || g.fault != nil || !g.formed || msg.To != g.self {
@@ -80,12 +80,12 @@ func (m *Machine) receiveForGroup(from id.UUID, msg *peer.Message) {
 	})
 }
 
-// maxUnknown bounds whom a replica remembers beside its members.
+// maxUnknown limits the non-member senders that a replica tracks.
 const maxUnknown = 16
 
-// meet remembers which directory speaks as a replica that this one has not
-// learned of: it may be far behind in the log, and its leader a later member.
-// Answers go there until the configuration names it.
+// meet records the directory of a sender that is not in the configuration. This replica may lag far
+// behind, and its leader may have joined later. Responses go to u until the configuration includes
+// r.
 func (g *group) meet(r id.Replica, u id.UUID) {
 	if _, met := g.conf.unknown[r]; !met && len(g.conf.unknown) >= maxUnknown {
 		clear(g.conf.unknown)
@@ -105,17 +105,17 @@ func (m *Machine) receiveRaft(g *group, from id.UUID, msg *peer.Message) {
 	switch r.GetType() {
 	case raftpb.MsgApp:
 		if m.full && len(r.GetEntries()) > 0 {
-			return // no room; the leader counts on others meanwhile
+			return // disk full; the leader must commit with other members
 		}
 		g.commitSeen = max(g.commitSeen, id.Index(r.GetCommit()))
 	case raftpb.MsgAppResp:
 		if known && sender.Witness && id.Term(r.GetTerm()) <= g.hardTerm() {
-			return // a witness acknowledges feeds, not appends
+			return // an arbitrator acknowledges feeds, not appends
 		}
 		if r.GetIndex() == 0 && !r.GetReject() && id.Term(r.GetTerm()) == g.hardTerm() {
-			// No acknowledgement, but the library's word to a leader of an older
-			// term, this one once. Taken for one it would have the library send
-			// from entry 1, which no log has, and then nothing at all.
+			// This is not an acknowledgement but the library's reply to a leader of an older
+			// term, which this replica once was. Stepping it would make the library send from
+			// entry 1, which no log has, and then send nothing at all.
 			return
 		}
 		m.answeredInTerm(g, from, r)
@@ -142,13 +142,13 @@ func (m *Machine) receiveRaft(g *group, from id.UUID, msg *peer.Message) {
 		}
 		g.recordHandOver(r)
 	default:
-		return // nothing else is said between hosts
+		return // hosts exchange no other message types
 	}
 	_ = g.node.Step(r)
 }
 
-// answeredInTerm notes that a replica has answered this leader in its own term
-// (R15). An acknowledged append also proves that its disk syncs.
+// answeredInTerm records that a replica has responded to this leader in the current term (R15). An
+// append response also proves that its disk syncs.
 func (m *Machine) answeredInTerm(g *group, from id.UUID, r *raftpb.Message) {
 	if !g.leading() || id.Term(r.GetTerm()) != g.term {
 		return
@@ -159,7 +159,7 @@ func (m *Machine) answeredInTerm(g *group, from id.UUID, r *raftpb.Message) {
 	}
 }
 
-// refused notes why a witness gives no answers.
+// refused records and logs an arbitrator's refusal.
 func (m *Machine) refused(g *group, from Member, msg *peer.Message) {
 	f := find(g.feeders, from.Replica)
 	if f == nil || f.refusal == msg.Refusal {
@@ -175,9 +175,9 @@ type enrolment struct {
 	sentAt time.Duration
 }
 
-// answeredBy reports whether msg, which names the record of e, ends e. A refusal does
-// not say which request it answers. The arbitrator refuses a retirement from a running
-// host only with WrongWitness, so other reasons belong to an enrolment.
+// answeredBy reports whether msg, which refers to the record of e, completes e. A refusal does not
+// identify its request. The arbitrator refuses a retirement from a running host only with
+// WrongWitness, so other reasons belong to an enrolment.
 func (e *enrolment) answeredBy(msg *peer.Message) bool {
 	if msg.Kind == peer.KindRefusal {
 		return msg.Refusal == peer.WrongWitness || msg.Refusal != 0 && !e.Retire
@@ -185,6 +185,7 @@ func (e *enrolment) answeredBy(msg *peer.Message) bool {
 	return e.Retire == (msg.Kind == peer.KindRetired)
 }
 
+// repeatEnrolment is the resend interval for unanswered enrolments.
 const repeatEnrolment = time.Second
 
 func (m *Machine) enrol(e EnrollWitness) {
@@ -203,8 +204,7 @@ func (m *Machine) sendEnrolment(e *enrolment) {
 	})
 }
 
-// resumeEnrolments asks an arbitrator again that was not connected when it was
-// asked.
+// resumeEnrolments resends the pending requests for an arbitrator that has just connected.
 func (m *Machine) resumeEnrolments(witness id.UUID) {
 	for i := range m.enrolments {
 		if e := &m.enrolments[i]; e.Witness == witness {
@@ -221,8 +221,8 @@ func (m *Machine) repeatEnrolments() {
 	}
 }
 
-// enrolled handles the arbitrator's answer to an enrolment or a retirement. The
-// record that it names is in From.
+// enrolled handles the arbitrator's response to an enrolment or a retirement. msg.From is the
+// replica id of the record.
 func (m *Machine) enrolled(from id.UUID, msg *peer.Message) {
 	m.enrolments = slices.DeleteFunc(m.enrolments, func(e enrolment) bool {
 		if e.Witness != from || e.Group != msg.Group || e.To != msg.From || !e.answeredBy(msg) {
@@ -243,15 +243,15 @@ func (m *Machine) enrolled(from id.UUID, msg *peer.Message) {
 }
 
 var (
-	// ErrWitnessRefused means that the arbitrator will not keep the record.
+	// ErrWitnessRefused means that the arbitrator has refused an EnrollWitness request.
 	ErrWitnessRefused = errors.New("the arbitrator refused")
-	// ErrRetired is why, if it never will: another replica id is needed.
+	// ErrRetired accompanies ErrWitnessRefused if the replica id is retired. Use a new id.
 	ErrRetired = errors.New(peer.Retired.String())
-	// ErrWitnessFull is why, if it has no room for one more.
+	// ErrWitnessFull accompanies ErrWitnessRefused if the arbitrator has reached its capacity.
 	ErrWitnessFull = errors.New(peer.Full.String())
 )
 
-// noteWitnesses remembers which directories are arbitrators.
+// noteWitnesses marks the links to g's arbitrators.
 func (m *Machine) noteWitnesses(g *group) {
 	for _, mem := range g.conf.members {
 		if mem.Witness {
@@ -260,10 +260,10 @@ func (m *Machine) noteWitnesses(g *group) {
 	}
 }
 
-// pingWitnesses asks the arbitrators whether they are there, and how far away (R19).
+// pingWitnesses checks that the arbitrators are alive and measures their round-trip times (R19).
 func (m *Machine) pingWitnesses() {
 	var witnesses []id.UUID
-	silent := false // a data replica is
+	silent := false // some data host is silent
 	for u, l := range m.peers {
 		if l.isWitness {
 			witnesses = append(witnesses, u)
@@ -274,7 +274,7 @@ func (m *Machine) pingWitnesses() {
 	slices.SortFunc(witnesses, func(a, b id.UUID) int { return slices.Compare(a[:], b[:]) })
 	for _, u := range witnesses {
 		l := m.peer(u)
-		every := 3 * m.conf.PulseEvery // its answers to pulses say that it is there
+		every := 3 * m.conf.PulseEvery // responses to pulses already show that it is alive
 		switch {
 		case silent || !l.greeted || !l.distance.near(m.conf.Tick):
 			every = pingHurried
@@ -288,11 +288,11 @@ func (m *Machine) pingWitnesses() {
 	}
 }
 
-// pingHurried is how often they are asked while it matters: a data replica is silent, or
-// they are not known to be near.
+// pingHurried is the ping interval while a data host is silent or an arbitrator is not known to be
+// near.
 const pingHurried = time.Second
 
-// pong notes how long an arbitrator took to answer.
+// pong records an arbitrator's round-trip time.
 func (m *Machine) pong(l *link, p peer.Ping) {
 	if took := m.now - p.At; took >= 0 && l.isWitness {
 		l.greeted = true

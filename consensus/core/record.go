@@ -12,14 +12,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
-// record is what the log keeps of a group beside its entries (wal.Op.Meta), see
-// docs/format/group.md:
+// record is a group's metadata in the WAL (wal.Op.Meta). See docs/format/group.md:
 //
 //	u8 version, u8 flags (bit 0: formed), uvarint own replica, uvarint index of
 //	the configuration, uvarint length of the ConfState, ConfState (protobuf),
 //	members
 //
-// members: uvarint count, then for each uvarint replica, 16 bytes UUID, u8 flags
+// members is a uvarint count, then for each member a uvarint replica, a 16-byte UUID and u8 flags
 // (bit 0: witness).
 type record struct {
 	self   id.Replica
@@ -34,7 +33,7 @@ const (
 	flagWitness = 1
 )
 
-// record returns the group's record as it is now.
+// record returns the group's current record, encoded.
 func (g *group) record() []byte { return record{self: g.self, formed: g.formed, conf: g.conf}.encode() }
 
 func (r record) encode() []byte {
@@ -45,7 +44,7 @@ func (r record) encode() []byte {
 	return r.conf.encode(binary.AppendUvarint(b, uint64(r.self)))
 }
 
-// decodeRecord checks a record: what comes out of it can be trusted.
+// decodeRecord decodes and validates a record.
 func decodeRecord(b []byte) (record, error) {
 	if len(b) < 2 || b[0] != recordVersion {
 		return record{}, fmt.Errorf("unknown version of the group's record (%d bytes)", len(b))
@@ -60,7 +59,7 @@ func decodeRecord(b []byte) (record, error) {
 	return r, err
 }
 
-// encode appends the configuration to b, as it stands in a record and in an Image.
+// encode appends the configuration to b, in the format used by record and Image.
 func (c *configuration) encode(b []byte) []byte {
 	state, err := proto.MarshalOptions{Deterministic: true}.Marshal(c.state)
 	if err != nil {
@@ -71,7 +70,7 @@ func (c *configuration) encode(b []byte) []byte {
 	return encodeMembers(append(b, state...), c.list())
 }
 
-// decodeConf checks a configuration likewise.
+// decodeConf decodes and validates a configuration.
 func decodeConf(b []byte) (configuration, error) {
 	d := unpack.From(b)
 	index, cs := id.Index(d.Uvarint()), &raftpb.ConfState{}
@@ -107,7 +106,7 @@ func encodeMembers(b []byte, list []Member) []byte {
 
 func decodeMembers(b []byte) ([]Member, error) {
 	if len(b) == 0 {
-		return nil, nil // the end of a joint change binds nobody
+		return nil, nil // the entry that ends a joint change has no bindings
 	}
 	d := unpack.From(b)
 	list := make([]Member, d.Count(math.MaxUint64, 18))

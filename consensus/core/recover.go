@@ -12,7 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
-// Stored is one group that the log holds.
+// Stored describes one group in the WAL.
 type Stored struct {
 	Group      id.Group
 	Replica    id.Replica
@@ -34,16 +34,16 @@ func ReadStored(log LogReader) ([]Stored, error) {
 	return list, nil
 }
 
-// Remains is what the log of a stopped host holds of one group (R35).
+// Remains describes one group in the WAL of a stopped host, for forced recovery (R35).
 type Remains struct {
 	Group      id.Group
 	Replica    id.Replica
 	Members    []Member // ordered by replica
 	Formed     bool
-	Checkpoint id.Index     // the state machine holds everything up to here
-	Commit     id.Index     // known to be committed; more may be
+	Checkpoint id.Index     // the state machine is durable up to this index
+	Commit     id.Index     // a lower bound of the commit index
 	Last       wal.Position // the last entry
-	Term       id.Term      // the last one that the replica took part in
+	Term       id.Term      // the replica's last term
 
 	conf *raftpb.ConfState // as of the last entry
 }
@@ -69,11 +69,10 @@ func ReadRemains(log LogReader) ([]Remains, error) {
 	return list, nil
 }
 
-// confAt returns the configuration of a record as the entries after from, up to last,
-// have changed it.
+// confAt returns the configuration of rec after applying the membership changes in (from, last].
 func confAt(log LogReader, g id.Group, rec record, from, last id.Index) (cs *raftpb.ConfState, err error) {
 	defer func() {
-		if p := recover(); p != nil { // the library's word for a change that can't be
+		if p := recover(); p != nil { // the library panics on an invalid change
 			err = fmt.Errorf("broken invariant: %v", p)
 		}
 	}()
@@ -103,14 +102,13 @@ func confAt(log LogReader, g id.Group, rec record, from, last id.Index) (cs *raf
 	return cs, err
 }
 
-// Missing returns how many entries an arbitrator's record, which ends at a
-// position, knows of and this log lacks: at least and at most. Nothing that was
-// ever acknowledged is missing besides: a leader that could not count on this
-// replica told the arbitrator first.
+// Missing returns lower and upper bounds on the number of entries that this log lacks, compared
+// with an arbitrator's log that ends at record. No other acknowledged entry can be missing, because
+// a leader that commits without this replica first sends the position to the arbitrator.
 //
-// Two logs that have an entry of one index and term are equal up to it. So if
-// the record ends in this log's last term, the difference is exact; if it ends
-// in a later one, only what is committed is known to be common.
+// Two logs that share an entry's index and term are identical up to that entry. If record is in
+// this log's last term, the difference is therefore exact. If it is in a later term, only the
+// committed entries are known to be common.
 func (r Remains) Missing(record wal.Position) (least, most id.Index) {
 	switch {
 	case record.Term < r.Last.Term, record.Index <= r.Commit:
@@ -122,15 +120,15 @@ func (r Remains) Missing(record wal.Position) (least, most id.Index) {
 	return record.Index - min(record.Index-1, r.Last.Index), record.Index - r.Commit
 }
 
-// Only returns the change of the log that makes the replica, under a new id, the
-// only member of its group, with everything that its log holds. Under the old id
-// nothing reaches it any more. The change is in the log as well, for members that
-// join later and learn everything from it; data, if there are any, follow it.
+// Only returns the WAL operation that makes this replica the only member of its group, under the
+// new replica id as. The replica keeps its whole log and no longer receives messages for the old
+// id. The change is also appended as log entries, so that members that join later replay it. Each
+// element of data is appended after it as a normal entry.
 //
-// Invariant: the new id was never given to anybody, and the change is durable
-// before the host says anything to anyone.
+// The caller must use an id that was never assigned, and must make the operation durable before
+// the host sends any message.
 func (r Remains) Only(as id.Replica, directory id.UUID, data ...[]byte) wal.Op {
-	term := r.Term + 1 // of which nobody has heard under this id
+	term := r.Term + 1 // a term in which the new id has never been seen
 	op := wal.Op{Group: r.Group}
 	last := r.Last.Index
 	add := func(kind raftpb.EntryType, data []byte) {
@@ -146,7 +144,7 @@ func (r Remains) Only(as id.Replica, directory id.UUID, data ...[]byte) wal.Op {
 	for _, d := range data {
 		add(raftpb.EntryNormal, d)
 	}
-	// Here the changes are done: what is up to its index is not applied again.
+	// Store the final configuration at index last, so that replay skips the changes above.
 	conf := newConfiguration(last, member)
 	conf.set(&raftpb.ConfState{Voters: []uint64{uint64(as)}})
 	op.Meta = record{self: as, formed: true, conf: conf}.encode()
@@ -154,7 +152,7 @@ func (r Remains) Only(as id.Replica, directory id.UUID, data ...[]byte) wal.Op {
 	return op
 }
 
-// change is the joint change from everybody whom the log knows to one member.
+// change encodes a joint change that replaces all current members with to.
 func (r Remains) change(to Member) []byte {
 	cc := &raftpb.ConfChangeV2{
 		Transition: raftpb.ConfChangeTransitionJointExplicit.Enum(), Context: encodeMembers(nil, []Member{to}),

@@ -10,19 +10,19 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
-// retention is how much of its log a replica may let go.
+// retention determines how far a replica may compact its log.
 //
-// Invariant: an entry stays until the state here survives a power cut without it,
-// and until the leader, who knows what the others lack, lets it go or the disk needs the room.
+// Invariant: an entry is retained until a local checkpoint covers it, and until either the leader,
+// which tracks the other members' progress, allows its removal or disk space runs low.
 type retention struct {
-	checkpoint id.Index // the state survives a power cut up to here; may be ahead of a replay
-	allowed    id.Index // the leader lets the log go up to here (KindCompact)
+	checkpoint id.Index // the state is durable up to this index; may be ahead of a replay
+	allowed    id.Index // the leader allows compaction up to this index (KindCompact)
 	hold       hold
 }
 
-// checkpointed notes that the state machine survives a power cut up to i. It is
-// written at once: whoever makes checkpoints waits for it before the next one,
-// so that a replay never starts before the checkpoint before the last.
+// checkpointed records that the state machine is durable up to i. The index is written immediately,
+// because the state machine waits for it before its next checkpoint. A replay therefore never
+// starts before the second-to-last checkpoint.
 func (m *Machine) checkpointed(g *group, i id.Index) {
 	if i <= g.retention.checkpoint {
 		return
@@ -35,8 +35,8 @@ func (m *Machine) checkpointed(g *group, i id.Index) {
 	m.compact(g)
 }
 
-// compact drops the part of the log that nobody needs: it is in the checkpoint here
-// and was handed out, the leader lets it go, and it is not held.
+// compact drops the log entries that are checkpointed, applied, released by the leader and not
+// pinned.
 func (m *Machine) compact(g *group) { m.compactTo(g, g.retention.allowed) }
 
 func (m *Machine) compactTo(g *group, allowed id.Index) {
@@ -50,19 +50,19 @@ func (m *Machine) compactTo(g *group, allowed id.Index) {
 	m.writeLazily(g)
 }
 
-// needsRoom reports whether room on the disk comes before those who lack entries.
+// needsRoom reports whether freeing disk space takes priority over lagging readers.
 func (m *Machine) needsRoom() bool { return m.full || m.tight.KeepBytes > 0 }
 
-// shed drops what a tight disk can't keep for others, whether or not this replica leads.
-// Whoever lacks it gets a copy.
+// shed compacts the log to DiskTight.KeepBytes when disk space is low, on leaders and followers
+// alike. A replica that needed the dropped entries receives a snapshot.
 func (m *Machine) shed(g *group) {
 	if m.tight.KeepBytes > 0 {
 		m.compactTo(g, m.reader.Spare(g.id, m.tight.KeepBytes))
 	}
 }
 
-// spare is how far a leader lets its group's log go: what every member with data
-// holds, and of the rest what is more than KeepForReplicaBytes.
+// spare returns the index up to which a leader allows compaction: the entries that every data
+// member has, and any others beyond KeepForReplicaBytes, unless a snapshot's receiver needs them.
 func (m *Machine) spare(g *group) id.Index {
 	to := g.commitSeen
 	for _, r := range g.conf.dataMembers() {
@@ -72,34 +72,34 @@ func (m *Machine) spare(g *group) id.Index {
 	return m.pinned(g, min(max(to, spare), g.commitSeen, m.awaited(g, spare)))
 }
 
-// returning is a member on its way from a copy to the end of the log.
+// returning tracks a member that catches up after a snapshot.
 type returning struct {
-	lacks id.Index      // entries, at least so far
-	since time.Duration // that it came so near
+	lacks id.Index      // its smallest lag so far, in entries
+	since time.Duration // when it reached that lag
 }
 
-// awaits notes that r is offered a copy.
+// awaits records that r was offered a snapshot.
 func (g *group) awaits(r id.Replica) {
 	if _, known := g.returning[r]; g.leading() && !known {
 		g.returning[r] = returning{lacks: math.MaxUint64}
 	}
 }
 
-// awaited is how far the log may go for those who come back from a copy. More was
-// written while it was made than is kept for a replica that is away, which is what
-// follows spare; without it they would need another one, and another one after it.
+// awaited returns the highest compaction index that lets members catch up after a snapshot. spare
+// is the limit for an absent replica. More than that may be written during a snapshot transfer, and
+// without these entries the member would need one snapshot after another.
 //
-// A new leader does not know who reads a copy from the last one, or has one: at
-// first it lets nothing go that such a copy may need.
+// A new leader has no record of snapshots served by its predecessor. At first it therefore retains
+// all entries that such a snapshot may need.
 func (m *Machine) awaited(g *group, spare id.Index) id.Index {
 	to := g.commitSeen
 	for _, r := range g.conf.dataMembers() {
 		b, known := g.returning[r]
 		match := min(g.match(r), g.commitSeen)
-		if match == 0 && !m.needsRoom() && m.now-g.leaderSince < m.conf.ReturnWithin { // not heard of
+		if match == 0 && !m.needsRoom() && m.now-g.leaderSince < m.conf.ReturnWithin { // no acknowledgement yet
 			to = min(to, g.log.start.Index)
 		}
-		if !known || match < g.log.start.Index { // a copy that is read here has a pin
+		if !known || match < g.log.start.Index { // a snapshot served by this host has a pin
 			continue
 		}
 		if lacks := g.commitSeen - match; lacks < b.lacks {
@@ -115,17 +115,17 @@ func (m *Machine) awaited(g *group, spare id.Index) id.Index {
 	return to
 }
 
-// hold is the part of its log that a replica keeps for readers outside of the group. Every replica has
-// its own, whoever leads.
+// hold is a retention pin for readers outside the group. Every replica maintains its own,
+// regardless of leadership.
 //
-// Invariant (P6): an entry behind after goes only if keeping it would pin more than the budget, if the disk
-// needs the room, or if a copy takes the place of the whole log.
+// Invariant (P6): an entry above after is dropped only if retaining it would exceed the budget, if
+// disk space is low, or if a snapshot replaces the whole log.
 type hold struct {
-	after       id.Index // zero: nothing is held
+	after       id.Index // zero: nothing is pinned
 	budgetBytes uint64   // zero: there is no bound
 }
 
-// unheld is how far the log of g may go, if nobody else needs it up to an entry.
+// unheld lowers the compaction index to as far as the retention pin of g requires.
 func (m *Machine) unheld(g *group, to id.Index) id.Index {
 	h := g.retention.hold
 	from := max(h.after, g.log.start.Index)
@@ -136,7 +136,7 @@ func (m *Machine) unheld(g *group, to id.Index) id.Index {
 		from = min(to, max(from, m.reader.Spare(g.id, m.tight.KeepBytes)))
 	}
 	fits := func(n int) bool { return m.reader.Pinned(g.id, from+id.Index(n)) <= h.budgetBytes }
-	if h.budgetBytes > 0 && !fits(0) { // the rest stays: some readers may be further than the last one
+	if h.budgetBytes > 0 && !fits(0) { // drop only the excess: faster readers may use the rest
 		from += id.Index(sort.Search(int(to-from), fits))
 	}
 	if g.log.start.Index <= h.after && h.after < from {

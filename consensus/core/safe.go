@@ -8,42 +8,43 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// Rolls holds one roll call of each data host that has answered, all begun together.
+// Rolls holds the results of one round of health checks, started together, for each data host that
+// responded.
 type Rolls map[id.UUID]Roll
 
-// SafeRounds is how many Rolls, one after the other, must find no obstacle. A fault that ends
-// in the middle of the first may leave a replica behind whose leader has answered already.
+// SafeRounds is the number of consecutive Rolls that must find no obstacle. A fault that ends
+// during the first round may leave a replica lagging after its leader has already responded.
 const SafeRounds = 2
 
-// Obstacle is why a group can't do without a machine.
+// An Obstacle is a reason why a group cannot tolerate the loss of a machine.
 type Obstacle uint8
 
-// The obstacles, the cautious one first.
+// The obstacles. The zero value is pessimistic. Who and Whom are fields of Verdict.
 const (
 	ObstacleNoLeader Obstacle = iota
 	ObstacleChanging          // its voters or its leader are being changed
 	ObstacleOnlyCopy          // it has no other voter
 	ObstacleMinority          // its other voters are no majority
-	ObstacleSilent            // Who has not answered
-	ObstacleUnfit             // the Roll of Who says why
-	ObstacleStopped           // the replica of Who does not run
+	ObstacleSilent            // Who did not respond
+	ObstacleUnfit             // Who is unhealthy; see Roll.Unfit
+	ObstacleStopped           // the replica on Who is not running
 	ObstacleBehind            // Who has to catch up
-	ObstacleCut               // Who has no answer from Whom
-	ObstacleSlow              // Who would give up leading before Whom has answered
+	ObstacleCut               // Who got no response from Whom
+	ObstacleSlow              // as leader, Who would step down before Whom responds
 	ObstacleNone
 )
 
-// Verdict says what becomes of one group if a machine loses its power now.
+// A Verdict predicts the effect on one group if a machine loses power now.
 type Verdict struct {
 	Obstacle  Obstacle
 	Who, Whom id.UUID
 	Leads     bool          // the machine leads the group
-	Stall     time.Duration // how long writes wait at most, with ObstacleNone; zero: the machine has no vote
+	Stall     time.Duration // with ObstacleNone, the longest write delay; zero if the machine has no vote
 }
 
-// Without is R48: a group can do without a machine if all its other voters are a majority,
-// are well, hold what was acknowledged and reach each other. Of five voters two could be
-// missed; that is left for faults.
+// Without returns the verdict for group g if machine is lost (R48). The group tolerates the loss if
+// all its other voters together form a majority, are healthy, have all acknowledged entries and
+// reach each other. Five voters could tolerate two losses, but that margin is reserved for faults.
 func (rolls Rolls) Without(machine id.UUID, g id.Group) Verdict {
 	lead, led := rolls.leader(g)
 	if !led {
@@ -67,7 +68,8 @@ func (rolls Rolls) Without(machine id.UUID, g id.Group) Verdict {
 	return v
 }
 
-// leader is the replica that leads a group, unless somebody knows of a later term.
+// leader returns the leader of g. led is false if there is none, or if a host has seen a later
+// term.
 func (rolls Rolls) leader(g id.Group) (lead GroupRoll, led bool) {
 	var newest id.Term
 	for _, r := range rolls {
@@ -80,12 +82,12 @@ func (rolls Rolls) leader(g id.Group) (lead GroupRoll, led bool) {
 	return lead, lead.Role == RoleMaster && lead.Term == newest
 }
 
-// carriedBy judges the voters that are left.
+// carriedBy checks the remaining voters, rest. elect is true if they must elect a new leader.
 func (rolls Rolls) carriedBy(rest []MemberStatus, lead GroupRoll, elect bool) Verdict {
 	data := slices.DeleteFunc(slices.Clone(rest), func(m MemberStatus) bool { return m.Witness })
 	arbitrated := len(data) < len(rest)
-	// While the feed is not shut, only the leader and the arbitrator together are sure to
-	// have a majority for all that was acknowledged (I5, I7).
+	// Unless the arbitrator is idle, acknowledged entries are only guaranteed to be on the
+	// majority formed by the leader and the arbitrator (I5, I7).
 	lacking := lead.Feed > FeedShut && (elect || !arbitrated)
 	t := timing{resend: lead.Resend}
 	for _, m := range data {
@@ -99,7 +101,9 @@ func (rolls Rolls) carriedBy(rest []MemberStatus, lead GroupRoll, elect bool) Ve
 		own := roll.Groups[lead.Group]
 		for _, other := range lead.Members {
 			if other.Replica == m.Replica || other.Replica != lead.Self && !slices.Contains(rest, other) {
-				continue // the leader is needed even if it goes: it is about to go on without who is cut off
+				// The leader must be reachable even if it is the machine to be stopped, because it
+				// is about to commit without any replica that it cannot reach.
+				continue
 			}
 			took, answered := own.Answers[other.Replica]
 			if !answered {
@@ -114,7 +118,7 @@ func (rolls Rolls) carriedBy(rest []MemberStatus, lead GroupRoll, elect bool) Ve
 	return Verdict{Obstacle: ObstacleNone, Stall: t.stall(elect, arbitrated, len(data))}
 }
 
-// obstacle is why a data voter, as its leader sees it, can't be counted on.
+// obstacle returns the reason why data voter m, as reported by its leader, cannot be relied on.
 func (rolls Rolls) obstacle(m MemberStatus, lead GroupRoll, lacking bool) Obstacle {
 	roll, answered := rolls[m.UUID]
 	own := roll.Groups[lead.Group]
@@ -135,54 +139,55 @@ func (rolls Rolls) obstacle(m MemberStatus, lead GroupRoll, lacking bool) Obstac
 	return ObstacleNone
 }
 
-// timing is what a stall is made of.
+// timing holds the inputs for estimating a write stall.
 type timing struct {
 	election, silence time.Duration // as configured
-	exchange          time.Duration // the slowest answer of the roll call, syncs included
-	resend            time.Duration // until the leader feeds the arbitrator again
+	exchange          time.Duration // slowest response in the health check, including syncs
+	resend            time.Duration // time until the leader resends its feed
 }
 
 const (
-	// stallMargin is for a tick that is late and a sync that is slow.
+	// stallMargin allows for a late tick and a slow sync.
 	stallMargin = 2 * longestTick
-	// writeExchanges: a write waits for the one before it, and may need the arbitrator next.
+	// writeExchanges is the number of round trips for a write: it waits for the previous write,
+	// and may then need the arbitrator.
 	writeExchanges = 3
-	// electionExchanges are the pre-vote, the vote and the new leader's first entry.
+	// electionExchanges counts the pre-vote, the vote and the new leader's first entry.
 	electionExchanges = 3
 )
 
-// stall is how long writes wait at most when so many data voters are left.
+// stall returns the longest write delay when data data voters remain.
 func (t timing) stall(elect, arbitrated bool, data int) time.Duration {
 	wait := stallMargin + writeExchanges*t.exchange
-	election := 2*t.election + electionExchanges*t.exchange // a timeout is drawn between one and two (R1)
+	election := 2*t.election + electionExchanges*t.exchange // randomized up to twice the timeout (R1)
 	switch {
 	case elect && data > 1: // the first election may end in a tie
 		return wait + 2*election
 	case elect:
 		return wait + election
-	case arbitrated: // until the feed opens (R18)
+	case arbitrated: // until the arbitrator is engaged (R18)
 		return wait + max(t.silence, t.resend)
 	}
 	return wait
 }
 
-// A roll call finds out on whom a host could count now (R48). What it has heard in passing
-// does not tell: a follower may not speak to the arbitrator for many seconds.
+// A health check (RollCall) determines which voters a host can rely on now (R48). Regular traffic
+// is not enough for this, because a follower may not contact the arbitrator for many seconds.
 //
 //	RollCall ── own disk has synced ──▶ a ping to each voter of each group ── pongs ──▶ RollCalled
 //
-// The arbitrator answers only for a record that votes, and after a sync of its own. So an
-// answer has gone the whole way of a vote.
+// The arbitrator responds only for a record that can vote, and only after syncing its own disk. A
+// response therefore exercises the same path as a vote.
 
-// RollCallWithin is when a roll call ends at the latest: the farthest arbitrator that is of
-// help has answered by then.
+// RollCallWithin is the timeout of a health check. Any arbitrator that is near enough to be useful
+// responds within it.
 const RollCallWithin = farthest
 
 type (
-	// RollCall begins a roll call. The ticket gets RollCalled.
+	// RollCall starts a health check. The ticket gets RollCalled.
 	RollCall struct{ Ticket uint64 }
 
-	// RollCalled ends it.
+	// RollCalled reports the result of a health check.
 	RollCalled struct {
 		Ticket uint64
 		Roll   Roll
@@ -192,36 +197,36 @@ type (
 func (RollCall) event()    {}
 func (RollCalled) effect() {}
 
-// Roll is what a host knows at the end of a roll call. Hosts send it to each other as JSON.
+// A Roll is the result of one host's health check. Hosts exchange it as JSON.
 type Roll struct {
-	// Unfit says why nothing should depend on this host, as words that follow its name;
-	// empty: it is well.
+	// Unfit is the reason why this host cannot be relied on, phrased to follow the host's
+	// name. It is empty if the host is healthy.
 	Unfit string `json:",omitempty"`
-	// Election and Silence are how long it bears the silence of a leader, and of a replica.
+	// Election and Silence are the host's timeouts for a silent leader and a silent replica.
 	Election, Silence time.Duration
-	Groups            map[id.Group]GroupRoll // those that run
+	Groups            map[id.Group]GroupRoll // running groups only
 }
 
-// GroupRoll is one replica at the end of a roll call.
+// A GroupRoll is the result of a health check for one replica.
 type GroupRoll struct {
 	Status
-	// Answers holds the other voters that have answered, and how long after the call began.
+	// Answers maps each other voter that responded to the time from the start of the check.
 	Answers  map[id.Replica]time.Duration
 	Changing bool `json:",omitempty"` // its voters or its leader are being changed
 	Behind   bool `json:",omitempty"` // it could not serve at once if it led
-	// Patience is by how much longer it waits for an arbitrator that it knows to be far (R47).
+	// Patience is the extension of the election timeout for a distant arbitrator (R47).
 	Patience time.Duration `json:",omitempty"`
-	// Resend is how long it will be until a feed that is still unanswered is sent again (R12).
+	// Resend is the time until an unanswered feed is resent (R12).
 	Resend time.Duration `json:",omitempty"`
 }
 
-// rollCall is one that is under way.
+// rollCall is a health check in progress.
 type rollCall struct {
 	ticket   uint64
 	began    time.Duration
 	seq      uint64 // the Write that shows that the disk works
 	synced   bool
-	pingedAt time.Duration // pongs repeat it
+	pingedAt time.Duration // echoed in the pongs
 	awaited  map[voter]id.UUID
 	answers  map[id.Group]map[id.Replica]time.Duration
 }
@@ -239,7 +244,7 @@ func (m *Machine) beginRollCall(ticket uint64) {
 	})
 }
 
-// stepRollCalls takes each roll call as far as it can go now.
+// stepRollCalls advances the health checks and reports those that have finished or timed out.
 func (m *Machine) stepRollCalls() {
 	m.rollCalls = slices.DeleteFunc(m.rollCalls, func(c *rollCall) bool {
 		if !c.synced && !m.disk.pending(c.seq, m.seq) {
@@ -272,12 +277,12 @@ func (m *Machine) pingVoters(c *rollCall) {
 	}
 }
 
-// answerRollCall tells another host that this replica is there.
+// answerRollCall responds to another host's health check ping.
 func (m *Machine) answerRollCall(g *group, to id.UUID, ping *peer.Message) {
 	m.out.send(to, peer.Beats, peer.Message{Kind: peer.KindPong, Group: g.id, From: g.self, To: ping.From, Ping: ping.Ping})
 }
 
-// present notes an answer. One to an earlier roll call proves nothing.
+// present records a pong. It ignores pongs that belong to an earlier health check.
 func (m *Machine) present(from id.UUID, pong *peer.Message) {
 	who := voter{pong.Group, pong.From}
 	for _, c := range m.rollCalls {

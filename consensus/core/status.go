@@ -17,7 +17,7 @@ func (m *Machine) Status() []Status {
 	return list
 }
 
-// View is what is quickly said about one group: a part of its Status.
+// View is the subset of a group's Status that is cheap to compute.
 type View struct {
 	Term   id.Term
 	Leader id.UUID // zero: none known
@@ -25,7 +25,7 @@ type View struct {
 	Formed bool
 }
 
-// View returns one group as this host sees it, and whether it is here.
+// View returns this host's view of a group, and false if the host has no replica of it.
 func (m *Machine) View(gid id.Group) (View, bool) {
 	g := m.groups[gid]
 	if g == nil {
@@ -74,7 +74,7 @@ func (m *Machine) status(g *group) Status {
 	return s
 }
 
-// mode is R20.
+// mode returns the Mode of a group that this host leads (R20).
 func (m *Machine) mode(g *group) Mode {
 	if m.sync(g) {
 		return ModeSync
@@ -89,8 +89,8 @@ func (m *Machine) mode(g *group) Mode {
 	return ModeAsync
 }
 
-// roleOf is a member's role as this host sees it. A leader judges its members
-// by what they acknowledged; a follower knows itself and its leader.
+// roleOf returns the role of member r as seen by this host. A leader derives it from the member's
+// acknowledgements. A follower has exact information only about itself and its leader.
 func (g *group) roleOf(m *Machine, r id.Replica) Role {
 	mem := g.conf.members[r]
 	switch {

@@ -11,7 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
-// LogReader reads what the log holds. *wal.Log is one.
+// LogReader gives read access to the WAL. *wal.Log implements it.
 type LogReader interface {
 	// Groups returns the state of every group, ordered by group.
 	Groups() []wal.GroupState
@@ -20,11 +20,11 @@ type LogReader interface {
 	Entries(g id.Group, lo, hi id.Index, maxBytes uint64) ([]wal.Entry, error)
 	// Term returns the term of entry i of a group.
 	Term(g id.Group, i id.Index) (id.Term, error)
-	// Spare returns the last entry of a group that may go if keepBytes of its
-	// log are to stay, or zero. It does no I/O.
+	// Spare returns the last index of a group that may be compacted while retaining
+	// keepBytes of its log, or zero if there is none. It does no I/O.
 	Spare(g id.Group, keepBytes uint64) id.Index
-	// Pinned returns how many bytes stay on the disk for the entries of a group behind
-	// after. It does no I/O.
+	// Pinned returns the disk space, in bytes, that is needed to retain the entries of a group
+	// above after. It does no I/O.
 	Pinned(g id.Group, after id.Index) uint64
 }
 
@@ -46,7 +46,7 @@ type groupLog struct {
 	durable id.Index
 	hard    wal.HardState // as last handed to the log
 	initial *raftpb.ConfState
-	image   func() (*raftpb.Snapshot, error) // answers Snapshot
+	image   func() (*raftpb.Snapshot, error) // implements Snapshot
 
 	recent      []*raftpb.Entry
 	recentBytes uint64
@@ -56,7 +56,7 @@ type groupLog struct {
 	unsynced []appended
 }
 
-// appended says that entries up to last become durable with Write seq.
+// appended records that the entries up to last become durable with Write seq.
 type appended struct {
 	seq  uint64
 	last id.Index
@@ -138,7 +138,7 @@ func (l *groupLog) entriesFromDisk(lo, hi id.Index, maxBytes uint64) ([]*raftpb.
 	return es, nil
 }
 
-// append takes entries that are on their way to the disk with Write seq.
+// append adds entries that will become durable with Write seq.
 func (l *groupLog) append(seq uint64, es []*raftpb.Entry) {
 	if len(es) == 0 {
 		return
@@ -175,7 +175,7 @@ func (l *groupLog) truncate(first id.Index) {
 	}
 }
 
-// restart makes the log begin anew after a position, with Write seq.
+// restart discards the log and starts it after position at. Write seq makes this durable.
 func (l *groupLog) restart(seq uint64, at wal.Position) {
 	l.start, l.last, l.durable = at, at, 0
 	l.recent, l.recentBytes = nil, 0
@@ -194,8 +194,8 @@ func (l *groupLog) written(seq uint64) {
 	}
 }
 
-// shrink forgets entries in memory that are durable and not above applied, once
-// they take more than keepRecentBytes.
+// shrink evicts durable, applied entries from memory. It starts when the cached entries exceed
+// twice keepRecentBytes and stops at keepRecentBytes.
 func (l *groupLog) shrink(applied id.Index) {
 	if l.recentBytes <= 2*keepRecentBytes {
 		return
@@ -210,7 +210,7 @@ func (l *groupLog) shrink(applied id.Index) {
 	}
 }
 
-// compact forgets everything up to i, which the log was told to drop.
+// compact discards the entries up to i from memory. The caller compacts the WAL.
 func (l *groupLog) compact(i id.Index) {
 	t, err := l.term(i)
 	if err != nil || i <= l.start.Index {
@@ -225,7 +225,7 @@ func (l *groupLog) compact(i id.Index) {
 	l.start = wal.Position{Index: i, Term: t}
 }
 
-// entryBytes is what an entry costs in memory and on the wire, roughly.
+// entryBytes estimates the size of an entry in memory and on the wire.
 func entryBytes(e *raftpb.Entry) uint64 { return uint64(len(e.GetData())) + 24 }
 
 func raftEntry(e *wal.Entry) *raftpb.Entry {
@@ -240,8 +240,8 @@ func walEntry(e *raftpb.Entry) wal.Entry {
 	}
 }
 
-// ReadEntries reads the entries behind after, up to last, as a state machine sees them: those that are not
-// for it have no Data.
+// ReadEntries returns entries of group g in (after, last]: at least one, and then as many as fit in
+// maxBytes. Entries that are not meant for the state machine have no Data.
 func ReadEntries(log LogReader, g id.Group, after, last id.Index, maxBytes uint64) ([]Entry, error) {
 	stored, err := log.Entries(g, after+1, last+1, maxBytes)
 	entries := make([]Entry, len(stored))

@@ -14,125 +14,122 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
-// Identity says which member of which cluster this process is. The zero
-// Identity is a guest: it may only make calls that are open to guests.
+// An Identity is the cluster membership of this process. The zero Identity is unauthenticated, and
+// may only call methods registered with HandleAll.
 type Identity struct {
 	Cluster id.Cluster
 	Host    id.Host
 	Secret  Secret
-	// While a secret is changed two are valid: Former is zero when that is over.
-	Number uint32 // of Secret: it counts the changes
+	// During a secret rotation both Secret and Former are valid. Afterwards Former is zero.
+	Number uint32 // version of Secret; incremented by each rotation
 	Former Secret
 }
 
-// Keyring is an arbitrator's memory of clusters. It must answer without I/O.
+// A Keyring holds the keys of the clusters that an arbitrator knows. It must not perform I/O.
 type Keyring interface {
 	VotesKeys(c id.Cluster) (VotesKeys, bool)
 }
 
-// Config is fixed once NewNet has returned.
+// Config configures a Net. It must not change after NewNet returns.
 type Config struct {
-	Key  Key    // of the own data directory
-	Addr string // own end point, host:port, as told to others
-	// AdmissionKey is what strangers may prove to know: clusters that an arbitrator does
-	// not know yet must, if there is one; hosts that ask to join may. Zero: none.
+	Key  Key    // key of the local data directory
+	Addr string // advertised endpoint, host:port
+	// AdmissionKey is a pre-shared key for non-members. If it is set, a cluster that is new to an
+	// arbitrator must prove it, and a host that asks to join may prove it. Zero means none.
 	AdmissionKey Secret
-	// Keys makes this an arbitrator: it accepts every cluster, dials nobody,
-	// and lets a cluster that Keys does not know introduce itself. Nil on hosts.
+	// Keys, if set, makes the Net an arbitrator: it accepts every cluster, never dials, and lets
+	// a cluster that is not in Keys introduce itself. It is nil on hosts.
 	Keys Keyring
-	// Lineage is what this directory says of itself in every handshake (R42). The
-	// zero Lineage is that of a first start.
+	// Lineage is the start history that this directory presents in every handshake (R42). The zero
+	// value stands for a first start.
 	Lineage Lineage
-	// Verify decides whether a directory continues what was seen of it (R42). An
-	// error refuses the connection; the other side is told its text. It is
-	// called by handshakes, several at once, and must not wait for a disk. Nil
-	// believes everybody.
+	// Verify checks that a directory's lineage is consistent with earlier observations (R42). An
+	// error rejects the connection, and its text is sent to the peer. Verify is called
+	// concurrently by handshakes and must not wait for a disk. Nil accepts every lineage.
 	Verify func(c id.Cluster, u id.UUID, l Lineage) error
-	// OnRefusedAsCopy tells that another directory has refused this one as an
-	// old copy of itself. It is called at every attempt to connect, several at
-	// once, and must not block.
+	// OnRefusedAsCopy is called when a peer rejects this data directory as stale. It is called on
+	// every connection attempt, possibly concurrently, and must not block.
 	OnRefusedAsCopy func(by Remote, why string)
-	// OnSequence tells how far the log of a directory has come, as its
-	// TellSequence says. It is called like OnFrame.
+	// OnSequence receives the WAL sequence number that a peer announced with TellSequence. It is
+	// called in the same way as OnFrame.
 	OnSequence func(from Remote, sequence uint64)
-	// OnFrame receives the messages of one frame. It is called by the reader of
-	// one connection at a time: while it blocks, that connection is held back
-	// and no other.
+	// OnFrame receives the messages of one frame. It is called by each connection's reader, so
+	// blocking in it stalls only that connection.
 	OnFrame func(from Remote, class Class, msgs []Message)
-	// OnLink tells when the Beats connection to a directory comes and goes.
-	// Calls about one directory come in order, and must not block for long.
+	// OnLink is called when the state of the Beats connection to a directory changes. Calls for
+	// one directory are ordered. It must not block for long.
 	OnLink func(remote Remote, state LinkState)
 	// Dial replaces the TCP dialler; nil means TCP.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
-	// MaxConns bounds the accepted connections; default 4,096. Beyond it a few hosts of
-	// each cluster that is known come in all the same. Of those, at
-	// most 64 may not yet have proved who they are.
+	// MaxConns limits the accepted connections; the default is 4,096. A few hosts of each known
+	// cluster are admitted beyond the limit. Connections in the handshake and unauthenticated
+	// connections have separate limits (maxUnproved and maxGuests).
 	MaxConns int
 }
 
-// Remote is who a connection has proved to lead to.
+// Remote describes the peer of a connection, as established by the handshake.
 type Remote struct {
-	Cluster    id.Cluster // zero: a guest
+	Cluster    id.Cluster // zero for an unauthenticated peer
 	UUID       id.UUID
-	Host       id.Host     // zero: an arbitrator, or not admitted yet
-	Addr       string      // the end point that it tells others to use
-	Level      level.Level // what its program can read: an arbitrator is told nothing above it
-	Start      Start       // of its process
-	Votes      VotesKeys   // what a host has shown to an arbitrator
-	Proved     VotesKey    // the one of them that it has proved
+	Host       id.Host     // zero for an arbitrator, or a host not yet admitted
+	Addr       string      // its advertised endpoint
+	Level      level.Level // its feature level; an arbitrator is sent nothing above it
+	Start      Start       // the start of its current process
+	Votes      VotesKeys   // the keys that a host presented to an arbitrator
+	Proved     VotesKey    // the key in Votes that the host proved
 	Introduced bool        // the arbitrator did not know the cluster
-	Keyed      bool        // both have proved to know the admission key
-	Source     netip.Addr  // the address that it has connected from; zero if this side has dialled
-	Local      bool        // it has connected from this machine
+	Keyed      bool        // both sides proved the admission key
+	Source     netip.Addr  // its source address; zero if this side dialled
+	Local      bool        // it connected from a loopback address
 }
 
-// LinkState is what is known about the way to a directory.
+// LinkState is the state of the link to a directory.
 type LinkState uint8
 
-// The states of a link. Silence is not one of them: the receiver measures it.
+// The states of a link. Silence is not a state; the receiver of the messages measures it.
 const (
-	LinkDown    LinkState = iota // lost; nothing more is known
-	LinkUp                       // connected and identified
-	LinkRefused                  // lost, and a redial of its own end point was refused: the process is gone (R15, R32)
+	LinkDown    LinkState = iota // connection lost, cause unknown
+	LinkUp                       // connected and authenticated
+	LinkRefused                  // connection lost and redial refused: the process has exited (R15, R32)
 )
 
 func (s LinkState) String() string {
 	return [...]string{"down", "up", "refused"}[s]
 }
 
-// Peer is a directory to keep connections to.
+// A Peer is a directory that a Net keeps connections to.
 type Peer struct {
 	UUID       id.UUID  // never zero
-	Addrs      []string // end points to try in turn: last known, configured, gossiped
+	Addrs      []string // endpoints to try in order: last known, configured, gossiped
 	Arbitrator bool     // Beats only, and a slower keep-alive
-	// AdmissionKey is proved to an arbitrator that does not know the cluster yet, and
-	// must be proved by it. Zero: none is asked for.
+	// AdmissionKey is proved by both sides if the arbitrator does not know the cluster yet. Zero
+	// means that none is required.
 	AdmissionKey Secret
 }
 
-// Link is the state of the connections to one directory, for status screens.
+// Link describes the connections to one directory, for status output.
 type Link struct {
 	Remote   Remote
 	State    LinkState
 	Classes  [3]bool // connected: Beats, Bulk, calls
-	Secret   uint32  // number of the one that both have proved on Beats
-	Err      string  // of the last attempt, while down
-	Cause    error   // the same, for errors.Is
-	Answered id.UUID // the other directory that answered at the address, if one did
+	Secret   uint32  // version of the secret that both sides proved on Beats
+	Err      string  // error of the last attempt, while the link is down
+	Cause    error   // the same error, for errors.Is
+	Answered id.UUID // the unexpected directory that answered at the address, if any
 	Sent     uint64  // bytes since this link was first connected
 	Received uint64
 }
 
-// Handler runs one call of a member. An error that is or wraps a
-// *CallError reaches the caller as such; any other as a CallError of code zero.
-// ctx ends when the caller gives up or its connection breaks.
+// A Handler serves a call from a cluster member. If its error is or wraps a *CallError, the caller
+// receives that. Any other error arrives as a CallError with code zero. ctx is cancelled when the
+// caller cancels or the connection breaks.
 type Handler func(ctx context.Context, from id.UUID, req []byte) ([]byte, error)
 
-// OpenHandler runs one call of anybody: from.Cluster is zero for a guest. Its
-// directory is proved all the same.
+// An OpenHandler serves a call from any peer. from.Cluster is zero for an unauthenticated peer,
+// but from.UUID is always verified.
 type OpenHandler func(ctx context.Context, from Remote, req []byte) ([]byte, error)
 
-// CallError is a handler's refusal as its caller sees it.
+// A CallError is an error that a remote handler returned.
 type CallError struct {
 	Code uint16
 	Text string
@@ -145,46 +142,45 @@ func (e *CallError) Error() string {
 	return fmt.Sprintf("0x%04x: %s", e.Code, e.Text)
 }
 
-// The errors that a caller must tell apart.
+// Errors that callers must distinguish.
 var (
-	// ErrSelf means that an address leads back to this very directory.
+	// ErrSelf means that an address leads to the local directory.
 	ErrSelf = errors.New("this is our own address")
-	// ErrNeedsKey means that the other side serves only those who have its key.
+	// ErrNeedsKey means that the peer requires an admission key and this side has none.
 	ErrNeedsKey = errors.New("it wants a key that this side does not have")
-	// ErrOtherKey means that both sides insist on a key, and it is not the same, or that
-	// this one does and the other has none.
+	// ErrOtherKey means that this side requires an admission key, and the peer has a different
+	// one or none.
 	ErrOtherKey = errors.New("it does not have the key of this side")
-	// ErrOtherSecret means that an arbitrator knows the cluster's number with another
-	// secret.
+	// ErrOtherSecret means that the arbitrator knows this cluster ID with a different secret.
 	ErrOtherSecret = errors.New("it knows this cluster's number with another secret")
-	// ErrUnreachable means that there is no connection: the call did not run.
+	// ErrUnreachable means that there is no connection. The call did not run.
 	ErrUnreachable = errors.New("not connected")
-	// ErrBroken means that the connection broke while the call was under way:
-	// it may or may not have run, and may still run.
+	// ErrBroken means that the connection broke during the call. The call may or may not have
+	// run, and may still be running.
 	ErrBroken = errors.New("connection broke: the call may or may not have run")
-	// ErrBusy means that the other side runs as many calls as it allows: the
-	// call did not run.
+	// ErrBusy means that the limit on concurrent calls was reached. The call did not run.
 	ErrBusy = errors.New("too many calls under way")
-	// ErrNoMethod means that the other side offers no such call to this caller:
-	// it did not run.
+	// ErrNoMethod means that the peer does not offer the method to this caller. The call did not
+	// run.
 	ErrNoMethod = errors.New("no such call")
-	// ErrTooLarge means that a body is above MaxBody: the call did not run, or
-	// its answer could not be sent.
+	// ErrTooLarge means that a body exceeds MaxBody. Either the call did not run, or its response
+	// could not be sent.
 	ErrTooLarge = errors.New("body of a call is too large")
 )
 
-// MaxBody bounds the request and the answer of a call.
+// MaxBody is the maximum size in bytes of a request or a response.
 const MaxBody = 32 << 20
 
-// CallClock asks a host or an arbitrator what its wall clock shows. Older programs say ErrNoMethod.
+// CallClock is the method that reads the wall clock of a host or an arbitrator. Older versions
+// return ErrNoMethod.
 const CallClock = "clock"
 
-// AnswerClock is the OpenHandler of CallClock.
+// AnswerClock is the OpenHandler for CallClock.
 func AnswerClock(context.Context, Remote, []byte) ([]byte, error) {
 	return binary.AppendVarint(nil, time.Now().UnixNano()), nil
 }
 
-// ParseClock reads its answer: the time since 1970.
+// ParseClock decodes a response to CallClock as the time since the Unix epoch.
 func ParseClock(answer []byte) (time.Duration, error) {
 	r := unpack.From(answer)
 	return time.Duration(r.Varint()), r.End()

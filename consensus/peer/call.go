@@ -11,27 +11,26 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
-// The bounds of the calls on one connection.
+// Limits for the calls on one connection.
 const (
-	maxRunning  = 256       // calls of the other side that run here at once; more are refused
-	maxPending  = 4096      // calls of this side that wait for answers; more are refused
-	maxArriving = 256 << 20 // bytes of bodies that have arrived in part; more end the connection
-	maxUnread   = 4096      // answers that the other side has not read; it waits for no more than maxPending
+	maxRunning  = 256       // concurrent incoming calls; more are refused
+	maxPending  = 4096      // outgoing calls awaiting a response; more are refused
+	maxArriving = 256 << 20 // bytes of partly received bodies; more close the connection
+	maxUnread   = 4096      // responses that the peer has not read; it awaits at most maxPending
 	maxMethod   = 64
 )
 
-// The same for a guest, which has proved nothing.
+// The corresponding limits for an unauthenticated peer.
 const (
 	maxGuestRunning  = 1
 	maxGuestBody     = 64 << 10
 	maxGuestArriving = maxGuestBody
 	maxGuestUnread   = 16
 	maxGuestError    = 1 << 10            // bytes of error text accepted from an unauthenticated peer
-	maxGuestFrame    = chunkBytes + 1<<10 // a piece of a body with its header
+	maxGuestFrame    = chunkBytes + 1<<10 // one chunk of a body with its header
 )
 
-// failure says why a call has no answer. The numbers are part of the wire
-// format.
+// failure is the reason why a call failed. The values are part of the wire format.
 type failure uint8
 
 const (
@@ -42,26 +41,26 @@ const (
 	failTooLarge failure = 4
 )
 
-// Flags of a piece of a body.
+// Flags of a body chunk.
 const (
 	pieceFirst = 1
 	pieceLast  = 2
 )
 
-// outgoing is a body under way to the other side. Owned by the writer once it
-// is queued.
+// outgoing is a request or response body that is being sent. Once queued, it is owned by the
+// writer.
 type outgoing struct {
 	kind   frameType
 	id     uint64
 	method string  // requests
 	fail   failure // replies
-	code   uint16  // ... with failHandler
+	code   uint16  // replies with failHandler
 	body   []byte
 	sent   int
 	begun  bool
 }
 
-// arriving is a body of which pieces have come. Owned by the reader.
+// arriving is a partly received body. It is owned by the reader.
 type arriving struct {
 	method string
 	fail   failure
@@ -70,7 +69,7 @@ type arriving struct {
 	body   []byte
 }
 
-// outcome is what a call has come to.
+// outcome is the result of a call.
 type outcome struct {
 	body []byte
 	err  error
@@ -81,27 +80,27 @@ type calls struct {
 	// ---- owned by the reader ----
 	requests map[uint64]*arriving
 	replies  map[uint64]*arriving
-	bytes    int // announced by all of them
+	bytes    int // total announced size of requests and replies
 
 	running sync.WaitGroup // handlers
-	next    chan request   // for handlers that have ended their last one
-	over    chan struct{}  // closed at the end
+	next    chan request   // passes requests to idle handler goroutines
+	over    chan struct{}  // closed by end
 
 	mu struct {
 		sync.Mutex
 		last    uint64
-		pending map[uint64]chan outcome            // each gets exactly one
+		pending map[uint64]chan outcome            // each receives exactly one outcome
 		cancels map[uint64]context.CancelCauseFunc // of running handlers
 		ended   bool
 	}
 }
 
-// request is a call of the other side that is to be answered.
+// request is an incoming call.
 type request struct {
 	number uint64
 	method method
 	body   []byte
-	ctx    context.Context // its caller is on another host
+	ctx    context.Context // cancelled when the remote caller cancels
 	cancel context.CancelCauseFunc
 }
 
@@ -112,7 +111,7 @@ func (s *calls) init() {
 	s.mu.cancels = make(map[uint64]context.CancelCauseFunc)
 }
 
-// end fails the calls of this side and awaits those of the other.
+// end fails the outgoing calls, cancels the incoming ones and waits for their handlers.
 func (s *calls) end() {
 	s.mu.Lock()
 	pending := s.mu.pending
@@ -121,7 +120,7 @@ func (s *calls) end() {
 		cancel(ErrBroken)
 	}
 	s.mu.Unlock()
-	if s.over != nil { // on a connection for calls
+	if s.over != nil { // set only on a connection for calls
 		close(s.over)
 	}
 	for _, answer := range pending {
@@ -186,7 +185,7 @@ func (c *conn) queueControl(s control) {
 	c.wake.Ring()
 }
 
-// appendChunk appends the next piece of o as a frame.
+// appendChunk appends a frame with the next chunk of o.
 func (c *conn) appendChunk(buf []byte, o *outgoing) []byte {
 	buf, start := begin(buf, o.kind)
 	buf = binary.AppendUvarint(buf, o.id)
@@ -216,7 +215,7 @@ func (c *conn) appendChunk(buf []byte, o *outgoing) []byte {
 	return c.seal.end(buf, start)
 }
 
-// unread is how much of what calls have queued is not written yet.
+// unread returns the number of queued control frames and bodies that have not been written yet.
 func (c *conn) unread() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -254,7 +253,7 @@ func (c *conn) callFrame(kind frameType, payload []byte) error {
 	return nil
 }
 
-// piece adds a piece to its body.
+// piece adds a received chunk to its body, and reports whether it was the last one.
 func (c *conn) piece(d *unpack.Reader, kind frameType, bodies map[uint64]*arriving, number uint64) (a *arriving, last bool, err error) {
 	flags := d.Flags(2)
 	a = bodies[number]
@@ -287,7 +286,7 @@ func (c *conn) piece(d *unpack.Reader, kind frameType, bodies map[uint64]*arrivi
 		return nil, false, fmt.Errorf("body of call %d has %d bytes of %d", number, n, a.want)
 	}
 	if last && a.body == nil {
-		a.body = d.Rest() // all in one piece
+		a.body = d.Rest() // a single chunk needs no copy
 	} else {
 		if a.body == nil {
 			a.body = make([]byte, 0, a.want) // within bounds.arriving
@@ -297,12 +296,12 @@ func (c *conn) piece(d *unpack.Reader, kind frameType, bodies map[uint64]*arrivi
 	return a, last, nil
 }
 
-// bounds are what the other side may make this one hold.
+// bounds limits the memory that the peer can make this side hold.
 type bounds struct {
-	body     uint64 // bytes of one
-	arriving int    // bytes of those that have come in part
-	pending  int    // of those
-	unread   int    // answers
+	body     uint64 // bytes in one body
+	arriving int    // bytes in all partly received bodies
+	pending  int    // number of partly received bodies
+	unread   int    // number of unsent responses
 }
 
 func (c *conn) bounds() bounds {
@@ -312,10 +311,10 @@ func (c *conn) bounds() bounds {
 	return bounds{MaxBody, maxArriving, maxPending, maxUnread}
 }
 
-// guest reports whether the other side is one, and this side the host.
+// guest reports whether c was accepted from an unauthenticated peer.
 func (c *conn) guest() bool { return c.remote.Cluster == 0 && c.addr == "" }
 
-// settle hands an answer to its caller, if it still waits.
+// settle delivers a response to its caller, if the caller is still waiting.
 func (c *conn) settle(number uint64, a *arriving) {
 	s := &c.calls
 	s.mu.Lock()
@@ -331,7 +330,7 @@ func (c *conn) settle(number uint64, a *arriving) {
 		o.body = a.body
 	case failHandler:
 		text := string(a.body)
-		if c.remote.Cluster == 0 { // the other side has not proved to be a member
+		if c.remote.Cluster == 0 { // the peer is not an authenticated member
 			text = printable.Line(text, maxGuestError)
 		}
 		o.err = &CallError{Code: a.code, Text: text}
@@ -347,11 +346,11 @@ func (c *conn) settle(number uint64, a *arriving) {
 	answer <- o
 }
 
-// start has a call that has arrived answered, in a goroutine that the connection
-// awaits before it ends.
+// start runs the handler for a received call in another goroutine. The connection waits for that
+// goroutine before it ends.
 func (c *conn) start(number uint64, a *arriving) {
 	h, ok := c.host.methods[a.method]
-	limit, guest := maxRunning, c.remote.Cluster == 0 // on either side
+	limit, guest := maxRunning, c.remote.Cluster == 0 // whichever side dialled
 	if guest {
 		limit = maxGuestRunning
 	}
@@ -375,13 +374,13 @@ func (c *conn) start(number uint64, a *arriving) {
 	}
 	r := request{number, h, a.body, ctx, cancel}
 	select {
-	case s.next <- r: // to a goroutine whose stack has grown to what handlers need
+	case s.next <- r: // reuse an idle goroutine, whose stack has already grown
 	default:
 		s.running.Go(func() { c.handle(r) })
 	}
 }
 
-// handle answers a call, then others, until the connection ends.
+// handle serves first and then further calls, until the connection ends.
 func (c *conn) handle(first request) {
 	c.answer(first)
 	for {
@@ -411,7 +410,7 @@ func (m method) run(ctx context.Context, from Remote, req []byte) ([]byte, error
 	return m.members(ctx, from.UUID, req)
 }
 
-// reply makes the answer of a call out of what its handler returned.
+// reply builds the response to a call from its handler's result.
 func reply(number uint64, body []byte, err error) *outgoing {
 	o := &outgoing{kind: frameReply, id: number, body: body}
 	var refusal *CallError
@@ -426,7 +425,7 @@ func reply(number uint64, body []byte, err error) *outgoing {
 	return o
 }
 
-// cancel ends the context of a handler whose caller gave up.
+// cancel cancels the context of a running handler at the caller's request.
 func (c *conn) cancel(number uint64) {
 	c.calls.mu.Lock()
 	cancel := c.calls.mu.cancels[number]

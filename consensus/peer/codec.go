@@ -12,14 +12,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
-// The bounds of one frame's messages. A sender cuts its frames far below them
-// (conn.go); a receiver that sees more closes the connection.
+// Limits for the messages in one frame. Senders split frames far below them (conn.go). A receiver
+// closes the connection if they are exceeded.
 const (
 	maxMessages = 1 << 16
-	maxEntries  = 1 << 18 // of all messages of a frame together
-	// maxBeats bounds the messages of a frame on Beats, which carries no entries: there
-	// an arbitrator listens to clusters that it need not trust with its memory. No honest
-	// sender reaches it, as estimate counts 32 bytes for each.
+	maxEntries  = 1 << 18 // total for all messages in a frame
+	// maxBeats limits the messages in a Beats frame, which carries no entries. It protects an
+	// arbitrator's memory from untrusted clusters. A correct sender never exceeds it, because
+	// estimate counts at least 32 bytes per message.
 	maxBeats = cutBeats / 32
 )
 
@@ -32,11 +32,11 @@ func AppendMessages(dst []byte, msgs []Message) []byte {
 	return dst
 }
 
-// DecodeMessages reads what AppendMessages wrote. It checks every length before
-// it allocates. The messages keep b: their data points into it.
+// DecodeMessages decodes the output of AppendMessages. It checks every length before it allocates.
+// The returned messages alias b.
 func DecodeMessages(b []byte) ([]Message, error) { return decodeMessages(b, maxMessages, maxEntries) }
 
-// decodeFrame is DecodeMessages with the bounds of a class.
+// decodeFrame is like DecodeMessages, but applies the limits of class.
 func decodeFrame(b []byte, class Class) ([]Message, error) {
 	if class == Beats {
 		return decodeMessages(b, maxBeats, 0)
@@ -57,7 +57,7 @@ func decodeMessages(b []byte, most uint64, entries int) ([]Message, error) {
 	return msgs, d.End()
 }
 
-// minMessage is the length of the shortest message: a goodbye.
+// minMessage is the encoded length of the shortest message, KindGoodbye.
 const minMessage = 4
 
 func appendMessage(dst []byte, m *Message) []byte {
@@ -139,7 +139,7 @@ func bits(flags ...bool) byte {
 // decoder reads messages.
 type decoder struct {
 	unpack.Reader
-	entries int // how many more the frame may hold
+	entries int // number of further entries allowed in the frame
 }
 
 func (d *decoder) message(m *Message) {
@@ -217,8 +217,8 @@ func (d *decoder) survive() *Survive {
 	return s
 }
 
-// feed reads a Feed and checks it. One that is merely too long passes, for the
-// arbitrator to refuse it by name (R11b).
+// feed decodes and validates a Feed. A feed that is too long is not rejected here, so that the
+// arbitrator can respond with TooLong (R11b).
 func (d *decoder) feed(m *Message) {
 	flags := d.Flags(2)
 	f := &Feed{
@@ -239,8 +239,8 @@ func (d *decoder) feed(m *Message) {
 	m.Feed = f
 }
 
-// The fields of a Raft message that are present on the wire, in wire order.
-// Absent ones are zero.
+// Bits that mark the fields of a Raft message that are present, in wire order. Absent fields are
+// zero.
 const (
 	hasTerm = 1 << iota
 	hasLogTerm
@@ -257,21 +257,21 @@ const (
 	knownFields
 )
 
-// The head of an entry: its type in the two lowest bits, and what does not
-// follow from the entry before it.
+// Bits of an entry's header byte. The two lowest hold the type. The others mark the fields that
+// cannot be derived from the previous entry.
 const (
 	entryType    = 3
-	entryIndex   = 4 // not one more than before
-	entryTerm    = 8 // not the same as before
+	entryIndex   = 4 // the index is not the previous one plus 1
+	entryTerm    = 8 // the term differs from the previous one
 	entryHeadEnd = 16
 )
 
-// minEntry is the length of the shortest entry: head and length of data.
+// minEntry is the encoded length of the shortest entry: the header byte and the data length.
 const minEntry = 2
 
-// entryTypes are shared by all decoded entries, which nobody changes.
+// entryTypes is shared by all decoded entries, which are never modified.
 var entryTypes = [...]*raftpb.EntryType{
-	nil, // EntryNormal is what a nil type means
+	nil, // a nil type means EntryNormal
 	raftpb.EntryConfChange.Enum(),
 	raftpb.EntryConfChangeV2.Enum(),
 }
@@ -361,8 +361,7 @@ func appendSnapshot(dst []byte, s *raftpb.Snapshot) []byte {
 	return appendBytes(dst, s.GetData())
 }
 
-// raftMessage is a Raft message and the room for its numbers, in one
-// allocation.
+// raftMessage holds a Raft message and the targets of its pointer fields in one allocation.
 type raftMessage struct {
 	raftpb.Message
 	kind    raftpb.MessageType
@@ -410,7 +409,7 @@ func (d *decoder) raft(m *Message) {
 	m.Raft = &r.Message
 }
 
-// entriesOf reads entries into three allocations, however many they are.
+// entriesOf decodes a list of entries with three allocations, regardless of its length.
 func (d *decoder) entriesOf(index, term uint64) []*raftpb.Entry {
 	n := d.Count(uint64(d.entries), minEntry)
 	d.entries -= n

@@ -18,34 +18,33 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
-// The sizes of what is written at once. Frames are cut well below the
-// receiver's limits; what is queued meanwhile goes out in one write.
+// Size limits for writes. Frames are split well below the receiver's limits. Frames that are
+// queued during a write are sent together in the next one.
 const (
 	cutMessages  = 8 << 10   // messages in a frame
 	cutBeats     = 8 << 10   // bytes after which a Beats frame is closed
-	cutBulk      = 256 << 10 // ... a Bulk frame
-	chunkBytes   = 64 << 10  // of a call's body in a frame, so that calls take turns
-	batchBytes   = 256 << 10 // about how much is made ready at once
-	pieceBytes   = 64 << 10  // how much the other side must take while it may be silent
-	keepBuffer   = 1 << 20   // a larger write buffer is given back
-	keepSmall    = 16 << 10  // ... between an arbitrator and a host
-	queueBeats   = 1 << 20   // bytes that may wait to be written
+	cutBulk      = 256 << 10 // the same for a Bulk frame
+	chunkBytes   = 64 << 10  // body bytes per frame, so that calls interleave
+	batchBytes   = 256 << 10 // approximate bytes encoded per batch
+	pieceBytes   = 64 << 10  // bytes that the peer must accept within one write deadline
+	keepBuffer   = 1 << 20   // a larger write buffer is released
+	keepSmall    = 16 << 10  // the same between an arbitrator and a host
+	queueBeats   = 1 << 20   // bytes that may be queued for writing
 	queueBulk    = 64 << 20
-	queueAnswers = 2 << 20 // ... on all connections of an arbitrator together, beside a frame on each
-	silentRounds = 4       // keep-alive rounds without a byte until a connection is given up
+	queueAnswers = 2 << 20 // total for an arbitrator, plus one frame per connection
+	silentRounds = 4       // keep-alive intervals without input until a connection is closed
 )
 
-// Keep-alive rounds: how often a silent side says that it is alive. An
-// arbitrator has thousands of connections and is told of trouble by the hosts.
+// Keep-alive intervals for idle connections. The arbitrator's is longer because it has thousands
+// of connections, and the hosts report failures to it.
 const (
 	keepAlive           = time.Second
 	keepAliveArbitrator = 5 * time.Second
 )
 
-// unheardWithin is how long what was sent may go without the other side's kernel
-// confirming it. The rounds of an arbitrator are long, but whoever has something
-// to ask it, because the other host has died, must not sit on a dead connection
-// for as long.
+// unheardWithin is how long sent data may remain unacknowledged by the peer's kernel. It is shorter
+// than the arbitrator's keep-alive timeout: a host that needs the arbitrator after the other host
+// has failed must not wait that long on a dead connection.
 const unheardWithin = silentRounds * keepAlive
 
 var (
@@ -55,40 +54,39 @@ var (
 	errClosed   = errors.New("closed by this side")
 )
 
-// conn is one connection with a proved identity. Its reader and its writer are
-// the two goroutines that serve starts and awaits.
+// conn is a connection that has completed the handshake. serve runs its reader and its writer.
 type conn struct {
 	net.Conn
 	session
 	host *Net
-	addr string // as dialled; empty when accepted
-	// arbitrator: one side is one.
+	addr string // the dialled address; empty if accepted
+	// arbitrator is set if either side is an arbitrator.
 	arbitrator bool
 	buf        *bufio.Reader
-	round      time.Duration // between keep-alives
+	round      time.Duration // keep-alive interval
 	sent       atomic.Uint64 // bytes
 	got        atomic.Uint64
 	calls      calls
-	done       chan struct{} // closed when both goroutines have ended
+	done       chan struct{} // closed when the reader and the writer have exited
 	closing    chan struct{} // closed by fail
 
 	finishing chan struct{} // closed by finish
-	finish    func()        // ends the connection once everything queued is written
+	finish    func()        // closes the connection once the queue is written
 
 	mu struct {
 		sync.Mutex
 		queue  []queued
-		bytes  int         // estimated, of queue
-		chunks []*outgoing // bodies of calls, sent in turns
+		bytes  int         // estimated size of queue
+		chunks []*outgoing // call bodies, sent round-robin
 		small  []control
-		err    error // why it ended
-		// questions are those of alive that wait, by number.
+		err    error // why the connection ended
+		// questions holds the pending liveness probes, by number.
 		questions map[uint64]chan struct{}
-		asked     uint64 // the last number
+		asked     uint64 // number of the last probe
 	}
-	wake loop.Bell // something is queued
+	wake loop.Bell // signals queued data
 
-	deadline time.Time // of what is written; owned by the writer
+	deadline time.Time // the current write deadline; owned by the writer
 }
 
 // queued is a frame that waits to be written.
@@ -97,11 +95,10 @@ type queued struct {
 	bytes int // estimated
 }
 
-// control is a frame without a body: of a call, or how far this side's log has
-// come.
+// control is a frame without a body, such as a cancellation or a WAL sequence number.
 type control struct {
 	kind frameType
-	id   uint64 // of the call; the sequence
+	id   uint64 // call number, probe number or sequence number
 	fail failure
 }
 
@@ -113,9 +110,9 @@ func newConn(n *Net, nc net.Conn, s session, addr string, arbitrator bool) *conn
 	if arbitrator && s.remote.Cluster != 0 {
 		c.round = keepAliveArbitrator
 	}
-	size := 2 << 10 // an arbitrator has thousands
+	size := 2 << 10 // small, because an arbitrator has thousands of connections
 	if s.class != Beats {
-		size = 16 << 10 // what is larger is read past the buffer
+		size = 16 << 10 // larger reads bypass the buffer
 	}
 	c.buf = bufio.NewReaderSize(countingReader{nc, &c.got}, size)
 	c.finish = sync.OnceFunc(func() { close(c.finishing) })
@@ -125,7 +122,7 @@ func newConn(n *Net, nc net.Conn, s session, addr string, arbitrator bool) *conn
 	return c
 }
 
-// fail ends the connection. The first reason stays.
+// fail closes the connection. Only the first error is recorded.
 func (c *conn) fail(err error) {
 	c.mu.Lock()
 	first := c.mu.err == nil
@@ -147,8 +144,8 @@ func (c *conn) err() error {
 	return c.mu.err
 }
 
-// serve reads and writes until the connection ends, and returns why. Nothing of
-// it is delivered after serve has returned.
+// serve reads and writes until the connection ends, and returns the cause. No frame is delivered
+// after it returns.
 func (c *conn) serve() error {
 	var writer sync.WaitGroup
 	writer.Go(func() { c.fail(c.write()) })
@@ -159,9 +156,8 @@ func (c *conn) serve() error {
 	return c.err()
 }
 
-// push queues messages. False: the queue is full or the connection has ended; the
-// newest are those that are dropped, because older ones are nearer to being of
-// use.
+// push queues msgs. It returns false if the queue is full or the connection has ended. A full
+// queue drops the new messages, because the older ones will be useful sooner.
 func (c *conn) push(msgs []Message) bool {
 	frames, limit := c.cut(msgs), queueBulk
 	if c.class == Beats {
@@ -186,8 +182,7 @@ func (c *conn) push(msgs []Message) bool {
 	return ok
 }
 
-// cut makes frames of messages: one, or several where it would be too long for
-// the receiver.
+// cut splits msgs into frames that stay within the receiver's limits.
 func (c *conn) cut(msgs []Message) (frames []queued) {
 	limit := cutBulk
 	if c.class == Beats {
@@ -208,7 +203,7 @@ func (c *conn) cut(msgs []Message) (frames []queued) {
 	return frames
 }
 
-// estimate says about how many bytes msgs will take on the wire.
+// estimate returns the approximate encoded size of msgs in bytes.
 func estimate(msgs []Message) int {
 	n := 0
 	for i := range msgs {
@@ -227,7 +222,7 @@ func estimate(msgs []Message) int {
 	return n
 }
 
-// read delivers what comes until the connection ends.
+// read dispatches incoming frames until the connection ends.
 func (c *conn) read() error {
 	limit := frameLimit(c.class)
 	if c.guest() {
@@ -275,7 +270,7 @@ func (c *conn) read() error {
 	}
 }
 
-// sequence hands on how far the other side's log has come.
+// sequence passes the peer's WAL sequence number to Config.OnSequence.
 func (c *conn) sequence(payload []byte) error {
 	if c.remote.Cluster == 0 || c.class != Beats {
 		return fmt.Errorf("not on a connection of class %d of cluster %d", c.class, c.remote.Cluster)
@@ -291,7 +286,7 @@ func (c *conn) sequence(payload []byte) error {
 	return nil
 }
 
-// countingReader counts the bytes that come in.
+// countingReader counts the bytes read.
 type countingReader struct {
 	net.Conn
 	n *atomic.Uint64
@@ -303,8 +298,8 @@ func (r countingReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// write sends what is queued until the connection ends. All that waits goes out
-// in one write.
+// write sends queued frames in batches until the connection ends. On an idle connection it sends
+// keep-alives, and fails if the peer stays silent.
 func (c *conn) write() error {
 	tick := time.NewTicker(c.round)
 	defer tick.Stop()
@@ -327,7 +322,7 @@ func (c *conn) write() error {
 			}
 			select {
 			case <-c.finishing:
-				continue // and look once more for what is queued
+				continue // check the queue once more
 			case <-c.wake:
 				continue
 			case <-c.closing:
@@ -353,11 +348,11 @@ func (c *conn) write() error {
 	}
 }
 
-// writePiece writes what the other side takes in time unless it has stopped
-// reading: such a peer is given up like one that stops writing. A whole frame may take a
-// slow wire far longer.
+// writePiece writes up to pieceBytes with a deadline, so that a peer that stops reading is dropped
+// like one that stops writing. The deadline does not cover a whole frame, which may take much
+// longer on a slow link.
 func (c *conn) writePiece(piece []byte) error {
-	// Setting a deadline is not free, so it is done once a round.
+	// Setting a deadline has a cost, so it is done once per keep-alive interval.
 	if now := time.Now(); c.deadline.Sub(now) < (silentRounds-1)*c.round {
 		c.deadline = now.Add(silentRounds * c.round)
 		if err := c.SetWriteDeadline(c.deadline); err != nil {
@@ -369,8 +364,8 @@ func (c *conn) writePiece(piece []byte) error {
 	return err
 }
 
-// fill appends the frames of what is queued, and of calls' bodies one chunk
-// each in turn, up to a batch.
+// fill appends about one batch of queued frames to buf. Call bodies are added round-robin, one
+// chunk at a time.
 func (c *conn) fill(buf []byte) ([]byte, error) {
 	queue, small, chunks := c.takeBatch()
 	for _, s := range small {
@@ -398,7 +393,8 @@ func (c *conn) fill(buf []byte) ([]byte, error) {
 	return buf, nil
 }
 
-// takeBatch takes frames of about a batch from the queue.
+// takeBatch dequeues about batchBytes of message frames and all control frames. It also returns
+// the pending call bodies, which stay queued.
 func (c *conn) takeBatch() (queue []queued, small []control, chunks []*outgoing) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -417,8 +413,8 @@ func (c *conn) takeBatch() (queue []queued, small []control, chunks []*outgoing)
 	return queue, small, c.mu.chunks
 }
 
-// forgetFinished removes the bodies that are sent, in order. New ones may have
-// been queued behind them meanwhile.
+// forgetFinished removes the fully sent bodies and keeps the order of the others, including any
+// that were queued in the meantime.
 func (c *conn) forgetFinished() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -452,32 +448,32 @@ func (c *conn) appendControl(buf []byte, s control) []byte {
 	return c.seal.end(buf, start)
 }
 
-// frameType says what a frame holds. The numbers are part of the wire format.
+// frameType is the type of a frame. The values are part of the wire format.
 type frameType uint8
 
 const (
-	frameNop      frameType = 1 // nothing: the sender is alive
+	frameNop      frameType = 1 // keep-alive
 	frameMessages frameType = 2 // AppendMessages
-	frameRequest  frameType = 3 // a piece of a call's request
-	frameReply    frameType = 4 // a piece of a call's answer
-	frameCancel   frameType = 5 // the caller gave up
+	frameRequest  frameType = 3 // a chunk of a request
+	frameReply    frameType = 4 // a chunk of a response
+	frameCancel   frameType = 5 // the caller cancelled a call
 	frameLineage  frameType = 6 // AppendLineage, in the handshake only
-	frameVerdict  frameType = 7 // on the other's lineage, in the handshake only
-	frameSequence frameType = 8 // how far the sender's log has come
-	frameAlive    frameType = 9 // is your process there?
+	frameVerdict  frameType = 7 // result of verifying the peer's lineage, in the handshake only
+	frameSequence frameType = 8 // the sender's WAL sequence number
+	frameAlive    frameType = 9 // liveness probe; frameLives is the response
 	frameLives    frameType = 10
 )
 
-// Header: type, three bytes of zero, length of the payload, little endian.
-// The payload follows, encrypted, and a tag over header and payload.
+// A frame header holds the type, three zero bytes and the payload length (little endian). It is
+// followed by the encrypted payload and an authentication tag over header and payload.
 const (
 	headerBytes = 8
 	tagBytes    = 16
 	// maxFrame bounds the payload of one frame on Bulk and calls. A Raft
 	// message holds at most 1 MiB of entries, or a single one of up to 8 MiB.
 	maxFrame = 16 << 20
-	// maxBeatsFrame bounds it on Beats, where an arbitrator listens to
-	// clusters that it need not trust with its memory.
+	// maxBeatsFrame is the limit on Beats. It protects an arbitrator's memory from untrusted
+	// clusters.
 	maxBeatsFrame = 256 << 10
 )
 
@@ -488,9 +484,8 @@ func frameLimit(c Class) int {
 	return maxFrame
 }
 
-// sealer closes frames, or opens them, in order. The number of the frame goes
-// into the nonce and never onto the wire: a frame that is repeated, left out or
-// moved does not open.
+// sealer encrypts or decrypts the frames of one direction, in order. The frame number is the nonce
+// and is never transmitted, so a replayed, omitted or reordered frame fails authentication.
 type sealer struct {
 	aead  cipher.AEAD
 	count uint64
@@ -508,6 +503,7 @@ func newSealer(key []byte) (*sealer, error) {
 	return &sealer{aead: aead}, nil
 }
 
+// nonce returns the nonce for the next frame and advances the counter.
 func (s *sealer) nonce() [12]byte {
 	var n [12]byte
 	binary.LittleEndian.PutUint64(n[:], s.count)
@@ -515,13 +511,13 @@ func (s *sealer) nonce() [12]byte {
 	return n
 }
 
-// begin appends room for a frame's header to dst; the caller appends the
-// payload and calls end with the offset that begin returned.
+// begin appends a frame header to dst and returns its offset. The caller appends the payload and
+// then passes the offset to end.
 func begin(dst []byte, t frameType) ([]byte, int) {
 	return append(dst, byte(t), 0, 0, 0, 0, 0, 0, 0), len(dst)
 }
 
-// end closes the frame that starts at offset start of dst, in place.
+// end sets the length of the frame at dst[start:] and encrypts it in place.
 func (s *sealer) end(dst []byte, start int) []byte {
 	header := dst[start : start+headerBytes]
 	payload := dst[start+headerBytes:]
@@ -530,7 +526,7 @@ func (s *sealer) end(dst []byte, start int) []byte {
 	return s.aead.Seal(dst[:start+headerBytes], nonce[:], payload, header)
 }
 
-// readFrame reads and opens the next frame of r. The payload is the caller's.
+// readFrame reads and decrypts the next frame from r. The caller owns the payload.
 func (s *sealer) readFrame(r io.Reader, limit int) (frameType, []byte, error) {
 	var header [headerBytes]byte
 	if _, err := io.ReadFull(r, header[:]); err != nil {
@@ -552,8 +548,8 @@ func (s *sealer) readFrame(r io.Reader, limit int) (frameType, []byte, error) {
 	return frameType(header[0]), payload, nil
 }
 
-// readBytes reads n bytes. What a header announces is not proved yet, so a
-// large amount is allocated only as it arrives.
+// readBytes reads n bytes. The length comes from a header that is not yet authenticated, so the
+// buffer grows only as data arrives.
 func readBytes(r io.Reader, n int) ([]byte, error) {
 	const step = 256 << 10
 	b := make([]byte, min(n, step))
@@ -564,7 +560,7 @@ func readBytes(r io.Reader, n int) ([]byte, error) {
 		if read = len(b); read == n {
 			return b, nil
 		}
-		more := min(n-read, read) // twice as much each time
+		more := min(n-read, read) // double the buffer
 		b = append(b, make([]byte, more)...)
 	}
 }

@@ -2,23 +2,23 @@ package peer
 
 import "strings"
 
-// CopyCause is why a directory is refused as an old copy. In a verdict it is how the reason
-// begins (docs/format/wire.md), so that programs of all versions can say the rest.
+// CopyCause is the reason why a data directory is rejected as stale. A verdict encodes it as the
+// prefix of its text (docs/format/wire.md), so the rest of the text may vary between versions.
 type CopyCause uint8
 
 const (
-	Outdated  CopyCause = iota // somebody has seen it further on
-	Abandoned                  // others went on without its host (R35): tnode recover may let it go on once they are lost
-	Cloned                     // it runs on two machines
+	Outdated  CopyCause = iota // a peer has seen a later state of the directory
+	Abandoned                  // other hosts continued without it (R35); tnode recover can resume it once they are lost
+	Cloned                     // the directory runs on two machines
 )
 
-// How reasons begin.
+// Prefixes of the rejection texts for Abandoned and Cloned.
 const (
 	GivenUp       = "given up by tnode recover"
 	RunsElsewhere = "this data directory runs on another machine, too: "
 )
 
-// CauseOf reads a reason, alone or behind who has said it.
+// CauseOf returns the cause in a rejection text, which may be preceded by the name of its sender.
 func CauseOf(why string) CopyCause {
 	switch {
 	case strings.Contains(why, GivenUp):

@@ -17,9 +17,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
-// dial connects to addr and shakes hands, as self, with the directory that p
-// names: with whoever answers when it names none. The caller serves the
-// connection.
+// dial connects to addr and performs the handshake as self. If p.UUID is zero, it accepts any
+// directory. The caller must serve the connection.
 func (n *Net) dial(ctx context.Context, addr string, class Class, self Identity, p Peer) (*conn, error) {
 	within := handshakeWithin
 	if !p.UUID.IsZero() && !p.Arbitrator {
@@ -56,8 +55,7 @@ func (n *Net) dial(ctx context.Context, addr string, class Class, self Identity,
 	return c, nil
 }
 
-// noPeer gives the end of a handshake the meaning that it has for an operator
-// when the other side has said nothing of ours.
+// noPeer rewrites a handshake error for operators if the peer did not respond in this protocol.
 func noPeer(ctx context.Context, err error) error {
 	switch {
 	case errors.Is(err, errNotPeer):
@@ -90,12 +88,12 @@ func (n *Net) hello(class Class, self Identity, meant id.UUID) hello {
 	}
 }
 
-// accept serves the connections of l until it is closed.
+// accept serves the connections on l until l is closed.
 func (n *Net) accept(ctx context.Context, l net.Listener) error {
 	for {
 		nc, err := l.Accept()
 		if err == nil {
-			// Here and not in its goroutine: the order tells which has waited longest.
+			// Register before starting the goroutine, because eviction depends on arrival order.
 			if slot := n.enter(nc); slot != nil {
 				n.wg.Go(func() { n.welcome(nc, slot) })
 			} else {
@@ -106,13 +104,13 @@ func (n *Net) accept(ctx context.Context, l net.Listener) error {
 		if errors.Is(err, net.ErrClosed) || ctx.Err() != nil {
 			return fmt.Errorf("accept connection: %w", err)
 		}
-		// Out of file descriptors, most likely: those in use will end.
+		// The process is probably out of file descriptors. Retry when some have been closed.
 		n.noise("can't accept connections", "err", err)
-		_ = loop.Pause(ctx, 100*time.Millisecond) // the next round sees that ctx has ended
+		_ = loop.Pause(ctx, 100*time.Millisecond) // the next iteration notices that ctx has ended
 	}
 }
 
-// welcome serves one connection that has entered.
+// welcome performs the handshake on an accepted connection and then serves it.
 func (n *Net) welcome(nc net.Conn, slot *connlimit.Slot) {
 	c, err := n.prove(nc, slot)
 	n.releaseSlot(nc, slot)
@@ -126,9 +124,9 @@ func (n *Net) welcome(nc net.Conn, slot *connlimit.Slot) {
 			n.refused(err)
 			n.noise("a copy of a data directory is refused, as the directory itself runs", "copy_at", nc.RemoteAddr().String(), "runs_at", clone.first,
 				"next", "stop tnode on the machine with the copy")
-		case errors.Is(err, io.EOF): // a look whether the port is open
-		case errors.Is(err, ErrSelf): // whoever dialled says it
-		case errors.As(err, &copied): // Verify or OnRefusedAsCopy has heard of it
+		case errors.Is(err, io.EOF): // a probe of whether the port is open
+		case errors.Is(err, ErrSelf): // the dialler logs it
+		case errors.As(err, &copied): // reported through Verify or OnRefusedAsCopy
 			n.refused(err)
 		case errors.As(err, &refused):
 			n.noise("connection refused", "remote", nc.RemoteAddr().String(), "why", refused.Error())
@@ -144,11 +142,11 @@ func (n *Net) welcome(nc net.Conn, slot *connlimit.Slot) {
 	n.serve(c)
 }
 
-// greeted is the rank of a connection in the handshake that has said something; those
-// that are silent make room before it.
+// greeted is the connlimit rank of a connection that has sent its hello. Silent connections are
+// evicted before it.
 const greeted = 1
 
-// prove shakes hands with whoever has connected.
+// prove performs the acceptor's side of the handshake on nc.
 func (n *Net) prove(nc net.Conn, slot *connlimit.Slot) (*conn, error) {
 	if err := nc.SetDeadline(time.Now().Add(handshakeWithin)); err != nil {
 		return nil, fmt.Errorf("set deadline: %w", err)
@@ -180,7 +178,7 @@ func ipOf(a net.Addr) netip.Addr {
 	return at.Addr().Unmap()
 }
 
-// decide says who may come in.
+// decide returns the acceptor's ruling on a hello.
 func (n *Net) decide(h *hello, self Identity) ruling {
 	refuse := func(v verdict) ruling { return ruling{verdict: v} }
 	switch uuid := h.uuid(); {
@@ -214,7 +212,7 @@ func (n *Net) decide(h *hello, self Identity) ruling {
 	return ruling{verdict: verdictMember, secret: secret, number: number}
 }
 
-// decideCluster is an arbitrator's ruling on a host.
+// decideCluster returns an arbitrator's ruling on a host's hello.
 func (n *Net) decideCluster(h *hello) ruling {
 	known, ok := n.cfg.Keys.VotesKeys(h.cluster)
 	if !ok && h.votes.Newest != (VotesKey{}) {
@@ -230,7 +228,8 @@ func (n *Net) decideCluster(h *hello) ruling {
 	return ruling{verdict: verdictMember, number: h.number, votes: key}
 }
 
-// admit asks a stranger for the admission key if both sides have one.
+// admit adds the admission key to the ruling for a non-member if both sides have one. An
+// arbitrator that has a key rejects a peer without one.
 func (n *Net) admit(h *hello, r ruling) ruling {
 	switch {
 	case n.cfg.AdmissionKey == Secret{}:
@@ -242,7 +241,7 @@ func (n *Net) admit(h *hello, r ruling) ruling {
 	return r
 }
 
-// full reports whether there is no room for one more like h.
+// full reports whether a connection limit prevents admitting the sender of h.
 func (n *Net) full(h *hello) bool {
 	if n.stranger(h.cluster) && n.strangers() >= n.cfg.MaxConns/strangersPart {
 		return true
@@ -250,10 +249,10 @@ func (n *Net) full(h *hello) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if h.cluster == 0 {
-		return false // another guest makes room
+		return false // another unauthenticated connection is evicted
 	}
 	if n.mu.links[linkKey{h.cluster, h.uuid()}] != nil {
-		return false // it takes the place of its older connection
+		return false // it replaces its older connection
 	}
 	hosts := 0
 	for key := range n.mu.links {
@@ -264,8 +263,8 @@ func (n *Net) full(h *hello) bool {
 	return hosts >= maxHosts || hosts >= sureHosts && n.mu.accepted >= n.cfg.MaxConns
 }
 
-// stranger reports whether an arbitrator does not know a cluster: anybody can
-// invent one.
+// stranger reports whether this is an arbitrator that does not know cluster c. Any client can make
+// up such a cluster.
 func (n *Net) stranger(c id.Cluster) bool {
 	if n.cfg.Keys == nil || c == 0 {
 		return false
@@ -274,7 +273,7 @@ func (n *Net) stranger(c id.Cluster) bool {
 	return !known
 }
 
-// strangers counts the connections of such clusters.
+// strangers returns the number of connections from unknown clusters.
 func (n *Net) strangers() (count int) {
 	conns := map[id.Cluster]int{}
 	n.mu.Lock()
@@ -290,8 +289,8 @@ func (n *Net) strangers() (count int) {
 	return count
 }
 
-// enter notes a connection that has proved nothing yet; nil: none comes in any more.
-// When there are too many one makes room: an honest handshake takes a few round trips.
+// enter registers a connection before its handshake. It returns nil if the Net has stopped. At the
+// limit it evicts another connection; a legitimate handshake needs only a few round trips.
 func (n *Net) enter(nc net.Conn) *connlimit.Slot {
 	n.mu.Lock()
 	stopped := n.mu.stopped
@@ -302,7 +301,7 @@ func (n *Net) enter(nc net.Conn) *connlimit.Slot {
 	if stopped {
 		return nil
 	}
-	slot, evicted := n.unproved.Admit(nc) // there is room, as none of them is busy
+	slot, evicted := n.unproved.Admit(nc) // always succeeds, because no slot is ever busy
 	if evicted != nil {
 		evicted.Close()
 	}
@@ -316,7 +315,7 @@ func (n *Net) releaseSlot(nc net.Conn, slot *connlimit.Slot) {
 	delete(n.mu.unproved, nc)
 }
 
-// serve enters c as the connection of its class and serves it until it ends.
+// serve registers c and serves it until it ends.
 func (n *Net) serve(c *conn) {
 	if !n.register(c) {
 		c.Close()
@@ -326,7 +325,8 @@ func (n *Net) serve(c *conn) {
 	n.unregister(c, err)
 }
 
-// serveBriefly serves the calls of a guest for a while. It gets no link.
+// serveBriefly serves the calls of an unauthenticated peer for at most guestLife. It creates no
+// link.
 func (n *Net) serveBriefly(c *conn) {
 	slot, evicted := n.guests.Admit(c)
 	defer slot.Release()
@@ -342,35 +342,36 @@ func (n *Net) serveBriefly(c *conn) {
 	if !ok || c.SetReadDeadline(time.Now().Add(guestLife)) != nil {
 		c.Close()
 	} else {
-		_ = c.serve() // a guest that leaves is no news
+		_ = c.serve() // a disconnect is not worth logging
 	}
 	n.mu.Lock()
 	delete(n.mu.guests, c)
 	n.mu.Unlock()
 }
 
-// opensLocked reports whether a secret lets directory u in. The one before the newest is
-// for peers only: a host that was dropped knows it, too, and must not hear of the newest.
-// Whoever knows that there is a newer one also knows all who may have missed it, as both
-// stand in one record.
+// opensLocked reports whether the secret with the given version admits directory u. The previous
+// secret admits only current peers, because a dropped host also knows it and must not learn the
+// newest one. A host that has the newest secret also knows every peer that may have missed it,
+// because both are stored in one record.
 func (n *Net) opensLocked(self *Identity, number uint32, u id.UUID) bool {
 	_, valid := self.secret(number)
 	return valid && (number == self.Number || slices.ContainsFunc(n.mu.peers, func(p Peer) bool { return p.UUID == u }))
 }
 
-// provedLocked reports whether c was made as self, or as it was while its secret is valid.
+// provedLocked reports whether c belongs to the cluster of self and its credentials are still
+// valid.
 func (n *Net) provedLocked(self *Identity, c *conn) bool {
 	return self.Cluster == c.remote.Cluster && (c.arbitrator || n.opensLocked(self, c.number, c.remote.UUID))
 }
 
-// register makes c the connection of its class. An older one is closed, and so
-// is everything of an earlier start of the same directory.
+// register makes c the link's connection for its class, and reports whether c was accepted. It
+// closes the previous connection of that class, and all connections of an earlier start.
 func (n *Net) register(c *conn) bool {
 	n.mu.Lock()
 	self := n.mu.self
 	if n.mu.stopped || n.cfg.Keys == nil && !n.provedLocked(&self, c) {
 		n.mu.Unlock()
-		return false // SetIdentity came in between
+		return false // stopped, or SetIdentity was called during the handshake
 	}
 	l := n.linkLocked(linkKey{c.remote.Cluster, c.remote.UUID})
 	var closing []*conn
@@ -380,11 +381,11 @@ func (n *Net) register(c *conn) bool {
 	} else if old := l.conns[c.class]; old != nil {
 		closing = append(closing, old)
 	} else if c.class == Beats && l.renew {
-		l.lost, l.lostWhy = nil, nil // the arbitrator has ended the one that c replaces: nothing was lost
+		l.lost, l.lostWhy = nil, nil // the arbitrator closed the connection that c replaces; the link was not lost
 	}
 	l.conns[c.class], l.remote = c, c.remote
 	if c.class == Beats {
-		l.renew = c.addr != "" && c.arbitrator && c.number != self.Number // it has heard of the newer secret only now
+		l.renew = c.addr != "" && c.arbitrator && c.number != self.Number // this handshake still proved the previous secret
 	}
 	l.served[c] = struct{}{}
 	if c.addr == "" {
@@ -403,7 +404,7 @@ func (n *Net) register(c *conn) bool {
 	return true
 }
 
-// unregister takes c, which has ended, out of its link.
+// unregister removes c, which has ended, from its link.
 func (n *Net) unregister(c *conn, err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -427,7 +428,7 @@ func (n *Net) unregister(c *conn, err error) {
 	l.notice.Ring()
 }
 
-// noise logs what strangers do, a line at most every noiseEvery.
+// noise logs a warning that unauthenticated peers can cause, at most once per noiseEvery.
 func (n *Net) noise(what string, args ...any) {
 	n.mu.Lock()
 	now := time.Now()

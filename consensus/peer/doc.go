@@ -1,6 +1,14 @@
-// Package peer carries messages between the hosts of a cluster and its
-// arbitrator: the types of what is said, their bytes, and the connections.
+// Package peer is the transport between the hosts of a cluster and its arbitrator. It defines the
+// messages, their encoding (docs/format/wire.md) and the connections.
 //
-// It decides nothing about Raft: it may lose, delay and repeat what it is
-// given, and says so, but never alters it.
+// It makes no Raft decisions. It may drop, delay or duplicate messages, but never alters them.
+//
+// A peer is identified by its data directory, whose UUID is a hash of a public key. Two hosts
+// keep three encrypted connections: [Beats] for urgent messages, [Bulk] for Raft appends, and one
+// for remote calls. A host keeps only a Beats connection to an arbitrator.
+//
+// The handshake authenticates both directories and their cluster membership. It also compares
+// each side's [Lineage] with earlier observations, to reject a stale data directory, such as one
+// that was restored from a backup or cloned. A peer without a cluster identity is unauthenticated
+// ("guest" in identifiers). It may only call methods registered with [Net.HandleAll].
 package peer

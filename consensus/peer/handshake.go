@@ -15,25 +15,25 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/level"
 )
 
-// The handshake proves to both sides which directory the other is and that it
-// belongs here, without telling a secret, and gives each connection keys of its own:
+// The handshake authenticates both directories and their cluster membership without revealing a
+// secret, and derives separate keys for each connection:
 //
-//	dialler   hello{my directory's public key, whom I mean, a fresh key}
-//	acceptor  hello{the same, what you are to me}, proof, lineage
+//	dialler   hello{directory public key, expected peer, ephemeral key}
+//	acceptor  hello{the same, verdict on the dialler}, proof, lineage
 //	dialler   proof, verdict, lineage
 //	acceptor  verdict
 //
-// Keys and proofs come from everything said before, and from
+// Keys and proofs are derived from the transcript and from
 //
-//   - three shared keys: fresh with fresh, fresh with each directory's own. Only the
-//     directories themselves have them, guests included (the pattern XX of Noise,
-//     without hiding who speaks);
-//   - between hosts the cluster's secret;
-//   - between a host and an arbitrator a fourth: the fresh one with the cluster's
-//     VotesKey, as an arbitrator has no secret of a cluster;
-//   - from strangers who have one, the admission key.
+//   - three Diffie-Hellman secrets: ephemeral with ephemeral, and each ephemeral key with the
+//     other side's directory key. Only the two directories can compute them, even if one is not
+//     a member (the Noise XX pattern, without identity hiding);
+//   - between hosts, the cluster's secret;
+//   - between a host and an arbitrator, a fourth Diffie-Hellman secret: the arbitrator's
+//     ephemeral key with the cluster's VotesKey, because an arbitrator has no cluster secret;
+//   - for a non-member that has one, the admission key.
 //
-// Lineages and the verdicts on them (R42) are encrypted. A guest is spared them.
+// Lineages and their verdicts (R42) are encrypted. Unauthenticated peers skip that exchange.
 const (
 	proofBytes = 16
 	keyBytes   = 16
@@ -43,24 +43,24 @@ const (
 type session struct {
 	remote     Remote
 	class      Class
-	number     uint32 // of the secret that both have proved; hosts only
+	number     uint32 // version of the secret that both sides proved; hosts only
 	seal, open *sealer
 }
 
-// keys are what both sides derive from what they have said.
+// keys holds the values that both sides derive from the handshake.
 type keys struct {
-	dialler, acceptor           []byte // of frames
+	dialler, acceptor           []byte // frame encryption keys
 	diallerProof, acceptorProof []byte
 }
 
-// pair is one agreement: an own private key with a public one of the other side.
+// pair is the input of one key agreement: a local private key and a public key of the peer.
 type pair struct {
 	own    *ecdh.PrivateKey
 	theirs [32]byte
 }
 
-// deriveKeys mixes what both sides share: the pairs in the order of the dialler, and a
-// secret, which may be zero.
+// deriveKeys derives the keys and proofs from the key agreements in pairs, which are in the
+// dialler's order, from secret, which may be zero, and from the transcript in said.
 func deriveKeys(pairs []pair, secret Secret, said ...[]byte) (k keys, err error) {
 	shared := make([]byte, 0, 4*32)
 	for _, p := range pairs {
@@ -101,10 +101,10 @@ func (k keys) session(dialler bool) (seal, open *sealer, err error) {
 	return a, d, nil
 }
 
-// refusedError says why the other side, or this one, ended a handshake.
+// refusedError reports that either side rejected the handshake.
 type refusedError struct {
 	verdict verdict
-	uuid    id.UUID // who answered
+	uuid    id.UUID // the peer's directory
 }
 
 func (e *refusedError) Error() string {
@@ -115,23 +115,22 @@ func (e *refusedError) Error() string {
 }
 
 var (
-	// errSecret means that the other side could not prove what it should know: the
-	// cluster's secret, or the admission key.
+	// errSecret means that the peer failed to prove the cluster's secret or the admission key.
 	errSecret = errors.New("the other side does not know the cluster's secret")
-	// errOtherAdmission and errNoAdmission mean that this side has an admission key, and
-	// the other another one or none.
+	// errOtherAdmission and errNoAdmission mean that this side has an admission key, and the peer
+	// has a different one or none, respectively.
 	errOtherAdmission = fmt.Errorf("%w, but another one: give both the same file (enrolKey, joinKey, --enrol-key)", ErrOtherKey)
 	errNoAdmission    = fmt.Errorf("%w (enrolKey, joinKey): give it the same file, with --enrol-key if it is a tarbitrator", ErrOtherKey)
 )
 
-// caller is who dials.
+// caller holds the dialler's credentials.
 type caller struct {
 	directory    *ecdh.PrivateKey
 	self         Identity
-	admissionKey Secret // proved to strangers, who must prove it too; zero: none
+	admissionKey Secret // proved by both sides between non-members; zero means none
 }
 
-// shared returns the secret and the further pair that a verdict asks for.
+// shared returns the secret and the additional key agreement that the acceptor's verdict requires.
 func (c *caller) shared(own, theirs *hello) (secret Secret, further []pair, err error) {
 	refuse := &refusedError{theirs.verdict, theirs.uuid()}
 	toArbitrator := own.votes.Newest != VotesKey{}
@@ -159,7 +158,7 @@ func (c *caller) shared(own, theirs *hello) (secret Secret, further []pair, err 
 	default:
 		return secret, nil, refuse
 	}
-	// A stranger's, on either side.
+	// The peers are not members of one cluster, so the admission key applies.
 	if c.admissionKey != (Secret{}) && !theirs.keyed {
 		return secret, nil, errNoAdmission
 	}
@@ -169,7 +168,7 @@ func (c *caller) shared(own, theirs *hello) (secret Secret, further []pair, err 
 	return secret, further, nil
 }
 
-// dialHandshake is the dialler's side.
+// dialHandshake runs the dialler's side of the handshake.
 func dialHandshake(rw io.ReadWriter, own hello, c caller, a admission) (s session, err error) {
 	fresh, err := ecdh.X25519().GenerateKey(rand.Reader)
 	if err != nil {
@@ -219,17 +218,16 @@ func dialHandshake(rw io.ReadWriter, own hello, c caller, a admission) (s sessio
 	return s, a.dial(rw, &s, append([]byte(nil), k.diallerProof...))
 }
 
-// ruling is what the acceptor makes of a hello: the verdict, and what both sides are
-// to prove.
+// ruling is the acceptor's decision on a hello: the verdict and the credentials to be proved.
 type ruling struct {
 	verdict verdict
-	secret  Secret   // zero: none
-	number  uint32   // of secret, or of the secret that votes belongs to
-	votes   VotesKey // zero: none
+	secret  Secret   // zero means none
+	number  uint32   // version of secret, or of the secret that votes is derived from
+	votes   VotesKey // zero means none
 	keyed   bool     // secret is the admission key
 }
 
-// acceptHandshake is the acceptor's side.
+// acceptHandshake runs the acceptor's side of the handshake.
 func acceptHandshake(rw io.ReadWriter, own hello, directory *ecdh.PrivateKey, decide func(*hello) ruling, a admission) (s session, err error) {
 	h, first, err := readHello(rw)
 	var r ruling
@@ -304,24 +302,24 @@ const (
 	maxAddr     = 255
 )
 
-// verdict is what the acceptor makes of the dialler's hello. The numbers are
-// part of the wire format.
+// verdict is the acceptor's response to the dialler's hello. The values are part of the wire
+// format.
 type verdict uint8
 
 const (
-	verdictMember    verdict = 1 // prove that you know the secret
+	verdictMember    verdict = 1 // the dialler must prove the secret
 	verdictGuest     verdict = 2
 	verdictIntroduce verdict = 3 // the arbitrator does not know the cluster
-	// The refusals.
+	// The remaining verdicts are rejections.
 	verdictVersion      verdict = 16
 	verdictOtherCluster verdict = 17
-	verdictNoCluster    verdict = 18 // the acceptor belongs to none
-	verdictOtherUUID    verdict = 19 // another directory answers here
+	verdictNoCluster    verdict = 18 // the acceptor belongs to no cluster
+	verdictOtherUUID    verdict = 19 // the acceptor is not the expected directory
 	verdictSelf         verdict = 20
 	verdictFull         verdict = 21
-	verdictNeedsKey     verdict = 22 // an arbitrator serves only clusters that have its enrolment key
-	verdictOldSecret    verdict = 23 // the secret was changed more than once without one of both sides
-	verdictOtherSecret  verdict = 24 // the arbitrator knows the cluster's number with another secret
+	verdictNeedsKey     verdict = 22 // the arbitrator requires its enrolment key
+	verdictOldSecret    verdict = 23 // one side missed more than one secret rotation
+	verdictOtherSecret  verdict = 24 // the arbitrator knows this cluster ID with a different secret
 )
 
 func (v verdict) String() string {
@@ -354,31 +352,31 @@ func (v verdict) String() string {
 	return fmt.Sprintf("verdict %d", uint8(v))
 }
 
-// hello is what each side says first.
+// hello is the first message from each side.
 type hello struct {
 	verdict verdict // acceptor only
 	class   Class   // dialler only
-	// keyed: the dialler can prove an admission key; the acceptor wants it proved,
-	// and proves it.
+	// keyed means, from the dialler, that it can prove an admission key. From the acceptor, it
+	// means that both sides must prove it.
 	keyed     bool
-	level     level.Level // of the program
+	level     level.Level // the program's feature level
 	cluster   id.Cluster
-	meant     id.UUID // dialler only; zero: whoever answers
+	meant     id.UUID // the expected peer, or zero for any; dialler only
 	host      id.Host
-	number    uint32    // of the newest secret; the acceptor's: of the one that both prove
+	number    uint32    // secret version: the dialler's newest, or the one that the acceptor chose
 	directory [32]byte  // public half of the directory's Key
-	key       [32]byte  // X25519, fresh
-	votes     VotesKeys // dialler only, to an arbitrator; Number is number
+	key       [32]byte  // ephemeral X25519 key
+	votes     VotesKeys // dialler only, to an arbitrator; Number equals number
 	addr      string
 }
 
-// uuid names the directory that h claims to come from.
+// uuid returns the directory that h claims to come from.
 func (h *hello) uuid() id.UUID { return nameOf(h.directory) }
 
 // helloFixed is the length of a body without the address.
 const helloFixed = 1 + 1 + 1 + 8 + 16 + 4 + 4 + 32 + 32 + 32 + 32
 
-// append writes h as magic, version, length and body.
+// append appends the encoding of h to dst: magic, version, length and body.
 func (h *hello) append(dst []byte) []byte {
 	body := make([]byte, 0, helloFixed+len(h.addr))
 	body = append(body, byte(h.verdict), byte(h.class), bits(h.keyed)|byte(h.level)<<1)
@@ -395,8 +393,8 @@ func (h *hello) append(dst []byte) []byte {
 	return append(dst, body...)
 }
 
-// readHello reads a hello and returns its bytes too. A version that we do not
-// speak is an error of its own, so that the acceptor can say so.
+// readHello reads a hello and also returns its raw bytes. For an unsupported version it returns
+// errVersion, so that the acceptor can report that to the dialler.
 func readHello(r io.Reader) (h hello, raw []byte, err error) {
 	var head [8]byte
 	if _, err := io.ReadFull(r, head[:4]); err != nil {

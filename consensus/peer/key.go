@@ -12,30 +12,30 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// Key is the secret half of a data directory's key pair. The directory's name is a
-// hash of the public half, so no process speaks as a directory whose Key it lacks, and
-// whoever knows the name needs to be told nothing more. The zero Key is none.
+// A Key is the private key of a data directory. The directory's UUID is a hash of the public key,
+// so a process cannot impersonate a directory without its Key, and the UUID is enough to
+// authenticate it. The zero Key means no key.
 type Key [32]byte
 
-// NewKey draws the Key of a new directory.
+// NewKey generates a random Key for a new directory.
 func NewKey() Key {
 	var k Key
 	rand.Read(k[:]) // never fails (crypto/rand, Go 1.24)
 	return k
 }
 
-// UUID is the name of the directory that has k.
+// UUID returns the UUID of the directory that owns k.
 func (k Key) UUID() id.UUID { return nameOf([32]byte(k.private().PublicKey().Bytes())) }
 
 func (k Key) private() *ecdh.PrivateKey { return privateKey(k[:]) }
 
-// nameOf is the name of the directory with a public key.
+// nameOf returns the UUID of the directory with the given public key.
 func nameOf(public [32]byte) id.UUID {
 	sum := sha256.Sum256(append([]byte("tarbitrator directory 1 "), public[:]...))
 	return id.UUID(sum[:16])
 }
 
-// privateKey reads an X25519 key: any 32 bytes are one (RFC 7748, section 5).
+// privateKey parses an X25519 private key. Any 32 bytes are valid (RFC 7748, section 5).
 func privateKey(b []byte) *ecdh.PrivateKey {
 	k, err := ecdh.X25519().NewPrivateKey(b)
 	if err != nil {
@@ -50,34 +50,34 @@ func (Key) String() string { return "(secret)" }
 // LogValue hides the key from slog.
 func (Key) LogValue() slog.Value { return slog.StringValue("(secret)") }
 
-// MarshalText writes the key itself: only files use it.
+// MarshalText returns the unredacted key in hexadecimal. It is meant only for files.
 func (k Key) MarshalText() ([]byte, error) { return []byte(hex.EncodeToString(k[:])), nil }
 
-// UnmarshalText reads what MarshalText wrote.
+// UnmarshalText parses the output of MarshalText.
 func (k *Key) UnmarshalText(b []byte) error { return decodeHex(k[:], b, "key of a data directory") }
 
-// VotesKey is the public half of a key pair that follows from a cluster's secret. An
-// arbitrator keeps it in place of the secret: it tells the cluster's hosts from
-// others, and is good for nothing else.
+// A VotesKey is the public half of a key pair that is derived from a cluster's secret. An
+// arbitrator stores it instead of the secret. It can only be used to authenticate the cluster's
+// hosts.
 type VotesKey [32]byte
 
-// votesKey is the private half.
+// votesKey derives the private half of the VotesKey from s.
 func (s Secret) votesKey() *ecdh.PrivateKey {
 	b, err := hkdf.Key(sha256.New, s[:], nil, "tarbitrator votes 1", 32)
 	if err != nil {
-		panic(fmt.Sprintf("peer: derive the key for votes: %v", err)) // 32 bytes are never too many
+		panic(fmt.Sprintf("peer: derive the key for votes: %v", err)) // 32 bytes are within the limit of HKDF
 	}
 	return privateKey(b)
 }
 
-// VotesKeys are those of the secrets that are valid in a cluster.
+// VotesKeys holds the keys for the valid secrets of a cluster.
 type VotesKeys struct {
-	Number uint32   // of the newest secret: it counts the changes
-	Newest VotesKey // zero: the cluster is not known
-	Former VotesKey // of the one before; zero: that one is not valid any more
+	Number uint32   // version of the newest secret
+	Newest VotesKey // zero if the cluster is unknown
+	Former VotesKey // key for the previous secret; zero once that is revoked
 }
 
-// VotesKeys returns what the arbitrator may know of i.
+// VotesKeys returns the public keys of i, which may be given to an arbitrator.
 func (i *Identity) VotesKeys() VotesKeys {
 	k := VotesKeys{Number: i.Number, Newest: VotesKey(i.Secret.votesKey().PublicKey().Bytes())}
 	if i.Former != (Secret{}) {
@@ -86,8 +86,8 @@ func (i *Identity) VotesKeys() VotesKeys {
 	return k
 }
 
-// Follows reports whether k is a later state of a cluster than old: a secret is
-// added, then the one before it ends.
+// Follows reports whether k is a later stage of secret rotation than old. A rotation first adds a
+// secret, and then revokes the previous one.
 func (k VotesKeys) Follows(old VotesKeys) bool {
 	return k.Number > old.Number || k.Number == old.Number && k.Former == VotesKey{} && old.Former != VotesKey{}
 }
@@ -97,8 +97,8 @@ func (k VotesKeys) Has(key VotesKey) bool {
 	return key != VotesKey{} && (key == k.Newest || key == k.Former)
 }
 
-// common returns the newest key that k and known have in common, zero if there is
-// none, and whether it is k's former one.
+// common returns the newest key that is in both k and known, or zero, and reports whether it is
+// k.Former.
 func (k VotesKeys) common(known VotesKeys) (key VotesKey, former bool) {
 	for i, mine := range [...]VotesKey{k.Newest, k.Former} {
 		if known.Has(mine) {
@@ -108,7 +108,7 @@ func (k VotesKeys) common(known VotesKeys) (key VotesKey, former bool) {
 	return VotesKey{}, false
 }
 
-// secret returns one of the valid secrets by its number.
+// secret returns the secret with the given version, and reports whether it is valid.
 func (i *Identity) secret(number uint32) (Secret, bool) {
 	switch {
 	case number == i.Number:
@@ -119,8 +119,8 @@ func (i *Identity) secret(number uint32) (Secret, bool) {
 	return Secret{}, false
 }
 
-// Secret is what the members of a cluster share to prove themselves to each
-// other and to the arbitrator. It is never printed.
+// A Secret is shared by the members of a cluster, which use it to authenticate to each other and
+// to the arbitrator. It is never printed.
 type Secret [32]byte
 
 // String hides the secret.
@@ -129,10 +129,11 @@ func (Secret) String() string { return "(secret)" }
 // LogValue hides the secret from slog.
 func (Secret) LogValue() slog.Value { return slog.StringValue("(secret)") }
 
-// MarshalText writes the secret itself: only files and the wire use it.
+// MarshalText returns the unredacted secret in hexadecimal. It is meant only for files and the
+// wire.
 func (s Secret) MarshalText() ([]byte, error) { return []byte(hex.EncodeToString(s[:])), nil }
 
-// UnmarshalText reads what MarshalText wrote.
+// UnmarshalText parses the output of MarshalText.
 func (s *Secret) UnmarshalText(b []byte) error { return decodeHex(s[:], b, "secret") }
 
 // decodeHex fills dst from hexadecimal text. On error dst is unchanged.

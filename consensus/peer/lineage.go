@@ -11,32 +11,31 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
-// MaxHistory is how many earlier starts a Lineage tells of.
+// MaxHistory is the maximum number of earlier starts in a Lineage.
 const MaxHistory = 64
 
-// Start is one start of a process over a data directory.
+// A Start is one start of a process on a data directory.
 type Start struct {
 	Boot     uint64 // counts the starts of the directory, from 1
-	Nonce    uint64 // drawn at this start: two directories that call it by the same number differ here
-	Sequence uint64 // of the directory's log as this start found it; grows with every batch, never goes back
+	Nonce    uint64 // random; distinguishes copies of a directory with the same Boot
+	Sequence uint64 // WAL sequence number at this start; grows with every batch, never decreases
 }
 
-// Lineage tells which starts of a directory followed each other: this one and the
-// ones before it (R42). A directory says it before anything else. It is fixed for the life of the process.
+// A Lineage is the start history of a directory: the current start and those before it (R42). It
+// is sent before any message, and is fixed for the life of the process.
 //
-// Sequence is the one at start, not the current one: a copy that is put back
-// writes too (a vote is enough), and would soon have caught up with what others
-// remember.
+// Sequence is the value at startup, not the current one. A restored directory also writes (a vote
+// is enough), and would soon reach the sequence number that its peers remember.
 //
-// Invariants, checked by Check: History is in the order of the starts, without
-// a gap up to the current one; sequences do not go back.
+// Invariants, verified by Check: History is in start order and has no gaps up to the current
+// start; sequence numbers do not decrease.
 type Lineage struct {
 	Start
-	OldCopy bool    // this directory is known to be one: nobody lets it in, nor remembers this start
+	OldCopy bool    // the directory is known to be stale; peers reject it and do not record this start
 	History []Start // the last MaxHistory starts before this one, oldest first
 }
 
-// Check reports the first broken invariant of l.
+// Check returns an error for the first invariant that l violates.
 func (l *Lineage) Check() error {
 	if l.Boot == 0 {
 		return errors.New("lineage of start 0: starts count from 1")
@@ -56,9 +55,8 @@ func (l *Lineage) Check() error {
 	return nil
 }
 
-// Next returns the lineage of the start that follows l, with at most MaxHistory
-// starts before it. What was known to be an old copy stays one. The zero Lineage is
-// that of a directory which was never started.
+// Next returns the lineage for the start after l, with at most MaxHistory earlier starts. It
+// preserves OldCopy. The zero Lineage stands for a directory that was never started.
 func (l *Lineage) Next(nonce, sequence uint64) Lineage {
 	next := Lineage{Start: Start{Boot: l.Boot + 1, Nonce: nonce, Sequence: sequence}, OldCopy: l.OldCopy}
 	if l.Boot == 0 {
@@ -69,20 +67,19 @@ func (l *Lineage) Next(nonce, sequence uint64) Lineage {
 	return next
 }
 
-// LastSeen is what one directory remembers of another: the newest start that it
-// has met, and how far that one's log was known to have come. The zero LastSeen
-// remembers nothing.
+// LastSeen is a directory's record of a peer: the newest start seen, and the highest WAL sequence
+// number known for it. The zero value means that the peer was never seen.
 type LastSeen struct {
 	Start
-	Highest uint64 // sequence
+	Highest uint64 // WAL sequence number
 }
 
-// OldCopyError says that a directory does not continue what was seen of it: it
-// is an old copy that was put back, or a clone.
+// An OldCopyError reports a stale data directory: its lineage contradicts earlier observations, so
+// it was restored from an old copy or cloned.
 type OldCopyError struct {
 	Seen    LastSeen
-	Offered Start // the one that contradicts Seen
-	Known   bool  // the directory says itself that it is one; nothing here need contradict
+	Offered Start // the start that contradicts Seen
+	Known   bool  // the directory declared itself stale; Offered need not contradict Seen
 }
 
 func (e *OldCopyError) Error() string {
@@ -99,19 +96,18 @@ func (e *OldCopyError) Error() string {
 	return fmt.Sprintf("old copy of the directory: start %d was seen from another start", e.Seen.Boot)
 }
 
-// Verify compares the lineage of a directory with what was seen of it. It returns
-// what to remember from now on, or an *OldCopyError (R42).
+// Verify checks the lineage of a directory against s. It returns the updated record, or an
+// *OldCopyError (R42).
 //
-// The parts are compared one by one, not as a pair in order: a copy of start 5
-// starts as 6, which looks newer. What betrays it is that the start after the
-// newest one that was seen
+// Comparing (Boot, Sequence) as an ordered pair is not enough: a copy of start 5 starts as 6,
+// which looks newer. It is detected because the start that follows the last one seen
 //
-//   - is not preceded by that very start (another nonce under its number), or
-//   - found less in its log than that start was known to have written.
+//   - has a different predecessor (another nonce with the same Boot), or
+//   - found a lower sequence number than the last start seen is known to have written.
 //
-// When more starts lie between than History holds, the oldest of it stands for
-// the missing ones, as sequences only grow: too small a sequence still is proof,
-// a large one no longer proves that all is well, and passes.
+// If that start is no longer in History, the oldest one in History is checked instead. Sequence
+// numbers only grow, so one that is too low still proves staleness. A high one proves nothing,
+// and is accepted.
 func (s LastSeen) Verify(l Lineage) (LastSeen, error) {
 	if l.OldCopy {
 		return s, &OldCopyError{Seen: s, Offered: l.Start, Known: true}
@@ -127,7 +123,7 @@ func (s LastSeen) Verify(l Lineage) (LastSeen, error) {
 			return s, err
 		}
 		if x.Boot > s.Boot {
-			break // sequences only grow from here
+			break // later starts cannot have lower sequence numbers
 		}
 	}
 	if err := s.contradicts(l.Start); err != nil {
@@ -136,7 +132,7 @@ func (s LastSeen) Verify(l Lineage) (LastSeen, error) {
 	return LastSeen{Start: l.Start, Highest: max(s.Highest, l.Sequence)}, nil
 }
 
-// contradicts compares one start with what was seen.
+// contradicts returns an *OldCopyError if x is inconsistent with s.
 func (s LastSeen) contradicts(x Start) error {
 	if x.Boot == s.Boot && x.Nonce != s.Nonce || x.Boot > s.Boot && x.Sequence < s.Highest {
 		return &OldCopyError{Seen: s, Offered: x}
@@ -144,8 +140,8 @@ func (s LastSeen) contradicts(x Start) error {
 	return nil
 }
 
-// Heard notes how far the log of a start has come. It reports whether that is
-// news; of a start other than the one seen last it never is.
+// Heard records a WAL sequence number announced by start x, and reports whether s changed. It
+// ignores all starts except the last one seen.
 func (s *LastSeen) Heard(x Start, sequence uint64) bool {
 	if s.Boot != x.Boot || s.Nonce != x.Nonce || sequence <= s.Highest {
 		return false
@@ -154,10 +150,10 @@ func (s *LastSeen) Heard(x Start, sequence uint64) bool {
 	return true
 }
 
-// ---- bytes (docs/format/wire.md) ----
+// ---- encoding (docs/format/wire.md) ----
 
-// AppendLineage appends l, which must pass Check, to dst. It is also how an
-// arbitrator keeps its own starts.
+// AppendLineage appends the encoding of l, which must pass Check, to dst. An arbitrator also uses
+// it to store its own lineage.
 func AppendLineage(dst []byte, l *Lineage) []byte {
 	dst = binary.AppendUvarint(dst, l.Boot)
 	dst = append(dst, byte(len(l.History))|bits(l.OldCopy)<<7)
@@ -174,7 +170,7 @@ func AppendLineage(dst []byte, l *Lineage) []byte {
 	return dst
 }
 
-// DecodeLineage reads what AppendLineage wrote. What it returns passes Check.
+// DecodeLineage decodes the output of AppendLineage. A lineage that it returns passes Check.
 func DecodeLineage(b []byte) (Lineage, error) {
 	d := unpack.From(b)
 	var l Lineage
@@ -212,22 +208,21 @@ func DecodeLineage(b []byte) (Lineage, error) {
 	return l, nil
 }
 
-// Somebody has copied a data directory and started the copy on another machine. To
-// others that looks like a restart: a newer start of the same directory. What tells the
-// two apart is the process that was there before: if it still answers, it has not been
-// restarted. Then whoever comes second stays outside, before its lineage is verified: the first
-// one must not be taken for an old copy of it.
+// Clone detection. If a data directory is copied and started on another machine, peers see a newer
+// start of the same directory, just as after a restart. The difference is that the earlier process
+// still responds. In that case the second process is rejected before its lineage is verified, so
+// that the first one is not mistaken for a stale copy.
 
-// aliveWithin is how long a process has to answer. One that is frozen, or cut off, is
-// not there.
+// aliveWithin is the timeout for a liveness probe. A frozen or unreachable process counts as gone.
 const aliveWithin = time.Second
 
-// cloneError refuses the second process with one directory.
+// cloneError rejects a second process that uses the same directory. first is the address of the
+// first process.
 type cloneError struct{ first string }
 
 func (e *cloneError) Error() string { return RunsElsewhere + e.first }
 
-// verifyLineage is what an admission asks about a directory.
+// verifyLineage checks a peer during admission: first for a clone, then with Config.Verify.
 func (n *Net) verifyLineage(r Remote, l Lineage) error {
 	if n.cfg.Verify == nil {
 		return nil
@@ -238,7 +233,7 @@ func (n *Net) verifyLineage(r Remote, l Lineage) error {
 	return n.cfg.Verify(r.Cluster, r.UUID, l)
 }
 
-// beside refuses a start of a directory of which an earlier one still answers here.
+// beside returns a *cloneError if another start of r's directory is connected and still responds.
 func (n *Net) beside(r Remote) error {
 	n.mu.Lock()
 	first := n.connLocked(linkKey{r.Cluster, r.UUID}, Beats)
@@ -253,7 +248,7 @@ func (n *Net) beside(r Remote) error {
 	return &cloneError{at}
 }
 
-// alive reports whether the process at the other end answers what it is asked now.
+// alive probes the peer's process and reports whether it responds in time.
 func (c *conn) alive(within time.Duration) bool {
 	answer := make(chan struct{})
 	c.mu.Lock()
@@ -262,7 +257,7 @@ func (c *conn) alive(within time.Duration) bool {
 	if c.mu.questions == nil {
 		c.mu.questions = map[uint64]chan struct{}{}
 	}
-	c.mu.questions[number] = answer // as many as there are handshakes
+	c.mu.questions[number] = answer // bounded by the number of concurrent handshakes
 	c.mu.Unlock()
 	c.queueControl(control{kind: frameAlive, id: number})
 	select {
@@ -277,7 +272,7 @@ func (c *conn) alive(within time.Duration) bool {
 	return false
 }
 
-// aliveFrame takes the question whether this process lives, or the answer to one.
+// aliveFrame handles a liveness probe or the response to one.
 func (c *conn) aliveFrame(kind frameType, payload []byte) error {
 	number, n := binary.Uvarint(payload)
 	switch {

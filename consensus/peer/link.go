@@ -14,51 +14,50 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
-// The timing of a link.
+// Timing of a link.
 const (
 	redialFirst = 50 * time.Millisecond // jittered, doubled up to redialMost
 	redialMost  = time.Second
-	redialCopy  = 10 * time.Second       // one side is an old copy: it will stay one, and dials itself once it does not
-	otherSide   = 300 * time.Millisecond // the larger UUID gives the smaller one this long to dial
+	redialCopy  = 10 * time.Second       // after a rejection as stale, which persists; a repaired directory dials by itself
+	otherSide   = 300 * time.Millisecond // how long the larger UUID waits for the smaller one to dial
 	probeWithin = 200 * time.Millisecond
-	lookEvery   = 10 * time.Millisecond // while it is in doubt whether a process has ended
+	lookEvery   = 10 * time.Millisecond // probe interval while it is unknown whether a process has exited
 	lookWithin  = 50 * time.Millisecond
 
-	maxComplaints = 16 // addresses of one directory whose faults are remembered
+	maxComplaints = 16 // addresses per directory whose logged errors are remembered
 )
 
-// link is what a Net knows about one directory, and the connections to it. On a
-// host it has a goroutine that dials and that tells OnLink; an arbitrator's has
-// none.
+// link holds a Net's state for one directory and the connections to it. On a host, each link has
+// a goroutine that dials and calls OnLink. On an arbitrator it has none.
 //
 //	        Beats connected
 //	down ────────────────────▶ up
-//	 ▲ │                       │ Beats lost: redial its own end point
+//	 ▲ │                       │ Beats lost: redial its own endpoint
 //	 │ └─ redial refused ──┐   │
 //	 │                     ▼   ▼
-//	 └───── otherwise ── refused: the process is gone (R32)
+//	 └───── otherwise ── refused: the process has exited (R32)
 type link struct {
 	net    *Net
 	key    linkKey
-	notice loop.Bell // something below has changed
+	notice loop.Bell // signals a change of the fields below
 
 	// Guarded by Net.mu.
-	peer      *Peer              // nil: not one that this side dials
-	remote    Remote             // as last proved
+	peer      *Peer              // nil if this side does not dial
+	remote    Remote             // from the last handshake
 	conns     [3]*conn           // by class
-	served    map[*conn]struct{} // all that have not ended yet
-	lost      *conn              // the Beats connection that has ended, until run has seen it
+	served    map[*conn]struct{} // all open connections
+	lost      *conn              // the Beats connection that ended, until run has seen it
 	lostWhy   error
-	fault     error   // why the last attempt failed; nil: none did
-	answered  id.UUID // the other directory that answered
+	fault     error   // error of the last attempt, or nil
+	answered  id.UUID // the unexpected directory that answered
 	state     LinkState
-	sent, got uint64 // bytes over connections that have ended
+	sent, got uint64 // bytes on connections that have ended
 	started   bool   // run has been started
-	hint      bool   // Hint was called since run has looked
-	renew     bool   // a new connection is to replace that for Beats: to tell an arbitrator the newest votes key
+	hint      bool   // Hint was called since the last view
+	renew     bool   // replace the Beats connection, to send an arbitrator the newest VotesKey
 }
 
-// all returns every connection that has not ended. Net.mu is held.
+// all returns the open connections. The caller holds Net.mu.
 func (l *link) all() []*conn {
 	return slices.Collect(maps.Keys(l.served))
 }
@@ -85,7 +84,7 @@ func (l *link) statusLocked() Link {
 	return s
 }
 
-// view is what run looks at, taken together.
+// view is a consistent copy of the link state for one iteration of run.
 type view struct {
 	peer    *Peer
 	self    Identity
@@ -97,6 +96,7 @@ type view struct {
 	hint    bool
 }
 
+// view returns the current state, and clears lost and hint.
 func (l *link) view() view {
 	n := l.net
 	n.mu.Lock()
@@ -121,18 +121,18 @@ func (l *link) view() view {
 // dialler is the state of a link's goroutine.
 type dialler struct {
 	*link
-	told     Remote            // of the last OnLink
+	told     Remote            // the peer as last passed to OnLink
 	ever     bool              // the link has been up
-	due      time.Time         // of the next attempt
-	backoff  time.Duration     // after a round in which no address answered
-	next     int               // address to try
-	complain map[string]string // the faults that were logged, by address
-	lostAt   string            // where the process was whose connection was lost last
-	doubt    time.Time         // until then it is asked again whether it has ended
-	lookAt   time.Time         // when next
+	due      time.Time         // time of the next attempt
+	backoff  time.Duration     // delay after a round in which no address answered
+	next     int               // index of the next address to try
+	complain map[string]string // the logged errors, by address
+	lostAt   string            // peer address of the last lost connection
+	doubt    time.Time         // until when to probe whether the process has exited
+	lookAt   time.Time         // time of the next probe
 }
 
-// run dials until ctx ends or nobody needs the link any more.
+// run maintains the link's connections until ctx ends or the link is no longer needed.
 func (l *link) run(ctx context.Context) {
 	d := dialler{link: l, complain: map[string]string{}}
 	v := l.view()
@@ -165,7 +165,7 @@ func (l *link) run(ctx context.Context) {
 	}
 }
 
-// plan returns what is to be done, and when; nil: nothing.
+// plan returns the next action and its time. act is nil if there is nothing to do.
 func (d *dialler) plan(v view) (act func(context.Context, view), at time.Time) {
 	if len(v.missing) > 0 {
 		act, at = d.attempt, d.due
@@ -176,7 +176,7 @@ func (d *dialler) plan(v view) (act func(context.Context, view), at time.Time) {
 	return act, at
 }
 
-// finish ends a link that has no connection and that nobody wants.
+// finish removes the link if it is unneeded and has no connections, and reports whether it did.
 func (l *link) finish() bool {
 	l.net.mu.Lock()
 	defer l.net.mu.Unlock()
@@ -187,7 +187,7 @@ func (l *link) finish() bool {
 	return true
 }
 
-// follow tells OnLink what has become of the Beats connection.
+// follow reports changes of the Beats connection to OnLink.
 func (d *dialler) follow(ctx context.Context, v view) {
 	if v.lost != nil && d.link.state == LinkUp {
 		d.net.log.Info("link lost", "peer", d.key.uuid.Short(), "err", v.lostWhy)
@@ -207,21 +207,21 @@ func (d *dialler) follow(ctx context.Context, v view) {
 		return
 	}
 	if d.state == LinkUp && d.told.Start != v.remote.Start {
-		d.tell(d.told, LinkDown) // it has started anew between two looks
+		d.tell(d.told, LinkDown) // the peer restarted between two views
 	}
 	if d.state != LinkUp {
 		d.ever, d.told = true, v.remote
 		d.tell(v.remote, LinkUp)
 		addr := v.remote.Addr
-		if d.net.cfg.Keys != nil { // any caller of an arbitrator can claim any end point
+		if d.net.cfg.Keys != nil { // an arbitrator's clients can advertise any endpoint
 			addr = v.remote.Source.String()
 		}
 		d.net.log.Info("link up", "peer", d.key.uuid.Short(), "host", v.remote.Host, "addr", addr)
 	}
 }
 
-// yield lets the other side dial first if it is its turn: two connections at
-// once would replace each other.
+// yield delays the next attempt if the peer should dial first. Two simultaneous connections would
+// replace each other.
 func (d *dialler) yield(v view) {
 	larger := bytes.Compare(d.net.uuid[:], d.key.uuid[:]) > 0
 	if larger && (v.peer == nil || !v.peer.Arbitrator) {
@@ -229,8 +229,8 @@ func (d *dialler) yield(v view) {
 	}
 }
 
-// hurry forgets how often nobody has answered: somebody says that the directory
-// is there. The side whose turn it is not still waits for the other.
+// hurry resets the backoff after a hint that the directory is reachable. The side with the larger
+// UUID still yields to the other.
 func (d *dialler) hurry(v view) {
 	d.backoff, d.next = 0, 0
 	if now := time.Now(); d.due.After(now) {
@@ -243,7 +243,7 @@ func (d *dialler) hurry(v view) {
 	}
 }
 
-// tell reports a state that differs from the last.
+// tell sets the link state, and calls OnLink if it changed.
 func (d *dialler) tell(r Remote, s LinkState) {
 	n := d.net
 	n.mu.Lock()
@@ -255,9 +255,8 @@ func (d *dialler) tell(r Remote, s LinkState) {
 	}
 }
 
-// gone reports whether the process at the other end of a lost connection has
-// ended: its own end point refuses a connection at once (R32). A timeout, or a
-// connection that succeeds, proves nothing.
+// gone reports whether the peer process of a lost connection has exited, which is the case if its
+// endpoint refuses a connection (R32). A timeout or a successful connection proves nothing.
 func (d *dialler) gone(ctx context.Context, within time.Duration) bool {
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
@@ -268,14 +267,14 @@ func (d *dialler) gone(ctx context.Context, within time.Duration) bool {
 	return errors.Is(err, syscall.ECONNREFUSED)
 }
 
-// doubts reports whether the connection was lost a moment ago, and nobody knows
-// yet whether the process has ended.
+// doubts reports whether the connection was lost recently and it is still unknown whether the
+// process has exited.
 func (d *dialler) doubts(v view) bool {
 	return !v.up && d.state == LinkDown && time.Now().Before(d.doubt)
 }
 
-// look asks again: the kernel takes the sockets of a dead process away one after
-// the other, that on which it listens perhaps last.
+// look repeats the probe. The kernel closes the sockets of a dead process one by one, and the
+// listening socket may be the last.
 func (d *dialler) look(ctx context.Context, _ view) {
 	if d.gone(ctx, lookWithin) {
 		d.drain()
@@ -284,8 +283,8 @@ func (d *dialler) look(ctx context.Context, _ view) {
 	d.lookAt = time.Now().Add(lookEvery)
 }
 
-// drain ends what is left of a process that is gone, and waits until nothing of
-// it can be delivered any more (R15).
+// drain closes the remaining connections of an exited process, and waits until none of its frames
+// can be delivered (R15).
 func (d *dialler) drain() {
 	n := d.net
 	n.mu.Lock()
@@ -323,7 +322,7 @@ func (d *dialler) attempt(ctx context.Context, v view) {
 			c.Close()
 		}
 		if c.arbitrator {
-			d.due = time.Now().Add(redialMost) // if it has to be renewed once more
+			d.due = time.Now().Add(redialMost) // in case it must be renewed again
 		}
 		return
 	}
@@ -344,7 +343,7 @@ func (d *dialler) attempt(ctx context.Context, v view) {
 	}
 }
 
-// addrs are the end points to try: where it was last, then where it may be.
+// addrs returns the endpoints to try: the last advertised one, then those of the Peer.
 func (v *view) addrs() []string {
 	var out []string
 	for _, addr := range append([]string{v.remote.Addr}, v.peer.Addrs...) {
@@ -355,7 +354,7 @@ func (v *view) addrs() []string {
 	return out
 }
 
-// failed notes why an attempt failed, and logs it when it is news.
+// failed records the error of an attempt, and logs it if its kind has changed for addr.
 func (d *dialler) failed(addr string, err error) {
 	kind := "not reachable"
 	var refused *refusedError
@@ -380,14 +379,14 @@ func (d *dialler) failed(addr string, err error) {
 	n.mu.Unlock()
 	if d.complain[addr] != kind {
 		if len(d.complain) > maxComplaints {
-			clear(d.complain) // it has moved a lot
+			clear(d.complain) // the peer has changed its address often
 		}
 		d.complain[addr] = kind
 		n.log.Warn("peer not connected", "peer", d.key.uuid.Short(), "addr", addr, "why", kind, "err", err)
 	}
 }
 
-// succeed forgets the failures before.
+// succeed resets the backoff and clears the recorded errors.
 func (d *dialler) succeed(v view) {
 	d.backoff = 0
 	if len(d.complain) > 0 {

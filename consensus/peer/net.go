@@ -23,51 +23,51 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/printable"
 )
 
-// The bounds of a Net.
+// Limits and timeouts of a Net.
 const (
 	handshakeWithin = 5 * time.Second
-	dialWithin      = time.Second            // of a data host, which may have another address; an arbitrator may be as far away as its caller's patience lasts
-	maxUnproved     = 256                    // accepted connections in the handshake; for one more, another makes room
-	maxGuests       = 64                     // guest connections; likewise
-	guestLife       = 60 * time.Second       // of a guest connection
-	strangersPart   = 4                      // the part of an arbitrator's connections that clusters which it does not know may take
-	maxHosts        = 64                     // directories of one cluster with connections to an arbitrator
-	sureHosts       = 4                      // of those, the ones that other clusters can't keep out
-	noiseEvery      = 10 * time.Second       // between log lines about strangers
-	lastWordsWithin = 100 * time.Millisecond // to write what is queued when a Net stops: a goodbye
+	dialWithin      = time.Second            // for a data host, which may have other addresses; an arbitrator may be distant and gets longer
+	maxUnproved     = 256                    // accepted connections in the handshake; a new one evicts another
+	maxGuests       = 64                     // unauthenticated connections; a new one evicts another
+	guestLife       = 60 * time.Second       // lifetime of an unauthenticated connection
+	strangersPart   = 4                      // unknown clusters may use 1/strangersPart of an arbitrator's connections
+	maxHosts        = 64                     // connected directories per cluster
+	sureHosts       = 4                      // directories per cluster that are admitted even beyond MaxConns
+	noiseEvery      = 10 * time.Second       // minimum interval between log lines about failed incoming connections
+	lastWordsWithin = 100 * time.Millisecond // time to flush queued messages, such as KindGoodbye, at shutdown
 )
 
-// classCalls is the class of the connection for calls. It is the transport's own:
-// no message travels on it.
+// classCalls is the class of the connection for calls. It is internal to the transport and carries
+// no messages.
 const classCalls Class = 2
 
-// Net keeps the connections of one process: to every peer of SetPeers one for
-// Beats, one for Bulk and one for calls; an arbitrator has only those that
-// hosts make. All methods may be called from any goroutine.
+// A Net manages the connections of one process. A host keeps three connections to each data host
+// passed to SetPeers: Beats, Bulk and one for calls. An arbitrator only accepts connections. The
+// methods are safe for concurrent use.
 //
-// Of two hosts the one with the smaller UUID dials; the other does too if
-// nothing came within 300 ms, so that one good direction is enough. When two
-// connections of one class exist, the newer one stays.
+// Of two hosts, the one with the smaller UUID dials. The other also dials if no connection arrives
+// within 300 ms, so one working direction is enough. A new connection replaces an older one of the
+// same class.
 type Net struct {
 	cfg     Config
 	key     *ecdh.PrivateKey // cfg.Key
-	uuid    id.UUID          // of the own directory, which follows from it
+	uuid    id.UUID          // the local directory, derived from key
 	log     *slog.Logger
 	methods map[string]method // fixed before Run
-	queued  atomic.Int64      // bytes that wait to be written, estimated, on all connections
-	kick    loop.Bell         // a link has no goroutine yet
-	// Peers that have proved nothing: in the handshake, and guests. Those who are silent, and
-	// those from where most come, make room for the others.
+	queued  atomic.Int64      // estimated bytes queued on all connections
+	kick    loop.Bell         // signals that a link needs its goroutine
+	// unproved limits the connections in the handshake, and guests those of unauthenticated peers.
+	// Connections from the busiest address, and silent ones, are evicted first.
 	unproved, guests *connlimit.Limiter
-	wg               sync.WaitGroup // everything that Run started
+	wg               sync.WaitGroup // all goroutines started by Run
 
 	// Never call a callback or do I/O with mu held.
 	mu struct {
 		sync.Mutex
 		self     Identity
 		lineage  Lineage
-		sequence uint64 // last told; zero: none
-		peers    []Peer // of the last SetPeers
+		sequence uint64 // from the last TellSequence, or zero
+		peers    []Peer // from the last SetPeers
 		links    map[linkKey]*link
 		unproved map[net.Conn]struct{}
 		accepted int
@@ -85,7 +85,7 @@ type linkKey struct {
 	uuid    id.UUID
 }
 
-// method is one call that others may make: one of both is set.
+// method is a registered handler. Exactly one field is set.
 type method struct {
 	members Handler
 	all     OpenHandler
@@ -113,8 +113,8 @@ func NewNet(cfg Config, self Identity, log *slog.Logger) *Net {
 	return n
 }
 
-// Run accepts connections of l and dials the peers until ctx ends. It closes l.
-// When it returns, everything it started has returned too. A Net runs once.
+// Run accepts connections on l and dials the peers until ctx ends. It closes l, and waits for all
+// its goroutines before it returns. Run may be called only once.
 func (n *Net) Run(ctx context.Context, l net.Listener) error {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
@@ -133,8 +133,8 @@ func (n *Net) Run(ctx context.Context, l net.Listener) error {
 	return context.Cause(ctx)
 }
 
-// stop lets no further connection in and ends those there are, once what is
-// queued is written or had time to be.
+// stop rejects new connections and closes the existing ones, once their queues are written or
+// lastWordsWithin has passed.
 func (n *Net) stop() {
 	n.mu.Lock()
 	n.mu.stopped = true
@@ -158,13 +158,13 @@ func (n *Net) stop() {
 		case <-c.done:
 			continue
 		case <-lastWords.C:
-			lastWords.Reset(0) // the others have had their time, too
+			lastWords.Reset(0) // the deadline has passed for the remaining connections too
 		}
 		c.fail(errClosed)
 	}
 }
 
-// startLinks gives every link that lacks one its goroutine.
+// startLinks starts a goroutine for every link that lacks one. It does nothing on an arbitrator.
 func (n *Net) startLinks(ctx context.Context) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -176,10 +176,10 @@ func (n *Net) startLinks(ctx context.Context) {
 	}
 }
 
-// SetIdentity makes a guest a member, or gives a member other secrets. Connections
-// made as somebody else are closed, and the peers are dialled again. Connections that were
-// made with another secret than the newest stay if they lead to a peer, which has proved
-// its directory; all others end. So SetPeers comes first.
+// SetIdentity sets the identity after joining a cluster, or the secrets during a rotation. If the
+// cluster or host ID changes, all connections are closed and the peers are redialled. Connections
+// that were made with an older secret stay open only if they lead to a current peer, whose
+// directory is authenticated. SetPeers must therefore be called first.
 func (n *Net) SetIdentity(self Identity) {
 	n.mu.Lock()
 	var closing []*conn
@@ -194,7 +194,7 @@ func (n *Net) SetIdentity(self Identity) {
 				}
 			}
 			if same && l.peer != nil && l.peer.Arbitrator {
-				l.renew = true // only a new connection tells it the keys that are valid now
+				l.renew = true // the arbitrator learns the current keys only from a handshake
 				l.notice.Ring()
 			}
 		}
@@ -207,8 +207,7 @@ func (n *Net) SetIdentity(self Identity) {
 	}
 }
 
-// SetPeers says which directories to keep connections to. Those no longer named
-// are closed.
+// SetPeers sets the directories to keep connections to. It closes the connections to all others.
 func (n *Net) SetPeers(peers []Peer) {
 	n.mu.Lock()
 	n.mu.peers = slices.Clone(peers)
@@ -220,8 +219,8 @@ func (n *Net) SetPeers(peers []Peer) {
 	}
 }
 
-// Hint says that a directory has just been heard elsewhere: one that is not
-// connected is dialled now, not when its back-off is over.
+// Hint signals that directory u was just seen through another channel. If it is not connected, it
+// is dialled without waiting for the backoff.
 func (n *Net) Hint(u id.UUID) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -231,11 +230,11 @@ func (n *Net) Hint(u id.UUID) {
 	}
 }
 
-// wantLocked gives every peer a link under the own cluster, and returns the
-// connections of links that nobody wants any more.
+// wantLocked ensures that every peer has a link in the local cluster, and returns the connections
+// of links that are no longer needed.
 func (n *Net) wantLocked() (closing []*conn) {
 	if n.cfg.Keys != nil {
-		return nil // an arbitrator takes who comes
+		return nil // an arbitrator has no list of peers
 	}
 	wanted := make(map[linkKey]bool, len(n.mu.peers))
 	for _, p := range n.mu.peers {
@@ -259,7 +258,7 @@ func (n *Net) wantLocked() (closing []*conn) {
 	return closing
 }
 
-// linkLocked returns the link called key, making it if need be.
+// linkLocked returns the link for key, creating it if necessary.
 func (n *Net) linkLocked(key linkKey) *link {
 	l := n.mu.links[key]
 	if l == nil {
@@ -269,9 +268,9 @@ func (n *Net) linkLocked(key linkKey) *link {
 	return l
 }
 
-// Send queues messages to a directory of the own cluster. It never blocks. False:
-// not connected, or the queue is full, and all of them are dropped; Raft and the
-// feeder repeat themselves. The messages must not change any more.
+// Send queues messages for a directory of the local cluster. It never blocks. If there is no
+// connection or the queue is full, it drops all of msgs and returns false; Raft and the feeder
+// resend. The caller must not modify the messages afterwards.
 func (n *Net) Send(to id.UUID, class Class, msgs []Message) bool {
 	n.mu.Lock()
 	c := n.connLocked(linkKey{n.mu.self.Cluster, to}, class)
@@ -294,8 +293,8 @@ func (n *Net) connLocked(key linkKey, class Class) *conn {
 	return nil
 }
 
-// MarkOldCopy makes this directory say of itself that it is an old copy, so that
-// nobody lets it in any more. Connections that exist are closed.
+// MarkOldCopy marks this directory as stale in future handshakes, so that all peers reject it, and
+// closes the existing connections.
 func (n *Net) MarkOldCopy() {
 	n.mu.Lock()
 	n.mu.lineage.OldCopy = true
@@ -309,15 +308,15 @@ func (n *Net) MarkOldCopy() {
 	}
 }
 
-// admission returns what handshakes end with.
+// admission returns the parameters for the last phase of a handshake.
 func (n *Net) admission() admission {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return admission{n.mu.lineage, n.verifyLineage}
 }
 
-// TellSequence tells every directory that is connected, and each that connects
-// later, how far this one's log has come, durably (R42).
+// TellSequence announces the durable WAL sequence number to every connected directory, and to each
+// one that connects later (R42).
 func (n *Net) TellSequence(sequence uint64) {
 	n.mu.Lock()
 	n.mu.sequence = sequence
@@ -333,8 +332,7 @@ func (n *Net) TellSequence(sequence uint64) {
 	}
 }
 
-// Close ends the connections that a remote directory has made with this Net.
-// It may connect again.
+// Close closes the connections to a remote directory. The directory may reconnect.
 func (n *Net) Close(r Remote) {
 	n.mu.Lock()
 	var closing []*conn
@@ -350,12 +348,12 @@ func (n *Net) Close(r Remote) {
 // Handle registers a method that members may call. It must be called before Run.
 func (n *Net) Handle(name string, h Handler) { n.methods[name] = method{members: h} }
 
-// HandleAll registers a method that guests may call, too. It must be called before
+// HandleAll registers a method that unauthenticated peers may also call. It must be called before
 // Run.
 func (n *Net) HandleAll(name string, h OpenHandler) { n.methods[name] = method{all: h} }
 
-// Call runs a method on a directory of the own cluster and waits for its
-// answer. It does not wait for a connection.
+// Call invokes a method on a directory of the local cluster and waits for the response. It returns
+// ErrUnreachable at once if there is no connection.
 func (n *Net) Call(ctx context.Context, to id.UUID, name string, req []byte) ([]byte, error) {
 	n.mu.Lock()
 	c := n.connLocked(linkKey{n.mu.self.Cluster, to}, classCalls)
@@ -366,18 +364,18 @@ func (n *Net) Call(ctx context.Context, to id.UUID, name string, req []byte) ([]
 	return c.do(ctx, name, req)
 }
 
-// CallAddr runs a method on whoever answers at addr, as a guest, over a
-// connection of its own. It needs neither Run nor a cluster. Both sides prove
-// key, the admission key, unless it is zero.
+// CallAddr invokes a method on the process at addr, as an unauthenticated peer and over a
+// dedicated connection. It needs neither Run nor a cluster. If key is not zero, both sides must
+// prove it as the admission key.
 func (n *Net) CallAddr(ctx context.Context, addr string, key Secret, name string, req []byte) ([]byte, error) {
 	return n.callOnce(ctx, addr, Identity{}, Peer{AdmissionKey: key}, name, req)
 }
 
-// callOnce runs one call over a connection of its own.
+// callOnce runs one call over a dedicated connection.
 func (n *Net) callOnce(ctx context.Context, addr string, self Identity, p Peer, name string, req []byte) ([]byte, error) {
 	c, err := n.dial(ctx, addr, classCalls, self, p)
 	if err != nil {
-		return nil, fmt.Errorf("call %s: %w: %w", name, ErrUnreachable, err) // err names addr
+		return nil, fmt.Errorf("call %s: %w: %w", name, ErrUnreachable, err) // err includes addr
 	}
 	var serving sync.WaitGroup
 	serving.Go(func() { _ = c.serve() })
@@ -404,26 +402,26 @@ func (n *Net) Links() []Link {
 	return out
 }
 
-// admission is the last part of a handshake: each side tells its lineage, verifies
-// that of the other, and says whether it may pass (R42). It comes after the proofs, so that
-// nobody without the cluster's secret can make one member refuse another.
+// admission is the last phase of a handshake. Each side sends its lineage, verifies the peer's,
+// and sends its verdict (R42). It follows the proofs, so that an attacker without the cluster's
+// secret cannot make one member reject another.
 type admission struct {
 	own    Lineage
-	verify func(Remote, Lineage) error // nil: everybody passes
+	verify func(Remote, Lineage) error // nil accepts every peer
 }
 
-// The bounds of what the other side may say here.
+// Size limits in bytes for the lineage and the verdict that a peer sends.
 const (
 	maxLineage = 10 + 1 + (MaxHistory+1)*(8+10)
 	maxWhy     = 512
 )
 
-// copyError ends a handshake because one side is an old copy of its directory.
+// copyError reports that a handshake failed because at least one side has a stale data directory.
 type copyError struct {
-	by   Remote // who was refused, or has refused
-	us   bool   // this side was refused, too or only
-	why  string // what the other side says of this one; empty unless us
-	them error  // what Verify says of the other side; nil: it may pass
+	by   Remote // the peer
+	us   bool   // the peer rejected this side
+	why  string // the peer's reason; empty unless us is set
+	them error  // why this side rejected the peer, or nil
 }
 
 func (e *copyError) Error() string {
@@ -438,7 +436,7 @@ func (e *copyError) Error() string {
 
 func (e *copyError) Unwrap() error { return e.them }
 
-// kind is the part of Error that stays the same from attempt to attempt.
+// kind returns a description of e that is stable across attempts.
 func (e *copyError) kind() string {
 	var clone *cloneError
 	switch {
@@ -450,13 +448,13 @@ func (e *copyError) kind() string {
 	return "its data directory is an old copy"
 }
 
-// appendLineage appends the own lineage, as a frame.
+// appendLineage appends a frame with the local lineage.
 func (a admission) appendLineage(b []byte, seal *sealer) []byte {
 	b, start := begin(b, frameLineage)
 	return seal.end(AppendLineage(b, &a.own), start)
 }
 
-// appendVerdict appends a frame: empty if the other side may pass.
+// appendVerdict appends a frame with the text of refusal. An empty frame accepts the peer.
 func appendVerdict(b []byte, seal *sealer, refusal error) []byte {
 	b, start := begin(b, frameVerdict)
 	if refusal != nil {
@@ -466,7 +464,7 @@ func appendVerdict(b []byte, seal *sealer, refusal error) []byte {
 	return seal.end(b, start)
 }
 
-// dial is the dialler's part. said is what it was about to say.
+// dial runs the dialler's side. said holds unsent handshake bytes, which are written first.
 func (a admission) dial(rw io.ReadWriter, s *session, said []byte) error {
 	refusal, err := a.verifyNext(rw, s)
 	if err != nil {
@@ -483,7 +481,7 @@ func (a admission) dial(rw io.ReadWriter, s *session, said []byte) error {
 	return refused(s, refusal, verdict)
 }
 
-// accept is the acceptor's part, after it has sent its lineage.
+// accept runs the acceptor's side, after the acceptor has sent its lineage.
 func (a admission) accept(rw io.ReadWriter, s *session) error {
 	verdict, err := readVerdict(rw, s)
 	if err != nil {
@@ -530,7 +528,7 @@ func readVerdict(r io.Reader, s *session) (string, error) {
 	return printable.Replace(string(payload), ' '), nil
 }
 
-// refused puts both verdicts into one error; nil if both sides may pass.
+// refused combines both verdicts into one error. It returns nil if both sides were accepted.
 func refused(s *session, them error, verdict string) error {
 	if them == nil && verdict == "" {
 		return nil
@@ -538,9 +536,8 @@ func refused(s *session, them error, verdict string) error {
 	return &copyError{by: s.remote, us: verdict != "", why: verdict, them: them}
 }
 
-// refused tells the owner if a handshake has failed because the other side
-// takes this directory for an old copy. A peer that has not proved to know the secret
-// (an introduction proves nothing) is not believed.
+// refused calls OnRefusedAsCopy if err shows that the peer rejected this directory as stale. It
+// ignores a peer that has not proved the secret, as is the case in an introduction.
 func (n *Net) refused(err error) {
 	if copied, ok := errors.AsType[*copyError](err); ok && copied.us && !copied.by.Introduced && n.cfg.OnRefusedAsCopy != nil {
 		n.cfg.OnRefusedAsCopy(copied.by, copied.why)

@@ -8,15 +8,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// tune makes the kernel notice a dead peer: data that nobody acknowledges ends
-// the connection, and so does a silent one. Our own keep-alive frames do the
-// same; these cover the time when this process can't run them.
+// tune sets socket options so that the kernel closes a connection that is silent or has
+// unacknowledged data. The keep-alive frames do the same, but only while this process is running.
 func tune(nc net.Conn, giveUp time.Duration) {
 	tcp, ok := nc.(*net.TCPConn)
 	if !ok {
 		return
 	}
-	// No error of these matters: the connection works without them.
+	// Errors are ignored, because the connection works without these options.
 	_ = tcp.SetNoDelay(true)
 	_ = tcp.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: giveUp / 2, Interval: giveUp / 4, Count: 2})
 	raw, err := tcp.SyscallConn()

@@ -7,5 +7,5 @@ import (
 	"time"
 )
 
-// tune leaves it to the keep-alive frames to notice a dead peer.
+// tune does nothing on this platform. The keep-alive frames detect a dead peer.
 func tune(net.Conn, time.Duration) {}

@@ -10,52 +10,52 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// Class says which of the two connections of a host pair carries a message.
+// A Class selects which of the two message connections between two hosts carries a message.
 type Class uint8
 
 const (
-	// Beats carries what must never wait: votes, heartbeats, feeds and their
-	// answers. It is a connection of its own, written first.
+	// Beats carries latency-critical messages: votes, heartbeats, feeds and their responses. It
+	// has its own connection and is written first.
 	Beats Class = iota
-	// Bulk carries the appends of Raft, which must not overtake each other.
+	// Bulk carries Raft appends, which must stay in order.
 	Bulk
 )
 
-// Kind says what a Message holds.
+// Kind is the type of a Message.
 type Kind uint8
 
-// The kinds of message. Their numbers are part of the wire format.
+// The message kinds. Each comment starts with the Message field that holds the payload, if any.
+// The values are part of the wire format.
 const (
-	KindRaft     Kind = 1  // Raft: a message of the Raft library between two replicas
+	KindRaft     Kind = 1  // Raft: a Raft library message between two replicas
 	KindFeed     Kind = 2  // Feed: leader to arbitrator (R11)
 	KindAnswer   Kind = 3  // Answer: arbitrator to leader, one per feed (R12)
-	KindRefusal  Kind = 4  // Refusal: arbitrator to host, instead of a Raft answer (R25)
-	KindHung     Kind = 5  // Term: the leader's disk hangs, please take over (R43)
-	KindGoodbye  Kind = 6  // the sender stops now: its groups may campaign at once (R32)
-	KindPing     Kind = 7  // host to arbitrator: are you there? (R19) With a Group, to any voter: a roll call (R48)
-	KindPong     Kind = 8  // the answer to a ping
-	KindEnroll   Kind = 9  // Enroll: mnode leader to arbitrator (R25, pitfall 11)
+	KindRefusal  Kind = 4  // Refusal: arbitrator to host, instead of a Raft response (R25)
+	KindHung     Kind = 5  // Term: the leader's disk hangs; the receiver should take over (R43)
+	KindGoodbye  Kind = 6  // the sender is shutting down; its groups may campaign at once (R32)
+	KindPing     Kind = 7  // liveness probe to the arbitrator (R19); with a Group, a health check of any voter (R48)
+	KindPong     Kind = 8  // response to KindPing
+	KindEnroll   Kind = 9  // Enroll: mnode leader to arbitrator (R25)
 	KindEnrolled Kind = 10 // Enroll, echoed: the record is durable
-	KindRetire   Kind = 11 // Enroll: forget this replica for ever (R24)
-	KindRetired  Kind = 12 // Enroll, echoed: the record is gone
-	KindCompact  Kind = 13 // Index: every member holds the log up to here; older entries may be compacted
-	KindPosition Kind = 14 // host to arbitrator: how far does your record reach? Answered in kind: Term, Index (R35)
-	KindUnready  Kind = 15 // Term: a replica that was handed the lead could not serve yet; its leader stays (R33)
-	KindSurvive  Kind = 16 // Survive: a stopped host to the arbitrator: may it go on alone? (R35)
-	KindSurvivor Kind = 17 // Survivor: the arbitrator's answer
+	KindRetire   Kind = 11 // Enroll: remove this replica permanently (R24)
+	KindRetired  Kind = 12 // Enroll, echoed: the record is deleted
+	KindCompact  Kind = 13 // Index: every member has the log up to here; older entries may be compacted
+	KindPosition Kind = 14 // Term, Index: host's query of the arbitrator's log position, and the response (R35)
+	KindUnready  Kind = 15 // Term: the target of a leader transfer cannot serve yet; the leader stays (R33)
+	KindSurvive  Kind = 16 // Survive: a stopped host asks the arbitrator for permission to run alone (R35)
+	KindSurvivor Kind = 17 // Survivor: response to KindSurvive
 )
 
-// Message is one thing that a member says to another about one group. From and
-// To are replica ids of that group; the identities of the two directories
-// belong to the connection, which has checked them.
+// A Message is sent from one member of a group to another. From and To are replica IDs in that
+// group. The identities of the two directories belong to the connection, which has verified them.
 type Message struct {
 	Kind     Kind
-	Group    id.Group   // zero for KindGoodbye, and for KindPing and KindPong outside a roll call
-	From, To id.Replica // zero where the kind is about hosts
+	Group    id.Group   // zero for KindGoodbye, and for KindPing and KindPong outside a health check
+	From, To id.Replica // zero for kinds that concern hosts
 
 	Raft *raftpb.Message // KindRaft
-	// Lease accompanies a heartbeat to the arbitrator: the leader is well and
-	// wants no election for a while (R26). False while its disk hangs (R43).
+	// Lease is set in a heartbeat to the arbitrator when the leader is healthy and asks it to
+	// refuse votes for a while (R26). It is false while the leader's disk hangs (R43).
 	Lease   bool
 	Feed    *Feed    // KindFeed
 	Answer  *Answer  // KindAnswer
@@ -63,32 +63,31 @@ type Message struct {
 	Term    id.Term  // KindHung, KindPosition, KindUnready
 	Enroll  *Enroll  // KindEnroll to KindRetired
 	Index   id.Index // KindCompact, KindPosition
-	Ping    Ping     // KindPing; KindPong: the same again
+	Ping    Ping     // KindPing; echoed in KindPong
 
 	Survive  *Survive  // KindSurvive
 	Survivor *Survivor // KindSurvivor
 }
 
-// Ping is what a host says when it asks whether the arbitrator is there.
+// Ping is the payload of a host's liveness probe to the arbitrator.
 type Ping struct {
-	At       time.Duration // by a clock of its own: the echo tells it how far away the arbitrator is
-	Election time.Duration // how long its cluster bears the silence of a leader; zero: it does not say
+	At       time.Duration // send time on the host's clock; the echo gives the round-trip time
+	Election time.Duration // the cluster's election timeout; zero if unspecified
 }
 
-// MaxFeedEntries bounds Last - Base of a Feed (R11b). The arbitrator refuses a
-// longer one before it allocates anything for it.
+// MaxFeedEntries limits Last - Base of a Feed (R11b). The arbitrator rejects a longer feed before
+// it allocates memory for it.
 const MaxFeedEntries = 4096
 
-// leaderGone begins the context of a vote request whose sender knows that the
-// process of the last leader has ended.
+// leaderGone is the prefix of the contexts that LeaderGone returns.
 const leaderGone = "LeaderGone"
 
-// LeaderGone is the context of a request for a vote or a pre-vote of a replica
-// that knows for certain that the process of its last leader, in directory u, has
-// ended (R32): a lease which that host asked the arbitrator for is over (R26).
+// LeaderGone returns the context for a vote or pre-vote request from a replica that has proof that
+// the process of its last leader, in directory u, has exited (R32). It ends the lease that the
+// arbitrator granted to that host (R26).
 func LeaderGone(u id.UUID) []byte { return append([]byte(leaderGone), u[:]...) }
 
-// GoneLeader reads what LeaderGone wrote; false: the context says something else.
+// GoneLeader decodes a context created by LeaderGone. ok is false for any other context.
 func GoneLeader(context []byte) (u id.UUID, ok bool) {
 	rest, found := bytes.CutPrefix(context, []byte(leaderGone))
 	if !found || len(rest) != len(u) {
@@ -97,36 +96,36 @@ func GoneLeader(context []byte) (u id.UUID, ok bool) {
 	return id.UUID(rest), true
 }
 
-// Run says that entries First and after it, up to the next run or the end, were
-// written in Term.
+// A Run is a range of entries that were written in Term. It starts at First and extends to the
+// next run or the end of the feed.
 type Run struct {
 	First id.Index
 	Term  id.Term
 }
 
-// Feed is all that the arbitrator is ever told about a group's log: a position
-// and, above it, which entry belongs to which term. It is idempotent: the
-// arbitrator may receive it twice, late or never (R11).
+// A Feed is the only information that the arbitrator receives about a group's log: a base position
+// and the terms of the entries after it. It is idempotent, and may be duplicated, delayed or lost
+// (R11).
 //
-// Invariants, which Check checks and the decoder calls for:
+// Invariants, which the decoder verifies with Check:
 //
 //	Base <= Last <= Base + MaxFeedEntries, Commit <= Last
 //	Runs is empty when Last == Base; else Runs[0].First == Base+1
 //	Runs[i+1].First > Runs[i].First, Runs[i+1].Term > Runs[i].Term
 //	Runs[0].Term >= BaseTerm, last run's Term <= Term
 type Feed struct {
-	Seq           uint64   // counts feeds of one leader in one term, from 1
+	Seq           uint64   // sequence number within the leader's term, from 1
 	Term          id.Term  // the leader's term
 	Base          id.Index // the arbitrator's log may start here
 	BaseTerm      id.Term
 	BaseCommitted bool // Base <= the leader's commit index: the arbitrator may jump to it
 	Runs          []Run
-	Last          id.Index // never above what is durable on the leader's disk (R10)
+	Last          id.Index // never above the leader's durable index (R10)
 	Commit        id.Index
 	Lease         bool // R26
 }
 
-// Check reports the first broken invariant of f.
+// Check returns an error for the first invariant that f violates.
 func (f *Feed) Check() error {
 	switch {
 	case f.Seq == 0 || f.Term == 0:
@@ -155,27 +154,27 @@ func (f *Feed) Check() error {
 	return nil
 }
 
-// Answer is the arbitrator's one answer to one feed (R12).
+// An Answer is the arbitrator's response to a Feed. Each feed gets one (R12).
 type Answer struct {
-	Seq        uint64   // of the feed that is answered
-	Term       id.Term  // the arbitrator's term; above the feed's: the leader is deposed
-	Last       id.Index // everything up to here is durable on the arbitrator
-	Reject     bool     // the feed did not fit its log: resend with Base = commit (R13)
-	Generation uint64   // counts the arbitrator's syncs; never goes back (R30)
+	Seq        uint64   // Seq of the feed
+	Term       id.Term  // the arbitrator's term; if above the feed's, the leader is deposed
+	Last       id.Index // last index that is durable on the arbitrator
+	Reject     bool     // the feed did not match its log; resend with Base = commit (R13)
+	Generation uint64   // counts the arbitrator's syncs; never decreases (R30)
 }
 
-// Refusal says why the arbitrator gives no Raft answer. The numbers are part of
-// the wire format.
+// A Refusal is the reason why the arbitrator sends no Raft response. The values are part of the
+// wire format.
 type Refusal uint8
 
 // The refusals of R25 and R11b.
 const (
-	WrongWitness Refusal = 1 // this replica id was never enrolled in this directory
-	UnknownGroup Refusal = 2 // no record of this group: enrol first
-	Tainted      Refusal = 3 // the record is behind what it once acknowledged
-	TooLong      Refusal = 4 // a feed above MaxFeedEntries
-	Retired      Refusal = 5 // the replica was retired for ever
-	Full         Refusal = 6 // no room for another record of this cluster
+	WrongWitness Refusal = 1 // this replica ID was never enrolled in this directory
+	UnknownGroup Refusal = 2 // no record of this group; enrol first
+	Tainted      Refusal = 3 // the record is behind a position that it once acknowledged
+	TooLong      Refusal = 4 // the feed exceeds MaxFeedEntries
+	Retired      Refusal = 5 // the replica was permanently retired
+	Full         Refusal = 6 // no capacity for another record of this cluster
 )
 
 func (r Refusal) String() string {
@@ -196,47 +195,47 @@ func (r Refusal) String() string {
 	return fmt.Sprintf("refusal %d", uint8(r))
 }
 
-// Enroll asks the arbitrator to keep a record for one replica id of one group,
-// bound to its own directory. Asking twice is harmless; a replica id that is
-// bound to another directory, or was retired, is refused.
+// Enroll asks the arbitrator to keep a record for one replica ID of one group, bound to the
+// arbitrator's directory. It is idempotent. A replica ID that is bound to another directory, or
+// was retired, is refused.
 type Enroll struct {
 	Witness id.UUID // the directory that is to vote
 }
 
-// Survive asks the arbitrator whether the sender's directory may go on as the
-// only one of its cluster (R35).
+// Survive asks the arbitrator whether the sender may continue as the only host of its cluster
+// (R35).
 type Survive struct {
-	Witness id.UUID // the directory that is asked
-	Dnode   id.Host // the sender's number and
-	At      uint64  // clock, in seconds since 1970: for texts, nothing is decided by them
-	// OthersLost: an operator says that whoever went on without this host is lost.
+	Witness id.UUID // the arbitrator's directory
+	Dnode   id.Host // the sender's dnode ID; informational only
+	At      uint64  // the sender's clock, in Unix seconds; informational only
+	// OthersLost is an operator's assertion that any host that continued without the sender is lost.
 	OthersLost bool
-	Seats      []Seat // those of Witness, as far as the sender's log knows
+	Seats      []Seat // the seats of Witness, according to the sender's log
 }
 
-// Seat is a replica of an arbitrator that votes in a group.
+// A Seat is an arbitrator's voting replica in one group.
 type Seat struct {
 	Group   id.Group
 	Replica id.Replica
 }
 
-// Survivor is the arbitrator's answer to a Survive.
+// Survivor is the arbitrator's response to Survive.
 type Survivor struct {
 	Permission Permission
-	Directory  id.UUID // who lives or went on alone
-	Dnode      id.Host // of Directory
-	At         uint64  // when it went on alone, by its clock
+	Directory  id.UUID // the host that is alive or has continued alone
+	Dnode      id.Host // dnode ID of Directory
+	At         uint64  // when it continued alone, by its own clock
 }
 
-// Permission says whether a host may go on alone, and why not. The numbers are part of
-// the wire format.
+// Permission states whether a host may continue alone and, if not, why. The values are part of the
+// wire format.
 type Permission uint8
 
-// The answers to a Survive.
+// The responses to Survive.
 const (
-	Permitted   Permission = 1 // it may, nobody else
-	AskAgain    Permission = 2 // ask again: the arbitrator still looks whether another host is there
+	Permitted   Permission = 1 // the sender, and no other host, may continue alone
+	AskAgain    Permission = 2 // retry; the arbitrator is still checking for another host
 	OtherLives  Permission = 3 // Directory is connected to the arbitrator
-	OtherWentOn Permission = 4 // Directory went on alone
+	OtherWentOn Permission = 4 // Directory has continued alone
 	LeftBehind  Permission = 5 // Message.Group has changed its members without this host
 )
