@@ -1,19 +1,19 @@
-// Package balance decides which hosts hold and lead the replicas of a group. It carries
-// nothing out: that is package mnode on the master, which writes each answer into the log, so
-// that hosts of two versions never have to choose alike.
+// Package balance decides which hosts hold and lead the replicas of a group. It is pure. The mnode
+// master executes the decisions and writes them to the log, so different versions need not produce
+// the same results.
 //
-//	Layout.Place   where a replica goes that has to be made, or which ones are kept
-//	Plan           the moves that make a cluster even
-//	Due            whether it is uneven enough to begin without being asked
+//	Layout.Place   chooses the hosts of new replicas, or the replicas to keep
+//	Plan           returns the moves that balance a cluster
+//	Due            reports whether the imbalance justifies automatic balancing
 //
-// All three go by one measure, the load of a host: its share of the cluster's bytes, for the
-// size of its disk, plus its share of what is written. docs/decisions/0014-balance.md says why.
+// All three use the same measure. The load of a host is its share of the cluster's bytes, relative
+// to its disk size, plus its share of the write rate. See docs/decisions/0014-balance.md.
 //
-// Invariants, of which mnode keeps the others:
+// The package keeps these invariants; package mnode keeps the others:
 //
-//	M1  No two replicas of a group are on one host, nor in one site or rack where another is possible.
-//	M4  A plan that was carried out leaves nothing to plan, and nothing is due then although
-//	    the writes to each group grow or shrink by a fifth. When its pins lapse another
-//	    plan may improve on it; no layout ever comes back.
+//	M1  Two replicas of a group never share a host, nor a site or rack if that is avoidable.
+//	M4  After a plan has been executed, the next plan is empty, and nothing becomes due if the
+//	    write rate of each group changes by up to 20%. Once its pins expire, another plan may
+//	    improve on it, but no earlier layout recurs.
 //	M6  With two hosts the plan is empty.
 package balance

@@ -2,7 +2,8 @@ package balance
 
 import "github.com/tarbitrator/tarbitrator/internal/id"
 
-// Cluster is what there is to decide about. Of equal hosts or groups the earlier is taken.
+// Cluster is the input to placement and balancing. Ties go to the earlier host, and in a plan to
+// the group with the lower ID.
 type Cluster struct {
 	Hosts  []Host
 	Groups []Group
@@ -11,27 +12,27 @@ type Cluster struct {
 // Host is a host that may hold replicas.
 type Host struct {
 	ID id.Host
-	// Site and Rack name what fails together with it; empty: nothing does. A rack is
-	// part of its site.
+	// Site and Rack name the host's failure domains; empty means none. Rack names are scoped to
+	// their site.
 	Site, Rack string
 	Disk
 	Drained bool // it is about to be switched off
 }
 
-// Disk is the room of a host. Zero: not known, and taken to be enough.
+// Disk is the disk space of a host. The zero value means unknown and is treated as sufficient.
 type Disk struct{ DiskBytes, FreeBytes uint64 }
 
-// A disk takes replicas until it is roomy no more, and loses some once it is full. The
-// gap keeps a replica that has just come from being sent away.
+// A disk accepts replicas up to roomyPercent usage and sheds them above FullPercent. The hysteresis
+// keeps a new replica from being moved away again.
 const (
 	roomyPercent = 80
 	FullPercent  = 90
 )
 
-// Takes reports whether a plan may put so many bytes more on the disk.
+// Takes reports whether a plan may add more bytes to the disk.
 func (d Disk) Takes(more uint64) bool { return !d.above(roomyPercent, more) }
 
-// Full reports whether more than FullPercent of the disk is in use with so many bytes more.
+// Full reports whether usage would exceed FullPercent after adding more bytes.
 func (d Disk) Full(more uint64) bool { return d.above(FullPercent, more) }
 
 func (d Disk) above(percent float64, more uint64) bool {
@@ -39,58 +40,59 @@ func (d Disk) above(percent float64, more uint64) bool {
 	return d.DiskBytes > 0 && 100*used > percent*float64(d.DiskBytes)
 }
 
-// Group is a replicated log. The one of the metadata, id.Mnode, weighs nothing and moves
-// for M1 alone.
+// Group describes a Raft group. The metadata group, id.Mnode, has no weight and moves only to
+// satisfy M1.
 type Group struct {
 	ID     id.Group
-	Hosts  []id.Host // of its data replicas, none twice
+	Hosts  []id.Host // distinct hosts of its data replicas
 	Leader id.Host   // zero: none
 	Size
-	// Pinned are the hosts whose replica is not moved for the sake of load.
+	// Pinned lists the hosts whose replica must not be moved to balance load.
 	Pinned       []id.Host
 	LeaderPinned bool
 }
 
-// Size is what each replica of a group costs its host.
+// Size is the disk usage and write rate of each replica of a group.
 type Size struct {
 	Bytes            uint64 // on the disk
 	WrittenPerSecond uint64 // bytes
 }
 
 const (
-	// replicaBytes is what a replica counts beside its rows: about the memory that it takes.
-	// So empty ones are spread by their number.
+	// replicaBytes is the fixed cost of a replica, roughly its memory use. It spreads empty
+	// replicas evenly by count.
 	replicaBytes = 16 << 20
-	// trickle is the bytes a second, to all replicas together, at which writes count half.
-	// No host feels so few, and chance decides how they are spread.
+	// trickle is the total write rate, in bytes per second, at which writes get half their full
+	// weight. Lower rates are negligible for a host, and their distribution is mostly noise.
 	trickle = 64 << 10
-	// margin is the least difference of load that matters: a tenth of a fair share.
+	// margin is the smallest significant load difference: a tenth of a fair share.
 	margin = 0.1
 )
 
-// Layout knows the load of each host while replicas are placed one after the other.
+// A Layout tracks the load of each host while replicas are placed. It is not safe for concurrent
+// use.
 type Layout struct {
 	hosts []*host
 	byID  map[id.Host]*host
-	// perWritten is the load of one byte a second.
+	// perWritten is the load of a write rate of one byte per second.
 	perWritten float64
-	// fair is the load of each host if all have the same: 1 for the bytes, and up to 1
-	// for the writes.
+	// fair is the load of each host in a perfectly balanced cluster: 1 for the bytes, plus up to
+	// 1 for the writes.
 	fair float64
 }
 
-// host is a Host with what it holds.
+// host is a Host with its current load.
 type host struct {
 	Host
-	perByte       float64 // the load of one: less on a larger disk
+	perByte       float64 // load per byte; lower on a larger disk
 	replicas      int
 	bytes, writes float64 // the two parts of its load
-	leads         float64 // the load of what it leads; set by Plan and Due
+	leads         float64 // leader load; set by Plan and Due
 }
 
 func (h *host) load() float64 { return h.bytes + h.writes }
 
-// NewLayout weighs the hosts of c. Replicas on hosts that it does not list are left out.
+// NewLayout computes the load of each host in c. It ignores replicas on hosts not in c.Hosts.
 func NewLayout(c Cluster) *Layout {
 	var bytes, written, disks float64
 	for _, g := range c.Groups {
@@ -124,7 +126,7 @@ func NewLayout(c Cluster) *Layout {
 	return l
 }
 
-// Load is that of a host, as a multiple of its fair share; zero if it is not listed.
+// Load returns the load of host n as a multiple of its fair share, or zero for an unknown host.
 func (l *Layout) Load(n id.Host) float64 {
 	if h := l.byID[n]; h != nil {
 		return h.load() / l.fair
@@ -132,7 +134,7 @@ func (l *Layout) Load(n id.Host) float64 {
 	return 0
 }
 
-// parts is the load that a replica of g puts on h.
+// parts returns the two components of the load that a replica of g puts on h.
 func (l *Layout) parts(g *Group, h *host) (bytes, writes float64) {
 	if g.ID == id.Mnode {
 		return 0, 0
@@ -145,7 +147,7 @@ func (l *Layout) weight(g *Group, h *host) float64 {
 	return bytes + writes
 }
 
-// count adds a replica of g to the load of h, or with -1 takes it off.
+// count adds a replica of g to the load of h if sign is +1, and subtracts it if sign is -1.
 func (l *Layout) count(g *Group, h *host, sign int) {
 	if g.ID == id.Mnode {
 		return
@@ -156,7 +158,8 @@ func (l *Layout) count(g *Group, h *host, sign int) {
 	h.writes += float64(sign) * writes
 }
 
-// add and remove are count for a replica that the disk does not show yet, or still does.
+// add and remove are like count, but also adjust the free disk space, which does not reflect the
+// change yet.
 func (l *Layout) add(g *Group, h *host) {
 	l.count(g, h, +1)
 	h.FreeBytes -= min(g.Bytes, h.FreeBytes)
@@ -167,11 +170,11 @@ func (l *Layout) remove(g *Group, h *host) {
 	h.FreeBytes += g.Bytes
 }
 
-// sameSite is how much worse it is to share a site than a rack: more than a group has
-// replicas.
+// sameSite is the penalty for sharing a site, where sharing a rack costs 1. It exceeds the number
+// of replicas in any group.
 const sameSite = 1 << 8
 
-// crowding is how much h has in common with the others, leaving one out; zero: nothing.
+// crowding returns the penalty for the sites and racks that h shares with others, excluding but.
 func (h *host) crowding(others []*host, but *host) (n int) {
 	if h.Site == "" && h.Rack == "" {
 		return 0
@@ -190,7 +193,8 @@ func (h *host) crowding(others []*host, but *host) (n int) {
 	return n
 }
 
-// Crowding grows with the sites and racks that these hosts share; zero: they share none (M1).
+// Crowding returns the penalty for the sites and racks that hosts share, or zero if they share none
+// (M1).
 func (l *Layout) Crowding(hosts []id.Host) (n int) {
 	list := l.lookUp(hosts)
 	for i, h := range list {
@@ -199,7 +203,7 @@ func (l *Layout) Crowding(hosts []id.Host) (n int) {
 	return n
 }
 
-// lookUp returns those of the hosts that are listed.
+// lookUp returns the entries for hosts, skipping unknown ones.
 func (l *Layout) lookUp(hosts []id.Host) []*host {
 	list := make([]*host, 0, len(hosts))
 	for _, n := range hosts {

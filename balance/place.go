@@ -11,13 +11,13 @@ import (
 // Candidate is a host that Place may choose.
 type Candidate struct {
 	ID   id.Host
-	Rank int // a lower rank is taken first, whatever else speaks against it
+	Rank int // lower ranks are preferred, before all other criteria
 }
 
-// Place chooses hosts for n replicas of g beside those on g.Hosts, and counts them. It
-// returns fewer if the candidates run out. Within a rank it takes, in this order: another
-// site and rack (M1), a host that has room and is not drained, the least load, the fewest
-// replicas, the earlier candidate.
+// Place chooses hosts for n replicas of g in addition to those on g.Hosts, and adds their load to
+// the layout. It returns fewer than n hosts if the candidates run out. Within a rank it prefers, in
+// this order: a different site and rack (M1), a host that has disk space and is not drained, the
+// lowest load, the fewest replicas, and the earlier candidate.
 func (l *Layout) Place(g Group, n int, among []Candidate) (chosen []id.Host) {
 	beside := l.lookUp(g.Hosts)
 	for range n {
@@ -31,15 +31,15 @@ func (l *Layout) Place(g Group, n int, among []Candidate) (chosen []id.Host) {
 	return chosen
 }
 
-// Remove stops counting the replicas of g, so that they can be placed anew.
+// Remove subtracts the replicas of g from the layout, so that they can be placed again.
 func (l *Layout) Remove(g Group) {
 	for _, h := range l.lookUp(g.Hosts) {
 		l.remove(&g, h)
 	}
 }
 
-// choose narrows the candidates down, one criterion after the other. Their order decides
-// last: who is chosen would be chosen again if it came first.
+// choose filters the candidates by each criterion in turn and returns the best, or nil. Their order
+// only breaks ties, so the winner would also win if it were listed first.
 func (l *Layout) choose(g *Group, beside []*host, among []Candidate) *host {
 	among = slices.DeleteFunc(slices.Clone(among), func(c Candidate) bool { return l.byID[c.ID] == nil || slices.Contains(beside, l.byID[c.ID]) })
 	if len(among) == 0 {
@@ -60,14 +60,14 @@ func (l *Layout) choose(g *Group, beside []*host, among []Candidate) *host {
 		}
 		return 1
 	})
-	if g.Size != (Size{}) { // the groups of a new database weigh nothing yet: by load all would go to one host
+	if g.Size != (Size{}) { // new groups have no size yet; by load, all would go to one host
 		least(margin, func(_ int, h *host) float64 { return h.load() + l.weight(g, h) })
 	}
 	least(0, func(_ int, h *host) float64 { return float64(h.replicas) })
 	return l.byID[among[0].ID]
 }
 
-// welcomes reports whether h should be given a replica of g.
+// welcomes reports whether h is not drained and has disk space for a replica of g.
 func (h *host) welcomes(g *Group) bool { return !h.Drained && h.Takes(g.Bytes) }
 
 // Move is one step of a plan.
@@ -76,8 +76,8 @@ type Move struct {
 	Reason   Reason
 	Group    id.Group
 	From, To id.Host
-	Bytes    uint64 // that are copied
-	// The loads of both hosts; for a Leader, by what they lead.
+	Bytes    uint64 // bytes to copy
+	// FromLoad and ToLoad are the loads of both hosts. For a Leader move they are leader loads.
 	FromLoad, ToLoad Change
 }
 
@@ -88,18 +88,18 @@ func (c Change) String() string {
 	return fmt.Sprintf("%.0f%% -> %.0f%%", max(100*c.Before, 0), max(100*c.After, 0))
 }
 
-// Kind says what moves.
+// Kind distinguishes leader transfers from replica moves.
 type Kind uint8
 
-// The kinds, the cheap one first.
+// The kinds of move, cheapest first.
 const (
-	Leader  Kind = iota // another replica leads
+	Leader  Kind = iota // leadership is transferred to another replica
 	Replica             // the data is copied to another host
 )
 
 func (k Kind) String() string { return [...]string{"leader", "replica"}[k] }
 
-// Reason says why something moves.
+// Reason is the cause of a move.
 type Reason uint8
 
 // The reasons.
@@ -107,14 +107,14 @@ const (
 	LeadsMore   Reason = iota // From leads more than To
 	HoldsMore                 // From has more load, mostly by bytes
 	WritesMore                // From has more load, mostly by writes
-	Exchange                  // From was given a larger one by To
+	Exchange                  // From received a heavier replica from To
 	EmptyHost                 // To holds nothing
-	FullDisk                  // that of From
-	Crowded                   // M1
-	DrainedHost               // From is
+	FullDisk                  // the disk of From is full
+	Crowded                   // From shares a rack or site with another replica (M1)
+	DrainedHost               // From is drained
 )
 
-// Why says the reason in words.
+// Why returns a user-visible explanation of the move.
 func (m Move) Why() string {
 	switch m.Reason {
 	case LeadsMore:

@@ -7,16 +7,17 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// LeastHosts is how many hosts it takes for a plan (M6). Of two, one leads everything (R44).
+// LeastHosts is the minimum number of hosts for balancing (M6). With two hosts, one leads all
+// groups (R44).
 const LeastHosts = 3
 
-// Plan returns the moves that make c even, in the order in which to make them: leaders, which
-// cost no bytes; replicas; and leaders again, as the new replicas can lead. While a host is
-// drained only its replicas move. A replica that has come is pinned, as it is by whoever
-// carries the plan out.
+// Plan returns the moves that balance c, in execution order: leader transfers, which copy no data;
+// replica moves; and leader transfers again, since the new replicas can lead. While a host is
+// drained, only its replicas move. A moved replica is pinned, and the caller must pin it too when
+// it executes the plan.
 //
-// It ends: a move or exchange for the sake of load leaves both hosts below where the busier one was,
-// and no move brings back what one for another reason has mended.
+// Plan terminates: a move or exchange for load leaves both hosts below the previous load of the
+// busier one, and no move reintroduces a problem that a move for another reason has fixed.
 func Plan(c Cluster) []Move {
 	p := newPlanner(c)
 	p.sweep(p.leader)
@@ -27,15 +28,15 @@ func Plan(c Cluster) []Move {
 	return p.moves
 }
 
-// PlanLeaders is the first part of Plan: what can be done without copying anything.
+// PlanLeaders returns the first phase of Plan: the leader transfers, which copy no data.
 func PlanLeaders(c Cluster) []Move {
 	p := newPlanner(c)
 	p.sweep(p.leader)
 	return p.moves
 }
 
-// Due returns a move that is needed beyond doubt, of a replica if there is one. The plan is
-// not empty then.
+// Due returns a move that is justified even under load fluctuations, preferring a replica move. If
+// it returns true, Plan returns at least one move.
 func Due(c Cluster) (Move, bool) {
 	p := newPlanner(c)
 	for _, move := range []mover{p.replica, p.exchange, p.leader} {
@@ -46,32 +47,31 @@ func Due(c Cluster) (Move, bool) {
 	return Move{}, false
 }
 
-// option is a move that is thought of, in loads.
+// option describes a candidate move in terms of load.
 type option struct {
-	from, to float64 // of the two hosts, before
-	off, on  float64 // what it takes off the one, and puts on the other
+	from, to float64 // loads of the source and the target before the move
+	off, on  float64 // load removed from the source and added to the target
 	fair     float64
 }
 
-// toll is the part of its weight that a move has to gain besides the margin: nobody copies
-// a giant to make another host nearly as busy.
+// toll is the fraction of its own weight that a move must gain in addition to margin. It prevents
+// copying a huge replica only to make another host almost as busy.
 const toll = 0.1
 
-// useful is what Plan goes by: the target ends well below where the source was.
+// useful is the criterion of Plan: the target ends well below the source's previous load.
 func (o option) useful() bool { return !less(o.from, o.to+o.on+toll*o.off+margin) }
 
-// direct moves bring both hosts nearer to their fair share. They are made first, so that
-// no host gives away what it has to be given again.
+// direct reports whether a move is useful and brings both hosts closer to their fair share. Direct
+// moves are made first, so that no host sheds load that it must later take back.
 func (o option) direct() bool {
 	return o.useful() && o.from-o.off/2 >= o.fair && o.to+o.on/2 <= o.fair
 }
 
-// swing is how far two loads drift apart if one grows by a fifth and the other shrinks by
-// one (M4).
+// swing is the factor by which two loads diverge if one grows and the other shrinks by 20% (M4).
 const swing = 1.2 / 0.8
 
-// certain is what Due goes by: the move would be useful even if the difference between the
-// hosts were due to such a swing. So none is certain after a plan was carried out.
+// certain is the criterion of Due: the move would be useful even if a swing had inflated the
+// difference between the hosts. No move is therefore certain after a plan has been executed.
 func (o option) certain() bool {
 	extra := o.on - o.off + margin
 	return swing*(o.to+toll*o.off)+max(extra, swing*extra) <= o.from-o.off
@@ -81,26 +81,26 @@ func (o option) loads() (from, to Change) {
 	return Change{o.from / o.fair, (o.from - o.off) / o.fair}, Change{o.to / o.fair, (o.to + o.on) / o.fair}
 }
 
-// mover makes the best move of a group that is worth it, and reports whether there was one.
+// A mover plans the best move of g that satisfies worth, and reports whether there was one.
 type mover func(g *group, worth func(option) bool) bool
 
-// planner is a cluster on which moves are tried.
+// planner simulates moves on a cluster.
 type planner struct {
 	*Layout
-	groups    []*group // that may move, the heaviest first: small ones fill the gaps
+	groups    []*group // heaviest first, so that small groups fill the gaps
 	fairLeads float64
 	draining  bool
 	moves     []Move
 }
 
-// group is a Group where the moves so far have left it.
+// group is a Group with the planned moves applied.
 type group struct {
 	*Group
 	on     []*host
-	pinned []id.Host // as given, and where a replica has come
+	pinned []id.Host // Group.Pinned plus the targets of planned moves
 	leader *host     // nil: none
-	lead   float64   // what it weighs to lead it: its share of the groups, and of the writes
-	order  float64   // what a replica weighs on the first host
+	lead   float64   // leader load: its share of the groups plus its share of the writes
+	order  float64   // sort key: the weight of a replica on the first host
 }
 
 func newPlanner(c Cluster) *planner {
@@ -126,12 +126,12 @@ func newPlanner(c Cluster) *planner {
 	return p
 }
 
-// once makes the first move that is worth it, and reports whether there was one.
+// once plans the first move that satisfies worth, and reports whether there was one.
 func (p *planner) once(move mover, worth func(option) bool) bool {
 	return slices.ContainsFunc(p.groups, func(g *group) bool { return move(g, worth) })
 }
 
-// sweep goes through the groups until no move is useful.
+// sweep applies move to all groups until no useful move remains, starting with direct moves.
 func (p *planner) sweep(move mover) {
 	for _, worth := range []func(option) bool{option.direct, option.useful} {
 		for moved := true; moved; {
@@ -145,7 +145,7 @@ func (p *planner) sweep(move mover) {
 	}
 }
 
-// leader hands g to the replica whose host leads least.
+// leader transfers leadership of g to the replica whose host has the lowest leader load.
 func (p *planner) leader(g *group, worth func(option) bool) bool {
 	if g.leader == nil || g.LeaderPinned || g.ID == id.Mnode || p.draining {
 		return false
@@ -167,7 +167,7 @@ func (p *planner) leader(g *group, worth func(option) bool) bool {
 	return true
 }
 
-// less compares loads, which are sums: the order of their terms decides nothing.
+// less reports whether a < b, ignoring floating-point rounding errors.
 func less(a, b float64) bool { return a < b-1e-9 }
 
 func (g *group) handTo(h *host) {
@@ -179,8 +179,8 @@ func (g *group) handTo(h *host) {
 	}
 }
 
-// exchange is for a host that is hot with a few large replicas, each of which would make any
-// other host as hot: the replica of g goes all the same, and smaller ones come back for it.
+// exchange relieves a host with a few large replicas, each of which would overload any other host.
+// It moves the replica of g anyway and moves smaller replicas back in return.
 func (p *planner) exchange(g *group, worth func(option) bool) bool {
 	for _, source := range g.on {
 		if p.draining || !worth(gap(source.load(), p.fair)) || !worth(gap(p.weight(g.Group, source), 0)) {
@@ -201,17 +201,17 @@ func (p *planner) exchange(g *group, worth func(option) bool) bool {
 	return false
 }
 
-// gap is an option that is worth it if one load is above another.
+// gap returns an option that tests whether high significantly exceeds low.
 func gap(high, low float64) option { return option{from: high, to: low} }
 
-// inReturn picks the replicas that target gives for the one of g, so that both hosts end well
-// below where source was; nil: there are none.
+// inReturn selects the replicas to move from target to source in exchange for g, so that both hosts
+// end well below the source's previous load. It returns nil if it finds no such set.
 func (p *planner) inReturn(g *group, source, target *host, worth func(option) bool) (back []*group) {
 	if !g.mayGo(source, target) {
 		return nil
 	}
 	o := p.route(g, source, target).option
-	load, bytes := toll*o.off, uint64(0) // that come to source
+	load, bytes := toll*o.off, uint64(0) // totals moving to source
 	for _, small := range p.groups {
 		more := p.weight(small.Group, source)
 		if !small.mayGo(target, source) || !worth(gap(o.off, load+more)) || !source.Takes(bytes+small.Bytes) {
@@ -231,11 +231,11 @@ func (g *group) mayGo(source, target *host) bool {
 		target.welcomes(g.Group) && target.crowding(g.on, source) <= source.crowding(g.on, source)
 }
 
-// route is a way for one replica of a group.
+// route is a candidate move of one replica.
 type route struct {
 	source, target *host
 	option
-	apart int // by how much the group is less crowded then
+	apart int // reduction in crowding
 }
 
 func (p *planner) route(g *group, source, target *host) route {
@@ -245,7 +245,8 @@ func (p *planner) route(g *group, source, target *host) route {
 	}
 }
 
-// better puts M1 first, then the busiest source, then the idlest target.
+// better reports whether r is preferable to than: by M1 first, then by the busiest source, then by
+// the least loaded target.
 func (r *route) better(than *route) bool {
 	switch {
 	case than.source == nil:
@@ -279,7 +280,7 @@ func (p *planner) replica(g *group, worth func(option) bool) bool {
 	return best.source != nil
 }
 
-// reasonFor says why a replica of g should go this way, if it should.
+// reasonFor reports whether a replica of g should move along r, and why.
 func (p *planner) reasonFor(g *group, r *route, worth func(option) bool) (Reason, bool) {
 	switch {
 	case r.apart < 0:
@@ -298,7 +299,7 @@ func (p *planner) reasonFor(g *group, r *route, worth func(option) bool) (Reason
 	return heavier(r.source, r.target), true
 }
 
-// heavier says what makes the load of source larger than that of target.
+// heavier returns the main reason that source has more load than target.
 func heavier(source, target *host) Reason {
 	switch {
 	case target.replicas == 0:
@@ -309,7 +310,7 @@ func heavier(source, target *host) Reason {
 	return HoldsMore
 }
 
-// take adds a move to the plan. A leader that leaves hands over to the oldest replica (R21).
+// take adds a move to the plan. If the leader moves, the oldest replica takes over (R21).
 func (p *planner) take(g *group, r route, why Reason) {
 	m := Move{Kind: Replica, Reason: why, Group: g.ID, From: r.source.ID, To: r.target.ID, Bytes: g.Bytes}
 	m.FromLoad, m.ToLoad = r.loads()

@@ -12,16 +12,16 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// Action is one step that the master takes next.
+// An Action is one step for the master to execute. Its key identifies it for deduplication, retries
+// and logging.
 type Action interface{ key() string }
 
-// The actions. Each may be taken twice without harm, and each shows its effect
-// in the View or in a report, which is how the plan learns of it.
+// The actions. Each is idempotent. Plan observes its effect in the View or in the Facts.
 type (
 	// Decide proposes a command.
 	Decide struct{ Command Command }
 
-	// Enroll asks the arbitrator to keep a record, or to retire it for ever.
+	// Enroll asks the arbitrator to create a witness record, or to retire it permanently.
 	Enroll struct {
 		Enrolment
 		Retire bool
@@ -34,31 +34,30 @@ type (
 		Change consensus.Change
 	}
 
-	// Transfer asks the leader of a group to hand it to another voter.
+	// Transfer asks the leader of a group to transfer leadership to another voter.
 	Transfer struct {
 		Group  id.Group
 		Leader id.UUID
 		To     id.Replica
 	}
 
-	// Shift is a Transfer for the sake of balance. The master remembers it: one that is not
-	// followed costs the group's writers a moment, and is not worth a second try.
+	// Shift is a Transfer for load balancing. The master records it to avoid retrying, because a
+	// failed attempt briefly stalls the group's writes.
 	Shift struct {
 		Transfer
-		Term id.Term // that is to end
+		Term id.Term // the term of the current leader
 	}
 
-	// Spread has the master of a vgroup carry out a definition.
+	// Spread asks the leader of a vgroup to apply a definition.
 	Spread struct {
 		Group id.Group
 		Order Order
 	}
 
-	// Ask finds out which arbitrator answers at an end point.
+	// Ask queries the UUID of the arbitrator at an end point.
 	Ask struct{ EndPoint string }
 )
 
-// The keys name an action in logs, too.
 func (a Decide) key() string {
 	return fmt.Sprintf("note %s %+v", strings.TrimPrefix(fmt.Sprintf("%T", a.Command), "mnode."), a.Command)
 }
@@ -83,26 +82,26 @@ func (a Spread) key() string {
 
 func (a Ask) key() string { return "ask for an arbitrator at " + a.EndPoint }
 
-// outcome is what became of one action.
+// outcome is the result of one action.
 type outcome struct {
 	key   string
 	err   error
 	after func() // run by the loop when err is nil
-	quiet bool   // a failure is no news
+	quiet bool   // do not log a failure
 }
 
-// failure is why an action has not succeeded. It is news once it has happened
-// twice: the first time the other side may just not be connected yet.
+// failure is the last error of an action. It is logged on its second occurrence, because the first
+// may only mean that the peer is not connected yet.
 type failure struct {
 	err    string
 	logged bool
 }
 
-// start runs one action in a goroutine of its own unless it is under way, has
-// just failed, or too many are.
+// start runs an action in a new goroutine, unless it is already running, its retry delay has not
+// elapsed, or maxActions are running.
 func (s *Master) start(ctx context.Context, now time.Time, key string, act func(context.Context) (func(), error)) {
 	if s.running[key] || len(s.running) >= maxActions {
-		return // its end, or another's, makes the loop look again
+		return // the loop plans again when any action finishes
 	}
 	if at := s.retry[key]; now.Before(at) {
 		if at.Before(s.again) {
@@ -116,12 +115,12 @@ func (s *Master) start(ctx context.Context, now time.Time, key string, act func(
 		ctx, cancel := context.WithTimeout(ctx, actionTimeout)
 		defer cancel()
 		after, err := act(ctx)
-		// The network says itself whom it does not reach.
+		// The transport already logs unreachable hosts.
 		done <- outcome{key: key, err: err, after: after, quiet: strings.HasPrefix(key, pushKey)}
 	})
 }
 
-// act carries out one action. What it returns is run by the loop.
+// act executes one action. If it succeeds, the master loop calls after, unless that is nil.
 func (s *Master) act(ctx context.Context, a Action) (after func(), err error) {
 	switch a := a.(type) {
 	case Decide:
@@ -140,7 +139,7 @@ func (s *Master) act(ctx context.Context, a Action) (after func(), err error) {
 			err = s.executor.Enroll(ctx, a.Group, a.Replica, a.Witness)
 		}
 		if errors.Is(err, consensus.ErrRetired) {
-			a.Retire, err = true, nil // the answer to another question
+			a.Retire, err = true, nil // the witness is already retired: record that instead
 		}
 		if full := errors.Is(err, consensus.ErrWitnessFull); full || err == nil {
 			s.updateFacts(func(f *Facts) { f.NoRoom[a.Enrolment] = full })
@@ -165,7 +164,7 @@ func (s *Master) act(ctx context.Context, a Action) (after func(), err error) {
 	panic(a) // every Action is above
 }
 
-// logDecided logs what a master has decided without being asked.
+// logDecided logs the notable commands that the master has proposed.
 func (s *Master) logDecided(c Command) {
 	switch c := c.(type) {
 	case SetArbitrator:
@@ -191,7 +190,7 @@ func (s *Master) logDecided(c Command) {
 	}
 }
 
-// finish notes the end of an action; a lasting failure is logged once.
+// finish records the outcome of an action. It logs a persistent failure once.
 func (s *Master) finish(o outcome) {
 	defer s.forgetOld()
 	delete(s.running, o.key)
@@ -220,7 +219,7 @@ func (s *Master) finish(o outcome) {
 	s.failed[o.key] = now
 }
 
-// forgetOld keeps the pacing of past actions from growing for ever.
+// forgetOld bounds the retry and failed maps by deleting expired entries.
 func (s *Master) forgetOld() {
 	if len(s.retry) < 4*maxActions {
 		return

@@ -7,31 +7,32 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// A pipe offers its sink all users and grants again and again, and the sink adopts what it lacks. Nothing
-// is changed or taken away by that.
+// A pipe repeatedly offers all users and grants to its sink, and the sink imports the missing ones.
+// An import never changes or removes anything.
 //
-// Invariant: no pipe gives an account back what this cluster has taken from it.
+// Invariant: a pipe never restores a user or a privilege that this cluster has removed.
 
 const (
 	maxWithdrawals = 4096
-	// grantsAtOnce keeps a command within MaxCommand. The next offer brings more.
+	// grantsAtOnce keeps a command within MaxCommand. Later offers import the remaining grants.
 	grantsAtOnce = 256
 )
 
-// Withdrawal is the tombstone of a user or of one grant. It is about accounts of that name that were
-// created until At: a later one is somebody else.
+// A Withdrawal is the tombstone of a user or of one grant. It applies to accounts of that name that
+// were created at or before At. An account created later is a different user.
 type Withdrawal struct {
-	User  string // empty: all; it stands for the oldest ones, for which there was no room
-	Grant Grant  `json:",omitzero"` // zero: the user
+	User  string // empty: all users; replaces the oldest tombstones when the list is full
+	Grant Grant  `json:",omitzero"` // zero: the whole account
 	At    time.Time
 }
 
+// withdraw records a tombstone for grant g of u, or for u itself if g is zero.
 func (v *View) withdraw(u User, g Grant, now time.Time) {
 	list := slices.DeleteFunc(v.Withdrawals, func(w Withdrawal) bool { return w.User == u.Name && (w.Grant == g || g == Grant{}) })
 	if len(list) >= maxWithdrawals {
 		list = slices.Replace(list, 0, 2, Withdrawal{At: later(list[0].At, list[1].At)})
 	}
-	list = append(list, Withdrawal{u.Name, g, later(now, u.Created)}) // another cluster's clock may have dated it
+	list = append(list, Withdrawal{u.Name, g, later(now, u.Created)}) // u.Created may come from another cluster's clock
 	v.Withdrawals = list
 }
 
@@ -42,7 +43,8 @@ func later(a, b time.Time) time.Time {
 	return b
 }
 
-// Offered is the users for the sink of a pipe, with their grants on all databases and on those that it takes.
+// Offered returns the users that a pipe offers to its sink, with their global grants and their
+// grants on the pipe's databases. It omits superusers and pipe accounts.
 func (v *View) Offered(pipe string) (users []User) {
 	foreign := func(g Grant) bool {
 		return g.Database != "" && !slices.ContainsFunc(v.PipesOf(g.Database), func(p Pipe) bool { return p.Name == pipe })
@@ -55,7 +57,8 @@ func (v *View) Offered(pipe string) (users []User) {
 	return users
 }
 
-// Lacks is a user of another cluster with those grants that this one is to adopt. False: there is nothing to do.
+// Lacks returns a user offered by another cluster, reduced to the grants that this cluster should
+// import. It returns false if there is nothing to import.
 func (v *View) Lacks(offered User) (User, bool) {
 	var withdrawn []Grant
 	for _, w := range v.Withdrawals {
@@ -83,7 +86,7 @@ func (v *View) Lacks(offered User) (User, bool) {
 	return offered, !exists || len(grants) > 0
 }
 
-// lacking is the part of a grant that would be new to an account.
+// lacking returns g reduced to the privileges that u does not have yet.
 func (u User) lacking(g Grant) Grant {
 	return g.With(g.privileges() &^ u.allowed(g.Database, g.Table, g.Of))
 }
@@ -96,7 +99,8 @@ func (v *View) LostReplicate(user, database string) bool {
 	})
 }
 
-// AdoptUser takes what this cluster Lacks of a user. A new one keeps the time of its creation.
+// AdoptUser imports the parts of a user that View.Lacks returns. A new account keeps its original
+// creation time.
 type AdoptUser struct{ User User }
 
 func (c AdoptUser) apply(v *View, _ time.Time) Result {

@@ -14,35 +14,34 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/level"
 )
 
-// Answer is what a host gets for its report.
+// An Answer is the master's response to a Report.
 type Answer struct {
 	Master  id.UUID
-	View    []byte    // EncodeView, if newer than what the host has
+	View    []byte    // encoded View, if newer than the host's
 	Unready           // why the host does not count as ready
-	Others  []Relayed // what the other hosts have reported
-	// AnswersAgo is how long ago the arbitrator answered the master; negative:
-	// never.
+	Others  []Relayed // the reports of the other hosts
+	// AnswersAgo is the time since the arbitrator last responded to the master. It is negative if
+	// the arbitrator never has.
 	AnswersAgo time.Duration
 	Remarks    []Remark // by dnode
-	Tasks      []Task   // what is unfinished, the first maxTasks
-	// Told is which alarms the master has told people of, so that the next one does not
-	// tell them again. Its host fills it in; nil: an older program leads.
+	Tasks      []Task   // the first maxTasks unfinished tasks
+	// Told lists the alarms for which notifications were sent, so that the next master does not
+	// send them again. The master's host fills it in. It is nil if the master is an older version.
 	Told []alarm.Told `json:",omitzero"`
 }
 
-// maxTasks bounds what an answer lists of what is unfinished: it goes to
-// every host with every report.
+// maxTasks bounds Answer.Tasks, which is sent to every host in response to every report.
 const maxTasks = 100
 
-// Relayed is a report passed on, with its age.
+// Relayed is another host's report, forwarded by the master, with its age.
 type Relayed struct {
 	Report Report
 	Unready
 	Ago time.Duration
 }
 
-// Report takes a host's report. It is refused by a host that does not lead, and
-// to a directory that is no member or has too old a program.
+// Report records a host's report and returns the response. It fails if this host is not the master,
+// if the sender is not a member, or if the sender's binary is too old.
 func (s *Master) Report(r Report) (Answer, error) {
 	if err := s.leading(); err != nil {
 		return Answer{}, err
@@ -87,8 +86,8 @@ func (s *Master) Report(r Report) (Answer, error) {
 	return answer, nil
 }
 
-// hear stores a report; the loop looks again only if it says something new. It
-// returns whether the reason for not being ready is another than before.
+// hear stores a report and wakes the master loop if the report contains a relevant change. It
+// reports whether the host's Unready reason has changed.
 func (s *Master) hear(d Dnode, h Heard) (refit bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -100,7 +99,7 @@ func (s *Master) hear(d Dnode, h Heard) (refit bool) {
 	return was.Reason != h.Reason
 }
 
-// sameGroups reports whether two reports say the same but for positions.
+// sameGroups reports whether two reports describe the same replica states, ignoring log positions.
 func sameGroups(a, b Report) bool {
 	if a.Done != b.Done || a.EndPoint != b.EndPoint || len(a.Groups) != len(b.Groups) {
 		return false
@@ -115,11 +114,9 @@ func sameGroups(a, b Report) bool {
 	return true
 }
 
-// mismatch names the settings of a host that differ from this one's, with both values
-// (A38). An arbitrator may also be named that is in force, or that all hosts
-// were configured with when the cluster last followed them: so it can be
-// changed on one host after the other. No two hosts may say that they are at one
-// end point.
+// mismatch returns the settings in r that differ from this host's, with both values (A38). The
+// arbitrator setting may also equal the current arbitrator or the last adopted configuration, which
+// allows a rolling change. mismatch also detects a host that claims another member's end point.
 func (s *Master) mismatch(v *View, r Report) Unready {
 	var keys []string
 	for k, want := range s.cfg.Settings {
@@ -141,8 +138,7 @@ func (s *Master) mismatch(v *View, r Report) Unready {
 	return because(SettingsDiffer, strings.Join(keys, ", "))
 }
 
-// whyNoMember says what became of a reporting directory that is no member any more, and
-// what to do with it.
+// whyNoMember returns the reason the sender of r is no longer a member, and the remedy.
 func (v *View) whyNoMember(r Report) string {
 	d, ok := v.Dnode(r.Dnode)
 	if ok && !d.Dropped {
@@ -151,9 +147,8 @@ func (v *View) whyNoMember(r Report) string {
 	return d.whyDropped(r.EndPoint)
 }
 
-// Remember seeds the facts with what the last master told this host, so that a
-// new master does not show everyone as offline for a second, and knows since when each
-// task has been under way.
+// Remember seeds the facts with the reports and tasks last received from the master. If this host
+// takes over, it then neither shows all hosts as offline for a second nor loses task start times.
 func (s *Master) Remember(told []Relayed, tasks []Task, at time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -169,17 +164,16 @@ func (s *Master) Remember(told []Relayed, tasks []Task, at time.Time) {
 	}
 }
 
-// Join lets a host in whose end point was created: it binds the host's
-// directory to the dnode. The same host may ask again, if it did not hear the
-// answer. vouched says that it has the hosts' joinKey, or is on the machine that it has
-// asked; reads is the level of its program.
+// Join admits a host by binding its directory u to the dnode created for endPoint. It is
+// idempotent, so a host may retry after a lost response. vouched is set if the host has the joinKey
+// or runs on the machine that it contacted. reads is the feature level of its binary.
 func (s *Master) Join(ctx context.Context, endPoint string, u id.UUID, vouched bool, reads level.Level) (Dnode, *View, error) {
 	if _, err := s.Newest(ctx); err != nil {
 		return Dnode{}, nil, err
 	}
 	admit := AdmitDnode{EndPoint: endPoint, UUID: u, Vouched: vouched}
-	// Tried on a copy first: a host that asks twice a second must not fill
-	// the log with refusals.
+	// Try the command on a copy first, so that a host that retries twice a second does not fill
+	// the log with rejected commands.
 	v := s.mnode.View()
 	d, taken := v.DnodeAt(endPoint)
 	if taken && !d.UUID.IsZero() && d.UUID != u {
@@ -188,7 +182,7 @@ func (s *Master) Join(ctx context.Context, endPoint string, u id.UUID, vouched b
 		}
 	}
 	if result := admit.apply(v.clone(), time.Time{}); result.Err != nil {
-		return Dnode{}, nil, result.Err // leaves no trace: any caller can claim any end point
+		return Dnode{}, nil, result.Err // record nothing: any caller can claim any end point
 	}
 	if refusal := s.tooOld(endPoint, reads); refusal != nil {
 		return Dnode{}, nil, refusal
@@ -205,8 +199,8 @@ func (s *Master) Join(ctx context.Context, endPoint string, u id.UUID, vouched b
 	return d, v, nil
 }
 
-// stillThere reports whether the directory of a dnode reports: then nobody else gets
-// its place.
+// stillThere reports whether the directory of dnode n is connected and reporting, in which case it
+// must not be replaced.
 func (s *Master) stillThere(n id.Host) (Dnode, bool) {
 	f, v := s.Facts(), s.mnode.View()
 	d, _ := v.Dnode(n)
@@ -215,9 +209,9 @@ func (s *Master) stillThere(n id.Host) (Dnode, bool) {
 	return d, fresh && linked && r.UUID == d.UUID
 }
 
-// GoneText is what a host is told whose end point belongs to a member with
-// another directory: that one is gone, and coming back as nobody would forget
-// what was acknowledged. by is its directory.
+// GoneText returns the message for a host with directory by whose end point belongs to d, a member
+// with a different directory. The host is not admitted automatically, because an empty replacement
+// would lose acknowledged writes.
 func (v *View) GoneText(d Dnode, by id.UUID) string {
 	helper := "another host"
 	if other, ok := find(v.Live(), func(x Dnode) bool { return x.ID != d.ID && !x.UUID.IsZero() }); ok {
@@ -226,15 +220,15 @@ func (v *View) GoneText(d Dnode, by id.UUID) string {
 	return GoneText(d.ID, v.Cluster.ID, Introduction(d.EndPoint, by), helper)
 }
 
-// GoneText is the same for who knows no more of the cluster than this. proof is what
-// Introduction returns.
+// GoneText is like View.GoneText, for callers that have no View. proof is the result of
+// Introduction.
 func GoneText(d id.Host, c id.Cluster, proof, helper string) string {
 	return fmt.Sprintf("this end point is dnode %d of cluster %d, and its directory is not here: is the disk of dataDir mounted, and fqdn the name of this machine? Only if the directory is lost for good, type RESTORE DNODE %d%s on %s",
 		d, c, d, proof, helper)
 }
 
-// TakenText is what a host is told whose end point belongs to a member that is there:
-// its configuration was copied from that one's machine.
+// TakenText returns the message for a host whose end point belongs to a running member, as happens
+// when the configuration was copied from that member.
 func TakenText(d id.Host, endPoint string) string {
 	return fmt.Sprintf("dnode %d runs at %s with its own directory, on another machine than this one: set fqdn here to this machine's own name, and restart tnode", d, endPoint)
 }

@@ -16,9 +16,9 @@ import (
 )
 
 const (
-	// keptAnswers is how many answers are remembered for repeated requests.
-	// Metadata changes come by the second at most, and a gateway gives up after
-	// 20 s, so this is far more than R46 asks for.
+	// keptAnswers is the number of results cached to deduplicate retried requests. Metadata
+	// changes about once a second at most and a gateway retries for 20 s, so this is far more
+	// than R46 requires.
 	keptAnswers  = 256
 	maxEndPoint  = 255 + 6
 	maxUser      = 23
@@ -29,7 +29,8 @@ const (
 	firstVgroup  = id.Group(2)
 )
 
-// apply carries out one command on v, which nobody else sees.
+// apply applies the command to v, which must be unpublished. A retried request returns its cached
+// result.
 func (e Envelope) apply(v *View, index id.Index, term id.Term) Result {
 	v.Index, v.Term = index, term
 	if e.Request != (Request{}) {
@@ -54,7 +55,7 @@ func (e Envelope) apply(v *View, index id.Index, term id.Term) Result {
 	return result
 }
 
-// answered reports whether a request is a repetition, which gets its first answer (R46).
+// answered reports whether the result of request is cached, which makes it a retry (R46).
 func (v *View) answered(request Request) bool {
 	return slices.ContainsFunc(v.Recent, func(r Recent) bool { return r.Request == request })
 }
@@ -72,7 +73,7 @@ func refuseWith(err error) Result {
 
 func (c BootstrapCluster) apply(v *View, now time.Time) Result {
 	if v.Cluster.ID != 0 {
-		if v.Cluster.ID == c.Cluster { // repeated after a crash
+		if v.Cluster.ID == c.Cluster { // retried after a crash
 			return Result{Number: uint64(c.Cluster)}
 		}
 		return refuse(CodeConflict, "this is cluster %d already", v.Cluster.ID)
@@ -95,21 +96,21 @@ func (c BootstrapCluster) apply(v *View, now time.Time) Result {
 	return Result{Number: uint64(c.Cluster)}
 }
 
-// Request names one request of one gateway, so that a repeated one is answered
-// and not run again (R46). The zero Request is never remembered.
+// A Request identifies one request of one gateway, so that a retry returns the original result
+// instead of running again (R46). The zero Request is not deduplicated.
 type Request struct {
 	Boot uint64
 	Seq  uint64
 }
 
-// Envelope is a Command with what the log needs to know about it.
+// An Envelope is one log entry: a Command with its request ID and proposal time.
 type Envelope struct {
 	Request Request
 	At      time.Time // the proposer's clock
 	Command Command
 }
 
-// kind is a command's number in the log: never reused, never changed.
+// kind is the number of a command type in the log. Numbers are never changed or reused.
 type kind uint8
 
 // kinds maps each number to the zero value of its command.
@@ -189,18 +190,17 @@ func kindOf(c Command) kind {
 
 const (
 	commandVersion = 1
-	// commandHeader is version, kind, boot, sequence, time.
+	// commandHeader is the size of the version, kind, boot, sequence and time fields.
 	commandHeader = 1 + 1 + 8 + 8 + 8
-	// MaxCommand bounds one command, in bytes.
+	// MaxCommand is the maximum size of an encoded command, in bytes.
 	MaxCommand = 1 << 20
 )
 
-// ErrNewer says that a command or a state was written by a newer version. A replica
-// that skipped what it does not know would silently differ from the others, so it
-// stops instead.
+// ErrNewer indicates that a command or a View was written by a newer version. The replica stops,
+// because skipping unknown data would make it silently diverge.
 var ErrNewer = errors.New("a newer version wrote it: upgrade this host")
 
-// Encode returns the bytes that go into the log.
+// Encode returns the log encoding of e. It fails if the result exceeds MaxCommand.
 func (e Envelope) Encode() ([]byte, error) {
 	body, err := json.Marshal(e.Command)
 	if err != nil {
@@ -217,8 +217,8 @@ func (e Envelope) Encode() ([]byte, error) {
 	return append(b, body...), nil
 }
 
-// DecodeEnvelope reads what Encode wrote. A field that it does not know is an
-// error: it must not be lost silently.
+// DecodeEnvelope decodes the output of Encode. An unknown version, command or field yields an error
+// that wraps ErrNewer, so that no data is dropped silently.
 func DecodeEnvelope(b []byte) (Envelope, error) {
 	if len(b) < commandHeader || len(b) > MaxCommand {
 		return Envelope{}, fmt.Errorf("decode command: %d bytes, want %d to %d", len(b), commandHeader, MaxCommand)
@@ -238,14 +238,14 @@ func DecodeEnvelope(b []byte) (Envelope, error) {
 	if err := decodeStrict(b[commandHeader:], c.Interface()); err != nil {
 		return Envelope{}, fmt.Errorf("decode command %d: %w: %w", b[1], err, ErrNewer)
 	}
-	e.Command = c.Elem().Interface().(Command) // by value: a command is not changed
+	e.Command = c.Elem().Interface().(Command) // commands are immutable values
 	if l := sets(e.Command); !level.Newest.Has(l) {
 		return Envelope{}, fmt.Errorf("decode command %d: level %d: %w", b[1], l, ErrNewer)
 	}
 	return e, nil
 }
 
-// decodeStrict reads one JSON value, the whole of b, without unknown fields.
+// decodeStrict decodes b as exactly one JSON value and rejects unknown fields.
 func decodeStrict(b []byte, to any) error {
 	d := json.NewDecoder(bytes.NewReader(b))
 	d.DisallowUnknownFields()
@@ -258,9 +258,9 @@ func decodeStrict(b []byte, to any) error {
 	return nil
 }
 
-// The codes that clients of the SQL dialect know.
+// Error codes of the SQL dialect, as returned to clients.
 const (
-	CodeParameter      = 0x0118 // a name or an end point that can't be one
+	CodeParameter      = 0x0118 // invalid name, end point or other parameter
 	CodeDnodeExists    = 0x0330
 	CodeNoDnode        = 0x0331
 	CodeNoVgroup       = 0x0332
@@ -274,16 +274,16 @@ const (
 	CodeOptions        = 0x0382
 	CodeNoDatabase     = 0x0388
 	CodeCreating       = 0x0396
-	CodeOutOfMemory    = 0x03B1 // a host is at its catalogMemory
+	CodeOutOfMemory    = 0x03B1 // a host has reached catalogMemory
 	CodeReplica        = 0x03B7
-	CodeOutOfVnodes    = 0x03BA // a host is at its supportVnodes
+	CodeOutOfVnodes    = 0x03BA // a host has reached supportVnodes
 	CodeNoTransaction  = 0x03D1
 	CodeConflict       = 0x03D3
-	CodeRefused        = 0x0408 // this host is not let in
+	CodeRefused        = 0x0408 // the host is not admitted to the cluster
 )
 
-// Error is a refusal that a client understands. It is a result of a command,
-// the same on every host, and says that nothing was changed.
+// An Error is a rejection with a code that clients understand. As the result of a command, it is
+// the same on every host and means that nothing was changed.
 type Error struct {
 	Code uint16
 	Text string
@@ -301,5 +301,5 @@ func fail(code uint16, format string, args ...any) *Error {
 	return &Error{Code: code, Text: fmt.Sprintf(format, args...)}
 }
 
-// SQLCode is the number that clients know the refusal by.
+// SQLCode returns the error code for clients.
 func (e *Error) SQLCode() uint16 { return e.Code }

@@ -15,7 +15,7 @@ func (c SetArbitrator) apply(v *View, now time.Time) Result {
 	}
 	was, next := v.Arbitrator, Arbitrator{EndPoint: c.EndPoint, UUID: c.UUID, Since: now, Configured: c.Configured}
 	if c.EndPoint != "" && (c.UUID.IsZero() || c.UUID == was.UUID) {
-		// Another address says nothing about the directory behind it.
+		// A new address does not imply a new directory.
 		next.UUID, next.Since = was.UUID, was.Since
 	}
 	v.Arbitrator = next
@@ -28,13 +28,13 @@ func (c SetArbitrator) apply(v *View, now time.Time) Result {
 	return Result{}
 }
 
-// forgetArbitrators strikes out former arbitrators that no group needs.
+// forgetArbitrators removes the former arbitrators that no longer belong to any group.
 func (v *View) forgetArbitrators() {
 	v.Former = slices.DeleteFunc(v.Former, func(a Arbitrator) bool {
 		return a.UUID.IsZero() || a.UUID == v.Arbitrator.UUID || !v.votes(a.UUID)
 	})
 	if len(v.Former) == 0 {
-		v.Former = nil // equal states are equal bytes
+		v.Former = nil // equal states must have equal encodings
 	}
 }
 
@@ -45,9 +45,9 @@ func (v *View) votes(u id.UUID) bool {
 	})
 }
 
-// bindWitnesses gives the arbitrator's directory to the groups that were
-// placed before it had ever answered, or takes it out of them if there is none
-// any more. No replica of them exists yet.
+// bindWitnesses fills in the arbitrator's UUID in groups that were placed before it first
+// responded. If the cluster no longer has an arbitrator, it removes their witnesses instead. These
+// groups have no replicas yet.
 func (v *View) bindWitnesses() {
 	for i := range v.Groups {
 		g := &v.Groups[i]

@@ -9,7 +9,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// The bounds of pipes: they go to every host with every change, and each reads the logs once more.
+// Limits on pipes. Their metadata is sent to every host on every change, and each pipe reads the
+// logs separately.
 const (
 	maxPipes         = 16
 	maxPipeDatabases = 1024
@@ -21,14 +22,15 @@ const (
 
 // The commands about pipes.
 type (
-	// CreatePipe makes a pipe that runs. Unless its Change says otherwise it goes to root, with the default password.
+	// CreatePipe creates a running pipe. Unless Change overrides it, the pipe logs in as root with
+	// the default password.
 	CreatePipe struct {
 		Name    string
-		Lenient bool `json:",omitzero"` // one of that name is no error, and stays as it is
+		Lenient bool `json:",omitzero"` // IF NOT EXISTS
 		Change  PipeChange
 	}
 
-	// AlterPipe changes one. It keeps its positions.
+	// AlterPipe changes the settings of a pipe. The pipe keeps its positions.
 	AlterPipe struct {
 		Name   string
 		Change PipeChange
@@ -41,44 +43,46 @@ type (
 		Databases []string `json:",omitempty"`
 	}
 
-	// RepairPipe has all its streams compare all rows.
+	// RepairPipe makes all streams of a pipe resync by comparing all rows.
 	RepairPipe struct{ Name string }
 
-	// DropPipe removes a pipe. Its skips stay.
+	// DropPipe removes a pipe. Its skips remain recorded.
 	DropPipe struct {
 		Name    string
 		Lenient bool `json:",omitzero"`
 	}
 
-	// SkipEntries adds to View.Skips. It may be repeated.
+	// SkipEntries adds to View.Skips. It is idempotent.
 	SkipEntries struct{ Skip Skip }
 
-	// SetReplicate says whether pipes take a database. On also clears Database.Restored.
+	// SetReplicate sets whether pipes replicate a database. On also clears Database.Restored.
 	SetReplicate struct {
 		Database string
 		On       bool
 	}
 
-	// InheritRestoreMark marks a database like the source of a pipe, unless it is marked already.
+	// InheritRestoreMark copies the RestoreMark of a pipe's source to a database, unless the
+	// database is already marked.
 	InheritRestoreMark struct {
 		Database  string
 		RestoreID uint64
 	}
 
-	// SetReadOnly says whether a database refuses the writes of clients.
+	// SetReadOnly sets whether a database rejects client writes.
 	SetReadOnly struct {
 		Database string
 		On       bool
 	}
 )
 
-// PipeChange is what a command says of a pipe; empty or nil: nothing.
+// PipeChange holds the pipe settings to change. Empty and nil fields leave a setting unchanged.
 type PipeChange struct {
 	All        bool     `json:",omitzero"`
-	Databases  []string `json:",omitempty"` // beside those that it has
+	Databases  []string `json:",omitempty"` // added to the existing ones
 	Forwarding *bool    `json:",omitempty"`
 	Users      *bool    `json:",omitempty"`
-	// Hosts replace the sink's URLs. One without a scheme gets https if the pipe had that, or has a CA.
+	// Hosts replace the sink's URLs. A host without a scheme gets https if the pipe already uses
+	// https or has a CA.
 	Hosts    []string `json:",omitempty"`
 	User     string   `json:",omitempty"`
 	Password string   `json:",omitempty"`
@@ -87,11 +91,11 @@ type PipeChange struct {
 	Encrypted []byte `json:",omitempty"` // replaces Password before the command reaches the log
 }
 
-// NoPipes is the answer to a question about pipes where there are none.
+// NoPipes is the message for a pipe statement in a cluster without pipes.
 const NoPipes = "Replication is not enabled: no pipe leaves this cluster. " +
 	"Make one with tnode replica start, or CREATE PIPE name WITH SINK ('sink.node-urls'='host:6041')"
 
-// Pipe returns the pipe of this name, or what to tell whoever has asked for it.
+// Pipe returns the pipe with this name, or a user-facing error if there is none.
 func (v *View) Pipe(name string) (Pipe, error) {
 	switch i, found := v.findPipe(name); {
 	case found:
@@ -106,7 +110,7 @@ func (v *View) findPipe(name string) (int, bool) {
 	return slices.BinarySearchFunc(v.Pipes, name, func(p Pipe, n string) int { return cmp.Compare(p.Name, n) })
 }
 
-// changePipe keeps what a function makes of a pipe, if that is within the bounds.
+// changePipe applies change to a copy of the named pipe and stores the result if it is valid.
 func (v *View) changePipe(name string, change func(*Pipe)) Result {
 	p, err := v.Pipe(name)
 	if err == nil {
@@ -153,7 +157,7 @@ func (c PipeChange) setPassword(p *Pipe, cluster Cluster) error {
 	return nil
 }
 
-// set applies all of a change but its password.
+// set applies all fields of c to p except the password.
 func (c PipeChange) set(p *Pipe) {
 	p.All, p.Databases = p.All || c.All, united(p.Databases, c.Databases)
 	if c.Forwarding != nil {
@@ -181,13 +185,13 @@ func (c PipeChange) set(p *Pipe) {
 	}
 }
 
-// united is the names of two lists, in order and each once.
+// united returns the sorted union of a and b.
 func united(a, b []string) []string {
 	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(a, b))))
 }
 
 func (c CreatePipe) apply(v *View, now time.Time) Result {
-	// After tnode recover an index may come again, but then the time is another.
+	// An index may repeat after tnode recover, so the time is added to keep Number unique.
 	p := Pipe{Name: c.Name, Number: uint64(v.Index) + uint64(now.UnixNano()), Created: now, Sink: PipeSink{User: "root", Password: DefaultPassword}}
 	if err := c.Change.setPassword(&p, v.Cluster); err != nil {
 		return refuseWith(err)
@@ -208,8 +212,8 @@ func (c CreatePipe) apply(v *View, now time.Time) Result {
 	return Result{}
 }
 
-// apply never lets the stored password follow the pipe to other hosts, another account or
-// another CA. The author of the statement may control those without knowing the password.
+// apply requires the password again if the hosts, the account or the CA change. Otherwise the
+// author of the statement could send the stored password to a server under their control.
 func (c AlterPipe) apply(v *View, _ time.Time) Result {
 	p, err := v.Pipe(c.Name)
 	if err != nil {

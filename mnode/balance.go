@@ -8,8 +8,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// Balance is what the cluster has recorded of balancing. That happens in rounds: it takes much
-// to begin one (balance.Due), and one goes on until little is left (balance.Plan).
+// Balance is the replicated state of load balancing, which runs in rounds. A round starts only at a
+// large imbalance (balance.Due) and continues until little is left (balance.Plan).
 //
 //	        due for long enough; BALANCE VGROUP
 //	idle ───────────────────────────────────────▶ round ─┐ the first move
@@ -17,83 +17,87 @@ import (
 //	 │ └──────── the plan is empty; balance 0 ─────┘ │
 //	 └── an hour ── stopped ◀── Kill; a move fails ──┘
 //
-// Invariant M5: with balance 0 no round begins unasked.
-// Invariant: a round ends, however load changes: a replica that came in it stays.
+// Invariant M5: with balance 0, no round starts automatically.
+//
+// Invariant: a round terminates even if the load changes, because a replica that moved during the
+// round is pinned.
 type Balance struct {
 	Switch Switch `json:",omitzero"`
 	Round  Round  `json:",omitzero"`
-	// Stopped is when the last round was called off, and Why; zero: it was not.
+	// Stopped is when the last round was cancelled, or zero if it was not. Why is the reason.
 	Stopped time.Time `json:",omitzero"`
 	Why     string    `json:",omitempty"`
 }
 
-// Switch is what ALTER CLUSTER BALANCE has said.
+// Switch is the setting of ALTER CLUSTER BALANCE.
 type Switch uint8
 
-// Its positions; their numbers are in the log.
+// The values of Switch. Their numbers are stored in the log.
 const (
-	BalanceAsConfigured Switch = iota // on, unless the key balance of any host is 0
+	BalanceAsConfigured Switch = iota // on, unless any host is configured with balance 0
 	BalanceOff
 	BalanceOn
 )
 
-// Round is balancing that is under way.
+// A Round is a balancing run in progress.
 type Round struct {
-	Number uint64 // log index of its command; zero: there is none
+	Number uint64 // log index of its BeginRound; zero if there is no round
 	Since  time.Time
 	Scope
-	Reason string `json:",omitempty"` // why it began by itself; empty: it was typed
+	Reason string `json:",omitempty"` // why it started automatically; empty if started by an operator
 }
 
-// Scope is what a round may move. Zero: everything.
+// Scope restricts the moves of a round. The zero value allows all moves.
 type Scope struct {
-	Leaders  bool     `json:",omitzero"`  // no replicas
-	Database string   `json:",omitempty"` // the leaders of this one alone
-	Group    id.Group `json:",omitzero"`  // the leader of this one alone
+	Leaders  bool     `json:",omitzero"`  // move only leaders, not replicas
+	Database string   `json:",omitempty"` // move only the leaders of this database
+	Group    id.Group `json:",omitzero"`  // move only the leader of this group
 }
 
 func (s Scope) has(g Group) bool {
 	return (s.Database == "" || s.Database == g.Database) && (s.Group == 0 || s.Group == g.ID)
 }
 
-// BalanceConfig is the keys balance and balanceInterval of one host.
+// BalanceConfig holds the configuration keys balance and balanceInterval of one host.
 type BalanceConfig struct {
 	On       bool
-	Interval time.Duration // the unit of all patience; default 5 min
+	Interval time.Duration // unit of all balancing delays; default 5 min
 }
 
-// The patience of balancing, in intervals. With the default it outlasts a restart, a batch of
-// late rows, and a shift's peak.
+// Balancing delays, as multiples or fractions of BalanceConfig.Interval. The durations given are
+// for the default, at which they outlast a restart, a batch of late rows and a work shift's peak
+// load.
 const (
-	unevenIntervals = 2  // 10 min of being due, and of one master, until a round begins
+	unevenIntervals = 2  // 10 min of imbalance, under one master, before a round starts
 	meanIntervals   = 6  // 30 min over which writes are averaged
-	restIntervals   = 12 // 1 h for which a replica stays where it came, and a stopped round stays so
-	promptPart      = 5  // 1 min for an empty or drained host: time to give it labels, or to add another
-	// pausePart makes 30 s between two moves of a round or of a dropped dnode. Only the copy is paced:
-	// to change members and master takes a burst of work, and the pace needs calm to compare with.
+	restIntervals   = 12 // 1 h before a moved replica moves again or a stopped round restarts
+	promptPart      = 5  // 1 min for an empty or drained host: time to label it or add another
+	// pausePart gives 30 s between the moves of a round or an evacuation. Only the snapshot
+	// transfer is rate limited. Membership and leader changes cause a burst of work, and the rate
+	// limiter needs a quiet period as its baseline.
 	pausePart = 10
 )
 
-// Window is the time over which writes are averaged.
+// Window returns the period over which write rates are averaged.
 func (c BalanceConfig) Window() time.Duration { return meanIntervals * c.Interval }
 
 // The commands about balancing.
 type (
-	// SetBalance sets the switch, and lifts a stop.
+	// SetBalance sets the Switch and clears Balance.Stopped.
 	SetBalance struct{ Switch Switch }
 
-	// BeginRound begins a round; the fields are those of Round. One that was typed takes
-	// the place of one that is under way.
+	// BeginRound starts a round; see Round for the fields. A round started by an operator
+	// replaces the one in progress.
 	BeginRound struct {
 		Scope
 		Reason string `json:",omitempty"`
 	}
 
-	// EndRound ends one. A move that has begun goes on.
+	// EndRound ends a round. A move in progress continues.
 	EndRound struct{ Number uint64 }
 )
 
-// tooFewHosts is why a pair has no plan (M6).
+// tooFewHosts explains why a cluster of two hosts is not balanced (M6).
 const tooFewHosts = "there is nothing to balance with fewer than three data hosts: of two, one leads everything, so that it goes on alone when the cable between them is cut"
 
 func (c SetBalance) apply(v *View, _ time.Time) Result {
@@ -127,7 +131,7 @@ func (c EndRound) apply(v *View, _ time.Time) Result {
 	return Result{}
 }
 
-// stop calls off the round with this number, and reports whether it was under way.
+// stop cancels the round with this number and reports whether it was in progress.
 func (b *Balance) stop(round uint64, now time.Time, why string) bool {
 	if round == 0 || b.Round.Number != round {
 		return false
@@ -136,35 +140,36 @@ func (b *Balance) stop(round uint64, now time.Time, why string) bool {
 	return true
 }
 
-// Move says where a group is to be. It is only a wish: the planner gets there with the steps
-// that replace any replica, and without the wish it takes back a member that does not vote yet.
+// A Move holds the target hosts of a group. The planner reaches them with the usual steps for
+// replacing a replica. If the Move is cleared, the planner removes a member that is still joining.
 //
 //	                  ┌───────────── another host is missing ─────────────┐
 //	                  ▼                                                   │
-//	MoveGroup ──▶ one joins ── caught up ──▶ joint change ──▶ the old one is forgotten ──▶ EndMove
+//	MoveGroup ──▶ one joins ── caught up ──▶ joint change ──▶ the old one is removed ──▶ EndMove
 //	                  │
-//	                  └─ Kill; EndMove, as a host is silent, dropped or full ──▶ taken back
+//	                  └─ Kill; EndMove if a host is offline, dropped or full ──▶ join cancelled
 //
-// Invariant M2: a voter leaves only once one that has caught up takes its place, and while
-// all that stay are in sync.
-// Invariant M3: a group has one move at a time, of one replica after the other.
+// Invariant M2: a voter leaves only after its replacement has caught up, and only while all
+// remaining voters are in sync.
+//
+// Invariant M3: a group has one move at a time, which replaces one replica at a time.
 type Move struct {
-	Number uint64    // log index of its command; zero: the group does not move
-	Hosts  []id.Host // never changed
+	Number uint64    // log index of its MoveGroup; zero if the group is not moving
+	Hosts  []id.Host // immutable
 	Reason string
-	Round  uint64 `json:",omitzero"` // that it belongs to; zero: it was typed
+	Round  uint64 `json:",omitzero"` // its balancing round; zero if started by an operator
 }
 
-// Moves reports whether the group is on its way to other hosts.
+// Moves reports whether the group has a move in progress.
 func (g Group) Moves() bool { return g.Move.Number != 0 }
 
-// to reports whether a member is where the group is to be.
+// to reports whether x is on one of the target hosts.
 func (m Move) to(x Member) bool { return slices.Contains(m.Hosts, x.Dnode) }
 
 // The commands about moves.
 type (
-	// MoveGroup begins a move. The balancer gives its Round, and in As the NextReplica that
-	// it saw: a plan from an older record is refused.
+	// MoveGroup starts a move. The balancer sets Round, and sets As to the group's NextReplica, so
+	// that a move planned from a stale View is rejected.
 	MoveGroup struct {
 		Group  id.Group
 		Hosts  []id.Host
@@ -173,8 +178,8 @@ type (
 		As     id.Replica `json:",omitzero"`
 	}
 
-	// EndMove says that a move has arrived, or why it is called off. A Lasting failure stops
-	// its round, which would try the same again.
+	// EndMove completes a move, or cancels it if Failure is set. A Lasting failure also stops the
+	// round, which would otherwise retry the same move.
 	EndMove struct {
 		Group   id.Group
 		Number  uint64
@@ -182,17 +187,17 @@ type (
 		Lasting bool   `json:",omitzero"`
 	}
 
-	// Kill calls off a move or a round, and with either the other that it belongs to; or a split.
+	// Kill cancels a move, a round or a split. A round and its move are cancelled together.
 	Kill struct{ Number uint64 }
 )
 
-// steady reports whether a group has the members that it should have, and no others.
+// steady reports whether g has the desired number of replicas and no pending membership changes.
 func (v *View) steady(g Group) bool {
 	return g.State == Formed && (g.ID == id.Mnode || len(g.Data()) == v.wanted(g)) &&
 		!slices.ContainsFunc(g.Members, func(m Member) bool { return m.Joining || m.Leaving || v.departs(m) })
 }
 
-// check reports why the record does not allow a move.
+// check returns an error if the View does not allow the move.
 func (c MoveGroup) check(v *View) error {
 	g, ok := v.Group(c.Group)
 	switch {
@@ -225,8 +230,8 @@ func (v *View) moving() bool {
 	return slices.ContainsFunc(v.Groups, func(g Group) bool { return g.Moves() && g.State == Formed })
 }
 
-// advisable is check, with what only the master knows: an operator hears at once what would
-// call the move off later.
+// advisable extends check with the master's facts, so that a move that would be cancelled later is
+// rejected immediately.
 func (c MoveGroup) advisable(now time.Time, v *View, f *Facts) error {
 	if err := c.check(v); err != nil {
 		return err
@@ -261,7 +266,7 @@ func (c MoveGroup) apply(v *View, _ time.Time) Result {
 func (c EndMove) apply(v *View, now time.Time) Result {
 	g := v.group(c.Group)
 	if g == nil || g.Move.Number != c.Number {
-		return Result{} // asked twice
+		return Result{} // duplicate command
 	}
 	if c.Lasting {
 		v.Balance.stop(g.Move.Round, now, c.Failure)

@@ -8,23 +8,22 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/level"
 )
 
-// Command is one change of the metadata, as it stands in the log
-// (docs/format/mnode.md). It is checked when it is applied, against the state
-// that all replicas have at that entry: two commands that contradict each
-// other are settled by the order of the log. Every command is listed in kinds.
+// A Command is one change to the metadata, as stored in the log (docs/format/mnode.md). It is
+// validated when it is applied, against the state that all replicas have at that entry, so the log
+// order resolves conflicts between commands. Every command is listed in kinds.
 type Command interface {
-	// apply changes v, a copy that nobody else sees, or refuses and leaves it
-	// as it was. It reads no clock: now is what the proposer's clock said.
+	// apply modifies v, which is an unpublished copy, or returns an error and leaves v
+	// unchanged. It must not read a clock: now is the proposer's time.
 	apply(v *View, now time.Time) Result
 }
 
-// Result is what a command did: a refusal, or the number that it handed out.
+// Result is the outcome of a command: an error, or the ID that the command allocated.
 type Result struct {
 	Number uint64 `json:",omitempty"` // dnode, replica or group; 0 if none
 	Err    *Error `json:",omitempty"`
 }
 
-// Error returns the refusal, nil if there was none.
+// Error returns the reason the command was rejected, or nil if it succeeded.
 func (r Result) Error() error {
 	if r.Err == nil {
 		return nil
@@ -41,87 +40,88 @@ type (
 		Secret     peer.Secret
 		EndPoint   string
 		UUID       id.UUID
-		Arbitrator string  // as configured, empty if none
-		Witness    id.UUID // zero if it has not answered
+		Arbitrator string  // configured end point; empty if none
+		Witness    id.UUID // the arbitrator's UUID; zero if it has not responded
 		RootHash   string
-		Level      level.Level `json:",omitzero"` // of its program: the first host is all there are
+		Level      level.Level `json:",omitzero"` // feature level of the first host
 	}
 
-	// CreateDnode admits the host that will report from EndPoint. Until it has come
-	// the command may be repeated, with another Proof.
+	// CreateDnode registers the host that will join from EndPoint. Until the host joins, the
+	// command may be repeated with a different Proof.
 	CreateDnode struct {
 		EndPoint string
-		Proof    string `json:",omitempty"` // as typed; empty: whoever vouches for the host decides
+		Proof    string `json:",omitempty"` // as entered; empty: see AdmitDnode.Vouched
 	}
 
 	// AdmitDnode binds a directory to the dnode that was created for EndPoint.
 	AdmitDnode struct {
 		EndPoint string
-		UUID     id.UUID // proved by whoever asks to join
-		Vouched  bool    `json:",omitempty"` // it has the hosts' joinKey, or is on the same machine
+		UUID     id.UUID // authenticated UUID of the joining host
+		Vouched  bool    `json:",omitempty"` // the host has the joinKey or is on the same machine
 	}
 
-	// MoveDnode notes that a member answers at another address now.
+	// MoveDnode records the new address of a member.
 	MoveDnode struct {
 		UUID     id.UUID
 		EndPoint string
 	}
 
-	// DropDnode starts to remove a dnode. Of one that the cluster has dropped by
-	// itself, it acknowledges that.
+	// DropDnode starts the removal of a dnode. For a dnode that was dropped automatically, it
+	// acknowledges the removal instead.
 	DropDnode struct {
 		Dnode   id.Host
-		Overdue bool `json:",omitempty"` // the master's decision, after offlineThreshold
+		Overdue bool `json:",omitempty"` // set by the master after offlineThreshold
 	}
 
-	// RemoveDnode ends it: the dnode becomes a tombstone.
+	// RemoveDnode completes a DropDnode and turns the dnode into a tombstone.
 	RemoveDnode struct{ Dnode id.Host }
 
-	// CreateUser, AlterUser and DropUser keep the accounts.
+	// CreateUser creates an account.
 	CreateUser struct {
 		Name, Hash string
 		Default    bool    `json:",omitempty"` // the password is DefaultPassword
 		Account    Account `json:",omitzero"`
 	}
 
-	// AlterUser gives a user another password, or other settings.
+	// AlterUser changes the password or the settings of an account.
 	AlterUser struct {
 		Name    string
-		Hash    string  `json:",omitempty"` // empty: as it is
-		Default bool    `json:",omitempty"` // it is that of DefaultPassword
+		Hash    string  `json:",omitempty"` // empty: unchanged
+		Default bool    `json:",omitempty"` // the password is DefaultPassword
 		Account Account `json:",omitzero"`
 		// EndTokens makes all tokens that were issued for the account permanently invalid.
 		EndTokens bool `json:",omitempty"`
 	}
 
-	// DropUser removes a user with its grants. root stays.
+	// DropUser removes a user and its grants. root cannot be dropped.
 	DropUser struct{ Name string }
 
-	// GrantRights adds to what an account may do.
+	// GrantRights adds privileges to an account.
 	GrantRights struct {
 		User string
 		Grant
 	}
 
-	// RevokeRights takes it away again.
+	// RevokeRights removes privileges from an account.
 	RevokeRights struct {
 		User string
 		Grant
 	}
 
-	// ForgetTables ends all grants on tables that are being dropped. With a Grace it saves them for UNDROP.
+	// ForgetTables removes all grants on tables that are being dropped. If Grace is set, it saves
+	// them for UNDROP.
 	ForgetTables struct {
 		Database string
 		Tables   []string
 		Grace    Grace `json:",omitzero"`
 	}
 
-	// CreateDatabase reserves the name and makes the vgroups.
+	// CreateDatabase reserves the name and creates the vgroups.
 	CreateDatabase struct {
 		Name    string
 		Options Options
-		// Hosts are those of each vgroup. If fewer answer than it is to have replicas,
-		// it begins with one on each of them.
+		// Hosts lists the hosts of each vgroup. If fewer hosts are available than the replica
+		// count, a vgroup starts with one replica on each of them.
 		Hosts [][]id.Host `json:",omitempty"`
 		// Owner gets READ, WRITE and REPLICATE on it; if empty, no grant is made.
 		Owner string `json:",omitempty"`
@@ -131,8 +131,8 @@ type (
 		Restored bool `json:",omitempty"`
 	}
 
-	// PlaceGroup makes a vgroup anew that was never formed, and so holds nothing: on
-	// hosts that answer, and without the arbitrator if that does not.
+	// PlaceGroup replaces a vgroup that was never formed, and is therefore empty, with a new one
+	// on Hosts. Unarbitrated omits the witness, for use when the arbitrator is unreachable.
 	PlaceGroup struct {
 		Group        id.Group
 		Epoch        uint64
@@ -140,8 +140,8 @@ type (
 		Unarbitrated bool      `json:",omitempty"`
 	}
 
-	// Define has every vgroup of a database carry out a statement about a super
-	// table; Definition says what the fields are.
+	// Define starts a super table statement on every vgroup of a database. See Definition for
+	// the fields.
 	Define struct {
 		Database string
 		Table    string
@@ -155,11 +155,12 @@ type (
 		Delete   Moment `json:",omitzero"`
 		Unite    []byte `json:",omitempty"`
 
-		// KeepMinutes makes it ALTER DATABASE ... KEEP, which is about no table.
+		// KeepMinutes is set for ALTER DATABASE ... KEEP, which has no table.
 		KeepMinutes int64 `json:",omitempty"`
 	}
 
-	// EndDefinition says that every vgroup has, or that the first has refused.
+	// EndDefinition records that every vgroup has applied a definition, or that the first
+	// vgroup rejected it.
 	EndDefinition struct {
 		Number  uint64
 		Refusal *Error `json:",omitempty"`
@@ -171,30 +172,28 @@ type (
 		Grace Grace `json:",omitzero"`
 	}
 
-	// FormGroup says that every member has confirmed its replica (R40).
+	// FormGroup records that every member has confirmed its replica (R40).
 	FormGroup struct {
 		Group id.Group
 		Epoch uint64
 	}
 
-	// RemoveGroup says that every member has removed its replica.
+	// RemoveGroup deletes a group after every member has removed its replica.
 	RemoveGroup struct {
 		Group id.Group
 		Epoch uint64
 	}
 
-	// SetArbitrator notes which arbitrator is in force, and which directory
-	// answers there.
+	// SetArbitrator records the end point and the directory of the current arbitrator.
 	SetArbitrator struct {
 		EndPoint   string  // empty: none
-		UUID       id.UUID // zero: the one that is known, if any
-		Configured string  `json:",omitempty"` // as Arbitrator.Configured
+		UUID       id.UUID // zero: keep the recorded UUID, if any
+		Configured string  `json:",omitempty"` // see Arbitrator.Configured
 	}
 
-	// AddMember gives out a replica id and binds it to a directory (R38). With
-	// Dnode zero the member is the arbitrator. As is the id that it is to get: if
-	// that was given out meanwhile, the plan was made from an older record and has
-	// counted one member too few.
+	// AddMember allocates a replica ID and binds it to a directory (R38). If Dnode is zero, the
+	// member is the arbitrator. As is the expected replica ID. If that ID is already allocated,
+	// the command is rejected: it was planned from a stale View that lacked a member.
 	AddMember struct {
 		Group id.Group
 		Dnode id.Host
@@ -202,40 +201,38 @@ type (
 		As    id.Replica `json:",omitempty"` // zero, in old logs: any
 	}
 
-	// SetVoters notes a membership change that Raft has applied: these are the
-	// group's voters now; a former one is leaving.
+	// SetVoters records the voters of a group after Raft has applied a membership change.
+	// Former voters are marked as leaving.
 	SetVoters struct {
 		Group  id.Group
 		Voters []id.Replica
 	}
 
-	// ForgetMember strikes out a member that is leaving and gone, or one that
-	// never came to vote.
+	// ForgetMember deletes a member that has left its group or never became a voter.
 	ForgetMember struct {
 		Group   id.Group
 		Replica id.Replica
 	}
 
-	// RestoreDnode gives the dnode's place to the next empty directory that
-	// reports from its end point. What it had is gone.
+	// RestoreDnode lets the next empty directory that joins from the dnode's end point replace
+	// the dnode's directory. The replicas in the old directory are abandoned.
 	RestoreDnode struct {
 		Dnode id.Host
-		Proof string `json:",omitempty"` // as that of CreateDnode
+		Proof string `json:",omitempty"` // see CreateDnode.Proof
 	}
 
-	// KeepDnode takes that back: the dnode's own directory has come.
+	// KeepDnode cancels a RestoreDnode because the original directory has returned.
 	KeepDnode struct{ Dnode id.Host }
 
-	// MarkOffline notes since when nobody has heard of a dnode, or with the zero
-	// time that it is there again: the time that offlineThreshold bounds outlives
-	// a master.
+	// MarkOffline records when a dnode went offline, or with a zero Since that it is back. The
+	// time is replicated so that offlineThreshold keeps counting across master changes.
 	MarkOffline struct {
 		Dnode id.Host
 		Since time.Time
 	}
 
-	// AlterReplica says how many data replicas every vgroup of a database shall
-	// have. Getting there is left to the plan.
+	// AlterReplica sets the number of data replicas for every vgroup of a database. Plan then
+	// adds or removes replicas.
 	AlterReplica struct {
 		Name    string
 		Replica int

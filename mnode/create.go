@@ -10,7 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// createDatabase answers when the database can be used.
+// createDatabase creates a database and waits until it is usable, for at most createWait.
 func (s *Master) createDatabase(ctx context.Context, request Request, c CreateDatabase) (Result, error) {
 	waiting, cancel := context.WithTimeout(ctx, createWait)
 	defer cancel()
@@ -24,9 +24,8 @@ func (s *Master) createDatabase(ctx context.Context, request Request, c CreateDa
 	return result, s.awaitService(waiting, c.Name)
 }
 
-// proposeDatabase chooses the hosts of the vgroups, and chooses anew if one is gone when
-// the command meets the state. One database after the other: the next one counts the
-// replicas of this one.
+// proposeDatabase chooses the hosts of the vgroups and proposes c, retrying if the placement is
+// stale. Calls are serialized, so that each placement accounts for the previous one.
 func (s *Master) proposeDatabase(ctx context.Context, request Request, c CreateDatabase) (Result, error) {
 	if err := c.Options.Check(); err != nil {
 		return refuseWith(err), nil
@@ -43,7 +42,7 @@ func (s *Master) proposeDatabase(ctx context.Context, request Request, c CreateD
 			return Result{}, err
 		}
 		v, f := s.mnode.View(), s.Facts()
-		// A repetition, or a command that fails anyway, gets its answer from the log.
+		// For a retry or a command that fails anyway, apply determines the result.
 		if c.Hosts, err = c.place(v, &f, hosts); err != nil && c.check(v) == nil && !v.answered(request) {
 			return refuseWith(err), nil
 		}
@@ -54,8 +53,8 @@ func (s *Master) proposeDatabase(ctx context.Context, request Request, c CreateD
 	}
 }
 
-// awaitReports returns the hosts that answer. A new master waits for the first reports:
-// a host that has only not spoken yet gets its replicas now.
+// awaitReports returns the available hosts. A new master first waits for the initial reports, so
+// that it does not skip a host that has not reported yet.
 func (s *Master) awaitReports(ctx context.Context) ([]id.Host, error) {
 	for range s.changes(ctx) {
 		if err := s.leading(); err != nil {
@@ -69,10 +68,9 @@ func (s *Master) awaitReports(ctx context.Context) ([]id.Host, error) {
 	return nil, fmt.Errorf("find hosts for a database: %w", ctx.Err())
 }
 
-// awaitDnodes waits while a database needs a dnode that was created and has not
-// come in yet: its host takes up to a second, and a script does not wait between
-// CREATE DNODE and CREATE DATABASE. Whatever else is wrong with the command is
-// said at once, by the command itself.
+// awaitDnodes waits while c needs a dnode that was created but has not joined yet. Joining takes up
+// to a second, and scripts run CREATE DATABASE right after CREATE DNODE. It does not wait if c has
+// any other error, which apply then reports.
 func (s *Master) awaitDnodes(ctx context.Context, c CreateDatabase) error {
 	var absent []string
 	for range s.changes(ctx) {
@@ -93,7 +91,7 @@ func (s *Master) awaitDnodes(ctx context.Context, c CreateDatabase) error {
 	return fmt.Errorf("create database %s: %w", c.Name, ctx.Err())
 }
 
-// absent names the dnodes that were created and whose hosts have never come.
+// absent returns the display names of the dnodes that were created but have never joined.
 func (v *View) absent() []string {
 	var names []string
 	for _, d := range v.Live() {
@@ -104,9 +102,8 @@ func (v *View) absent() []string {
 	return names
 }
 
-// awaitService waits until every vgroup of a database has a master and its members
-// answer. A master that leads no more hears nothing of that: the same request
-// waits with the next one.
+// awaitService waits until the database is in service. It fails if this host loses leadership and
+// so stops receiving reports; a retry of the request then waits on the next master.
 func (s *Master) awaitService(ctx context.Context, database string) error {
 	for range s.changes(ctx) {
 		if err := s.leadsOn(); err != nil {
@@ -114,7 +111,7 @@ func (s *Master) awaitService(ctx context.Context, database string) error {
 		}
 		f, v := s.Facts(), s.mnode.View()
 		if _, ok := v.Database(database); !ok || inService(time.Now(), v, &f, database) {
-			return nil // dropped again while it was being made: that is its end, too
+			return nil // in service, or dropped during creation
 		}
 	}
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
@@ -123,7 +120,7 @@ func (s *Master) awaitService(ctx context.Context, database string) error {
 	return fmt.Errorf("create database %s: %w", database, ctx.Err())
 }
 
-// obstacle says what the creation of a database waits for, if it is known.
+// obstacle returns a message suffix with the reason the creation is blocked, or "" if unknown.
 func (s *Master) obstacle(v *View, database string) string {
 	for _, t := range s.Tasks() {
 		if g, ok := v.Group(t.Group); ok && g.Database == database && t.Waiting != "" {
@@ -133,8 +130,8 @@ func (s *Master) obstacle(v *View, database string) string {
 	return ""
 }
 
-// inService reports whether every vgroup of a database has a master and all its
-// data members answer.
+// inService reports whether every vgroup of a database has a leader and all its data members report
+// a formed replica.
 func inService(now time.Time, v *View, f *Facts, database string) bool {
 	for _, g := range v.Vgroups(database) {
 		if g.State != Formed {

@@ -14,34 +14,33 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// Definition is a statement about a super table that all vgroups of its database
-// have to carry out. It stands in the View until they have, so that it is done in
-// all of them, or in none, whoever dies.
+// A Definition is a super table statement that every vgroup of its database must apply. It stays in
+// the View until they have, so it takes effect in all vgroups or in none, even if hosts fail.
 //
-//	Define ──▶ its first vgroup ──refuses──▶ EndDefinition, with the refusal
-//	                 │ carries it out
+//	Define ──▶ its first vgroup ──rejects──▶ EndDefinition, with the error
+//	                 │ applies it
 //	                 ▼
-//	           all other vgroups, as soon as each has a master ──▶ EndDefinition
+//	           all other vgroups, as soon as each has a leader ──▶ EndDefinition
 //
-// The first vgroup is the one in which a plain table of that name would be: it alone
-// knows whether the name is free. Statements about one table go one after the other,
-// those about different tables do not wait for each other.
+// The first vgroup is the one that would hold a plain table of that name, because only it can check
+// that the name is free. Statements on the same table run in order; statements on different tables
+// run concurrently.
 //
-// What a statement says is for the vgroups to read.
+// The mnode does not parse the statement text. The vgroups do.
 type Definition struct {
-	Number   uint64 // never given out again: a vgroup carries out each number once
+	Number   uint64 // never reused; a vgroup applies each number once
 	Database string
 	Table    string
 	Drop     bool
 	Lenient  bool `json:",omitempty"` // IF NOT EXISTS, IF EXISTS
 	Text     SQL
-	First    int // the place of the first vgroup among those of the database
+	First    int // index of the first vgroup in Database.Groups
 	Created  time.Time
 	Grace    Grace  `json:",omitzero"`  // of a drop or a shorter KEEP
-	InTrash  bool   `json:",omitempty"` // it undrops or purges
+	InTrash  bool   `json:",omitempty"` // UNDROP or PURGE
 	Alter    bool   `json:",omitempty"`
-	Delete   Moment `json:",omitzero"`  // zero: it is no DELETE
-	Unite    []byte `json:",omitempty"` // in place of Text: what another cluster has of the table
+	Delete   Moment `json:",omitzero"`  // zero unless the statement is a DELETE
+	Unite    []byte `json:",omitempty"` // replaces Text: another cluster's version of the table, to merge
 	Date     Date   `json:",omitzero"`
 	// Align replaces Text after tnode recover: these vgroups adopt the newest state of
 	// each super table. Every other definition of the database waits for that.
@@ -74,19 +73,20 @@ func (s *SQL) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// Date is what orders a definition among those of other clusters: vnode.Date.
+// Date orders a definition relative to those of other clusters. It mirrors vnode.Date.
 type Date struct {
 	Stamp hlc.Stamp
 	Piped bool `json:",omitzero"`
 }
 
-// Moment gives the times in a statement one meaning for all vgroups, however late.
+// Moment fixes the current time and time zone of a statement, so that all vgroups evaluate it
+// identically whenever they apply it.
 type Moment struct {
 	Now  int64 // nanoseconds since 1970
 	Zone string
 }
 
-// what names the kind of a definition in SHOW TRANSACTIONS.
+// what returns the name of the definition's kind for SHOW TRANSACTIONS.
 func (d *Definition) what() string {
 	switch {
 	case len(d.Align) > 0:
@@ -107,28 +107,27 @@ func (d *Definition) what() string {
 	return "create super table"
 }
 
-// RefusedDefinition is why a definition has ended without effect: whoever waits for it
-// may look after it has gone.
+// RefusedDefinition records why a definition was rejected, so that a waiting caller can read the
+// error after the definition has been removed.
 type RefusedDefinition struct {
 	Number uint64
 	Err    *Error
 }
 
-// The bounds of what the View carries of definitions.
+// Limits on the definitions in a View.
 const (
 	maxDefinitions     = 1024
 	maxDefinitionBytes = 4 << 20 // of all texts
 	keptRefusals       = 64
 )
 
-// Order is what a vgroup is told of a definition.
+// An Order is the part of a Definition that is sent to a vgroup.
 type Order struct {
 	Number uint64
-	// Floor is the lowest number that is unfinished: what is below has ended, and
-	// may be forgotten.
+	// Floor is the lowest unfinished number. A vgroup may discard its records of lower numbers.
 	Floor uint64
-	// Lenient: a super table that is there already, or gone, will do. Only the first
-	// vgroup may refuse.
+	// Lenient tolerates a super table that already exists or is already gone. It is always set
+	// except for the first vgroup.
 	Lenient bool
 	Text    SQL
 	Grace   Grace      `json:",omitzero"`
@@ -143,7 +142,7 @@ func (c Define) apply(v *View, now time.Time) Result {
 	if !ok {
 		return refuse(CodeNoDatabase, "Database not exist: %s", c.Database)
 	}
-	if db.Grown { // its gateway may have counted the old vgroups
+	if db.Grown { // the gateway may have used the vgroup count from before a split
 		c.First = Shard(c.Table, len(db.Groups))
 	}
 	if c.First < 0 || c.First >= len(db.Groups) {
@@ -155,9 +154,9 @@ func (c Define) apply(v *View, now time.Time) Result {
 		if size += len(d.Text) + len(d.Unite); d.Database != c.Database || d.Table != c.Table {
 			continue
 		}
-		// A second DELETE has another moment: it also takes what was written since the first.
+		// A second DELETE has a different Moment and is no duplicate: it also deletes newer rows.
 		if d.Drop == c.Drop && d.InTrash == c.InTrash && d.Alter == c.Alter && d.Delete == c.Delete && bytes.Equal(d.Unite, c.Unite) && (c.Lenient || d.Text == c.Text) {
-			return Result{Number: d.Number} // said again while it is under way: wait for that
+			return Result{Number: d.Number} // duplicate of a pending statement: wait for that one
 		}
 		break
 	}
@@ -181,11 +180,11 @@ func (c Define) apply(v *View, now time.Time) Result {
 func (c EndDefinition) apply(v *View, now time.Time) Result {
 	i := slices.IndexFunc(v.Definitions, func(d Definition) bool { return d.Number == c.Number })
 	if i < 0 {
-		return Result{} // said twice
+		return Result{} // duplicate command
 	}
 	d := v.Definitions[i]
 	v.Definitions = slices.Delete(v.Definitions, i, i+1)
-	if d.Drop && c.Refusal == nil { // nobody has a right on another table that gets the name
+	if d.Drop && c.Refusal == nil { // grants must not carry over to a new table of the same name
 		ForgetTables{Database: d.Database, Tables: []string{d.Table}, Grace: d.Grace}.apply(v, now)
 	}
 	if c.Refusal != nil {
@@ -195,8 +194,8 @@ func (c EndDefinition) apply(v *View, now time.Time) Result {
 	return Result{}
 }
 
-// definition finds out what became of a definition: it is unfinished, was refused,
-// or has been carried out.
+// definition returns the state of a definition. If it is neither unfinished nor among the recent
+// rejections, it counts as applied.
 func (v *View) definition(number uint64) (unfinished bool, refusal *Error) {
 	unfinished = slices.ContainsFunc(v.Definitions, func(d Definition) bool { return d.Number == number })
 	for _, r := range v.Refused {
@@ -207,13 +206,13 @@ func (v *View) definition(number uint64) (unfinished bool, refusal *Error) {
 	return unfinished, refusal
 }
 
-// Step is a definition at one vgroup.
+// A Step identifies the execution of one definition on one vgroup.
 type Step struct {
 	Number uint64
 	Group  id.Group
 }
 
-// definitions carries on what is unfinished.
+// definitions plans the next steps of all unfinished definitions.
 func (p *planner) definitions() {
 	busy := map[[2]string]bool{}
 	aligning := map[string]bool{}
@@ -235,7 +234,7 @@ func (p *planner) definitions() {
 	}
 }
 
-// define takes the next steps of one definition.
+// define plans the next steps of one definition.
 func (p *planner) define(d Definition) {
 	db, _ := p.v.Database(d.Database)
 	if db.Split.Phase == Sealed {
@@ -245,7 +244,7 @@ func (p *planner) define(d Definition) {
 	first := db.Groups[d.First]
 	refusal, done := p.f.Defined[Step{d.Number, first}]
 	switch {
-	case !done && d.Delete == (Moment{}): // a DELETE that waited would take what the others acknowledge meanwhile
+	case !done && d.Delete == (Moment{}): // a delayed DELETE would remove rows that other vgroups accept meanwhile
 		p.order(d, first, true)
 		return
 	case refusal != nil:
@@ -263,7 +262,7 @@ func (p *planner) define(d Definition) {
 	}
 }
 
-// order has one vgroup carry a definition out, if it has a master.
+// order sends d to vgroup n if that has a leader.
 func (p *planner) order(d Definition, n id.Group, first bool) {
 	g, _ := p.v.Group(n)
 	if _, _, led := p.f.leader(p.now, p.v, g); !led {
@@ -277,18 +276,20 @@ func (p *planner) order(d Definition, n id.Group, first bool) {
 	}})
 }
 
+// defining adds the task for definition d.
 func (p *planner) defining(d Definition, g id.Group, waiting string, args ...any) {
 	p.task(Group{ID: g}, d.what(), waiting, args...)
 	t := &p.tasks[len(p.tasks)-1]
 	t.Database, t.Table, t.Since = d.Database, d.Table, d.Created
 }
 
-// defineWait is how long a statement about a super table waits for vgroups without a
-// master: longer than an election.
+// defineWait is how long a super table statement waits for vgroups without a leader. It outlasts an
+// election.
 const defineWait = 5 * time.Second
 
-// define answers when every vgroup has carried a definition out, or says that it goes
-// on by itself. A repetition, at any master, waits for the same definition.
+// define proposes c and waits until every vgroup has applied it. After defineWait it returns an
+// error, and the definition continues in the background. A retry on any master waits for the same
+// definition.
 func (s *Master) define(ctx context.Context, request Request, c Define) (Result, error) {
 	result, err := s.propose(ctx, request, c)
 	if err != nil || result.Err != nil {
@@ -312,7 +313,7 @@ func (s *Master) define(ctx context.Context, request Request, c Define) (Result,
 		strings.TrimSuffix(c.Database+"."+c.Table, "."), s.hindrance(c))
 }
 
-// hindrance says what a definition waits for, if it is known.
+// hindrance returns a message suffix with the reason c is blocked, or "" if unknown.
 func (s *Master) hindrance(c Define) string {
 	for _, t := range s.Tasks() {
 		if t.Database == c.Database && t.Table == c.Table && t.Waiting != "" {

@@ -10,7 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// checkEndPoint wants host:port; what the name means is the resolver's business.
+// checkEndPoint checks that endPoint has the form host:port. It does not resolve the name.
 func checkEndPoint(endPoint string) error {
 	i := strings.LastIndexByte(endPoint, ':')
 	if i < 1 || i == len(endPoint)-1 || len(endPoint) > maxEndPoint || strings.ContainsAny(endPoint, " \t\n\x00'\"") {
@@ -80,8 +80,8 @@ func (c MoveDnode) apply(v *View, _ time.Time) Result {
 	if !ok || d.Dropped {
 		return refuse(CodeNoDnode, "Dnode does not exist: no member has directory %s", c.UUID.Short())
 	}
-	// Two members never share an end point. Whoever had this one has moved, too:
-	// until it says where, it gets the one that has become free.
+	// Two members never share an end point. The previous holder of this one must have moved too,
+	// so it gets the vacated end point until it reports its new one.
 	if other, taken := v.DnodeAt(c.EndPoint); taken {
 		v.dnode(other.ID).EndPoint = d.EndPoint
 	}
@@ -108,8 +108,8 @@ func (c DropDnode) apply(v *View, _ time.Time) Result {
 	return Result{Number: uint64(d.ID)}
 }
 
-// dispensable reports why the groups of the cluster could not do without a
-// dnode: not only its own, those of others that leave need a place, too.
+// dispensable returns an error if too few hosts would remain without d. It considers all groups,
+// because the replicas of other dnodes that are being dropped also need a host.
 func (v *View) dispensable(d Dnode) (kept error) {
 	all := v.holders()
 	others := slices.DeleteFunc(slices.Clone(all), func(n id.Host) bool { return n == d.ID })
@@ -130,7 +130,7 @@ func (v *View) dispensable(d Dnode) (kept error) {
 			return fail(CodeOutOfDnodes, "more dnodes are needed: %d for vgroup %d, which is to leave another dnode that is being dropped", v.wanted(g), g.ID)
 		}
 	}
-	return kept // last: nobody is to purge in vain
+	return kept // reported last, so that the operator purges only if that suffices
 }
 
 func (c RemoveDnode) apply(v *View, _ time.Time) Result {
@@ -182,8 +182,8 @@ func (c MarkOffline) apply(v *View, _ time.Time) Result {
 	return Result{Number: uint64(c.Dnode)}
 }
 
-// restorable reports why the directory of a dnode can't be given up: it has a part of a
-// database that nobody else has.
+// restorable returns an error if the directory of dnode n cannot be abandoned because it holds the
+// only replica of a vgroup.
 func (v *View) restorable(n id.Host) (kept *Error) {
 	d, _ := v.Dnode(n)
 	for _, g := range v.Groups {
@@ -201,7 +201,7 @@ func (v *View) restorable(n id.Host) (kept *Error) {
 	return kept
 }
 
-// groupOn names a group that has any membership on a dnode.
+// groupOn returns a group that has a member on dnode n.
 func (v *View) groupOn(n id.Host) (id.Group, bool) {
 	for _, g := range v.Groups {
 		if _, ok := g.at(n); ok {
@@ -211,12 +211,12 @@ func (v *View) groupOn(n id.Host) (id.Group, bool) {
 	return 0, false
 }
 
-// Removal says whether the cluster has dropped a dnode by itself, after offlineThreshold
-// (A27), and whether an operator has dealt with that. It stays with the tombstone, so every
-// host raises the alarm, whoever is master.
+// Removal records whether a dnode was dropped automatically after offlineThreshold (A27), and
+// whether an operator has acknowledged that. It is stored in the tombstone, so every host raises
+// the alarm, even after the master changes.
 //
-//	none ── away for too long ──▶ unacknowledged ── DROP DNODE, or CREATE DNODE ──▶ acknowledged
-//	                                                of its end point
+//	none ── offline too long ──▶ unacknowledged ── DROP DNODE, or CREATE DNODE ──▶ acknowledged
+//	                                               of its end point
 type Removal uint8
 
 // The numbers are part of the format.
@@ -226,7 +226,7 @@ const (
 	RemovalAcknowledged
 )
 
-// acknowledgeRemovalAt ends the alarm of the dnodes that were removed from an end point.
+// acknowledgeRemovalAt acknowledges all automatic removals of dnodes at endPoint.
 func (v *View) acknowledgeRemovalAt(endPoint string) {
 	for i, d := range v.Dnodes {
 		if d.EndPoint == endPoint && d.Removal == RemovalUnacknowledged {
@@ -235,7 +235,8 @@ func (v *View) acknowledgeRemovalAt(endPoint string) {
 	}
 }
 
-// whyDropped tells a host that comes back at an end point what it was, and how it gets in again.
+// whyDropped returns the message for a dropped host that reconnects from endPoint: the reason for
+// the drop and the steps to rejoin.
 func (d Dnode) whyDropped(endPoint string) string {
 	why := "dropped"
 	if d.Removal != RemovalNone {
@@ -244,16 +245,17 @@ func (d Dnode) whyDropped(endPoint string) string {
 	return fmt.Sprintf("%s: to let it in as another one, stop it, move what is in its dataDir aside, start it and type CREATE DNODE '%s'", why, endPoint)
 }
 
-// Labels say where a dnode stands, so that the replicas of a group can be kept apart (M1).
+// Labels give the location of a dnode, so that the replicas of a group can be placed in separate
+// failure domains (M1).
 type Labels struct {
-	Site string `json:",omitempty"` // typed as dc
+	Site string `json:",omitempty"` // the label "dc"
 	Rack string `json:",omitempty"`
 }
 
 var labelForm = regexp.MustCompile(`^\s*(dc|rack)\s*=\s*([a-z0-9._-]{1,32})\s*$`)
 
-// ParseLabels reads "rack=7,dc=b", in any case. Either may be missing, or both. Any other
-// key is an *Error: mistyped, it would protect nothing.
+// ParseLabels parses a case-insensitive list such as "rack=7,dc=b". Both keys are optional. Any
+// other key yields an *Error, because a mistyped label would give no protection.
 func ParseLabels(text string) (Labels, error) {
 	values := map[string]string{}
 	for part := range strings.FieldsFuncSeq(strings.ToLower(text), func(r rune) bool { return r == ',' }) {
@@ -266,7 +268,7 @@ func ParseLabels(text string) (Labels, error) {
 	return Labels{Site: values["dc"], Rack: values["rack"]}, nil
 }
 
-// String is what ParseLabels reads.
+// String returns l in the format that ParseLabels accepts.
 func (l Labels) String() string {
 	var parts []string
 	if l.Rack != "" {
@@ -292,17 +294,16 @@ func (c SetLabels) apply(v *View, _ time.Time) Result {
 	return Result{}
 }
 
-// Drain is a machine that is taken out for maintenance. Zero: none is.
+// Drain identifies a machine that is out of service for maintenance. The zero value means none.
 type Drain struct {
 	Dnode id.Host `json:",omitzero"` // zero: the arbitrator
 	Since time.Time
 }
 
-// Drained reports whether a dnode, or with zero the arbitrator, is taken out for
-// maintenance.
+// Drained reports whether dnode n, or the arbitrator if n is zero, is drained.
 func (v *View) Drained(n id.Host) bool { return v.Drain != Drain{} && v.Drain.Dnode == n }
 
-// MachineName is what people call a dnode, or with zero the arbitrator.
+// MachineName returns the display name of dnode n, or of the arbitrator if n is zero.
 func MachineName(n id.Host) string {
 	if n == 0 {
 		return "the arbitrator"
@@ -310,7 +311,7 @@ func MachineName(n id.Host) string {
 	return fmt.Sprintf("dnode %d", n)
 }
 
-// Refusal is what whoever wants to take another machine out is told.
+// Refusal returns the error message for an attempt to drain a second machine.
 func (d Drain) Refusal() string {
 	argument := "arbitrator"
 	if d.Dnode != 0 {
@@ -321,11 +322,11 @@ func (d Drain) Refusal() string {
 }
 
 type (
-	// DrainMachine takes a dnode, or with zero the arbitrator, out for maintenance, unless
-	// another machine is. It may be repeated.
+	// DrainMachine drains a dnode, or the arbitrator if Dnode is zero. It is idempotent, and
+	// fails if another machine is drained.
 	DrainMachine struct{ Dnode id.Host }
 
-	// UndrainMachine ends that. It may be repeated, and leaves the drain of another machine alone.
+	// UndrainMachine ends a drain. It is idempotent and does not affect other machines.
 	UndrainMachine struct{ Dnode id.Host }
 )
 
@@ -355,7 +356,7 @@ func (v *View) undrain(n id.Host) {
 	}
 }
 
-// checkMachine refuses a machine that the cluster does not have.
+// checkMachine returns an error if the cluster has no dnode n, or no arbitrator if n is zero.
 func (v *View) checkMachine(n id.Host) error {
 	switch d, known := v.Dnode(n); {
 	case n == 0 && v.Arbitrator.EndPoint == "":

@@ -1,22 +1,28 @@
-// Package mnode replicates the metadata of a cluster: who belongs to it, which
-// databases there are, which directories hold which replica, and who may log
-// in. It decides where replicas go and carries changes out step by step.
+// Package mnode replicates the metadata of a cluster: its hosts, databases, users and the
+// placement of every replica. It also plans changes to the cluster and executes them step by step.
 //
-// It holds no rows and no table schemas (those live in the vnodes; but see
-// Definition for what is under way to them), and it creates nothing on a host
-// itself: a host reads the record and makes itself equal to it (package node/host).
+// The metadata contains no rows and no table schemas. Those live in the vnodes; only unfinished
+// super table statements pass through here (see [Definition]). The package creates nothing on a
+// host. Each host reads the metadata and reconciles its replicas with it (package node/host).
 //
-//	Command ──propose──▶ log ──apply──▶ View (immutable, newest one published)
+//	Command ──propose──▶ log ──apply──▶ View (immutable; the latest is published)
 //	   ▲                                  │
-//	   │            facts (reports,       ▼
-//	   └──────────── link states) ──▶ plan: a pure function that names the next
-//	     actions' answers             step of everything unfinished
+//	   │                                  ▼
+//	 Master ◀────────── actions ──────── Plan (a pure function)
+//	   │                                  ▲
+//	   └──▶ Facts (host reports, link ────┘
+//	        states, results of actions)
 //
-// A View is a value: apply makes a new one and never touches an old one. The
-// plan keeps nothing between two looks, so any new mnode master takes up where
-// the last one died: what is unfinished is written in the View (a group that is
-// creating, a member that joins or leaves, a database that wants another number
-// of replicas, a dnode that is to be dropped or has another directory, an
-// arbitrator that has been replaced, a statement about a super table, a move, a round of
-// balancing), everything else is asked again.
+// [Mnode] is the Raft state machine. It applies each [Command] to a copy of the current [View] and
+// never modifies a published View. [Master] runs on the host that leads the mnode group, called the
+// master. It collects [Facts], calls [Plan] and executes the resulting actions, which are
+// idempotent.
+//
+// Plan keeps no state between calls, so a new master resumes where the previous one stopped. All
+// unfinished work is recorded in the View: a group being created, a member joining or leaving, a
+// changed replica count, a dnode being dropped or restored, a replaced arbitrator, a super table
+// statement, a move or a balancing round. The new master collects everything else again.
+//
+// A host is identified by the UUID of its data directory, not by its address. A witness is the
+// arbitrator's membership in one group.
 package mnode

@@ -10,50 +10,50 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// Heard is a report and when it came.
+// Heard is a report with its arrival time.
 type Heard struct {
 	Report Report
 	At     time.Time
-	// Hearsay came from the former master with its age: good enough to show,
-	// not to act on.
+	// Hearsay is set if the report was received by a previous master. It may be displayed, but
+	// does not show that the host is alive.
 	Hearsay bool
-	// Unready says why the host does not count as ready although it reports.
+	// Unready is the reason the host is not ready although it reports.
 	Unready
 }
 
-// Facts is what a master knows that is not replicated.
+// Facts is the master's unreplicated state. With the View, it is the input to Plan.
 type Facts struct {
 	NumOfMnodes int
-	Interval    time.Duration // of status reports
-	// OfflineThreshold is how long a dnode may be away before it is removed;
-	// zero: for ever.
+	Interval    time.Duration // status report interval
+	// OfflineThreshold is how long a dnode may be offline before it is removed. Zero disables
+	// removal.
 	OfflineThreshold time.Duration
-	Began            time.Time // of this leadership
+	Began            time.Time // when this host became master
 	Hosts            map[id.Host]Heard
 	// RefusedJoins is when a dropped dnode last reported from the end point of a dnode
 	// that has not joined yet.
 	RefusedJoins map[id.Host]time.Time
-	// Asked holds who answers at end points that are no arbitrator's yet.
+	// Asked holds the responses of prospective arbitrators, by end point.
 	Asked map[string]Answered
-	// Known is since when this master has known of a dnode's directory.
+	// Known is when this master first saw each dnode's directory in the View.
 	Known map[id.UUID]time.Time
-	// Changing is when this master last asked for a change of a group's members.
+	// Changing is when this master last requested a membership change of each group.
 	Changing map[id.Group]time.Time
-	// Transferred is when it last asked for a group to be handed over.
+	// Transferred is when this master last requested a leader transfer of each group.
 	Transferred map[id.Group]time.Time
-	// Linked holds former arbitrators, and directories of dnodes that are to be
-	// restored, that are connected all the same.
+	// Linked holds the connection state of former arbitrators and of the old directories of
+	// dnodes that are being restored.
 	Linked map[id.UUID]bool
-	// Arbitrator is the last answer of the one in force: it says nothing about another.
+	// Arbitrator is the last response of the arbitrator. It is valid only for its EndPoint.
 	Arbitrator Answered
-	// Enrolled and Retired hold what the arbitrator has confirmed to this
-	// master. Another master asks again: asking twice is harmless.
+	// Enrolled and Retired hold the requests that the arbitrator has confirmed to this master.
+	// They are idempotent, so a new master repeats them.
 	Enrolled map[Enrolment]bool
 	Retired  map[Enrolment]bool
-	// NoRoom holds what it had no room for when it was asked last.
+	// NoRoom marks the enrollments that last failed because the arbitrator was full.
 	NoRoom map[Enrolment]bool
-	// Defined holds what vgroups have done of definitions, with their refusal if
-	// they did not. Another master asks again: each number is carried out once.
+	// Defined holds the completed steps of definitions, with an error if the vgroup rejected
+	// one. A new master repeats them; a vgroup applies each number only once.
 	Defined map[Step]*Error
 	Balance BalanceFacts
 }
@@ -82,7 +82,7 @@ func (f *Facts) notice(now time.Time, v *View) {
 	maps.DeleteFunc(f.Defined, func(s Step, _ *Error) bool { return !unfinished(s) })
 }
 
-// silent is for how long this master has waited for a word of a dnode.
+// silent returns how long this master has gone without a report from d.
 func (f *Facts) silent(now time.Time, d Dnode) time.Duration {
 	last := now
 	if at, ok := f.Known[d.UUID]; ok {
@@ -94,11 +94,10 @@ func (f *Facts) silent(now time.Time, d Dnode) time.Duration {
 	return now.Sub(last)
 }
 
-// quietIntervals is how many status intervals a host may miss and still count
-// as ready.
+// quietIntervals is the number of status intervals that a host may miss and still count as ready.
 const quietIntervals = 3
 
-// Fresh returns the report of a host that has told this master lately.
+// Fresh returns the report of dnode n if this master received it within quietIntervals.
 func (f *Facts) Fresh(now time.Time, n id.Host) (*Report, bool) {
 	h, ok := f.Hosts[n]
 	if !ok || h.Hearsay || now.Sub(h.At) > quietIntervals*f.Interval {
@@ -107,8 +106,7 @@ func (f *Facts) Fresh(now time.Time, n id.Host) (*Report, bool) {
 	return &h.Report, true
 }
 
-// stillAt returns the member that an end point is recorded for, if it has said
-// lately that it is there.
+// stillAt returns the dnode recorded at endPoint, and whether a fresh report confirms that address.
 func (f *Facts) stillAt(now time.Time, v *View, endPoint string) (Dnode, bool) {
 	d, taken := v.DnodeAt(endPoint)
 	if !taken {
@@ -118,14 +116,14 @@ func (f *Facts) stillAt(now time.Time, v *View, endPoint string) (Dnode, bool) {
 	return d, ok && r.UUID == d.UUID && r.EndPoint == endPoint
 }
 
-// usable reports whether a host may be given something new.
+// usable reports whether d is ready to receive new replicas.
 func (f *Facts) usable(now time.Time, d Dnode) bool {
 	r, ok := f.Fresh(now, d.ID)
 	return ok && !d.Dropped && !d.Dropping && r.UUID == d.UUID && f.Hosts[d.ID].Reason == ""
 }
 
-// answering returns the hosts that may be given something new. It is not known yet
-// who they are while one has not reported to this master, and may still do.
+// answering returns the hosts that are ready to receive new replicas. known is false while the list
+// may be incomplete, because a host's report to this master is missing but not yet overdue.
 func (f *Facts) answering(now time.Time, v *View) (hosts []id.Host, known bool) {
 	known = true
 	for _, d := range v.Live() {
@@ -141,7 +139,8 @@ func (f *Facts) answering(now time.Time, v *View) (hosts []id.Host, known bool) 
 	return hosts, known
 }
 
-// leader returns the freshest claim to lead a group, with the host that makes it.
+// leader returns the status and the dnode of the replica that reports leading g in the highest
+// term. It returns false if no fresh report claims leadership.
 func (f *Facts) leader(now time.Time, v *View, g Group) (GroupReport, Dnode, bool) {
 	var best GroupReport
 	var host Dnode
@@ -158,8 +157,8 @@ func (f *Facts) leader(now time.Time, v *View, g Group) (GroupReport, Dnode, boo
 	return best, host, best.Term > 0
 }
 
-// unheard reports whether the arbitrator, which was needed since some time, has not
-// answered for longer than a host may be silent.
+// unheard reports whether the arbitrator has been silent for more than quietIntervals, counting
+// from needed at the earliest.
 func (f *Facts) unheard(now time.Time, v *View, needed time.Time) bool {
 	last := needed
 	for _, at := range []time.Time{f.Began, v.Arbitrator.Since} {
@@ -173,7 +172,7 @@ func (f *Facts) unheard(now time.Time, v *View, needed time.Time) bool {
 	return now.Sub(last) > quietIntervals*f.Interval
 }
 
-// Answered is an arbitrator's directory that has answered, where and when.
+// Answered records a response from an arbitrator.
 type Answered struct {
 	EndPoint string
 	UUID     id.UUID
@@ -183,8 +182,8 @@ type Answered struct {
 // settingArbitrator is the key of Report.Settings that names the arbitrator.
 const settingArbitrator = "arbitrator"
 
-// configured returns the arbitrator that the configuration of every host names,
-// if all of them say so and say the same.
+// configured returns the arbitrator setting of the hosts. agreed is true only if every joined host
+// has a fresh report and all settings are equal.
 func (f *Facts) configured(now time.Time, v *View) (endPoint string, agreed bool) {
 	for _, d := range v.Live() {
 		if d.UUID.IsZero() {
@@ -199,27 +198,27 @@ func (f *Facts) configured(now time.Time, v *View) (endPoint string, agreed bool
 	return endPoint, agreed
 }
 
-// Enrolment names a record that the arbitrator keeps, or must forget.
+// An Enrolment identifies the arbitrator's record of one witness.
 type Enrolment struct {
 	Group   id.Group
 	Replica id.Replica
 	Witness id.UUID
 }
 
-// BalanceFacts is what a master remembers for balancing. The next one does without, and waits
-// longer for it.
+// BalanceFacts is the master's unreplicated balancing state. A new master starts without it, which
+// only delays balancing.
 type BalanceFacts struct {
 	Interval time.Duration // BalanceConfig.Interval
-	// Due is what balance.Due has said last. It has named a move of that kind at every look
-	// Since then, with all hosts there; zero: nothing is due.
+	// Due is the last result of balance.Due. Since is the time from which a move of that kind
+	// has been due continuously, with all hosts available. It is zero if nothing is due.
 	Due    balance.Move
 	Since  time.Time
 	looked time.Time
-	moved  time.Time            // when a group was last seen to move
-	shifts map[id.Group]shifted // of the last restIntervals; made anew at each change
+	moved  time.Time            // when a move was last seen in progress
+	shifts map[id.Group]shifted // from the last restIntervals; copied on write
 }
 
-// shifted is a Shift that was asked for.
+// shifted records a requested Shift.
 type shifted struct {
 	term id.Term
 	at   time.Time
@@ -233,13 +232,13 @@ func (b *BalanceFacts) shift(now time.Time, a Shift) {
 	b.shifts = all
 }
 
-// recent reports whether something is to be left alone still. It may have been noted by a clock
-// that was far ahead.
+// recent reports whether at is within restIntervals of now. It uses the absolute difference,
+// because at may come from a clock that was far ahead.
 func (b *BalanceFacts) recent(now, at time.Time) bool {
 	return now.Sub(at).Abs() < restIntervals*b.Interval
 }
 
-// unfollowed is when the leader of this report was asked to hand over; zero: it was not.
+// unfollowed returns when a Shift was requested in the replica's current term, or zero if none was.
 func (b *BalanceFacts) unfollowed(line GroupReport) time.Time {
 	if s := b.shifts[line.Group]; s.term == line.Term {
 		return s.at
@@ -247,7 +246,7 @@ func (b *BalanceFacts) unfollowed(line GroupReport) time.Time {
 	return time.Time{}
 }
 
-// noticeLoad keeps Balance.Due, looking once a status interval.
+// noticeLoad updates f.Balance. It calls balance.Due at most once per status interval.
 func (f *Facts) noticeLoad(now time.Time, v *View) {
 	b := &f.Balance
 	if v.moving() || f.evacuating(now, v) {
@@ -269,7 +268,8 @@ func (f *Facts) noticeLoad(now time.Time, v *View) {
 	b.Due, b.looked = move, now
 }
 
-// noticeLoad works on a copy of the facts, so that reports do not wait for it.
+// noticeLoad updates the balancing facts. It computes on the copy f so that it does not block
+// incoming reports.
 func (s *Master) noticeLoad(now time.Time, v *View, f *Facts) {
 	f.noticeLoad(now, v)
 	s.mu.Lock()
@@ -278,7 +278,8 @@ func (s *Master) noticeLoad(now time.Time, v *View, f *Facts) {
 	s.mu.facts.Balance = f.Balance
 }
 
-// survey is the cluster with its leaders, and with what a round has to leave alone.
+// survey returns the input to package balance for round r, including the leaders and the pins that
+// keep replicas and leaders in place.
 func (f *Facts) survey(now time.Time, v *View, r Round) balance.Cluster {
 	c := f.cluster(v)
 	for i := range c.Groups {
@@ -300,7 +301,7 @@ func (f *Facts) survey(now time.Time, v *View, r Round) balance.Cluster {
 	return c
 }
 
-// plan is what is left to do in a round.
+// plan returns the remaining moves of round r.
 func (f *Facts) plan(now time.Time, v *View, r Round) []balance.Move {
 	if r.Leaders {
 		return balance.PlanLeaders(f.survey(now, v, r))

@@ -9,31 +9,30 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// Failover is one change of master: of all groups that left one host for another
-// within a second. It is put together from what both hosts have seen; the word
-// of the former master comes when it is back.
+// A Failover is one leader change, covering all groups that moved from one host to another within a
+// second. It merges the observations of both hosts. The former leader reports once it is back.
 type Failover struct {
-	Name   consensus.Leadership // the new leadership of the first group: no other change has it
+	Name   consensus.Leadership // the first group's new leadership; unique key
 	Groups int
-	Ended  []consensus.Leadership // what the former master led, the lowest groups only
-	From   id.Host                // zero: nobody whom the new master knew of
+	Ended  []consensus.Leadership // the former leader's terms, for the lowest groups only
+	From   id.Host                // zero if the new leader knew of no former leader
 	To     id.Host
-	At     time.Time // when the first group had its new master, by that one's clock
-	Heard  time.Time // last word of the former master, by the same clock
+	At     time.Time // when the first group had its new leader, by that leader's clock
+	Heard  time.Time // last message from the former leader, by the same clock
 	Cause  consensus.Cause
-	Mode   consensus.Mode // then
+	Mode   consensus.Mode // mode at the time
 	// As in consensus.Failover and consensus.Deposition.
 	Detection, Vote, FirstWrite, Stood time.Duration
-	// Boot is the start of the former master's process, zero if it is not known.
+	// Boot is the Report.Boot of the former leader, or zero if unknown.
 	Boot uint64
-	// Told: the former master has said what it saw.
+	// Told is set once the former leader has reported its observations.
 	Told bool
 }
 
-// keptFailovers bounds the list: years of a healthy cluster, and a bad night.
+// keptFailovers bounds View.Failovers. It covers years of normal operation plus one bad night.
 const keptFailovers = 100
 
-// NoteFailover records a change of master, or what has become known of it since.
+// NoteFailover records a leader change or updates its record.
 type NoteFailover struct{ Failover Failover }
 
 func (c NoteFailover) apply(v *View, _ time.Time) Result {
@@ -51,7 +50,7 @@ func (c NoteFailover) apply(v *View, _ time.Time) Result {
 	return Result{}
 }
 
-// maxEnded bounds what one Failover lists; a new master lists less.
+// maxEnded bounds Failover.Ended. A new leader reports fewer entries.
 const maxEnded = 64
 
 func (f Failover) check() error {
@@ -65,8 +64,8 @@ func failoverNamed(list []Failover, name consensus.Leadership) int {
 	return slices.IndexFunc(list, func(f Failover) bool { return f.Name == name })
 }
 
-// heard returns f with the new master's word for it. What the former one has
-// said of the cause, or has shown by starting anew, stays.
+// heard returns f updated with the new leader's report. It keeps a cause that the former leader
+// reported or that was inferred from its restart.
 func (f Failover) heard(c consensus.Failover) Failover {
 	f.Groups, f.Ended, f.Mode = c.Groups, c.Ended, c.Mode
 	f.Detection, f.Vote, f.FirstWrite = c.Detection, c.Vote, c.FirstWrite
@@ -76,8 +75,8 @@ func (f Failover) heard(c consensus.Failover) Failover {
 	return f
 }
 
-// told returns f with the former master's word for it. It knows why it fell
-// silent, and that it did not die; what it had said before, its successor knows.
+// told returns f updated with the former leader's report. That report explains a silence and rules
+// out a crash. A cause that was announced before the change is already recorded and is kept.
 func (f Failover) told(d consensus.Deposition) Failover {
 	f.Told = true
 	if f.From == f.To {
@@ -91,7 +90,7 @@ func (f Failover) told(d consensus.Deposition) Failover {
 	return f
 }
 
-// ends reports whether a host tells of this change.
+// ends reports whether d, reported by the host from, describes this failover.
 func (f Failover) ends(from id.Host, d consensus.Deposition) bool {
 	return f.From == from && slices.ContainsFunc(d.Ended, func(l consensus.Leadership) bool { return slices.Contains(f.Ended, l) })
 }
@@ -103,9 +102,9 @@ func (f Failover) same(o Failover) bool {
 		f.Boot == o.Boot && f.Told == o.Told
 }
 
-// Times returns when the former master was last well, as far as the new one
-// could tell, and how long after that the campaign and the first write were. A
-// host whose disk hangs is heard all the time: there the disk's last word counts.
+// Times returns when the former leader was last known to be healthy, and the delays from then to
+// the election campaign and to the first write. A host with a hung disk keeps sending messages, so
+// in that case the times count from the disk's last response.
 func (f Failover) Times() (well time.Time, detection, firstWrite time.Duration) {
 	well, detection, firstWrite = f.Heard, f.Detection, f.FirstWrite
 	if f.Cause == consensus.CauseDiskHung && !well.IsZero() {
@@ -120,7 +119,7 @@ func (f Failover) Times() (well time.Time, detection, firstWrite time.Duration) 
 	return well, detection, firstWrite
 }
 
-// Info says of a change what the cause alone does not.
+// Info returns a user-visible explanation of the cause.
 func (f Failover) Info() string {
 	switch f.Cause {
 	case consensus.CauseSilent:
@@ -173,7 +172,7 @@ func (v *View) News(host id.Host, h consensus.History) consensus.History {
 	return news
 }
 
-// logFailover tells an operator what has become known of a change of master.
+// logFailover logs the cause and the timing of a leader change.
 func (s *Master) logFailover(f Failover) {
 	well, detection, write := f.Times()
 	log := s.log
@@ -184,7 +183,7 @@ func (s *Master) logFailover(f Failover) {
 		"detection", detection.Round(time.Millisecond), "vote", f.Vote.Round(time.Millisecond), "first_write", write.Round(time.Millisecond), "mode", f.Mode.String())
 }
 
-// failovers notes what hosts have seen of changes of master.
+// failovers merges the leader changes reported by hosts and proposes new or changed records.
 func (p *planner) failovers() {
 	list := slices.Clone(p.v.Failovers)
 	for _, d := range p.v.Dnodes {
@@ -207,7 +206,7 @@ func (p *planner) failovers() {
 			}
 		}
 		if list[i].Cause == consensus.CauseSilent && f.Boot > 0 && r.Boot > f.Boot {
-			list[i].Cause = consensus.CauseKilled // it has started anew since
+			list[i].Cause = consensus.CauseKilled // it has restarted since
 		}
 	}
 	for _, f := range list {
@@ -217,14 +216,14 @@ func (p *planner) failovers() {
 	}
 }
 
-// hear adds what a new master has seen to the list.
+// hear merges the report of a new leader into list.
 func (p *planner) hear(list []Failover, to Dnode, c consensus.Failover) []Failover {
 	if i := failoverNamed(list, c.Leadership); i >= 0 {
 		list[i] = list[i].heard(c)
 		return list
 	}
 	if len(list) >= keptFailovers && c.At.Before(list[0].At) {
-		return list // it has been in the list, and has left it
+		return list // already evicted from the list
 	}
 	from, _ := p.v.DnodeOf(c.From)
 	f := Failover{Name: c.Leadership, From: from.ID, To: to.ID, At: c.At, Heard: c.Heard}

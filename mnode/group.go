@@ -8,44 +8,43 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// GroupState says how far a group's life has come (R40).
+// GroupState is the stage of a group's life cycle (R40).
 type GroupState uint8
 
-// The states of a group, the cautious one first.
+// The states of a group. The zero value is the safe one.
 const (
-	Creating GroupState = iota // members create their replicas, all of them passive
-	Formed                     // every member has confirmed: the replicas may take part
-	Dropping                   // members remove their replicas
+	Creating GroupState = iota // members are creating their replicas, which stay passive
+	Formed                     // every member has confirmed, so the replicas are active
+	Dropping                   // members are removing their replicas
 )
 
 func (s GroupState) String() string {
 	return [...]string{"creating", "ready", "dropping"}[s]
 }
 
-// Group is one replicated log: the mnode's own, or a vgroup, which holds a shard of a
-// database.
+// A Group is one Raft group: the mnode group, or a vgroup, which holds a shard of a database.
 type Group struct {
 	ID       id.Group
-	Database string // empty for the mnode's own group
+	Database string // empty for the mnode group
 	State    GroupState
-	Epoch    uint64 // log index of its creation: tells it from another of the same number (R40)
+	Epoch    uint64 // log index of its creation; distinguishes groups with the same ID (R40)
 	Doomed   uint64 // log index of its drop, zero until then
 	Members  []Member
-	// Founders is the initial record from which every replica of this group
-	// starts, also one that joins later.
+	// Founders is the initial membership. Every replica starts from it, including those that
+	// join later.
 	Founders    []Member
-	NextReplica id.Replica // never handed out yet (R38)
+	NextReplica id.Replica // next unallocated replica ID (R38)
 	Move        Move       `json:",omitzero"`
 }
 
-// Member binds a replica id to a directory for ever (R38).
+// A Member permanently binds a replica ID to a directory (R38).
 type Member struct {
 	Replica id.Replica
 	Dnode   id.Host   `json:",omitzero"` // zero for the arbitrator
-	UUID    id.UUID   // zero: the arbitrator, before it has ever answered
+	UUID    id.UUID   // zero for an arbitrator that has never responded
 	Witness bool      `json:",omitzero"`
 	Joining bool      `json:",omitzero"` // allocated, not yet a voter
-	Leaving bool      `json:",omitzero"` // no voter any more; its replica or record is yet to be removed
+	Leaving bool      `json:",omitzero"` // no longer a voter; awaiting cleanup
 	Created time.Time `json:",omitzero"`
 }
 
@@ -65,7 +64,7 @@ func hostsOf(members []Member) []id.Host {
 
 // Witness returns the arbitrator's current membership, voting or joining.
 func (g Group) Witness() (Member, bool) {
-	for i := len(g.Members) - 1; i >= 0; i-- { // the newest one, while it is being replaced
+	for i := len(g.Members) - 1; i >= 0; i-- { // newest first: there are two during a replacement
 		if m := g.Members[i]; m.Witness && !m.Leaving {
 			return m, true
 		}
@@ -73,38 +72,37 @@ func (g Group) Witness() (Member, bool) {
 	return Member{}, false
 }
 
-// On returns the membership of one host's directory.
+// On returns the data member whose directory is u.
 func (g Group) On(u id.UUID) (Member, bool) {
 	return find(g.Members, func(m Member) bool { return !m.Witness && m.UUID == u })
 }
 
-// at returns the membership of a dnode.
+// at returns the data member on dnode n.
 func (g Group) at(n id.Host) (Member, bool) {
 	return find(g.Members, func(m Member) bool { return !m.Witness && m.Dnode == n })
 }
 
-// gone reports whether the directory that a member is bound to will never come
-// back: its dnode has another one now, or none.
+// gone reports whether the directory of a data member is permanently lost, because its dnode was
+// dropped or has a different directory.
 func (v *View) gone(m Member) bool {
 	d, ok := v.Dnode(m.Dnode)
 	return !m.Witness && (!ok || d.Dropped || d.UUID != m.UUID)
 }
 
-// departs reports whether a data member is to leave its group as soon as others
-// have taken over.
+// departs reports whether a data member must leave its group once it has been replaced.
 func (v *View) departs(m Member) bool {
 	d, _ := v.Dnode(m.Dnode)
 	return !m.Witness && (d.Dropping || v.gone(m))
 }
 
-// wanted is how many data replicas a group should have; zero for the mnode's
-// own, which has as many as there is room for.
+// wanted returns the desired number of data replicas of g. It returns zero for the mnode group; see
+// planner.target.
 func (v *View) wanted(g Group) int {
 	db, _ := v.DatabaseOf(g)
 	return db.Options.Replica
 }
 
-// check reports why a database can't be created, wherever its vgroups go.
+// check returns an error if the database cannot be created, regardless of placement.
 func (c CreateDatabase) check(v *View) error {
 	if err := checkDatabaseName(c.Name); err != nil {
 		return err
@@ -121,7 +119,7 @@ func (c CreateDatabase) check(v *View) error {
 	return v.enough(c.Options.Replica)
 }
 
-// enough reports why no database can have so many replicas.
+// enough returns an error if the cluster has too few hosts for this number of replicas.
 func (v *View) enough(replicas int) error {
 	if n := len(v.holders()); n < replicas {
 		return fail(CodeOutOfDnodes, "more dnodes are needed: %d for REPLICA %d, there are %d", replicas, replicas, n)
@@ -171,7 +169,7 @@ func (c PlaceGroup) apply(v *View, now time.Time) Result {
 	old.State, old.Doomed = Dropping, uint64(v.Index)
 	n := v.addGroup(db.Name, c.Hosts, !c.Unarbitrated, now)
 	places := db.Siblings(c.Group)
-	places[slices.Index(places, c.Group)] = n // tables are dealt over the places
+	places[slices.Index(places, c.Group)] = n // keep the shard position
 	return Result{Number: uint64(n)}
 }
 
@@ -230,7 +228,7 @@ func (c DropDatabase) apply(v *View, now time.Time) Result {
 	return Result{}
 }
 
-// dropGroups has the hosts remove the replicas of a database.
+// dropGroups marks the vgroups of db as Dropping, so that the hosts remove their replicas.
 func (v *View) dropGroups(db Database) {
 	for _, n := range db.Groups {
 		g := v.group(n)
@@ -271,7 +269,7 @@ func (c AddMember) apply(v *View, now time.Time) Result {
 	witness := c.Dnode == 0
 	for _, m := range g.Members {
 		if m.Witness == witness && m.UUID == c.UUID && !m.Leaving {
-			return Result{Number: uint64(m.Replica)} // asked twice
+			return Result{Number: uint64(m.Replica)} // duplicate command
 		}
 	}
 	d, known := v.Dnode(c.Dnode)
@@ -323,7 +321,7 @@ func (c ForgetMember) apply(v *View, _ time.Time) Result {
 	}
 	i := slices.IndexFunc(g.Members, func(m Member) bool { return m.Replica == c.Replica })
 	if i < 0 {
-		return Result{} // asked twice
+		return Result{} // duplicate command
 	}
 	if m := g.Members[i]; !m.Leaving && !m.Joining {
 		return refuse(CodeConflict, "replica %d of group %d is a voter", c.Replica, c.Group)

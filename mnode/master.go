@@ -14,94 +14,92 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
-// Executor is what a master acts through. Every call is bounded by its ctx and
-// may be repeated.
+// An Executor performs the I/O of a Master. Every call is bounded by its ctx and may be retried.
 type Executor interface {
 	Proposer
-	// Read returns once this host has proved that it still leads the group and
-	// has applied everything committed before.
+	// Read returns once this host has confirmed that it still leads the group and has applied
+	// all entries committed before the call.
 	Read(ctx context.Context, group id.Group) error
-	// Enroll and Retire make the arbitrator keep or forget a record.
+	// Enroll and Retire create and retire the arbitrator's record of a witness.
 	Enroll(ctx context.Context, group id.Group, replica id.Replica, witness id.UUID) error
 	Retire(ctx context.Context, group id.Group, replica id.Replica, witness id.UUID) error
-	// ChangeMembers has the host that leads a group change its members.
+	// ChangeMembers asks the leader of a group to change its membership.
 	ChangeMembers(ctx context.Context, leader id.UUID, group id.Group, c consensus.Change) error
-	// Transfer has the host that leads a group hand it to another voter. Reports
-	// tell whether that took it.
+	// Transfer asks the leader of a group to transfer leadership to another voter. Later reports
+	// show whether the transfer succeeded.
 	Transfer(ctx context.Context, leader id.UUID, group id.Group, to id.Replica) error
-	// Define has a vgroup carry out an order. The refusal is the vgroup's own word.
+	// Define asks a vgroup to apply an Order. refusal is set if the vgroup rejected it.
 	Define(ctx context.Context, group id.Group, o Order) (refusal *Error, err error)
-	// Push gives a host the newest View.
+	// Push sends a View to a host.
 	Push(ctx context.Context, to id.UUID, v *View) error
-	// AskArbitrator returns the directory that answers at an end point.
+	// AskArbitrator returns the UUID of the arbitrator at endPoint.
 	AskArbitrator(ctx context.Context, endPoint string) (id.UUID, error)
 	// Linked reports whether a directory is connected to this host.
 	Linked(u id.UUID) bool
 }
 
-// MasterConfig holds what a master goes by. Fixed after NewMaster.
+// MasterConfig configures a Master. It must not be changed after NewMaster.
 type MasterConfig struct {
 	Self        id.UUID
-	NumOfMnodes int               // wanted replicas of the metadata; default 3
-	Interval    time.Duration     // of status reports; default 1 s
+	NumOfMnodes int               // desired number of metadata replicas; default 3
+	Interval    time.Duration     // status report interval; default 1 s
 	Settings    map[string]string // must be equal on all hosts (A38)
-	// OfflineThreshold is how long a dnode may be away before it is removed, if
-	// its replicas have another place; zero: for ever.
+	// OfflineThreshold is how long a dnode may be offline before it is removed, provided that
+	// other hosts can take its replicas. Zero disables removal.
 	OfflineThreshold time.Duration
-	// Survivor: this host went on alone once, so the arbitrator has to see it, also
-	// one that was emptied and that no group needs (R35).
+	// Survivor is set if this host was recovered with tnode recover. It must then contact the
+	// arbitrator, even one that was wiped and that no group needs (R35).
 	Survivor        bool
 	BalanceInterval time.Duration // BalanceConfig.Interval
-	// Now is the time of stamps; nil: this host's wall clock.
+	// Now returns the time for HLC timestamps. If it is nil, the wall clock is used.
 	Now func() time.Time
 }
 
 const (
-	actionTimeout = 5 * time.Second        // one try of one action
-	retryAfter    = 200 * time.Millisecond // a failed action is tried again
-	// repeatAfter is when an action that succeeded may be taken again, if the
-	// plan still names it: by then its effect is in a report.
+	actionTimeout = 5 * time.Second        // timeout of one attempt
+	retryAfter    = 200 * time.Millisecond // delay before a failed action is retried
+	// repeatAfter is the delay before a successful action may run again if Plan still returns
+	// it. It gives the effect time to appear in a report.
 	repeatAfter = 200 * time.Millisecond
-	// maxActions bounds what a master does at once; the rest waits for the
-	// next look.
+	// maxActions limits the number of concurrent actions. The rest wait for the next plan.
 	maxActions = 64
-	createWait = 20 * time.Second // CREATE DATABASE answers until then
+	createWait = 20 * time.Second // timeout of CREATE DATABASE
 	pushKey    = "push view to "
 )
 
-// Master carries out what Plan says while this host leads the mnode's group,
-// and keeps what hosts report. It starts anew with every leadership.
+// A Master collects host reports and executes the actions of Plan while this host leads the mnode
+// group. It resets its state at the start of every term that it leads.
 //
-// Lock order: Master.mu alone; only methods of Facts and heard.Notify are called with it held.
+// Lock order: Master.mu is held alone. Only methods of Facts and heard.Notify are called under it.
 type Master struct {
 	cfg      MasterConfig
 	mnode    *Mnode
 	executor Executor
 	log      *slog.Logger
-	heard    loop.Signal   // a host has reported something new
-	placing  chan struct{} // capacity 1: full while a database is placed and proposed
+	heard    loop.Signal   // notified when a report contains a change
+	placing  chan struct{} // semaphore that serializes database placement
 
 	mu struct {
 		sync.Mutex
 		facts Facts
 		tasks []Task
-		began map[string]time.Time // since when tasks are under way, as the last master said
-		older map[string]bool      // end points of dnodes whose program is too old
+		began map[string]time.Time // task start times from the previous master
+		older map[string]bool      // end points of dnodes whose binary is too old
 	}
 
 	// ---- owned by Run ----
-	running map[string]bool      // actions under way
-	retry   map[string]time.Time // actions that ended, not before
-	again   time.Time            // the first of those that the last look wanted
-	failed  map[string]failure   // their last errors
+	running map[string]bool      // actions in progress, by key
+	retry   map[string]time.Time // earliest time at which each action may run again
+	again   time.Time            // when to plan again at the latest
+	failed  map[string]failure   // last error of each action
 	pushed  map[id.Host]id.Index // newest View that a host has confirmed
-	warned  bool                 // that even groups have no arbitrator
-	logged  map[string]logged    // what was logged of unfinished tasks
+	warned  bool                 // warnEven has logged its warning
+	logged  map[string]logged    // log state of unfinished tasks
 	done    chan outcome
 	wait    sync.WaitGroup
 }
 
-// NewMaster makes the master of m's host. Call Run.
+// NewMaster returns a Master for the replica m. The caller must call Run.
 func NewMaster(cfg MasterConfig, m *Mnode, executor Executor, log *slog.Logger) *Master {
 	s := &Master{cfg: cfg, mnode: m, executor: executor, log: log, placing: make(chan struct{}, 1)}
 	s.mu.older = map[string]bool{}
@@ -119,7 +117,7 @@ func (s *Master) blankFacts() Facts {
 	}
 }
 
-// Run leads whenever this host leads the mnode's group, until ctx ends.
+// Run acts as the master whenever this host leads the mnode group. It returns when ctx is done.
 func (s *Master) Run(ctx context.Context) error {
 	for range s.changes(ctx) {
 		if term, leads := s.mnode.Leads(); leads {
@@ -150,7 +148,8 @@ func (s *Master) changes(ctx context.Context) func(yield func() bool) {
 	}
 }
 
-// lead is one leadership: it returns when it is lost, after all its actions.
+// lead runs the master loop for one term. It returns once leadership is lost and all its actions
+// have finished.
 func (s *Master) lead(ctx context.Context, term id.Term) {
 	ctx, cancel := context.WithCancel(ctx)
 	s.begin(term)
@@ -177,7 +176,7 @@ func (s *Master) lead(ctx context.Context, term id.Term) {
 	}
 }
 
-// begin forgets what the last leadership knew: only the log counts.
+// begin resets the state for a new term. Earlier reports are kept only as Hearsay.
 func (s *Master) begin(term id.Term) {
 	s.log.Info("mnode master", "term", term)
 	s.running, s.retry, s.failed = map[string]bool{}, map[string]time.Time{}, map[string]failure{}
@@ -194,8 +193,8 @@ func (s *Master) begin(term id.Term) {
 	s.heard.Notify()
 }
 
-// look plans and starts what is not under way yet. It returns when to look again
-// at the latest.
+// look runs Plan and starts the actions that are not yet in progress. It returns the maximum delay
+// until the next call.
 func (s *Master) look(ctx context.Context) time.Duration {
 	now := time.Now()
 	s.again = now.Add(s.cfg.Interval)
@@ -227,8 +226,8 @@ func (s *Master) look(ctx context.Context) time.Duration {
 	return s.again.Sub(now)
 }
 
-// push gives every other host the newest View; hosts that hold a replica of the
-// metadata have it from the log as well.
+// push sends v to every other host that does not have it yet. Hosts with a metadata replica also
+// receive it through the log.
 func (s *Master) push(ctx context.Context, now time.Time, v *View, f *Facts) {
 	for _, d := range v.Dnodes {
 		if d.Dropped || d.UUID.IsZero() || d.UUID == s.cfg.Self || s.pushed[d.ID] >= v.Index {
@@ -266,7 +265,7 @@ func (s *Master) updateFacts(change func(f *Facts)) {
 	change(&s.mu.facts)
 }
 
-// leading refuses with NotLeaderError unless this host leads.
+// leading returns a *consensus.NotLeaderError unless this host is the master.
 func (s *Master) leading() error {
 	if _, leads := s.mnode.Leads(); leads {
 		return nil
@@ -276,8 +275,8 @@ func (s *Master) leading() error {
 	return &consensus.NotLeaderError{Group: id.Mnode, Leader: s.mnode.mu.leader}
 }
 
-// leadsOn is leading for a statement that stands in the log already: the next master
-// carries it on, and knows what has become of it.
+// leadsOn is like leading, for a statement that is already in the log. Its error also wraps
+// consensus.ErrUnknownOutcome, because the next master completes the statement.
 func (s *Master) leadsOn() error {
 	if err := s.leading(); err != nil {
 		return fmt.Errorf("%w: it is accepted: %w", consensus.ErrUnknownOutcome, err)
@@ -285,10 +284,10 @@ func (s *Master) leadsOn() error {
 	return nil
 }
 
-// Exec runs one statement on the master. CREATE DATABASE waits until the
-// database can be used. An error that is no *Error may be a NotLeaderError or
-// consensus.ErrLost (certainly not done) or consensus.ErrUnknownOutcome (repeat
-// it with the same Request).
+// Exec runs one statement on the master. CREATE DATABASE waits until the database is usable.
+//
+// A *consensus.NotLeaderError or consensus.ErrLost means that the statement was not applied. After
+// consensus.ErrUnknownOutcome, which takes precedence, retry with the same Request.
 func (s *Master) Exec(ctx context.Context, request Request, c Command) (Result, error) {
 	if err := s.leading(); err != nil {
 		return Result{}, err
@@ -325,8 +324,8 @@ func (s *Master) Exec(ctx context.Context, request Request, c Command) (Result, 
 	return s.propose(ctx, request, s.mnode.View().Cluster.encryptPassword(c))
 }
 
-// Newest returns the View as of now: everything that any host was told before
-// the call is in it.
+// Newest performs a linearizable read: the returned View includes every change that was visible on
+// any host before the call.
 func (s *Master) Newest(ctx context.Context) (*View, error) {
 	if err := s.leading(); err != nil {
 		return nil, err
@@ -337,7 +336,7 @@ func (s *Master) Newest(ctx context.Context) (*View, error) {
 	return s.mnode.View(), nil
 }
 
-// warnEven says once what an even number of replicas is worth without an
+// warnEven warns, once per term, if a group has an even number of replicas and the cluster has no
 // arbitrator (A31, A34).
 func (s *Master) warnEven(v *View) {
 	even := slices.ContainsFunc(v.Groups, func(g Group) bool { return len(g.Data())%2 == 0 })
@@ -347,9 +346,9 @@ func (s *Master) warnEven(v *View) {
 	}
 }
 
-// findArbitrator keeps Facts.Arbitrator: from this host's own connection while
-// there is one, by asking the end point otherwise. While no group is even and
-// no second host is there, nobody is asked (A39), but by a survivor.
+// findArbitrator updates Facts.Arbitrator from this host's connection to the arbitrator, or
+// otherwise by querying its end point. It queries only if a group has a witness, if the UUID is
+// unknown and the cluster has several dnodes, or if this host is a Survivor (A39).
 func (s *Master) findArbitrator(ctx context.Context, now time.Time, v *View) {
 	arb := v.Arbitrator
 	if arb.EndPoint == "" {
@@ -377,8 +376,8 @@ func (s *Master) noteArbitrator(from string, u id.UUID, at time.Time) {
 	s.updateFacts(func(f *Facts) { f.Arbitrator = Answered{EndPoint: from, UUID: u, At: at} })
 }
 
-// setArbitrator puts another arbitrator into force once it has answered; an
-// empty end point: none.
+// setArbitrator switches to the arbitrator at endPoint, provided that it responds. An empty
+// endPoint removes the arbitrator.
 func (s *Master) setArbitrator(ctx context.Context, request Request, endPoint string) (Result, error) {
 	set := SetArbitrator{EndPoint: endPoint, Configured: s.mnode.View().Arbitrator.Configured}
 	if endPoint != "" {

@@ -17,14 +17,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
-// Mnode is this host's replica of the metadata: a consensus.StateMachine that
-// publishes each state as a View. Apply and Install are called by one goroutine
-// at a time; everything else may be called by any.
+// Mnode is this host's replica of the metadata. It is a consensus.StateMachine that publishes each
+// state as a View. Calls to Apply and Install must be serialized; all other methods are safe for
+// concurrent use.
 type Mnode struct {
 	dir     string
 	view    atomic.Pointer[View]
-	saved   atomic.Uint64 // index of the View in the file
-	changed loop.Signal   // the View or the leadership
+	saved   atomic.Uint64 // index of the last View saved to disk
+	changed loop.Signal   // notified when the View or the leader changes
 
 	mu struct {
 		sync.Mutex
@@ -36,10 +36,10 @@ type Mnode struct {
 
 var _ consensus.StateMachine = (*Mnode)(nil)
 
-// Open reads the last checkpoint in dir, which it makes if there is none, or the
-// copy of another replica's state that has taken its place. checkpointed is what the log
-// says is durable here (consensus.Stored.Checkpoint), zero for a new replica. What was
-// applied after it comes again through Apply.
+// Open opens the metadata replica in dir, creating dir if needed. It loads the last checkpoint, or
+// the received snapshot that supersedes it. checkpointed is the index that the WAL records as
+// durable (consensus.Stored.Checkpoint), or zero for a new replica. Entries after the loaded state
+// are replayed through Apply.
 func Open(dir string, checkpointed id.Index) (*Mnode, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("open metadata: %w", err)
@@ -63,14 +63,14 @@ func Open(dir string, checkpointed id.Index) (*Mnode, error) {
 	return m, nil
 }
 
-// Applied is the last entry that the View holds.
+// Applied returns the index of the last entry applied to the View.
 func (m *Mnode) Applied() id.Index { return m.view.Load().Index }
 
 // View returns the newest state that this host has applied. It is immutable.
 func (m *Mnode) View() *View { return m.view.Load() }
 
-// Watch returns a channel that is closed at the next change of the View or of
-// leadership. Ask for it before looking.
+// Watch returns a channel that is closed at the next change of the View or the leader. Call it
+// before reading the state, or a change may be missed.
 func (m *Mnode) Watch() <-chan struct{} { return m.changed.Watch() }
 
 // Leads reports whether this host is the mnode master, and in which term.
@@ -80,8 +80,8 @@ func (m *Mnode) Leads() (id.Term, bool) {
 	return m.mu.term, m.mu.leads
 }
 
-// Apply implements consensus.StateMachine. An entry that can't be read stops
-// the group on this host: going on without it would differ from the others.
+// Apply implements consensus.StateMachine. An entry that cannot be decoded stops the group on this
+// host, because skipping it would make the replicas diverge.
 func (m *Mnode) Apply(entries []consensus.Entry) ([]any, error) {
 	results := make([]any, len(entries))
 	was := m.view.Load()
@@ -107,15 +107,15 @@ func (m *Mnode) publish(v *View) {
 	m.changed.Notify()
 }
 
-// Checkpoint implements consensus.StateMachine: the whole state is one small
-// file that is replaced in one step.
+// Checkpoint implements consensus.StateMachine. The whole state is one small file, which is
+// replaced atomically.
 func (m *Mnode) Checkpoint(context.Context) (id.Index, error) {
 	v := m.view.Load()
 	if uint64(v.Index) <= m.saved.Load() {
 		return v.Index, nil
 	}
 	err := save(filepath.Join(m.dir, fileName), v)
-	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) { // the old file is as it was
+	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) { // the old file is intact
 		err = fmt.Errorf("%w: %w", consensus.ErrDiskFull, err)
 	}
 	if err != nil {
@@ -139,12 +139,12 @@ func (m *Mnode) Close() error {
 	return nil
 }
 
-// Proposer is what the metadata needs of the replicated log.
+// A Proposer appends an entry to a group's Raft log and returns the result of applying it.
 type Proposer interface {
 	Propose(ctx context.Context, group id.Group, data []byte) (any, error)
 }
 
-// propose puts one command into the log and returns what it did.
+// propose appends one command to the log and returns its result.
 func propose(ctx context.Context, log Proposer, e Envelope) (Result, error) {
 	data, err := e.Encode()
 	if err != nil {
@@ -155,14 +155,14 @@ func propose(ctx context.Context, log Proposer, e Envelope) (Result, error) {
 		return Result{}, fmt.Errorf("propose metadata: %w", err)
 	}
 	result, ok := answer.(Result)
-	if !ok { // applied before this host could tell: restored from a snapshot
+	if !ok { // the entry arrived in a snapshot, so its result is unknown
 		return Result{}, fmt.Errorf("propose metadata: %w", consensus.ErrUnknownOutcome)
 	}
 	return result, nil
 }
 
-// Bootstrap proposes the first command of a cluster, on its first host. It may be
-// repeated until it is known to be done.
+// Bootstrap proposes the first command of a cluster, on its first host. It is idempotent, so the
+// caller may retry until it succeeds.
 func Bootstrap(ctx context.Context, log Proposer, c BootstrapCluster) error {
 	hash, err := HashPassword(DefaultPassword)
 	if err != nil {

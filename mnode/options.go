@@ -27,8 +27,8 @@ const (
 	maxDatabase = 64
 )
 
-// Options are the properties of a database. Replica, Vgroups, Keep and
-// Precision have effect; Others are accepted and shown, and but for RetentionBytes have none.
+// Options are the properties of a database. Replica, Vgroups, KeepMinutes and Precision take
+// effect. Others are only stored and shown, except for the one that RetentionBytes reads.
 type Options struct {
 	Replica   int      // data replicas, 1 to 4; default 1
 	Vgroups   int      // 1 to 1024; default 2
@@ -36,14 +36,14 @@ type Options struct {
 	Strict    bool     // shown only; default true
 	Others    []Option // by name
 
-	// ImplicitReplica is set if Replica is 1 although no statement asked for that.
-	// On a cluster of several hosts, such a database raises an alarm.
+	// ImplicitReplica is set if Replica is 1 by default rather than by request. On a cluster of
+	// several hosts, such a database raises an alarm.
 	ImplicitReplica bool `json:",omitempty"`
 
-	// KeepMinutes is the age from which rows are refused and dropped; default
-	// 3650 days. 365000 days, which are allowed, do not fit a time.Duration.
+	// KeepMinutes is the age beyond which rows are rejected and deleted; default 3650 days. It is
+	// not a time.Duration, because the maximum of 365000 days would overflow one.
 	KeepMinutes int64
-	// FirstKeepMinutes is what KeepMinutes was at creation; zero: it was never altered.
+	// FirstKeepMinutes is KeepMinutes at creation, or zero if it was never altered.
 	FirstKeepMinutes int64 `json:",omitempty"`
 	// DurationMinutes is shown only; default 10 days.
 	DurationMinutes int64
@@ -55,7 +55,7 @@ type Option struct {
 	Value string
 }
 
-// DefaultOptions returns what a database gets when nothing is said.
+// DefaultOptions returns the options of a database created without any.
 func DefaultOptions() Options {
 	return Options{
 		Replica: 1, Vgroups: 2, Precision: "ms", Strict: true,
@@ -63,7 +63,7 @@ func DefaultOptions() Options {
 	}
 }
 
-// Other returns the value of an option without effect.
+// Other returns the value of the named option in o.Others.
 func (o Options) Other(name string) (string, bool) {
 	x, ok := find(o.Others, func(x Option) bool { return x.Name == name })
 	return x.Value, ok
@@ -91,14 +91,13 @@ func (o Options) Check() error {
 	return nil
 }
 
-// normal returns o in the one form in which equal options are equal bytes.
+// normal returns o in canonical form, in which equal options have equal encodings.
 func (o Options) normal() Options {
 	o.Others = slices.SortedFunc(slices.Values(o.Others), func(a, b Option) int { return strings.Compare(a.Name, b.Name) })
 	return o
 }
 
-// reserved names belong to the dialect itself: clients expect its own tables
-// there.
+// reserved lists the system databases of the SQL dialect, where clients expect system tables.
 var reserved = []string{"information_schema", "performance_schema"}
 
 func checkDatabaseName(name string) error {
@@ -111,7 +110,7 @@ func checkDatabaseName(name string) error {
 	return nil
 }
 
-// String prints the options as CREATE DATABASE takes them.
+// String formats the options in CREATE DATABASE syntax.
 func (o Options) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "REPLICA %d VGROUPS %d KEEP %s DURATION %s PRECISION '%s'",
@@ -122,7 +121,7 @@ func (o Options) String() string {
 	return b.String()
 }
 
-// String prints an option as CREATE DATABASE takes it.
+// String formats the option in CREATE DATABASE syntax.
 func (x Option) String() string {
 	if x.Name == "comment" || x.Name == "cachemodel" {
 		return sql.Setting{Option: x.Name, Text: x.Value}.String()
@@ -130,7 +129,7 @@ func (x Option) String() string {
 	return strings.ToUpper(x.Name) + " " + x.Value
 }
 
-// Span prints minutes as options show them: 10d, 90m.
+// Span formats minutes in the largest exact unit, such as 10d or 90m.
 func Span(minutes int64) string {
 	switch {
 	case minutes%minutesPerDay == 0:
@@ -152,27 +151,27 @@ func (o Options) TimeUnit() sql.Precision {
 	return sql.Millisecond
 }
 
-// KEEP has to change at the same entry on all replicas of a vgroup. So every replica begins
-// with the KEEP that its database was created with, whenever it is made, and each change is a
-// Definition: it goes through the log of every vgroup.
+// KEEP must change at the same log entry on all replicas of a vgroup. Every replica therefore
+// starts with the KEEP that its database was created with, and each change is a Definition that
+// passes through the log of every vgroup.
 
-// FirstKeep is how long a vgroup keeps rows until its log says otherwise.
+// FirstKeep returns the retention period that a vgroup uses until its log changes it.
 func (o Options) FirstKeep() time.Duration { return KeepOf(cmp.Or(o.FirstKeepMinutes, o.KeepMinutes)) }
 
-// KeepOf is a KEEP of so many minutes; what is longer than a Duration is for ever.
+// KeepOf converts a KEEP in minutes to a Duration. On overflow it saturates, which means unlimited.
 func KeepOf(minutes int64) time.Duration {
 	return time.Duration(min(minutes, math.MaxInt64/int64(time.Minute))) * time.Minute
 }
 
-// alterKeep notes another KEEP of a database that exists.
+// alterKeep changes the KEEP of a database, which must exist.
 func (v *View) alterKeep(database string, minutes int64) error {
 	db := v.databaseNamed(database)
 	o := db.Options
-	if minutes < minutesPerDay && o.KeepMinutes >= minutesPerDay { // "6m" for half a year would remove everything
+	if minutes < minutesPerDay && o.KeepMinutes >= minutesPerDay { // "6m" meant as six months would delete everything
 		return fail(CodeOptions, "Invalid database options: KEEP of %d minutes would remove nearly all rows of %s: give days, at least 1", minutes, database)
 	}
 	o.FirstKeepMinutes = cmp.Or(o.FirstKeepMinutes, o.KeepMinutes)
-	o.KeepMinutes, o.DurationMinutes = minutes, min(o.DurationMinutes, minutes) // as CREATE DATABASE wants them
+	o.KeepMinutes, o.DurationMinutes = minutes, min(o.DurationMinutes, minutes) // CREATE DATABASE requires DURATION <= KEEP
 	if err := o.Check(); err != nil {
 		return err
 	}
@@ -180,21 +179,21 @@ func (v *View) alterKeep(database string, minutes int64) error {
 	return nil
 }
 
-// optionRetention is among Options.Others, where programs without pipes have always kept it.
+// optionRetention is stored in Options.Others, as it was in versions without pipes.
 const optionRetention = "wal_retention_size"
 
-// Unless a database says otherwise. Beyond that comparing rows is cheaper than shipping the log, and a
-// start, which reads all of it, takes too long.
+// The default WAL retention is the smaller of 8 GiB and a tenth of the disk. Beyond that, comparing
+// rows is cheaper than shipping the log, and startup, which reads the whole WAL, takes too long.
 const (
 	defaultRetentionBytes = 8 << 30
 	retentionPartOfDisk   = 10
 )
 
-// RetentionBytes is how much log a replica may pin for pipes, on a disk of this size (zero: not known).
-// Without a bound it is math.MaxInt64.
+// RetentionBytes returns how much WAL a replica may retain for pipes. diskBytes is the disk size,
+// or zero if unknown. The result is math.MaxInt64 if retention is unlimited.
 func (o Options) RetentionBytes(diskBytes uint64) uint64 {
 	text, _ := o.Other(optionRetention)
-	kib, _ := strconv.ParseInt(text, 10, 64) // zero if it is not said
+	kib, _ := strconv.ParseInt(text, 10, 64) // zero if unset
 	switch {
 	case kib < 0 || kib > math.MaxInt64>>10:
 		return math.MaxInt64

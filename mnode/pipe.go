@@ -16,57 +16,58 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// Pipe has databases of this cluster shipped to another one (package replication). Its slices are
-// replaced, never changed.
+// A Pipe replicates databases of this cluster to another cluster, the sink (package replication).
+// Its slices are shared between Views and must be replaced, not modified.
 type Pipe struct {
 	Name string
-	// Number is never given out again, not after tnode recover either: the logs of both clusters know the
-	// pipe by it.
+	// Number identifies the pipe in the logs of both clusters. It is never reused, even after
+	// tnode recover.
 	Number  uint64
 	Created time.Time
 	Sink    PipeSink
 	Known   KnownSink `json:",omitzero"`
-	// All is every database, also later ones, but for those that are named log or audit. Databases are
-	// shipped in any case.
+	// All selects every current and future database except those named log or audit. The
+	// databases listed in Databases are always selected.
 	All       bool     `json:",omitzero"`
 	Databases []string `json:",omitempty"`
-	// OwnOnly passes no rows on that another pipe has brought.
+	// OwnOnly disables the forwarding of rows received from another pipe.
 	OwnOnly bool `json:",omitzero"`
-	// Users has the sink create the users and grants that it lacks.
+	// Users makes the sink create the users and grants that it lacks.
 	Users bool `json:",omitzero"`
 
-	// Stopped says that an operator has stopped it; for the databases in Except the opposite holds. It
-	// keeps its positions and the log.
+	// Stopped is set if an operator has stopped the pipe. It is inverted for the databases in
+	// Except. A stopped pipe keeps its positions and its WAL retention pins.
 	Stopped bool     `json:",omitzero"`
 	Except  []string `json:",omitempty"`
-	// Starts counts how often it was started: streams that have given up try at once. Resyncs counts
-	// how often its streams were asked to compare all rows.
+	// Starts counts start commands; an increment makes failed streams retry immediately. Resyncs
+	// counts requests to compare all rows.
 	Starts  uint32 `json:",omitzero"`
 	Resyncs uint32 `json:",omitzero"`
 }
 
-// PipeSink is the way into the other cluster.
+// PipeSink holds the connection settings for the sink cluster.
 type PipeSink struct {
-	URLs     []string // of its hosts, such as http://b1:6041; any will do
+	URLs     []string // interchangeable sink hosts, such as http://b1:6041
 	User     string
 	Password string `json:",omitempty"` // plain text: from View.SinkOf, the default, or from an old entry
-	CA       string `json:",omitempty"` // PEM, for https; empty: those of the system
+	CA       string `json:",omitempty"` // PEM, for https; empty: the system CA certificates
 
 	Encrypted []byte `json:",omitempty"` // the password as it is stored; see Cluster.encrypt
 }
 
-// Secure reports whether any of its URLs is one of https.
+// Secure reports whether any of the URLs uses https.
 func (s PipeSink) Secure() bool {
 	return slices.ContainsFunc(s.URLs, func(url string) bool { return strings.HasPrefix(url, "https://") })
 }
 
-// Skip is entries of one vgroup that an operator has had a pipe pass over. It is listed for ever.
+// A Skip is a range of one vgroup's log entries that a pipe omits at an operator's request. Skips
+// are recorded permanently.
 type Skip struct {
 	Pipe        string
-	Number      uint64 // of the pipe
+	Number      uint64 // Pipe.Number
 	Database    string
 	Group       id.Group
-	Table       string `json:",omitempty"` // or super table; empty: all
+	Table       string `json:",omitempty"` // table or super table; empty: all
 	First, Last id.Index
 	Reason      string    // why the sink refused them
 	User        string    `json:",omitempty"`
@@ -78,15 +79,15 @@ func (s Skip) Covers(table string, entry id.Index) bool {
 	return s.First <= entry && entry <= s.Last && (s.Table == "" || s.Table == table)
 }
 
-// Takes reports whether a database of this name is one of the pipe's, unless it has REPLICATE 0.
+// Takes reports whether the pipe selects a database of this name. It does not check REPLICATE 0.
 func (p Pipe) Takes(database string) bool {
 	return p.All && database != "log" && database != "audit" || slices.Contains(p.Databases, database)
 }
 
-// Runs reports whether a database of the pipe is to be shipped now.
+// Runs reports whether the pipe is running for one of its databases.
 func (p Pipe) Runs(database string) bool { return p.Stopped == slices.Contains(p.Except, database) }
 
-// PipesOf is the pipes that leave a database, stopped ones among them.
+// PipesOf returns the outgoing pipes of a database, including stopped ones.
 func (v *View) PipesOf(database string) (pipes []Pipe) {
 	if db, ok := v.Database(database); !ok || db.Unpiped {
 		return nil
@@ -99,8 +100,9 @@ func (v *View) PipesOf(database string) (pipes []Pipe) {
 	return pipes
 }
 
-// Piped reports whether the vgroups of a database are to know that pipes leave it. They forget drops when
-// that changes, so it waits for the definitions under way: each has to find the same in all vgroups.
+// Piped reports whether the vgroups of a database should treat it as having outgoing pipes. A
+// change makes them stop sharing earlier drops, so the result is frozen while definitions are in
+// progress: each definition must see the same state in all vgroups.
 func (v *View) Piped(database string) bool {
 	for i := range v.Definitions {
 		if d := &v.Definitions[i]; d.Database == database {
@@ -113,7 +115,7 @@ func (v *View) Piped(database string) bool {
 // keptDroppedNames bounds View.DroppedNames.
 const keptDroppedNames = 256
 
-// nameDropped remembers that a database was dropped, or forgets it.
+// nameDropped adds name to v.DroppedNames if dropped is set, and removes it otherwise.
 func (v *View) nameDropped(name string, dropped bool) {
 	names := slices.DeleteFunc(slices.Clone(v.DroppedNames), func(n string) bool { return n == name })
 	if dropped {
@@ -122,21 +124,22 @@ func (v *View) nameDropped(name string, dropped bool) {
 	v.DroppedNames = append([]string(nil), names[max(0, len(names)-keptDroppedNames):]...)
 }
 
-// maxSinkURL has room for a scheme and an end point.
+// maxSinkURL is the maximum length of a sink URL: a scheme and an end point.
 const maxSinkURL = len("https://") + maxEndPoint
 
-// KnownSink is what a sink has said of itself. With it a pipe outlives the hosts that it was given.
+// KnownSink is the cluster ID and the host list that a sink has advertised. It keeps a pipe working
+// after the configured sink hosts are gone.
 type KnownSink struct {
 	Cluster id.Cluster
-	URLs    map[id.Host]string `json:",omitempty"` // by its dnodes; replaced, never changed
+	URLs    map[id.Host]string `json:",omitempty"` // by sink dnode; must be replaced, not modified
 }
 
-// Equal reports whether two say the same.
+// Equal reports whether k and o have the same cluster and URLs.
 func (k KnownSink) Equal(o KnownSink) bool {
 	return k.Cluster == o.Cluster && maps.Equal(k.URLs, o.URLs)
 }
 
-// Bounded is as much of it as a View keeps.
+// Bounded returns a copy of k that is reduced to the size limits of a View.
 func (k KnownSink) Bounded() KnownSink {
 	urls := map[id.Host]string{}
 	for _, n := range slices.Sorted(maps.Keys(k.URLs)) {
@@ -145,12 +148,12 @@ func (k KnownSink) Bounded() KnownSink {
 		}
 	}
 	if len(urls) == 0 {
-		urls = nil // as after a snapshot
+		urls = nil // match a decoded snapshot
 	}
 	return KnownSink{k.Cluster, urls}
 }
 
-// LearnSink notes it, unless the pipe has been given other hosts than Given meanwhile.
+// LearnSink records a pipe's KnownSink, unless the pipe's URLs no longer equal Given.
 type LearnSink struct {
 	Name  string
 	Given []string
@@ -186,9 +189,9 @@ func (o SchemaOwner) Supersedes(old SchemaOwner) bool {
 	return o.Cluster != 0 && cmp.Or(cmp.Compare(o.Term, old.Term), cmp.Compare(old.Created, o.Created), cmp.Compare(o.Cluster, old.Cluster)) > 0
 }
 
-// nextTerm returns the term with which a cluster claims the ownership. A takeover gets the next
-// even term. The owner's own claim gets an odd one, which does not rise if it is repeated. So a
-// takeover also wins over claims of the former owner that the new one has not heard of.
+// nextTerm returns the term with which a cluster claims ownership. A takeover gets the next even
+// term. The owner's own claim gets an odd term, which does not increase if it is repeated. A
+// takeover therefore also wins over claims of the former owner that the new owner has not received.
 func (o SchemaOwner) nextTerm(claimant id.Cluster) uint64 {
 	if claimant == o.Cluster {
 		return o.Term | 1
@@ -299,7 +302,7 @@ func (c Cluster) encryptPassword(command Command) Command {
 	return command
 }
 
-// reencryptPasswords follows a change of the secret.
+// reencryptPasswords encrypts the pipe passwords with the new secret after a rotation.
 func (v *View) reencryptPasswords() {
 	for i := range v.Pipes {
 		if s := &v.Pipes[i].Sink; len(s.Encrypted) > 0 {

@@ -9,10 +9,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// caughtUpEntries is how far behind a learner may be when it is promoted (R23).
+// caughtUpEntries is the maximum lag, in entries, at which a learner is promoted (R23).
 const caughtUpEntries = 50
 
-// planner collects the next steps and what the others wait for.
+// planner accumulates the actions and tasks of one call to Plan.
 type planner struct {
 	now     time.Time
 	v       *View
@@ -24,9 +24,8 @@ type planner struct {
 	turnTaken bool // see takeTurn
 }
 
-// Plan names the next step of everything that is unfinished: a pure function
-// of the replicated record and of what this master has been told. Whoever
-// becomes master computes the same from the same, so nothing is lost with one.
+// Plan returns the next actions for all unfinished work, and tasks that describe that work. It is a
+// pure function of its arguments, so a new master can resume the work of the previous one.
 func Plan(now time.Time, v *View, f *Facts) ([]Action, []Task) {
 	if v.Cluster.ID == 0 {
 		return nil, nil
@@ -67,10 +66,9 @@ func (p *planner) task(g Group, what, waiting string, args ...any) {
 	p.tasks = append(p.tasks, Task{Group: g.ID, What: what, Waiting: fmt.Sprintf(waiting, args...)})
 }
 
-// create takes a group from its record to formed (R40): every data host has
-// its passive replica, the arbitrator its record. If one of them does not answer the
-// group is placed anew without it: it holds nothing yet, and gets what it lacks later,
-// as any group does.
+// create advances a group from Creating to Formed (R40). That requires a passive replica on every
+// data host and the witness record at the arbitrator. If a member is unreachable, the group is
+// placed again without it. The group is still empty, and missing members are added later as usual.
 func (p *planner) create(g Group) {
 	if slices.ContainsFunc(g.Members, p.missed) {
 		hosts, _ := p.f.answering(p.now, p.v)
@@ -99,15 +97,15 @@ func (p *planner) create(g Group) {
 	p.do(Decide{FormGroup{Group: g.ID, Epoch: g.Epoch}})
 }
 
-// placeAgain makes a group that was never formed on other hosts.
+// placeAgain proposes new hosts for a group that was never formed.
 func (p *planner) placeAgain(g Group, hosts []id.Host) {
 	p.layout().Remove(p.f.weigh(p.v, g))
 	hosts = p.layout().Place(balance.Group{}, p.v.wanted(g), candidates(hosts))
 	p.do(Decide{PlaceGroup{Group: g.ID, Epoch: g.Epoch, Hosts: hosts, Unarbitrated: p.unarbitrated(g)}})
 }
 
-// missed reports whether a member of a group that is being created does not come:
-// its directory is gone, or nobody has heard of it for some time.
+// missed reports whether a member of a new group is unavailable: its directory is lost, or it has
+// been silent for more than quietIntervals.
 func (p *planner) missed(m Member) bool {
 	if m.Witness {
 		return m.UUID != p.v.Arbitrator.UUID || p.f.unheard(p.now, p.v, m.Created)
@@ -116,14 +114,15 @@ func (p *planner) missed(m Member) bool {
 	return p.lost(m) || p.f.silent(p.now, d) > quietIntervals*p.f.Interval
 }
 
-// unarbitrated reports whether a group that is being created is to begin without the
-// arbitrator.
+// unarbitrated reports whether a new group must start without its witness because the arbitrator is
+// unreachable.
 func (p *planner) unarbitrated(g Group) bool {
 	w, has := g.Witness()
 	return has && p.f.unheard(p.now, p.v, w.Created)
 }
 
-// confirmed reports whether a member's host has the replica it should have.
+// confirmed reports whether the host of m has reported a running replica with the expected ID and
+// epoch.
 func (p *planner) confirmed(g Group, m Member) bool {
 	r, ok := p.f.Fresh(p.now, m.Dnode)
 	if !ok || r.UUID != m.UUID {
@@ -133,8 +132,8 @@ func (p *planner) confirmed(g Group, m Member) bool {
 	return has && line.Self == m.Replica && line.Epoch == g.Epoch && line.Fault == ""
 }
 
-// drop takes a doomed group out: first the replicas, then the arbitrator's
-// record, then the group's own.
+// drop removes a dropped group: first its replicas, then the arbitrator's record, then its
+// metadata.
 func (p *planner) drop(g Group) {
 	for _, m := range g.Members {
 		if !m.Witness && !p.lost(m) && !p.removed(g, m) {
@@ -152,14 +151,14 @@ func (p *planner) drop(g Group) {
 	p.do(Decide{RemoveGroup{Group: g.ID, Epoch: g.Epoch}})
 }
 
-// lost reports whether nobody need wait for what a member's host does: its
-// directory is gone, or it is silent and being dropped.
+// lost reports whether there is no point in waiting for the host of m: its directory is lost, or it
+// is offline and being dropped.
 func (p *planner) lost(m Member) bool {
 	d, _ := p.v.Dnode(m.Dnode)
 	return p.v.gone(m) || d.Dropping && p.f.silent(p.now, d) > quietIntervals*p.f.Interval
 }
 
-// removed reports whether a host that knows of the drop has no such replica.
+// removed reports whether the host of m has processed the drop of g and no longer has the replica.
 func (p *planner) removed(g Group, m Member) bool {
 	r, ok := p.f.Fresh(p.now, m.Dnode)
 	if !ok || r.UUID != m.UUID || uint64(r.Done) < g.Doomed {
@@ -169,12 +168,12 @@ func (p *planner) removed(g Group, m Member) bool {
 	return !has
 }
 
-// The proposer decides. A command that makes vgroups names the hosts of each, chosen by
-// package balance on the master that proposes it. apply only checks whether they can be
-// had in the state that it meets: so hosts of two versions never choose differently.
+// Placement is decided before a command is proposed. A command that creates vgroups lists their
+// hosts, which the master chooses with package balance. apply only checks that those hosts are
+// still valid, so replicas that run different versions cannot diverge.
 
-// errStale refuses places that the state does not have any more. The proposer decides
-// anew, in the name of the same request; no client sees it.
+// errStale rejects a placement that is no longer valid. The master chooses again and retries with
+// the same Request, so clients never see this error.
 var errStale = fail(1, "a host that was to hold a vgroup can't any more")
 
 func candidates(hosts []id.Host) []balance.Candidate {
@@ -185,8 +184,8 @@ func candidates(hosts []id.Host) []balance.Candidate {
 	return list
 }
 
-// layout is the load of each dnode once this plan is carried out. Most plans place nothing,
-// and do without.
+// layout returns the load of each dnode, including the placements of this plan. It is computed
+// lazily, because most plans place nothing.
 func (p *planner) layout() *balance.Layout {
 	if p.placed == nil {
 		p.placed = p.f.layout(p.v)
@@ -196,8 +195,8 @@ func (p *planner) layout() *balance.Layout {
 
 func (f *Facts) layout(v *View) *balance.Layout { return balance.NewLayout(f.cluster(v)) }
 
-// cluster is the dnodes that stay and their groups, as package balance wants them. Sizes
-// change slowly: the last report does, however old.
+// cluster converts the remaining dnodes and their groups to the input of package balance. Sizes
+// change slowly, so it uses the last report regardless of its age.
 func (f *Facts) cluster(v *View) (c balance.Cluster) {
 	for _, d := range v.Dnodes {
 		if d.holds() {
@@ -217,8 +216,8 @@ func (f *Facts) disk(n id.Host) balance.Disk {
 	return balance.Disk{DiskBytes: r.DiskBytes, FreeBytes: r.FreeBytes}
 }
 
-// weigh is a group on the hosts where it is going to be, with the size of the replica that
-// has been watched longest: a new one knows little yet.
+// weigh returns the target hosts and the size of g. It takes the size from the replica that has
+// been measured longest, because the figures of a new replica are unreliable.
 func (f *Facts) weigh(v *View, g Group) balance.Group {
 	best := Usage{Watched: -1}
 	for _, m := range g.Data() {
@@ -234,8 +233,8 @@ func (f *Facts) weigh(v *View, g Group) balance.Group {
 	return out
 }
 
-// has reports whether every vgroup can be where it was placed: on one host at least, on
-// no more than it has replicas, on none twice (A6).
+// has reports whether every host list in places is valid: between one and replicas distinct hosts
+// (A6), all of which may hold replicas.
 func (v *View) has(places [][]id.Host, replicas int) bool {
 	return !slices.ContainsFunc(places, func(hosts []id.Host) bool {
 		different := slices.Compact(slices.Sorted(slices.Values(hosts)))
@@ -244,8 +243,8 @@ func (v *View) has(places [][]id.Host, replicas int) bool {
 	})
 }
 
-// holds reports whether a dnode may hold replicas: it is a member with a directory, and
-// stays.
+// holds reports whether a dnode may hold replicas: it has joined and is neither dropped nor being
+// dropped.
 func (d Dnode) holds() bool { return !d.Dropped && !d.Dropping && !d.UUID.IsZero() }
 
 // holders returns the dnodes that may hold replicas.

@@ -16,8 +16,8 @@ import (
 
 const taskBalance = "balance"
 
-// balance begins a round when one is due, and makes its moves: one at a time, each planned
-// from the cluster as the last one has left it.
+// balance starts a round when one is due and runs its moves one at a time. It plans again after
+// each move.
 func (p *planner) balance() {
 	round := p.v.Balance.Round
 	if round.Number == 0 {
@@ -38,7 +38,7 @@ func (p *planner) balance() {
 	}
 }
 
-// nextRound is the round that is due, and how long it has to wait yet.
+// nextRound returns the round that is due, if any, and the remaining delay before it may start.
 func (p *planner) nextRound() (begin BeginRound, wait time.Duration, due bool) {
 	b := &p.f.Balance
 	if b.Since.IsZero() {
@@ -56,7 +56,7 @@ func (p *planner) nextRound() (begin BeginRound, wait time.Duration, due bool) {
 	return BeginRound{Scope: Scope{Leaders: b.Due.Kind == balance.Leader}, Reason: b.Due.Why()}, wait, true
 }
 
-// nextMove is the first step of the plan, or the end of the round.
+// nextMove returns the action for the first planned move, or EndRound if none is left.
 func (p *planner) nextMove(round Round) Action {
 	moves := p.f.plan(p.now, p.v, round)
 	if len(moves) == 0 {
@@ -73,7 +73,7 @@ func (p *planner) nextMove(round Round) Action {
 	return Decide{MoveGroup{Group: g.ID, Hosts: append(stay, m.To), Reason: m.Why(), Round: round.Number, As: g.NextReplica}}
 }
 
-// switchedOff says why nothing is balanced unasked (M5); empty: it is.
+// switchedOff returns the reason automatic balancing is disabled (M5), or "" if it is enabled.
 func (p *planner) switchedOff() string {
 	switch p.v.Balance.Switch {
 	case BalanceOff:
@@ -89,8 +89,8 @@ func (p *planner) switchedOff() string {
 	return ""
 }
 
-// unrest says why nothing is to be moved now for the sake of balance; empty: all is well.
-// A cluster that has lost something needs its strength for that.
+// unrest returns the reason balancing must wait, or "" if the cluster is healthy. A degraded
+// cluster needs its resources for recovery.
 func (p *planner) unrest() string {
 	if slices.ContainsFunc(p.v.Databases, func(d Database) bool { return d.Split.Phase != NoSplit }) {
 		return "a database is getting more vgroups"
@@ -114,7 +114,7 @@ func (p *planner) unrest() string {
 	return ""
 }
 
-// restless is unrest for one group.
+// restless returns the reason g blocks balancing, or "" if it does not.
 func (p *planner) restless(g Group) string {
 	line, _, led := p.f.leader(p.now, p.v, g)
 	w, arbitrated := g.Witness()
@@ -133,13 +133,12 @@ func (p *planner) restless(g Group) string {
 	return ""
 }
 
-// giveUpAfter is how long a group waits for a host that it is on its way to. A restart is
-// shorter.
+// giveUpAfter is how long a group waits for the host of a new replica. It outlasts a restart.
 const giveUpAfter = time.Minute
 
 const taskMove = "move vgroup"
 
-// move takes a group a step nearer to where it is to be. All its steps are one task.
+// move plans the next step of the move of g. It reports all steps as a single task.
 func (p *planner) move(g Group) {
 	before := len(p.tasks)
 	if failure, lasting := p.hopeless(g); failure != "" {
@@ -154,8 +153,8 @@ func (p *planner) move(g Group) {
 	p.tasks = append(p.tasks[:before], task)
 }
 
-// nextHost lets one more replica join, or ends a move that has arrived. It reports whether
-// it could.
+// nextHost adds a member on the next target host, or ends a completed move. It returns false if the
+// target host is not ready.
 func (p *planner) nextHost(g Group) bool {
 	for _, n := range g.Move.Hosts {
 		if _, there := g.at(n); there {
@@ -173,8 +172,8 @@ func (p *planner) nextHost(g Group) bool {
 	return true
 }
 
-// hopeless says why a move is to be called off; empty: it is not. The failure is lasting if
-// the balancer would not learn of it in another way.
+// hopeless returns the reason a move must be cancelled, or "" if it can continue. lasting is set if
+// the balancer could not detect the cause itself and would plan the same move again.
 func (p *planner) hopeless(g Group) (failure string, lasting bool) {
 	if n := p.v.wanted(g); n != 0 && n != len(g.Move.Hosts) {
 		return fmt.Sprintf("its database has REPLICA %d now", n), false
@@ -200,8 +199,8 @@ func (p *planner) hopeless(g Group) (failure string, lasting bool) {
 	return "", false
 }
 
-// sound reports whether the voters that stay have everything: a good replica is not given
-// up for the sake of a move while another one is behind (M2).
+// sound reports whether the remaining voters are in sync. A move must not remove a healthy replica
+// while another one lags (M2).
 func (p *planner) sound(g Group, line GroupReport, keep []Member) bool {
 	i := slices.IndexFunc(keep, func(m Member) bool { return !m.Joining && (!p.answers(m) || !inSync(line, m)) })
 	if i >= 0 {
@@ -213,17 +212,18 @@ func (p *planner) sound(g Group, line GroupReport, keep []Member) bool {
 // PlanRow is a line of SHOW BALANCE PLAN.
 type PlanRow struct {
 	Kind     string   // "leader", "replica", or "none" in the only line of an empty plan
-	Group    id.Group // zero there, as are the hosts
+	Group    id.Group // zero in an empty plan, as are From and To
 	From, To id.Host
 	Bytes    uint64
-	// The loads of both hosts, before and after; empty for a move that has begun.
+	// FromLoad and ToLoad are the loads before and after the move. They are empty for a move in
+	// progress.
 	FromLoad, ToLoad string
 	Reason           string
-	Status           string // when it happens, or what it waits for
+	Status           string // when the move starts, or why it is blocked
 }
 
-// BalancePlan lists the moves that are under way, and those that follow: in the round that
-// runs or is due, or else if BALANCE VGROUP were typed.
+// BalancePlan lists the moves in progress, followed by the planned moves of the current or due
+// round. If there is no such round, it lists the moves that BALANCE VGROUP would make.
 func (s *Master) BalancePlan(ctx context.Context) ([]PlanRow, error) {
 	v, err := s.Newest(ctx)
 	if err != nil {
@@ -252,7 +252,7 @@ func (p *planner) planRows() (rows []PlanRow) {
 	return rows
 }
 
-// movingRows pairs the hosts that a group has yet to leave with those that it goes to.
+// movingRows returns the remaining steps of the move of g, pairing each source host with a target.
 func (p *planner) movingRows(g Group) (rows []PlanRow) {
 	leaves := slices.DeleteFunc(g.Data(), g.Move.to)
 	for _, n := range g.Move.Hosts {
@@ -266,7 +266,7 @@ func (p *planner) movingRows(g Group) (rows []PlanRow) {
 	return rows
 }
 
-// outlook is the round whose plan is shown, and what becomes of it.
+// outlook returns the round whose plan is shown, and its status text.
 func (p *planner) outlook() (Round, string) {
 	round, unrest := p.v.Balance.Round, p.unrest()
 	begin, wait, due := p.nextRound()
@@ -292,6 +292,7 @@ func (p *planner) outlook() (Round, string) {
 	return round, fmt.Sprintf("in %s, or by BALANCE VGROUP", wait)
 }
 
+// whyEmpty returns the explanation for an empty plan.
 func (p *planner) whyEmpty() string {
 	hosts := p.v.holders()
 	if len(hosts) < balance.LeastHosts {

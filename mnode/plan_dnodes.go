@@ -10,9 +10,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// moveDnodes notes members that answer at another address: the directory is
-// the identity, the address is not (R31). An address where another member still
-// is stays with that one.
+// moveDnodes records address changes. A dnode is identified by its directory, not by its address
+// (R31). An address that another member still reports from is not reassigned.
 func (p *planner) moveDnodes() {
 	for _, d := range p.v.Dnodes {
 		r, ok := p.f.Fresh(p.now, d.ID)
@@ -25,8 +24,8 @@ func (p *planner) moveDnodes() {
 	}
 }
 
-// restoreDnodes keeps the places of dnodes that are to be restored open, until a
-// new directory has come or the old one is back: that one has the data.
+// restoreDnodes adds a task for each dnode that is waiting for a new directory. If the old
+// directory returns, it cancels the restore, because that directory has the data.
 func (p *planner) restoreDnodes() {
 	for _, d := range p.v.Live() {
 		if !d.Restoring {
@@ -40,7 +39,7 @@ func (p *planner) restoreDnodes() {
 	}
 }
 
-// dropDnodes makes a tombstone of every leaving dnode that nothing needs.
+// dropDnodes completes the drop of every dnode that no longer belongs to any group.
 func (p *planner) dropDnodes() {
 	for _, d := range p.v.Dnodes {
 		if !d.Dropping {
@@ -54,7 +53,7 @@ func (p *planner) dropDnodes() {
 	}
 }
 
-// The tasks that are about a dnode.
+// Names of the tasks that concern a dnode.
 const (
 	taskRestore = "restore dnode"
 	taskDrop    = "drop dnode"
@@ -62,17 +61,16 @@ const (
 )
 
 const (
-	// offlineAfter is the silence after which it is noted that a dnode is offline. A
-	// restart is no news.
+	// offlineAfter is the silence after which a dnode is marked offline. It outlasts a restart.
 	offlineAfter = time.Minute
-	// minSilence is the silence that a master wants to have seen itself, by a
-	// clock that does not step, before it removes anybody. It is at most a tenth of
-	// offlineThreshold, or a change of master would start a short one anew.
+	// minSilence is the silence that a master must observe itself, on the monotonic clock, before
+	// it removes a dnode. It is capped at a tenth of offlineThreshold, because otherwise a master
+	// change would restart a short threshold.
 	minSilence = time.Hour
 )
 
-// watchDnodes notes since when dnodes are away, and removes those that stay away
-// for longer than offlineThreshold (A27).
+// watchDnodes records when dnodes go offline and removes those that stay offline for longer than
+// offlineThreshold (A27).
 func (p *planner) watchDnodes() {
 	threshold := p.f.OfflineThreshold
 	for _, d := range p.v.Live() {
@@ -93,8 +91,8 @@ func (p *planner) watchDnodes() {
 	}
 }
 
-// removeOverdue drops a dnode that has been away for too long, unless its
-// replicas have no other place: then it stays a member, and someone must come.
+// removeOverdue drops a dnode that has been offline for too long. If its replicas cannot be rebuilt
+// elsewhere, it remains a member and an operator must intervene.
 func (p *planner) removeOverdue(d Dnode, silent time.Duration) {
 	if why := p.unremovable(d); why != "" {
 		p.tasks = append(p.tasks, Task{Dnode: d.ID, What: taskRemove, Waiting: why})
@@ -105,8 +103,7 @@ func (p *planner) removeOverdue(d Dnode, silent time.Duration) {
 	}
 }
 
-// unremovable says why the replicas of a dnode can't be made again elsewhere;
-// empty: they can.
+// unremovable returns the reason the replicas of d cannot be rebuilt elsewhere, or "" if they can.
 func (p *planner) unremovable(d Dnode) string {
 	others := 0
 	for _, x := range p.v.Live() {
@@ -137,13 +134,13 @@ func (p *planner) unremovable(d Dnode) string {
 
 const (
 	taskDrain = "drain dnode"
-	// drainRetry is how long a group is left alone after a hand-over that did not come about:
-	// each try holds its writes up.
+	// drainRetry is the minimum interval between leader transfers of one group during a drain.
+	// Each attempt stalls the group's writes.
 	drainRetry = 5 * time.Second
 )
 
-// drain hands away what a drained dnode leads, whatever the key balance says. The dnode
-// stays a voter, so it still takes over from a host that dies.
+// drain transfers leadership away from a drained dnode, regardless of the balance setting. The
+// dnode remains a voter, so it can still take over from a failed host.
 func (p *planner) drain() {
 	if p.v.Drain.Dnode == 0 {
 		return
@@ -163,12 +160,13 @@ func (p *planner) drain() {
 			p.tasks = append(p.tasks, Task{Group: g.ID, Dnode: p.v.Drain.Dnode, What: taskDrain, Waiting: p.handAway(g, leads)})
 		}
 		if g.ID == id.Mnode && len(g.Data()) > 1 && len(p.v.holders()) <= 2 {
-			return // what goes before the mnode comes back to it (R44)
+			return // move the mnode first, or the other groups would return to its host (R44)
 		}
 	}
 }
 
-// handAway gives a group to the fit host that leads least, and says what it waits for.
+// handAway transfers leadership of g to the eligible host that leads the fewest groups. It returns
+// the wait reason for the task.
 func (p *planner) handAway(g Group, leads map[id.Host]int) (waiting string) {
 	line, from, _ := p.f.leader(p.now, p.v, g)
 	fit := slices.DeleteFunc(g.Data(), func(m Member) bool { return m.Dnode == from.ID || !p.relieves(line, m) })
@@ -183,26 +181,27 @@ func (p *planner) handAway(g Group, leads map[id.Host]int) (waiting string) {
 	return fmt.Sprintf("dnode %d is to take it over", to.Dnode)
 }
 
-// relieves reports whether a member can take its group over, and would not give it back.
+// relieves reports whether m can take over leadership and keep it.
 func (p *planner) relieves(line GroupReport, m Member) bool {
 	d, _ := p.v.Dnode(m.Dnode)
 	badDisk := slices.ContainsFunc(p.f.Hosts[d.ID].Report.Findings, alarm.Finding.DiskFails)
 	return inSync(line, m) && p.answers(m) && p.f.usable(p.now, d) && !badDisk
 }
 
-// A dnode that is dropped while it is well is emptied as gently as one is balanced. Where a copy
-// is missing, or a host is silent, nothing waits.
+// A healthy dnode that is being dropped is evacuated at the same throttled rate as balancing. The
+// throttle does not apply to a group with a missing replica or an offline host.
 
 const awaitsItsTurn = "vgroups leave a dnode that is well one at a time, with a pause after each"
 
-// unhurried reports whether a vgroup that is to have t replicas has them all, and needs another
-// only because a dnode is dropped.
+// unhurried reports whether a vgroup has all t replicas and needs another only because a dnode is
+// being dropped.
 func (p *planner) unhurried(g Group, t int) bool {
 	lacking := func(m Member) bool { return m.Joining || p.v.gone(m) || !p.answers(m) }
 	return p.v.evacuates(g) && len(g.Data()) >= t && !slices.ContainsFunc(g.Data(), lacking)
 }
 
-// takeTurn reports whether an unhurried vgroup may begin now. Only the first that asks may.
+// takeTurn reports whether an unhurried vgroup may start its move now. Only the first call in each
+// plan can return true.
 func (p *planner) takeTurn() bool {
 	first := !p.turnTaken
 	p.turnTaken = true
@@ -212,7 +211,7 @@ func (p *planner) takeTurn() bool {
 // pauses reports whether the last move was too recent for another.
 func (b *BalanceFacts) pauses(now time.Time) bool { return now.Sub(b.moved) < b.Interval/pausePart }
 
-// evacuates reports whether a vgroup has a replica on a dnode that is dropped.
+// evacuates reports whether a vgroup has a replica on a dnode that is being dropped.
 func (v *View) evacuates(g Group) bool {
 	return g.ID != id.Mnode && g.State != Dropping && slices.ContainsFunc(g.Data(), func(m Member) bool {
 		d, _ := v.Dnode(m.Dnode)
@@ -220,7 +219,7 @@ func (v *View) evacuates(g Group) bool {
 	})
 }
 
-// evacuating reports whether such a replica is being replaced.
+// evacuating reports whether a replica on a dnode that is being dropped is being replaced.
 func (f *Facts) evacuating(now time.Time, v *View) bool {
 	return slices.ContainsFunc(v.Groups, func(g Group) bool {
 		if !slices.ContainsFunc(g.Members, func(m Member) bool { return m.Joining && !m.Witness }) || !v.evacuates(g) {

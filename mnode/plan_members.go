@@ -8,11 +8,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// members keeps the voters of a formed group as they should be: the data
-// replicas of the record, and the arbitrator exactly while their number is even
-// (R7). Everything that has to change changes in one joint step (R22), which
-// waits until all of it is ready: a learner that has caught up (R23), a witness
-// that is enrolled (R39), a leader that stays (R21).
+// members reconciles the voters of a formed group. They should be the data replicas in the View,
+// plus the witness if their number is even (R7). All differences are applied in one joint consensus
+// change (R22). It waits until learners have caught up (R23), the witness is enrolled (R39) and the
+// leader is a member that stays (R21).
 func (p *planner) members(g Group) {
 	line, host, led := p.f.leader(p.now, p.v, g)
 	if !led {
@@ -40,8 +39,7 @@ func (p *planner) members(g Group) {
 	}
 }
 
-// unneeded strikes out an arbitrator that was to join a group which is odd now,
-// and stays so.
+// unneeded removes a joining witness from a group whose voter count is odd and will stay odd.
 func (p *planner) unneeded(g Group, line GroupReport) {
 	if slices.ContainsFunc(g.Data(), func(m Member) bool { return m.Joining || p.v.departs(m) }) {
 		return
@@ -58,14 +56,14 @@ func (p *planner) unneeded(g Group, line GroupReport) {
 	}
 }
 
-// calm reports whether no change of a group can be under way any more that this
-// master has asked for, or the last one.
+// calm reports whether all membership changes of g that this master or its predecessor requested
+// have finished or timed out.
 func (p *planner) calm(g Group) bool {
 	return p.now.Sub(p.f.Began) > actionTimeout && p.now.Sub(p.f.Changing[g.ID]) > actionTimeout
 }
 
-// carried reports whether a majority of voters answers: a change that these
-// could not end would stop the group.
+// carried reports whether a majority of want is reachable. Otherwise a change to want could not
+// complete and would stall the group.
 func (p *planner) carried(want []Member) bool {
 	n := 0
 	for _, m := range want {
@@ -76,13 +74,13 @@ func (p *planner) carried(want []Member) bool {
 	return n > len(want)/2
 }
 
-// arbitratorAnswers reports whether the directory answers in which an arbitrator has its
-// record: another one at its address does not vote.
+// arbitratorAnswers reports whether the arbitrator that holds witness m is reachable. It compares
+// UUIDs, because a different directory at the same address cannot vote for m.
 func (p *planner) arbitratorAnswers(m Member) bool {
 	return p.f.Linked[m.UUID] || m.UUID == p.f.Arbitrator.UUID && p.now.Sub(p.f.Arbitrator.At) <= quietIntervals*p.f.Interval
 }
 
-// headless says what becomes of a group that has work to do and no master.
+// headless adds a task for a leaderless group that has pending changes or has lost all replicas.
 func (p *planner) headless(g Group) {
 	data := g.Data()
 	switch {
@@ -93,7 +91,8 @@ func (p *planner) headless(g Group) {
 	}
 }
 
-// record brings the View in line with the configuration that Raft has applied.
+// record updates the View to match the configuration that Raft has applied. It reports whether it
+// proposed a command.
 func (p *planner) record(g Group, line GroupReport) bool {
 	voters := line.voters()
 	var noted []id.Replica
@@ -104,10 +103,10 @@ func (p *planner) record(g Group, line GroupReport) bool {
 	}
 	for _, m := range g.Members {
 		if m.Leaving && slices.Contains(voters, m.Replica) {
-			return false // older than the record: look again later
+			return false // the report is older than the View
 		}
 	}
-	// One that was taken back and came to vote all the same is removed again.
+	// Ignore a voter whose join was cancelled too late. A later change removes it.
 	voters = slices.DeleteFunc(voters, func(r id.Replica) bool {
 		return !slices.ContainsFunc(g.Members, func(m Member) bool { return m.Replica == r })
 	})
@@ -120,12 +119,10 @@ func (p *planner) record(g Group, line GroupReport) bool {
 	return true
 }
 
-// takeBack strikes out a member that was to join and is not wanted any more:
-// its dnode is being dropped or has lost its directory again, the arbitrator is
-// another one, the database has been given fewer replicas, its move was called off,
-// or its host has fallen silent and another one is there. It waits until no
-// change can be under way any more, asked for by this master or the last one,
-// that makes it a voter.
+// takeBack cancels a join that is no longer wanted, and reports whether it found one. That is the
+// case if the dnode is being dropped or has lost its directory again, the arbitrator was replaced,
+// the replica count was lowered, the move was cancelled, or the host is offline and another is
+// available. It first waits until no pending change can still promote the member (see calm).
 func (p *planner) takeBack(g Group, line GroupReport, leader Dnode, t int) bool {
 	extra := len(p.staying(g)) - t
 	for i := len(g.Members) - 1; i >= 0; i-- { // the newest first
@@ -154,18 +151,17 @@ func (p *planner) takeBack(g Group, line GroupReport, leader Dnode, t int) bool 
 	return false
 }
 
-// replaceable reports whether a group has waited long enough for the host of a member that
-// joins, and has another choice.
+// replaceable reports whether the host of a joining member has been offline for giveUpAfter and
+// another host is available. A member on a restored dnode is never replaced.
 func (p *planner) replaceable(g Group, m Member) bool {
 	d, _ := p.v.Dnode(m.Dnode)
 	restored := slices.ContainsFunc(g.Data(), func(x Member) bool { return x.Dnode == d.ID && p.v.gone(x) })
 	return !restored && p.f.silent(p.now, d) > giveUpAfter && slices.ContainsFunc(p.v.Live(), func(x Dnode) bool { return p.free(g, x) })
 }
 
-// clear strikes out former members, once every data replica that stays has
-// applied the change that removed them (R24). It reports whether the rest has to
-// wait. That an arbitrator can't be told holds up nothing: nobody asks it for that
-// replica any more.
+// clear deletes a former member once every remaining data replica has applied its removal (R24). It
+// reports whether further changes must wait. An unreachable arbitrator blocks nothing, because its
+// old replica ID is no longer used.
 func (p *planner) clear(g Group) bool {
 	for _, m := range g.Members {
 		if !m.Leaving {
@@ -187,8 +183,7 @@ func (p *planner) clear(g Group) bool {
 	return false
 }
 
-// appliedRemoval reports whether a member's configuration is without another
-// one.
+// appliedRemoval reports whether the configuration applied by member at no longer contains removed.
 func (p *planner) appliedRemoval(g Group, at, removed Member) bool {
 	r, ok := p.f.Fresh(p.now, at.Dnode)
 	if !ok || r.UUID != at.UUID {
@@ -199,8 +194,7 @@ func (p *planner) appliedRemoval(g Group, at, removed Member) bool {
 	return has && !still && len(line.Members) > 0
 }
 
-// difference returns the one joint change from the voters that Raft has to the
-// ones that are wanted.
+// difference returns the joint change from the current voters to want, and whether they differ.
 func difference(line GroupReport, want []Member) (consensus.Change, bool) {
 	have := line.voters()
 	c := consensus.Change{Voters: have}
@@ -217,12 +211,11 @@ func difference(line GroupReport, want []Member) (consensus.Change, bool) {
 	return c, len(c.AddVoter)+len(c.Remove) > 0
 }
 
-// arbitrator decides which one is in force, and notes which directory answers
-// there. A new directory (it was wiped), or another arbitrator, makes every
-// even group replace its witness (R41), the mnode's own first.
+// arbitrator updates the end point and the UUID of the current arbitrator. If the arbitrator was
+// wiped or replaced, every even group replaces its witness (R41), starting with the mnode group.
 //
-// ALTER CLUSTER ARBITRATOR sets it at once. The configuration counts when it
-// changes: all hosts name the same one, and it is another than the last time.
+// ALTER CLUSTER ARBITRATOR takes effect immediately. The configuration takes effect only when it
+// changes: all hosts must agree on a value that differs from the one last adopted.
 func (p *planner) arbitrator() {
 	known, answers := p.v.Arbitrator, p.f.Arbitrator.UUID
 	if c, agreed := p.f.configured(p.now, p.v); agreed && c != known.Configured {
@@ -234,8 +227,8 @@ func (p *planner) arbitrator() {
 	}
 }
 
-// follow puts the arbitrator that the configuration names into force, once it
-// has answered: a slip of the pen must not cost the one that there is.
+// follow switches to the configured arbitrator once it has responded, so that a typo cannot remove
+// a working arbitrator.
 func (p *planner) follow(endPoint string) {
 	set := SetArbitrator{EndPoint: endPoint, Configured: endPoint}
 	if known := p.v.Arbitrator; endPoint != "" && endPoint != known.EndPoint {
@@ -250,8 +243,8 @@ func (p *planner) follow(endPoint string) {
 	p.do(Decide{set})
 }
 
-// witness leads the arbitrator's membership to the point where it may vote. A
-// wiped arbitrator gets a new replica id (R23, R29).
+// witness adds and enrolls the witness of g. It returns true once the witness may become a voter. A
+// wiped arbitrator gets a new replica ID (R23, R29).
 func (p *planner) witness(g Group) (Member, bool) {
 	arb := p.v.Arbitrator
 	if arb.UUID.IsZero() {
@@ -264,7 +257,7 @@ func (p *planner) witness(g Group) (Member, bool) {
 		return Member{}, false
 	}
 	switch e := (Enrolment{g.ID, w.Replica, w.UUID}); {
-	case w.Joining && p.f.Retired[e]: // it was to leave already when it was needed again
+	case w.Joining && p.f.Retired[e]: // retired before it was needed again
 		p.do(Decide{ForgetMember{Group: g.ID, Replica: w.Replica}})
 		return Member{}, false
 	case w.Joining && !p.f.Enrolled[e]:
@@ -274,7 +267,7 @@ func (p *planner) witness(g Group) (Member, bool) {
 	return w, true
 }
 
-// enrol asks the arbitrator to keep a record, for what waits for it.
+// enrol asks the arbitrator to enroll e and adds the task that waits for the confirmation.
 func (p *planner) enrol(g Group, what string, e Enrolment) {
 	p.task(g, what, "the arbitrator %s is to confirm", p.v.Arbitrator.EndPoint)
 	if p.f.NoRoom[e] {
@@ -284,9 +277,9 @@ func (p *planner) enrol(g Group, what string, e Enrolment) {
 	p.do(Enroll{Enrolment: e})
 }
 
-// retired reports whether an arbitrator has forgotten a replica for ever, and
-// asks for it if not. A wiped one took its records with it, and a former one
-// that can't be reached keeps a record that nobody will use.
+// retired reports whether witness m is permanently retired, and requests that if it is not. A wiped
+// arbitrator counts as retired because it has no records. So does an unreachable former arbitrator,
+// whose record is never used again.
 func (p *planner) retired(g Group, m Member) bool {
 	e := Enrolment{g.ID, m.Replica, m.UUID}
 	reached := m.UUID == p.v.Arbitrator.UUID ||
@@ -298,7 +291,7 @@ func (p *planner) retired(g Group, m Member) bool {
 	return false
 }
 
-// at names the end point of an arbitrator's directory.
+// at returns the end point of the arbitrator with this UUID.
 func (v *View) at(witness id.UUID) string {
 	for _, a := range v.Former {
 		if a.UUID == witness {

@@ -12,25 +12,25 @@ import (
 const (
 	taskSplit = "split vgroups"
 
-	// sealLimit is how long clients wait for one try to switch. It is below defineWait.
+	// sealLimit is how long one switch attempt may block clients. It is less than defineWait.
 	sealLimit = 3 * time.Second
-	// ShortPass is how long the last pass of each old vgroup may have taken before a seal.
+	// ShortPass is the maximum duration of each old vgroup's last pass that allows a seal.
 	ShortPass = sealLimit / 3
-	// sealDoublings bounds the pause after a seal that was in vain, which doubles: 13 minutes.
+	// sealDoublings caps the exponential backoff after a failed switch at about 13 minutes.
 	sealDoublings = 8
-	// supersededFor is how long old vgroups stay: to answer statements that are repeated (R46),
-	// and to give the last pages of queries.
+	// supersededFor is how long the old vgroups are kept after the switch, to answer retried
+	// statements (R46) and to serve the remaining pages of queries.
 	supersededFor = time.Minute
 )
 
-// Shipped is how far the master of a vgroup has filled its successors.
+// Shipped is the progress of a vgroup's leader in copying its data to the new vgroups of a split.
 type Shipped struct {
-	Pass         int           // the one at hand, from 1
-	Done, Tables int64         // in that pass
-	Bytes        int64         // in all passes
-	Round        uint64        // in which the last whole pass began
-	Took         time.Duration // that pass, or the one at hand if that is longer
-	Final        bool          // it was under the seal of that round: nothing is left
+	Pass         int           // current pass, starting at 1
+	Done, Tables int64         // tables copied and total tables in this pass
+	Bytes        int64         // total over all passes
+	Round        uint64        // split round in which the last complete pass began
+	Took         time.Duration // duration of that pass, or of the current one if longer
+	Final        bool          // that pass ran while sealed, so the copy is complete
 	Fault        string        `json:",omitempty"`
 }
 
@@ -44,7 +44,7 @@ func (p *planner) splits() {
 	}
 }
 
-// splitTask has an ID for as long as the split can be called off.
+// splitTask returns the task for the split of db. It has an ID while the split can be cancelled.
 func (db Database) splitTask(since time.Time) Task {
 	t := Task{Group: db.Groups[0], What: taskSplit, Since: since}
 	if db.Split.Filling() {
@@ -53,7 +53,7 @@ func (db Database) splitTask(since time.Time) Task {
 	return t
 }
 
-// split takes the next step of a split, and says what it waits for.
+// split plans the next step of a split and returns the wait reason.
 func (p *planner) split(db Database) (waits string) {
 	s := db.Split
 	step := func(to SplitPhase, why string) {
@@ -102,8 +102,8 @@ func (p *planner) split(db Database) (waits string) {
 	return ""
 }
 
-// shipped says which old vgroup is not ready for a seal, and whether all have shipped
-// everything under one.
+// shipped returns the reason an old vgroup is not ready to be sealed, if any, and whether all of
+// them have completed their final pass under the current seal.
 func (p *planner) shipped(db Database) (behind string, final bool) {
 	final = true
 	for _, n := range db.Groups {
@@ -123,8 +123,8 @@ func (p *planner) shipped(db Database) (behind string, final bool) {
 	return behind, final
 }
 
-// unfit says why a switch would leave the rows with fewer copies, or why one more failure
-// would leave the database sealed.
+// unfit returns the reason a switch is unsafe, or "" if it is safe. It is unsafe if it would reduce
+// redundancy, or if one more failure would leave the database sealed.
 func (p *planner) unfit(db Database) string {
 	if why := p.v.sealsForGood(db); why != "" {
 		return why
@@ -150,10 +150,10 @@ func (p *planner) unfit(db Database) string {
 	return ""
 }
 
-// sealsForGood is not empty if the metadata would not outlive a host that the database does:
-// only the mnode ends a seal.
+// sealsForGood returns a reason if the database would survive the loss of a host but the mnode
+// group would not. Only the mnode can lift a seal, so the database could stay sealed indefinitely.
 func (v *View) sealsForGood(db Database) string {
-	const outlives = 3 // voters
+	const outlives = 3 // voters needed to survive one failure
 	if len(v.group(id.Mnode).Members) < outlives && len(v.group(db.Groups[0]).Members) >= outlives {
 		return "the metadata would not outlive the loss of a host, and the database would stand still with it: set numOfMnodes 3 on all hosts"
 	}

@@ -9,14 +9,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// staying returns the data members of a group that are not to leave it, those
-// that join included.
+// staying returns the data members that will remain in g, including joining ones.
 func (p *planner) staying(g Group) []Member {
 	return slices.DeleteFunc(g.Data(), p.v.departs)
 }
 
-// target is how many data replicas a group should have now. The mnode's own has
-// as many as are wanted and there are hosts for.
+// target returns the number of data replicas that g should have now. The mnode group grows to
+// NumOfMnodes, limited by the available hosts.
 func (p *planner) target(g Group) int {
 	if g.ID != id.Mnode {
 		return p.v.wanted(g)
@@ -40,14 +39,13 @@ func (p *planner) free(g Group, d Dnode) bool {
 	return !taken && p.f.usable(p.now, d)
 }
 
-// awaited reports whether a dnode could be given a replica of g, but for being away.
+// awaited reports whether d could take a replica of g if it were ready.
 func (p *planner) awaited(g Group, d Dnode) bool {
 	taken := slices.ContainsFunc(g.Members, func(m Member) bool { return m.Dnode == d.ID })
 	return !taken && !d.Dropping && !d.Restoring && !d.UUID.IsZero() && !p.f.usable(p.now, d)
 }
 
-// again reports whether a dnode has lost its replica of g, and is to get another
-// that it has no membership for yet.
+// again reports whether d has lost its replica of g and has no replacement member yet.
 func (p *planner) again(g Group, d Dnode) bool {
 	lost := false
 	for _, m := range g.Members {
@@ -62,8 +60,8 @@ func (p *planner) again(g Group, d Dnode) bool {
 	return lost && !d.Dropping
 }
 
-// fill gives a group that has too few replicas another member, one at a time:
-// on the dnode that has lost one, or else where package balance says.
+// fill adds one member to a group with fewer than t replicas, and reports whether it did. It
+// prefers a dnode that has lost its replica; otherwise package balance chooses the host.
 func (p *planner) fill(g Group, t int) bool {
 	if len(p.staying(g)) >= t {
 		return false
@@ -73,7 +71,7 @@ func (p *planner) fill(g Group, t int) bool {
 		again := p.again(g, d)
 		if again && !p.free(g, d) {
 			p.task(g, "add replica", "dnode %d is to report", d.ID)
-			return false // it has just been let in
+			return false // it has only just joined
 		}
 		if again {
 			hosts = []id.Host{d.ID}
@@ -103,12 +101,11 @@ func (p *planner) fill(g Group, t int) bool {
 	return true
 }
 
-// voters returns who should vote in the group now. It is not ready while a part
-// of them is still on its way; whatever brings it nearer is already under way
-// then.
+// voters returns the members that should vote in g now. If ready is false, some of them are not
+// prepared yet, and voters has planned the steps that prepare them.
 func (p *planner) voters(g Group, line GroupReport, leader Dnode, t int) (want []Member, ready bool) {
 	keep, leave := p.sort(g, line, leader, t)
-	// Whoever leaves stays until as many as are wanted have taken over (R23).
+	// Departing members stay until enough replacements have caught up (R23).
 	n := min(max(t-len(keep), 0), len(leave))
 	keep, leave = append(keep, leave[:n]...), leave[n:]
 	if g.Moves() && len(leave) > 0 && !p.sound(g, line, keep) {
@@ -128,15 +125,15 @@ func (p *planner) voters(g Group, line GroupReport, leader Dnode, t int) (want [
 	}
 	w, ok := p.witness(g)
 	if _, votes := line.member(w.Replica); ok && votes && (line.Refusal == peer.Retired || line.Refusal == peer.Tainted) {
-		return keep, true // it votes no more under this id: out with it, then it gets another (R23)
+		return keep, true // this ID cannot vote again: remove it, then add a new one (R23)
 	}
 	return append(keep, w), ok
 }
 
-// sort parts a group's data members into those that should vote, and voters
-// that may leave: those whose dnode goes or has lost its directory, the leader
-// and those that answer first, and behind them what is more than wanted. A
-// member that joins is among neither until it has caught up.
+// sort divides the data members of g into those that should vote and the voters that may leave.
+// leave starts with the members whose dnode is being dropped or has lost its directory, ordered
+// leader first and then reachable ones. Surplus voters follow. A joining member is in neither list
+// until it has caught up.
 func (p *planner) sort(g Group, line GroupReport, leader Dnode, t int) (keep, leave []Member) {
 	var joined []Member
 	for _, m := range g.Data() {
@@ -163,16 +160,15 @@ func (p *planner) sort(g Group, line GroupReport, leader Dnode, t int) (keep, le
 	return append(keep, joined...), leave
 }
 
-// surplus parts the voters of a group into as many as it keeps, and the others. It keeps
-// those where it is moved to, then those that answer and have everything, then those that
-// package balance would choose, and of equal ones the leader.
+// surplus selects n voters of list to keep. It prefers, in this order, move targets, reachable
+// members, members in sync, the choice of package balance, and the leader.
 func (p *planner) surplus(g Group, list []Member, n int, line GroupReport, leader Dnode) (keep, others []Member) {
 	order := slices.SortedFunc(slices.Values(list), func(a, b Member) int {
 		return cmp.Or(-compare(a.UUID == leader.UUID, b.UUID == leader.UUID), cmp.Compare(a.Replica, b.Replica))
 	})
 	among := candidates(hostsOf(order))
 	for i, m := range order {
-		for _, flaw := range []bool{!g.Move.to(m), !p.answers(m), !inSync(line, m)} { // the worst first
+		for _, flaw := range []bool{!g.Move.to(m), !p.answers(m), !inSync(line, m)} { // most significant first
 			among[i].Rank = 2*among[i].Rank + compare(flaw, false)
 		}
 	}
@@ -201,23 +197,25 @@ func compare(a, b bool) int {
 	return 1
 }
 
+// answers reports whether the directory of m has sent a fresh report.
 func (p *planner) answers(m Member) bool {
 	r, ok := p.f.Fresh(p.now, m.Dnode)
 	return ok && r.UUID == m.UUID
 }
 
-// inSync reports whether the leader sees a member answer and hold everything.
+// inSync reports whether the leader sees m as a responsive voter that is up to date.
 func inSync(line GroupReport, m Member) bool {
 	s, ok := line.member(m.Replica)
 	return ok && !s.Learner && (s.Role == consensus.RoleSlave || s.Role == consensus.RoleMaster)
 }
 
-// successor picks the voter that may take a group over.
+// successor returns a voter that can take over leadership.
 func (p *planner) successor(keep []Member, line GroupReport) (Member, bool) {
 	return find(keep, func(m Member) bool { return inSync(line, m) && p.answers(m) && !p.v.Drained(m.Dnode) })
 }
 
-// caughtUp leads a joining data replica to the point where it may vote.
+// caughtUp reports whether a joining data replica is ready for promotion. If not, it plans the next
+// step.
 func (p *planner) caughtUp(g Group, line GroupReport, leader Dnode, m Member) bool {
 	status, known := line.member(m.Replica)
 	switch {

@@ -9,18 +9,17 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// Recover makes one dnode the only one whose replicas count: an operator has
-// given all others up (R35). Nobody proposes it. `tnode recover` writes it to
-// the end of the stopped survivor's log, together with the same change of the
-// groups themselves.
+// Recover makes one dnode the sole survivor after an operator has abandoned all others (R35). It is
+// never proposed. `tnode recover` appends it to the log of the stopped survivor, together with the
+// matching membership change in each group.
 type Recover struct {
 	Survivor id.Host
-	Replicas []Renumbered // those of the survivor, by group
-	History  History      `json:",omitzero"` // the one that begins
+	Replicas []Renumbered // the survivor's replicas, by group
+	History  History      `json:",omitzero"` // the new history
 }
 
-// Renumbered is a replica that goes on under another id: under the old one
-// nobody who was given up can speak to it.
+// Renumbered gives a surviving replica a new ID, so that abandoned peers, which use the old ID,
+// cannot reach it.
 type Renumbered struct {
 	Group id.Group
 	From  id.Replica
@@ -45,7 +44,7 @@ func (c Recover) apply(v *View, now time.Time) Result {
 			case m.Replica == r.From:
 				m.Replica, m.Joining, m.Leaving = r.To, false, false
 				g.Members = append(g.Members, m)
-			case m.Witness && !m.UUID.IsZero(): // it is retired, once more if need be
+			case m.Witness && !m.UUID.IsZero(): // retire the witness, again if necessary
 				m.Joining, m.Leaving = false, true
 				g.Members = append(g.Members, m)
 			}
@@ -65,8 +64,8 @@ func (c Recover) apply(v *View, now time.Time) Result {
 	return Result{}
 }
 
-// lostDefinitions is how many definition numbers a recovery skips. A vgroup ignores the
-// numbers that it has seen, and it may be ahead of the metadata by a whole outage's worth.
+// lostDefinitions is the number of definition numbers that a recovery skips. A vgroup ignores
+// numbers that it has already applied, and may be ahead of the metadata by a whole outage.
 const lostDefinitions = 1 << 32
 
 // alignDatabases adds an Align definition to every database of which several vgroups
@@ -103,7 +102,7 @@ func (c Recover) alignDatabases(v *View, now time.Time) {
 	}
 }
 
-// align has the first vgroup of an Align definition carry it out for all of them.
+// align asks the first vgroup of an Align definition to execute it for all of them.
 func (p *planner) align(d Definition) {
 	if _, done := p.f.Defined[Step{d.Number, d.Align[0]}]; done {
 		p.do(Decide{EndDefinition{Number: d.Number}})
@@ -112,7 +111,7 @@ func (p *planner) align(d Definition) {
 	}
 }
 
-// renumbers reports why a replica of the survivor can't go on under another id.
+// renumbers returns an error if r is not a valid renumbering of one of the survivor's replicas.
 func (v *View) renumbers(survivor id.Host, r Renumbered) error {
 	g := v.group(r.Group)
 	if g == nil {
@@ -125,12 +124,12 @@ func (v *View) renumbers(survivor id.Host, r Renumbered) error {
 	return nil
 }
 
-// beyond is how far a new id stays above those that are known to have been given
-// out: what the lost part of the metadata has given out since is far less.
+// beyond is the distance between a new replica ID and the known ones. It far exceeds the number of
+// IDs that the lost part of the log can have allocated.
 const beyond = 1000
 
-// Survive returns the command that makes the dnode with this directory the only
-// one. Only formed groups go on; one that was being made never held anything.
+// Survive returns the command that makes the dnode with this directory the sole survivor. It
+// includes only formed groups, because a group that was being created holds no data.
 func (v *View) Survive(directory id.UUID) (Recover, error) {
 	d, ok := v.DnodeOf(directory)
 	if !ok || d.Dropped {

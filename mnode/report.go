@@ -13,86 +13,85 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/level"
 )
 
-// Report is what a host says of itself to the mnode master, every status
-// interval and at once when something about its replicas changes. Reports are
-// kept in the master's memory only.
+// A Report is the status that a host sends to the master every status interval, and immediately
+// when its replicas change. Reports are kept only in memory.
 type Report struct {
 	Dnode     id.Host
 	UUID      id.UUID
 	EndPoint  string
-	URL       string `json:",omitempty"` // where it serves clients
+	URL       string `json:",omitempty"` // URL for clients
 	Boot      uint64 // counts the starts of this host
 	Version   string
-	Level     level.Level `json:",omitzero"` // what its program can read
+	Level     level.Level `json:",omitzero"` // feature level of its binary
 	Cores     int
-	FreeBytes uint64 `json:",omitzero"` // on the disk of dataDir; zero: not known
-	DiskBytes uint64 `json:",omitzero"` // of that disk, used and free
-	Balance   bool   `json:",omitzero"` // its key balance
+	FreeBytes uint64 `json:",omitzero"` // free space on the disk of dataDir; zero if unknown
+	DiskBytes uint64 `json:",omitzero"` // total size of that disk
+	Balance   bool   `json:",omitzero"` // the configuration key balance
 	Started   time.Time
 	// Settings are the configuration keys that must be equal on all hosts (A38).
 	Settings map[string]string
-	// Done is the View that the host's replicas are equal to.
+	// Done is the index of the View that the host has reconciled its replicas with.
 	Done id.Index
-	// Seen is the newest View that the host has.
+	// Seen is the index of the newest View that the host has.
 	Seen   id.Index
 	Groups []GroupReport // by Group
-	// Arbitrator is the directory at the other end of this host's connection
-	// to the arbitrator, zero while there is none.
+	// Arbitrator is the UUID of the arbitrator that the host is connected to, or zero.
 	Arbitrator id.UUID
-	// Secret is the number of the newest cluster secret that the host has, and
-	// ArbitratorSecret that of the one which Arbitrator knows.
+	// Secret is the number of the newest cluster secret that the host has. ArbitratorSecret is
+	// the number of the secret that the arbitrator has.
 	Secret           uint32 `json:",omitempty"`
 	ArbitratorSecret uint32 `json:",omitempty"`
-	// History is what the host has seen of changes of master and is not in the
-	// View that it has.
+	// History holds the leader changes that the host has observed and that its View lacks.
 	History consensus.History `json:",omitzero"`
-	// Clock is what this host's clock showed when it made the report.
+	// Clock is the host's wall clock time when it made the report.
 	Clock time.Time
-	// Findings are what the host finds wrong with itself and no other can see.
+	// Findings are local problems that only the host itself can detect.
 	Findings []alarm.Finding `json:"Found,omitempty"`
 	Scrub    Scrub           `json:",omitzero"`
 	Quota    Quota           `json:",omitzero"`
 	Room
 }
 
-// Scrub is how far a host has checked its files since it started.
+// Scrub is the progress of a host's file verification since it started.
 type Scrub struct {
 	Off      bool      `json:"off,omitzero"` // scrubInterval is 0
 	Done     uint64    `json:"done_bytes,omitzero"`
-	Bytes    uint64    `json:"bytes,omitzero"`          // about, of the scrub under way; zero: none is
-	Ended    time.Time `json:"ended,omitzero"`          // the last one that read everything
-	Repaired uint64    `json:"repaired_files,omitzero"` // whoever found them damaged
+	Bytes    uint64    `json:"bytes,omitzero"`          // approximate total of the running scrub; zero if idle
+	Ended    time.Time `json:"ended,omitzero"`          // end of the last complete scrub
+	Repaired uint64    `json:"repaired_files,omitzero"` // includes damage found outside a scrub
 }
 
-// Room is what a host asks of others for the sake of its disk.
+// Room describes the disk space constraints of a host.
 type Room struct {
-	// RefusesRows: it has room for all entries but rows, so its vgroups are to take none.
+	// RefusesRows is set if the disk is too full for rows, so the host's vgroups must reject
+	// them. Other entries still fit.
 	RefusesRows bool `json:",omitzero"`
-	// ReserveBytes are to stay free: with much less it empties the trash.
+	// ReserveBytes is the space to keep free. Well below it, the host empties the trash.
 	ReserveBytes uint64 `json:",omitzero"`
 }
 
-// GroupReport is one replica as its host sees it.
+// GroupReport is the status of one replica, as reported by its host.
 type GroupReport struct {
 	consensus.Status
 	Epoch  uint64
 	Tables int64
-	Fault  string // not empty: the replica is stopped, with the reason
-	// FailedEntry is the index of the log entry that the replica cannot apply, if that is the reason.
+	Fault  string // why the replica is stopped; empty if it is running
+	// FailedEntry is the index of the log entry that the replica cannot apply, if that is the
+	// reason.
 	FailedEntry id.Index `json:",omitzero"`
 	Usage
-	// Shipped is set by the master of a vgroup that is being split.
+	// Shipped is set by the leader of a vgroup that is being split.
 	Shipped Shipped `json:",omitzero"`
 }
 
-// Usage is what a replica of a vgroup costs its host.
+// Usage is the disk usage and write rate of a vgroup replica.
 type Usage struct {
-	Bytes            uint64        `json:",omitzero"` // on the disk
-	WrittenPerSecond uint64        `json:",omitzero"` // bytes of entries: the mean of BalanceConfig.Window
-	Watched          time.Duration `json:",omitzero"` // for how long that was measured
+	Bytes            uint64        `json:",omitzero"` // size on disk
+	WrittenPerSecond uint64        `json:",omitzero"` // entry bytes, averaged over BalanceConfig.Window
+	Watched          time.Duration `json:",omitzero"` // how long the rate has been measured
 }
 
-// Group returns the report's line about a group.
+// Group returns the status of the host's replica of g.
 func (r *Report) Group(g id.Group) (GroupReport, bool) {
 	return deref(search(r.Groups, func(i int) int { return cmp.Compare(g, r.Groups[i].Group) }))
 }
@@ -113,32 +112,32 @@ func (g GroupReport) member(r id.Replica) (consensus.MemberStatus, bool) {
 	return find(g.Members, func(m consensus.MemberStatus) bool { return m.Replica == r })
 }
 
-// Unready is why a dnode does not count as ready. Zero: nothing is against it.
+// Unready is the reason a dnode is not ready. The zero value means that there is none.
 type Unready struct {
-	Reason string // for people, with the next step; all that programs before the cause know
+	Reason string // message with the remedy; versions without Cause read only this
 	Cause  Cause  `json:",omitzero"`
-	Detail string `json:",omitempty"` // of the cause
+	Detail string `json:",omitempty"` // depends on Cause
 }
 
-// Cause is what programs go by.
+// Cause is the machine-readable form of Unready.Reason.
 type Cause uint8
 
 // The causes; their numbers are part of the wire format.
 const (
-	OtherCause       Cause = iota // the reason says it
+	OtherCause       Cause = iota // see Reason
 	SettingsDiffer                // Detail names the keys, with both values
-	RemovalBlocked                // away for longer than offlineThreshold, and still a member: Detail says why
-	NewDirectory                  // a host that is in no cluster answers at its end point, with another directory
-	OlderProgram                  // it can't read what the cluster writes
-	Unresolved                    // Detail is the name that does not resolve on the host that says so
-	OtherCluster                  // a host of another cluster answers at its end point
-	DroppedDirectory              // it has never joined, and a host reports from its end point with the directory of a dropped dnode
+	RemovalBlocked                // offline beyond offlineThreshold but not removable; Detail gives the reason
+	NewDirectory                  // a host with a new directory and no cluster responds at its end point
+	OlderProgram                  // its binary is below the cluster's feature level
+	Unresolved                    // Detail is a name that the reporting host cannot resolve
+	OtherCluster                  // a host of another cluster responds at its end point
+	DroppedDirectory              // never joined; a dropped dnode's directory reports from its end point
 )
 
 // FoundNewDirectory describes a dnode with the cause NewDirectory.
 func FoundNewDirectory() Unready { return because(NewDirectory, "") }
 
-// because is a cause in the words that users read.
+// because returns the Unready for a cause, including its user-visible message.
 func because(c Cause, detail string) Unready {
 	text := ""
 	switch c {
@@ -159,12 +158,12 @@ func because(c Cause, detail string) Unready {
 // The master checks the limits of the hosts before it proposes new vgroups. Apply does not
 // check them, and neither does the repair of a vgroup that has lost a replica.
 
-// Quota is the limits that protect a host's memory, and the size of its catalog. A zero limit
-// is unknown, and refuses nothing.
+// Quota holds the limits that protect a host's memory, and the size of its catalog. A zero limit
+// is unknown and is not enforced.
 type Quota struct {
-	MaxVnodes       int                `json:",omitzero"`  // its key supportVnodes
-	MaxCatalogBytes int64              `json:",omitzero"`  // its key catalogMemory
-	CatalogBytes    map[id.Group]int64 `json:",omitempty"` // of each of its replicas
+	MaxVnodes       int                `json:",omitzero"`  // the configuration key supportVnodes
+	MaxCatalogBytes int64              `json:",omitzero"`  // the configuration key catalogMemory
+	CatalogBytes    map[id.Group]int64 `json:",omitempty"` // catalog size of each replica
 }
 
 // CatalogTotal returns the catalog bytes of all replicas of the host.
@@ -186,7 +185,7 @@ func (v *View) Vnodes(n id.Host) int { return v.load()[n] }
 type placer struct {
 	f      *Facts
 	layout *balance.Layout
-	hosts  []id.Host       // that answer
+	hosts  []id.Host       // available hosts
 	load   map[id.Host]int // replicas, including those placed so far
 }
 

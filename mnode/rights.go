@@ -10,11 +10,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// Grant allows an account something with one table, a database or all of them.
+// A Grant gives an account privileges on one table, one database or all databases.
 type Grant struct {
-	Database string `json:",omitempty"` // empty: every one, also those to come
-	Table    string `json:",omitempty"` // empty: every one, also those to come
-	// Of is the super table that Table is made of, if any: it is dropped with it.
+	Database string `json:",omitempty"` // empty: all current and future databases
+	Table    string `json:",omitempty"` // empty: all current and future tables
+	// Of is the super table of Table, if any. Dropping it also removes the grant.
 	Of    string `json:",omitempty"`
 	Read  bool   `json:",omitempty"`
 	Write bool   `json:",omitempty"`
@@ -59,7 +59,8 @@ func (g Grant) without(p sql.Privilege) Grant {
 	return g.With(g.privileges() &^ p)
 }
 
-// allowed returns the privileges of an account on a table, or on a whole database if table is empty.
+// allowed returns the privileges of an account on a table, or on a whole database if table is
+// empty.
 func (u User) allowed(database, table, of string) (p sql.Privilege) {
 	if u.Super {
 		return sql.All | sql.Replication
@@ -72,19 +73,17 @@ func (u User) allowed(database, table, of string) (p sql.Privilege) {
 	return p
 }
 
-// maxGrants bounds those of all accounts together: they go to every host with
-// every change.
+// maxGrants limits the total number of grants, because they are sent to every host on every change.
 const maxGrants = 16384
 
-// covers reports whether a grant is about a table, or the whole database if table
-// is empty. of is the table's super table, if it has one: an account that may read that may
-// read all that are made of it.
+// covers reports whether g applies to a table, or to the whole database if table is empty. of is
+// the table's super table, if any: a grant on a super table covers all its child tables.
 func (g Grant) covers(database, table, of string) bool {
 	return g.Database == "" || g.Database == database &&
 		(g.Table == "" || table != "" && (g.Table == table || g.Table == of))
 }
 
-// within reports whether a grant is about nothing that is not in w, too.
+// within reports whether the scope of g is contained in the scope of w.
 func (g Grant) within(w Grant) bool {
 	return w.Database == "" || w.Database == g.Database && (w.Table == "" || w.Table == g.Table || w.Table == g.Of)
 }
@@ -93,40 +92,42 @@ func compareGrants(a, b Grant) int {
 	return cmp.Or(cmp.Compare(a.Database, b.Database), cmp.Compare(a.Table, b.Table))
 }
 
-// String is what the grant is about, as GRANT has it.
+// String returns the scope of g in GRANT syntax.
 func (g Grant) String() string {
 	return cmp.Or(g.Database, "*") + "." + cmp.Or(g.Table, "*")
 }
 
-// MayRead reports whether an account may read a table, or with an empty name all
-// tables of a database.
+// MayRead reports whether an account may read a table, or all tables of a database if table is
+// empty. of is the table's super table, if any.
 func (u User) MayRead(database, table, of string) bool {
 	return u.allowed(database, table, of)&sql.Read != 0
 }
 
-// MayWrite is MayRead for writing.
+// MayWrite is like MayRead, for the WRITE privilege.
 func (u User) MayWrite(database, table, of string) bool {
 	return u.allowed(database, table, of)&sql.Write != 0
 }
 
-// MayReplicate reports whether an account has REPLICATE on a database, or on all if the name is empty.
+// MayReplicate reports whether an account has REPLICATE on a database, or on all if the name is
+// empty.
 func (u User) MayReplicate(database string) bool {
 	return u.allowed(database, "", "")&sql.Replication != 0
 }
 
-// MaySee reports whether an account may know that something exists and what it
-// looks like: it may read or write it, or a table in it.
+// MaySee reports whether an account may see the name and schema of a table or database. That
+// requires a grant that covers it or, for a database, a grant on one of its tables.
 func (u User) MaySee(database, table, of string) bool {
 	return u.Super || slices.ContainsFunc(u.Grants, func(g Grant) bool {
 		return g.covers(database, table, of) || table == "" && g.Database == database
 	})
 }
 
-// nameWord matches the name of a database in a text, or a part of one that has spaces or punctuation.
+// nameWord matches the name of a database in a text, or a part of one that has spaces or
+// punctuation.
 var nameWord = regexp.MustCompile("[^\\s.,:;()'\"`]+")
 
-// Masker returns a function that replaces with *** the names of the databases that user may not see.
-// It is for free text, such as alarms, that every account with SYSINFO may read.
+// Masker returns a function that replaces with *** the names of the databases that user may not
+// see. It is for free text, such as alarms, that every account with SYSINFO may read.
 func (v *View) Masker(user string) func(text string) string {
 	account, _ := v.User(user)
 	names := slices.Clone(v.DroppedNames)
@@ -146,8 +147,8 @@ func (v *View) Masker(user string) func(text string) string {
 	}
 }
 
-// ByTable reports whether an account has rights in a database that are about
-// single tables: then it matters of which super table another one is made.
+// ByTable reports whether an account has table-level grants in a database. If so, access checks
+// need the super table of each table.
 func (u User) ByTable(database string) bool {
 	return slices.ContainsFunc(u.Grants, func(g Grant) bool { return g.Database == database && g.Table != "" })
 }
@@ -164,7 +165,7 @@ func (c GrantRights) apply(v *View, _ time.Time) Result {
 	case c.Database != "" && !known:
 		return refuse(CodeNoDatabase, "Database not exist: %s", c.Database)
 	case u.Super:
-		return Result{} // it may do everything
+		return Result{} // a superuser already has all privileges
 	}
 	i, found := slices.BinarySearchFunc(u.Grants, at, compareGrants)
 	if !found {
@@ -185,8 +186,8 @@ func (v *View) grants() int {
 	return n
 }
 
-// apply takes a privilege away from everything in the scope. It refuses where the
-// account would keep it through a wider grant: what REVOKE has answered is so.
+// apply removes the privileges from all grants in the scope. It fails if the account would keep one
+// through a wider grant, so a successful REVOKE always takes effect.
 func (c RevokeRights) apply(v *View, now time.Time) Result {
 	u := v.user(c.User)
 	switch {
@@ -216,8 +217,7 @@ func (c RevokeRights) apply(v *View, now time.Time) Result {
 	return Result{}
 }
 
-// apply forgets the grants on tables that have been dropped, and on those that
-// were made of them.
+// apply removes the grants on the dropped tables and on their child tables.
 func (c ForgetTables) apply(v *View, now time.Time) Result {
 	db, _ := v.Database(c.Database)
 	v.forgetGrants(db, c.Grace, false, now, func(g Grant) bool {
@@ -226,8 +226,7 @@ func (c ForgetTables) apply(v *View, now time.Time) Result {
 	return Result{}
 }
 
-// Granted reports whether any account has a grant on one of these tables, or on
-// one that is made of them.
+// Granted reports whether any account has a grant on one of tables or on one of their child tables.
 func (v *View) Granted(database string, tables []string) bool {
 	return slices.ContainsFunc(v.Users, func(u User) bool {
 		return slices.ContainsFunc(u.Grants, func(g Grant) bool {
@@ -298,7 +297,7 @@ type ReleaseGrants struct {
 	Dropped  int64
 	Purge    bool     `json:",omitempty"`
 	As       string   `json:",omitempty"` // a copy gets the grants, and they also stay saved
-	Except   []string `json:",omitempty"` // tables that did not come back; their grants stay saved
+	Except   []string `json:",omitempty"` // tables that were not restored; their grants stay saved
 }
 
 func (c ReleaseGrants) apply(v *View, now time.Time) Result {

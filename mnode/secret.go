@@ -12,22 +12,21 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// The secret of the cluster is changed while it serves. Two are valid meanwhile, so that
-// whoever has not heard of the new one yet still gets in, and is told:
+// The cluster secret is rotated online. Both secrets are valid during a rotation, so that a peer
+// with the old one can still connect and receive the new one:
 //
 //	one secret ── ALTER CLUSTER SECRET ──▶ two
 //	    ▲                                   │
 //	    └── every dnode and the arbitrator ─┘
-//	          know the newer one
+//	          have the new secret
 //
-// Invariant: the older one never ends before that. A host that has only an ended secret is
-// outside for good: it was dropped, or its directory was copied.
+// Invariant: the old secret stays valid until then. Afterwards, a host with only the old secret,
+// such as a dropped dnode or a copied directory, is locked out permanently.
 
-// ChangeSecret draws a line between the hosts that there are and those that were.
+// ChangeSecret starts a rotation of the cluster secret, which locks out former members.
 type ChangeSecret struct{ Secret peer.Secret }
 
-// EndSecret says that everybody knows the secret with this number: the one before is
-// not valid any more.
+// EndSecret invalidates the previous secret once all members have the secret with this number.
 type EndSecret struct{ Number uint32 }
 
 func (c ChangeSecret) apply(v *View, _ time.Time) Result {
@@ -52,7 +51,7 @@ func (c EndSecret) apply(v *View, _ time.Time) Result {
 	return Result{Number: uint64(c.Number)}
 }
 
-// secret ends the older secret once nobody needs it.
+// secret completes a rotation once all dnodes and the arbitrator have the new secret.
 func (p *planner) secret() {
 	c := &p.v.Cluster
 	if c.Former == (peer.Secret{}) {
@@ -63,14 +62,14 @@ func (p *planner) secret() {
 	}
 	for _, d := range p.v.Live() {
 		if d.UUID.IsZero() {
-			continue // it will be told the newest
+			continue // it receives the new secret when it joins
 		}
 		if r, ok := p.f.Fresh(p.now, d.ID); !ok || r.UUID != d.UUID || r.Secret != c.SecretNumber {
 			wait("dnode %d has not heard of the new one: bring it back; if it is lost for good, RESTORE or DROP DNODE %d", d.ID, d.ID)
 			return
 		}
 	}
-	// Also one that nobody needs now: once it is needed again it is to know the cluster.
+	// Wait even for an unused arbitrator: it must recognize the cluster when it is needed again.
 	if arb := p.v.Arbitrator; !arb.UUID.IsZero() && !p.arbitratorKnows() {
 		wait("the arbitrator %s has not heard of the new one: start it, or name another one with ALTER CLUSTER ARBITRATOR", arb.EndPoint)
 		return
@@ -82,7 +81,8 @@ func (p *planner) secret() {
 	p.do(Decide{EndSecret{Number: c.SecretNumber}})
 }
 
-// arbitratorKnows reports whether a host has proved the newest secret to the arbitrator.
+// arbitratorKnows reports whether a host has authenticated to the arbitrator with the newest
+// secret.
 func (p *planner) arbitratorKnows() bool {
 	return slices.ContainsFunc(p.v.Live(), func(d Dnode) bool {
 		r, ok := p.f.Fresh(p.now, d.ID)
@@ -90,18 +90,18 @@ func (p *planner) arbitratorKnows() bool {
 	})
 }
 
-// A host is let in with the cluster's secret and everybody's password hashes, so an
-// operator says which one is meant: the new host prints the proof of its directory,
-// and CREATE DNODE repeats it. A proof is the beginning of the directory's UUID, which
-// is the hash of a key (consensus/peer), in groups that can be read aloud.
+// A joining host receives the cluster secret and all password hashes, so an operator must identify
+// it. The new host prints the proof of its directory, and the operator passes that to CREATE DNODE.
+// A proof is a fingerprint: a prefix of the directory's UUID, which is the hash of a key
+// (consensus/peer), in groups of digits that can be read aloud.
 
 const (
-	proofDigits = 20 // 80 bits: nobody finds another key with the same
+	proofDigits = 20 // 80 bits: finding another key with this prefix is infeasible
 	leastDigits = 16
 	proofGroup  = 4
 )
 
-// Proof is what an operator types to let in the host with directory u.
+// Proof returns the fingerprint that an operator enters to admit the host with directory u.
 func Proof(u id.UUID) string {
 	digits := u.String()[:proofDigits]
 	var groups []string
@@ -111,7 +111,7 @@ func Proof(u id.UUID) string {
 	return strings.Join(groups, "-")
 }
 
-// readProof returns the hexadecimal digits of a proof as somebody has typed it.
+// readProof validates a proof entered by an operator and returns its hexadecimal digits.
 func readProof(typed string) (digits string, err error) {
 	digits = strings.ToLower(strings.NewReplacer("-", "", " ", "", ":", "").Replace(typed))
 	if len(digits) < leastDigits || len(digits) > 2*len(id.UUID{}) || strings.Trim(digits, "0123456789abcdef") != "" {
@@ -120,8 +120,7 @@ func readProof(typed string) (digits string, err error) {
 	return digits, nil
 }
 
-// Loopback reports whether an end point is on the machine itself, where nobody else
-// can be mistaken for it.
+// Loopback reports whether endPoint is a loopback address, which no other machine can impersonate.
 func Loopback(endPoint string) bool {
 	host, _, err := net.SplitHostPort(endPoint)
 	if err != nil {
@@ -131,8 +130,8 @@ func Loopback(endPoint string) bool {
 	return host == "localhost" || err == nil && addr.Unmap().IsLoopback()
 }
 
-// Introduction is what follows CREATE DNODE or RESTORE DNODE for the host with
-// directory u at endPoint: empty if no proof is needed there.
+// Introduction returns the PROOF clause of CREATE DNODE or RESTORE DNODE for the host with
+// directory u at endPoint. It returns "" for a loopback address, which needs no proof.
 func Introduction(endPoint string, u id.UUID) string {
 	if Loopback(endPoint) {
 		return ""
@@ -140,7 +139,7 @@ func Introduction(endPoint string, u id.UUID) string {
 	return " PROOF '" + Proof(u) + "'"
 }
 
-// admits reports why directory u may not take the place of d; nil: it may.
+// admits returns an error if directory u may not join as d.
 func (d *Dnode) admits(u id.UUID, vouched bool) error {
 	switch {
 	case d.Proof != "" && !strings.HasPrefix(u.String(), d.Proof):

@@ -13,26 +13,27 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// Split is the way of a database to more vgroups: docs/decisions/0015-split.md. The masters of
-// the old ones fill the new ones, which no client knows until they take over, all at once.
+// A Split is the state of resharding a database into more vgroups (docs/decisions/0015-split.md).
+// The leaders of the old vgroups copy their data to the new ones, which stay hidden from clients
+// until all of them take over atomically.
 //
 //	SplitDatabase ──▶ shipping ──▶ sealed ──▶ switched ──▶ over: the old vgroups are dropped
 //	                     │  ▲        │ │
 //	                     │  └────────┘ │ not done in time
 //	                     └─────────────┴─────────────────▶ over: the new vgroups are dropped
 //
-// Invariant: every step begins a new round, and is refused unless it names the one before. So
-// whoever sees a later round than that of a seal, and no switch, may lift the seal.
+// Invariant: every step starts a new round and is rejected unless it names the previous round. A
+// seal may therefore be lifted once a later round is visible and no switch has happened.
 type Split struct {
 	Phase  SplitPhase
-	Groups []id.Group // those that serve no client: the new ones, after the switch the old ones
+	Groups []id.Group // hidden vgroups: the new ones, or the old ones after the switch
 	Epoch  uint64     // log index of its start
-	Round  uint64     // drawn from View.LastDefinition
-	Since  time.Time  // of the round
-	Seals  int        `json:",omitempty"` // so far
+	Round  uint64     // allocated from View.LastDefinition
+	Since  time.Time  // start of the round
+	Seals  int        `json:",omitempty"` // switch attempts so far
 }
 
-// SplitPhase says how far a Split has come.
+// SplitPhase is the stage of a Split.
 type SplitPhase uint8
 
 // The phases.
@@ -48,12 +49,12 @@ func (p SplitPhase) String() string { return [...]string{"over", "shipping", "se
 // Filling reports whether there are new vgroups that have not taken over.
 func (s Split) Filling() bool { return s.Phase == Shipping || s.Phase == Sealed }
 
-// Shard is the place of a table among so many vgroups: the hash of its name, as that is after
-// folding. It is part of the data format.
+// Shard returns the index of the vgroup that holds a table, given the number of vgroups. It hashes
+// the name, which must already be case-folded. The function is part of the data format.
 func Shard(table string, vgroups int) int { return int(xxhash.Sum64String(table) % uint64(vgroups)) }
 
-// Siblings is the vgroups over which the tables are, were or will be dealt together with g;
-// nil if g is not of this database.
+// Siblings returns the shard list that contains g, either db.Groups or db.Split.Groups. It returns
+// nil if g does not belong to db.
 func (db Database) Siblings(g id.Group) []id.Group {
 	for _, groups := range [][]id.Group{db.Groups, db.Split.Groups} {
 		if slices.Contains(groups, g) {
@@ -63,36 +64,36 @@ func (db Database) Siblings(g id.Group) []id.Group {
 	return nil
 }
 
-// Serves reports whether a vgroup is one that clients use.
+// Serves reports whether a vgroup serves clients.
 func (v *View) Serves(g Group) bool {
 	db, _ := v.Database(g.Database)
 	return slices.Contains(db.Groups, g.ID)
 }
 
-// GivenUp reports whether the round for which a vgroup that serves db was sealed has ended.
+// GivenUp reports whether the split round in which a serving vgroup of db was sealed has ended.
 func (v *View) GivenUp(db Database, round uint64) bool {
 	return round <= v.LastDefinition && round != db.Split.Round
 }
 
 // The commands of a split.
 type (
-	// SplitDatabase begins one, and makes the new vgroups.
+	// SplitDatabase starts a split and creates the new vgroups.
 	SplitDatabase struct {
 		Name    string
 		Vgroups int
 		Hosts   [][]id.Host `json:",omitempty"` // as in CreateDatabase
 	}
 
-	// StepSplit takes it from a round to another phase.
+	// StepSplit moves a split from round Round to phase To.
 	StepSplit struct {
 		Name  string
 		Round uint64
 		To    SplitPhase
-		Why   string `json:",omitempty"` // of a step back, for the log
+		Why   string `json:",omitempty"` // reason for a rollback, for logging
 	}
 )
 
-// check reports why the split can't begin, or that it is not needed, wherever its vgroups go.
+// check reports whether the split is needed, or an error if it cannot start. It ignores placement.
 func (c SplitDatabase) check(v *View) (needed bool, err *Error) {
 	db, ok := v.Database(c.Name)
 	now := len(db.Groups)
@@ -112,7 +113,7 @@ func (c SplitDatabase) check(v *View) (needed bool, err *Error) {
 	case len(v.Groups)+c.Vgroups > maxGroups:
 		return false, fail(CodeOptions, "Invalid database options: too many vgroups")
 	}
-	if i := slices.IndexFunc(v.Databases, func(d Database) bool { return d.Split.Filling() }); i >= 0 { // both would count on the same room
+	if i := slices.IndexFunc(v.Databases, func(d Database) bool { return d.Split.Filling() }); i >= 0 { // two splits would count on the same disk space
 		return false, fail(CodeConflict, "Conflict transaction not completed: %s is getting more vgroups, and one database does at a time; see SHOW TRANSACTIONS", v.Databases[i].Name)
 	}
 	return true, nil
@@ -149,7 +150,7 @@ func (c StepSplit) apply(v *View, now time.Time) Result {
 	case from == Sealed && c.To == Switched:
 		db.Groups, db.Split.Groups = db.Split.Groups, db.Groups
 		db.Options.Vgroups, db.Grown = len(db.Groups), true
-		for i, d := range v.Definitions { // they came during the seal: no vgroup has heard of them
+		for i, d := range v.Definitions { // added during the seal, so no vgroup has applied them
 			if d.Database == db.Name {
 				v.Definitions[i].First = Shard(d.Table, len(db.Groups))
 			}
@@ -172,7 +173,7 @@ func (v *View) endSplit(db *Database) {
 	db.Split = Split{}
 }
 
-// killSplit calls off the split of an epoch, and reports whether it could.
+// killSplit cancels the split with this epoch and reports whether it did.
 func (v *View) killSplit(epoch uint64) bool {
 	i := slices.IndexFunc(v.Databases, func(d Database) bool { return d.Split.Filling() && d.Split.Epoch == epoch })
 	if i >= 0 {
@@ -186,15 +187,16 @@ func (v *View) defines(database string) bool {
 	return slices.ContainsFunc(v.Definitions, func(d Definition) bool { return d.Database == database })
 }
 
-// Until a split is over its database is on the disks twice.
+// During a split, the database occupies twice its disk space.
 
-// splitReserve is the room that a split leaves on a host with so many replicas: more than the
-// host wants before it empties the trash, and then refuses rows (node/space.go).
+// splitReserve returns the disk space that a split must leave free on a host with this number of
+// replicas. It exceeds the thresholds at which the host empties the trash and then rejects rows
+// (node/space.go).
 func splitReserve(r Room, replicas int) uint64 {
 	return max(r.ReserveBytes, 512<<20+uint64(replicas)*(64<<20))
 }
 
-// splitDatabase chooses the hosts of the new vgroups, and answers once the split has begun.
+// splitDatabase chooses the hosts of the new vgroups and returns once the split has started.
 func (s *Master) splitDatabase(ctx context.Context, request Request, c SplitDatabase) (Result, error) {
 	for {
 		hosts, err := s.awaitReports(ctx)
@@ -202,7 +204,7 @@ func (s *Master) splitDatabase(ctx context.Context, request Request, c SplitData
 			return Result{}, err
 		}
 		v, f := s.mnode.View(), s.Facts()
-		if needed, _ := c.check(v); needed { // else the command says itself what it finds
+		if needed, _ := c.check(v); needed { // otherwise apply determines the result
 			if c.Hosts, err = c.place(v, &f, hosts); err != nil {
 				return refuseWith(err), nil
 			}
@@ -214,12 +216,13 @@ func (s *Master) splitDatabase(ctx context.Context, request Request, c SplitData
 	}
 }
 
-// place chooses the hosts as if the old vgroups were gone, and refuses if one lacks the room.
+// place chooses the hosts as if the old vgroups were gone. It fails if a host is not ready or lacks
+// disk space or catalog memory.
 func (c SplitDatabase) place(v *View, f *Facts, hosts []id.Host) ([][]id.Host, error) {
 	db, _ := v.Database(c.Name)
 	why := v.sealsForGood(db)
 	for _, n := range v.holders() {
-		if !slices.Contains(hosts, n) { // nobody knows its room, and it would get no share
+		if !slices.Contains(hosts, n) { // its free space is unknown, and it would get no share
 			why = fmt.Sprintf("dnode %d is not ready, see SHOW DNODES", n)
 		}
 	}
@@ -246,7 +249,7 @@ func (c SplitDatabase) place(v *View, f *Facts, hosts []id.Host) ([][]id.Host, e
 	}
 	for _, n := range hosts {
 		share, gets := bytes[n]
-		need := share*3/2 + splitReserve(f.Hosts[n].Report.Room, p.load[n]) // tables differ in size, and stores merge
+		need := share*3/2 + splitReserve(f.Hosts[n].Report.Room, p.load[n]) // headroom for uneven tables and compaction
 		if free := f.Hosts[n].Report.FreeBytes; gets && free > 0 && free < need {
 			return nil, fail(CodeConflict, "for the new vgroups of %s beside the old ones dnode %d needs %d MiB on its disk, and has %d: make room there or add a host, and type this again",
 				c.Name, n, need>>20, free>>20)
@@ -255,7 +258,8 @@ func (c SplitDatabase) place(v *View, f *Facts, hosts []id.Host) ([][]id.Host, e
 	return places, f.checkSplitCatalog(db, places)
 }
 
-// runsFull names a host of the new vgroups whose disk reserve or catalog memory is used up.
+// runsFull returns a reason if a host of the new vgroups has exhausted its disk reserve or catalog
+// memory, and "" otherwise.
 func (p *planner) runsFull(db Database) string {
 	for _, n := range db.Split.Groups {
 		for _, m := range p.v.group(n).Data() {

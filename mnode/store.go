@@ -24,12 +24,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/level"
 )
 
-// fileMagic starts the file of the replicated state; docs/format/mnode.md.
+// fileMagic is the magic number of the state file; see docs/format/mnode.md.
 var fileMagic = checkfile.Magic{'T', 'A', 'R', 'M', 'N', 'O', 'D', '1'}
 
 const fileName = "state"
 
-// EncodeView returns v as files and the wire carry it.
+// EncodeView returns the encoding of v that is used on disk and on the wire.
 func EncodeView(v *View) ([]byte, error) {
 	b, err := json.Marshal(v)
 	if err != nil {
@@ -38,12 +38,12 @@ func EncodeView(v *View) ([]byte, error) {
 	return b, nil
 }
 
-// DecodeView reads what EncodeView wrote and checks that it is a state that
-// apply can have made: everything else relies on that.
+// DecodeView decodes the output of EncodeView and validates the invariants that the rest of the
+// package relies on.
 func DecodeView(b []byte) (*View, error) {
 	v := new(View)
 	if err := decodeStrict(b, v); err != nil {
-		return nil, fmt.Errorf("decode view: %w: %w", err, ErrNewer) // checksums have found damage before
+		return nil, fmt.Errorf("decode view: %w: %w", err, ErrNewer) // checksums have ruled out corruption
 	}
 	if !level.Newest.Has(v.Level) {
 		return nil, fmt.Errorf("decode view: level %d: %w", v.Level, ErrNewer)
@@ -54,8 +54,8 @@ func DecodeView(b []byte) (*View, error) {
 	return v, nil
 }
 
-// check reports the first broken invariant of v: order, and counters above
-// everything that was handed out.
+// check returns the first violated invariant of v, such as an unsorted slice or an ID that is not
+// below its allocation counter.
 func (v *View) check() error {
 	if !rising(v.Dnodes, func(a, b Dnode) int { return cmp.Compare(a.ID, b.ID) }) ||
 		!rising(v.Users, func(a, b User) int { return cmp.Compare(a.Name, b.Name) }) ||
@@ -116,6 +116,7 @@ func (v *View) check() error {
 	return nil
 }
 
+// rising reports whether s is strictly increasing.
 func rising[T any](s []T, compare func(a, b T) int) bool {
 	for i := 1; i < len(s); i++ {
 		if compare(s[i-1], s[i]) >= 0 {
@@ -125,7 +126,7 @@ func rising[T any](s []T, compare func(a, b T) int) bool {
 	return true
 }
 
-// load reads the last checkpoint of dir; an empty View if there is none.
+// load reads the last checkpoint in dir. It returns an empty View if there is none.
 func load(dir string) (*View, error) {
 	b, err := checkfile.Read(filepath.Join(dir, fileName), fileMagic)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -137,7 +138,7 @@ func load(dir string) (*View, error) {
 	return DecodeView(b)
 }
 
-// save makes v the content of a file: a checkpoint, or a finished copy.
+// save writes v to path, as a checkpoint or a received snapshot.
 func save(path string, v *View) error {
 	b, err := EncodeView(v)
 	if err != nil {
@@ -148,13 +149,13 @@ func save(path string, v *View) error {
 
 var _ consensus.Snapshotter = (*Mnode)(nil)
 
-// pieceBytes is the length of a piece of a snapshot. Most have one.
+// pieceBytes is the size of a snapshot chunk. Most snapshots fit in one chunk.
 const pieceBytes = 64 << 10
 
-// copyPrefix starts the name of a finished copy; the index follows.
+// copyPrefix is the file name prefix of a fully received snapshot. The log index follows it.
 const copyPrefix = "copy-"
 
-// snapshot is one View as files and the wire carry it.
+// snapshot is an encoded View that is being sent to another replica.
 type snapshot struct {
 	index   id.Index
 	encoded []byte
@@ -174,8 +175,7 @@ func (s *snapshot) Index() id.Index { return s.index }
 func (s *snapshot) Bytes() uint64   { return uint64(len(s.encoded)) }
 func (s *snapshot) Close() error    { return nil }
 
-// Read implements consensus.Snapshot. A position is how many bytes are before
-// it.
+// Read implements consensus.Snapshot. A position is a big-endian byte offset.
 func (s *snapshot) Read(after []byte) (piece, next []byte, err error) {
 	var from uint64
 	if len(after) == 8 {
@@ -197,8 +197,8 @@ func (s *snapshot) Digest(context.Context) ([]byte, error) {
 	return sum[:], nil
 }
 
-// incoming is a copy on its way in. It is small: one that is broken off begins
-// again.
+// incoming is a snapshot that is being received. Snapshots are small, so an interrupted transfer
+// starts over.
 type incoming struct {
 	m       *Mnode
 	index   id.Index
@@ -206,7 +206,8 @@ type incoming struct {
 	encoded []byte
 }
 
-// Finished implements consensus.Snapshotter: a copy is small, and made again.
+// Finished implements consensus.Snapshotter. It always returns false, because a metadata snapshot
+// is small enough to be sent again.
 func (m *Mnode) Finished() (consensus.Image, bool) { return consensus.Image{}, false }
 
 // Receive implements consensus.Snapshotter.
@@ -239,7 +240,7 @@ func (c *incoming) Finish(_ context.Context, digest []byte) error {
 	if v.Index > c.index {
 		return fmt.Errorf("copy of metadata at entry %d: it holds entry %d", c.index, v.Index)
 	}
-	v.Index = c.index // what is between has no commands
+	v.Index = c.index // the entries in between contain no commands
 	if err := save(c.m.copyPath(c.index), v); err != nil {
 		return fmt.Errorf("copy of metadata at entry %d: %w", c.index, err)
 	}
@@ -248,7 +249,7 @@ func (c *incoming) Finish(_ context.Context, digest []byte) error {
 
 // Install implements consensus.Snapshotter.
 func (m *Mnode) Install(index id.Index) error {
-	if m.Applied() >= index { // when it was opened
+	if m.Applied() >= index { // Open has already installed it
 		return nil
 	}
 	err := m.adopt(index)
@@ -264,7 +265,7 @@ func (m *Mnode) Install(index id.Index) error {
 	return nil
 }
 
-// adopt makes the finished copy at index the state.
+// adopt makes the received snapshot at index the state file.
 func (m *Mnode) adopt(index id.Index) error {
 	if err := os.Rename(m.copyPath(index), filepath.Join(m.dir, fileName)); err != nil {
 		return err
@@ -272,12 +273,12 @@ func (m *Mnode) adopt(index id.Index) error {
 	return errors.Join(checkfile.SyncDir(m.dir), m.removeCopies(index))
 }
 
-// adoptNamed finds, when the metadata is opened, what the log's checkpoint belongs to: a
-// finished copy, if the log has named it, or the state at index. It removes
-// other copies.
+// adoptNamed completes a snapshot installation that was interrupted by a restart. index is that of
+// the state file, and checkpointed is the WAL's checkpoint. It adopts the newest snapshot in
+// (index, checkpointed], reports whether there was one, and removes all others.
 //
-// A checkpoint that has reached a copy is in the state, and has moved that of the log
-// only after that. So a copy up to the checkpoint and above the state was named.
+// An ordinary checkpoint writes the state file before it advances the WAL's checkpoint. A snapshot
+// in that range must therefore have been recorded in the WAL for installation.
 func (m *Mnode) adoptNamed(index, checkpointed id.Index) (named bool, err error) {
 	copies, err := m.copies()
 	if err != nil {
@@ -299,7 +300,7 @@ func (m *Mnode) copyPath(index id.Index) string {
 	return filepath.Join(m.dir, fmt.Sprintf("%s%020d", copyPrefix, index))
 }
 
-// copies is the indexes of the finished copies, rising.
+// copies returns the indexes of the received snapshots in ascending order.
 func (m *Mnode) copies() ([]id.Index, error) {
 	names, err := os.ReadDir(m.dir) // sorted
 	if err != nil {
@@ -315,7 +316,7 @@ func (m *Mnode) copies() ([]id.Index, error) {
 	return list, nil
 }
 
-// removeCopies removes the finished copies before index.
+// removeCopies removes the received snapshots below index.
 func (m *Mnode) removeCopies(index id.Index) error {
 	list, err := m.copies()
 	for _, i := range list {

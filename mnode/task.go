@@ -8,34 +8,35 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// Task is something unfinished, with what it waits for.
+// A Task describes an unfinished cluster change and the reason it is waiting.
 type Task struct {
-	ID      uint64   `json:",omitzero"` // for KILL TRANSACTION; zero: it can't be called off
+	ID      uint64   `json:",omitzero"` // for KILL TRANSACTION; zero if it cannot be cancelled
 	Group   id.Group // zero: not about a group
 	Dnode   id.Host  // zero: not about a dnode
 	What    string   // "create vgroup", "drop vgroup", "add replica", ...
-	Waiting string   // empty: nothing, it is being done
-	// Database and Table are set of what is done to a super table.
+	Waiting string   // why the task is blocked; empty if it is not
+	// Database and Table are set for a super table statement.
 	Database, Table string `json:",omitempty"`
-	NoRoom          bool   `json:",omitempty"` // it waits for room at the arbitrator
-	// Since is by the clock of this host, and For how long that was ago when the master
-	// told it: the clocks of hosts may differ.
+	NoRoom          bool   `json:",omitempty"` // blocked because the arbitrator is full
+	// Since is the start time by this host's clock. The master sends the task's age in For
+	// instead, because the clocks of hosts may differ.
 	Since time.Time `json:"-"`
 	For   time.Duration
 }
 
-// key names a task for as long as it lasts.
+// key returns an identifier that is stable for the lifetime of the task.
 func (t Task) key() string { return fmt.Sprintf("%s %d %d", t.What, t.Group, t.Dnode) }
 
-// Tasks returns what is unfinished and what it waits for.
+// Tasks returns the unfinished tasks of the last plan. The caller must not modify the slice.
 func (s *Master) Tasks() []Task {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.mu.tasks
 }
 
-// WithRecorded adds the moves, splits and the round that v holds to the tasks that the master has told
-// of, which lag by a report: whoever has just begun one must not take it for done.
+// WithRecorded returns the master's task list, told, plus the moves, splits and balancing round
+// recorded in v. The list lags by one report, so without them an operation that has just started
+// would appear to be finished.
 func (v *View) WithRecorded(now time.Time, told []Task) []Task {
 	tasks := slices.Clip(told)
 	add := func(t Task) {
@@ -60,15 +61,15 @@ func (v *View) WithRecorded(now time.Time, told []Task) []Task {
 // logEvery is how often a task that makes progress is logged.
 const logEvery = 10 * time.Second
 
-// logged is what was last logged of a task, and when.
+// logged is the last logged state of a task.
 type logged struct {
 	waiting string
 	at      time.Time
-	since   time.Time // it has been under way
+	since   time.Time // when the task started
 }
 
-// keepTasks keeps the tasks for those who ask, and logs what has become of them: what
-// each waits for, at most every logEvery, and its end.
+// keepTasks stores the tasks for Tasks. It logs changes in their wait reason, at most once per
+// logEvery, and the completion of tasks that were logged as waiting.
 func (s *Master) keepTasks(now time.Time, tasks []Task) {
 	s.mu.Lock()
 	began := s.mu.began
@@ -108,20 +109,20 @@ func (s *Master) keepTasks(now time.Time, tasks []Task) {
 	s.mu.tasks = tasks
 }
 
-// Remark is what the master knows of a dnode that the dnode can't say itself.
+// A Remark is a problem with a dnode that the master detects and the dnode cannot report itself.
 type Remark struct {
 	Dnode id.Host
 	Unready
-	// RemovalBlocked says why a dnode that has been away for longer than
-	// offlineThreshold is still a member; empty: it is not that long.
+	// RemovalBlocked is the reason a dnode is still a member although it has been offline for
+	// longer than offlineThreshold. It is empty otherwise.
 	RemovalBlocked string
 }
 
-// refusedJoinAge is how long a refused join counts: such a host asks several times a
+// refusedJoinAge is how long a rejected join is reported. Such a host retries several times a
 // second.
 const refusedJoinAge = 5 * time.Second
 
-// Remarks returns what this master has to say of dnodes, by dnode.
+// Remarks returns the master's remarks, ordered by dnode.
 func (s *Master) Remarks() []Remark {
 	now, v := time.Now(), s.mnode.View()
 	s.mu.Lock()

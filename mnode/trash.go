@@ -9,53 +9,53 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// A database in the trash has given up its name, and its grants are saved. Its vgroups serve no
-// client, and are looked after as all others: they follow a host that is replaced.
+// A database in the trash has released its name, and its grants are saved. Its vgroups serve no
+// clients but are maintained like all others, for example when a host is replaced.
 //
 //	     DropDatabase with a Grace           PurgeDatabase
 //	live ─────────────────────────▶ trash ─────────────────▶ vgroups dropping
 //	  ▲                               │
 //	  └─────── UndropDatabase ────────┘
 
-// Grace says when something was dropped and until when it is kept, in milliseconds since
-// 1970. Dropped tells namesakes in the trash apart. Zero: it is not kept.
+// Grace is the grace period of a dropped object, in Unix milliseconds. Dropped also distinguishes
+// objects of the same name in the trash. The zero value means that the object is not kept.
 type Grace struct{ Dropped, Until int64 }
 
 // Trashed is a database in the trash.
 type Trashed struct {
 	Database
 	Grace
-	Definitions []Definition `json:",omitempty"` // that were unfinished: they go on if it comes back
+	Definitions []Definition `json:",omitempty"` // unfinished at the drop; resumed by UNDROP
 }
 
-// The bounds of the trash: a vgroup in it costs its hosts as much memory as a live one. When
-// full, the database goes that lived shortest, so scratch ones push out no real one.
+// The trash is bounded, because a vgroup in it uses as much memory as a live one. When it is full,
+// the shortest-lived database is purged, so that scratch databases do not evict real ones.
 const (
 	maxTrashed = 16
-	maxScratch = 3 // of those: a script may make and drop one every second
+	maxScratch = 3 // a script may create and drop one every second
 )
 
-// lived is for how long the database was in use.
+// lived returns the time between the creation of the database and its drop.
 func (t Trashed) lived() time.Duration { return time.UnixMilli(t.Dropped).Sub(t.Created) }
 
 func (t Trashed) scratch() bool { return t.lived() < time.Hour }
 
 type (
-	// UndropDatabase brings back what was dropped under a name at a time, under the name As.
+	// UndropDatabase restores the database identified by Name and Dropped under the name As.
 	UndropDatabase struct {
 		Name    string
 		Dropped int64
 		As      string
 	}
 
-	// PurgeDatabase removes it for good.
+	// PurgeDatabase permanently removes a database from the trash.
 	PurgeDatabase struct {
 		Name    string
 		Dropped int64
 	}
 )
 
-// trash keeps a database that is being dropped. It returns g, with an id that is unique for the name.
+// trash moves db to the trash. It returns g with Dropped made unique for the name.
 func (v *View) trash(db Database, g Grace) Grace {
 	for v.trashed(db.Name, g.Dropped) >= 0 { // the clocks of hosts differ
 		g.Dropped++
@@ -75,12 +75,12 @@ func (v *View) trash(db Database, g Grace) Grace {
 	return g
 }
 
-// trashed is the place of a database in the trash, or -1.
+// trashed returns the index of a database in v.Trash, or -1.
 func (v *View) trashed(name string, dropped int64) int {
 	return slices.IndexFunc(v.Trash, func(t Trashed) bool { return t.Name == name && t.Dropped == dropped })
 }
 
-// NotInTrash is the refusal to undrop or purge a database that is not kept.
+// NotInTrash returns the error for an UNDROP or PURGE of a database that is not in the trash.
 func NotInTrash(name string) *Error {
 	return fail(CodeNoDatabase, "Database not exist: no such dropped database %s is kept: see SHOW DROPPED DATABASES", name)
 }
@@ -99,7 +99,7 @@ func (c UndropDatabase) apply(v *View, now time.Time) Result {
 	t := v.Trash[i]
 	v.Trash = slices.Delete(v.Trash, i, i+1)
 	db := t.Database
-	db.Name, db.Unpiped = c.As, db.Unpiped || c.As != c.Name // like restore --as, a copy is not shipped
+	db.Name, db.Unpiped = c.As, db.Unpiped || c.As != c.Name // as with restore --as, pipes skip a renamed copy
 	v.addDatabase(db)
 	v.restoreDatabaseGrants(t, c.As, now)
 	for _, n := range t.Groups {
@@ -141,7 +141,7 @@ func (v *View) trashedWith(g id.Group) *Trashed {
 	return nil
 }
 
-// DatabaseOf returns the database of a vgroup, also from the trash.
+// DatabaseOf returns the database of a vgroup, even if it is in the trash.
 func (v *View) DatabaseOf(g Group) (Database, bool) {
 	if t := v.trashedWith(g.ID); t != nil {
 		return t.Database, true
@@ -149,7 +149,8 @@ func (v *View) DatabaseOf(g Group) (Database, bool) {
 	return v.Database(g.Database)
 }
 
-// masterless says that a group has no master; of one that users do not see, also how to end the wait.
+// masterless returns the message for a group without a leader. Users do not see groups in the
+// trash, so for those it also explains how to end the wait.
 func (v *View) masterless(g id.Group) string {
 	if t := v.trashedWith(g); t != nil {
 		return fmt.Sprintf("group %d of the dropped database %s (if nobody will want it back type PURGE DATABASE %[2]s ID %d) has no master", g, t.Name, t.Dropped)
@@ -157,8 +158,8 @@ func (v *View) masterless(g id.Group) string {
 	return fmt.Sprintf("group %d has no master", g)
 }
 
-// needs is the refusal to give up a dnode without which t can't be kept. It names the id:
-// a live database may have the same name.
+// needs returns the error for dropping or restoring a dnode that t depends on. The message includes
+// the ID of the drop, because a live database may have the same name.
 func (t *Trashed) needs(n id.Host) *Error {
 	return fail(CodeConflict, "dnode %d is needed for the dropped database %s, which is kept until %s: wait, or if nobody will want it back type PURGE DATABASE %s ID %d",
 		n, t.Name, time.UnixMilli(t.Until).UTC().Format(time.RFC3339), t.Name, t.Dropped)

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/crypto/argon2"
 )
 
-// Account is what a command says of an account; nil: nothing.
+// Account holds the account settings to change. A nil field leaves the setting unchanged.
 type Account struct {
 	Enable   *bool `json:",omitempty"`
 	Sysinfo  *bool `json:",omitempty"`
@@ -86,8 +86,8 @@ func (c DropUser) apply(v *View, now time.Time) Result {
 	return Result{}
 }
 
-// The cost of one check: OWASP's second choice for argon2id, some 20 ms and
-// 19 MiB. node/api remembers a verified credential, so it is paid rarely.
+// The argon2id parameters are OWASP's second recommendation: about 20 ms and 19 MiB per check.
+// Checks are rare, because node/api caches verified credentials.
 const (
 	argonMemoryKiB = 19 << 10
 	argonPasses    = 2
@@ -100,8 +100,8 @@ const (
 const (
 	minPassword = 8 // as in SQL
 	maxPassword = 255
-	// DefaultPassword is what root has in a new cluster, because the source documents
-	// say so. It is warned about until it is changed.
+	// DefaultPassword is the password of root in a new cluster, as the source documents specify.
+	// The cluster warns about it until it is changed.
 	DefaultPassword = "taosdata"
 )
 
@@ -140,7 +140,8 @@ func parseHash(s string) (hash, error) {
 	if _, err := fmt.Sscanf(parts[3], "m=%d,t=%d,p=%d", &h.memoryKiB, &h.passes, &h.threads); err != nil {
 		return h, fmt.Errorf("password hash: %w", err)
 	}
-	// Any stranger can make a host compute a stored hash, so an imported one must not choose its cost.
+	// Unauthenticated clients can trigger this computation, so an imported hash must not set its
+	// cost.
 	if h.memoryKiB != argonMemoryKiB || h.passes != argonPasses || h.threads != argonThreads {
 		return h, fmt.Errorf("password hash: cost is %s, want m=%d,t=%d,p=%d", parts[3], argonMemoryKiB, argonPasses, argonThreads)
 	}
@@ -160,8 +161,8 @@ func parseHash(s string) (hash, error) {
 	return h, nil
 }
 
-// Verify checks a password. It takes some 20 ms of CPU also when the user does
-// not exist, so that the time tells nobody which names do.
+// Verify checks a password and returns the account. It takes about 20 ms of CPU even if the user
+// does not exist, so that timing does not reveal valid names.
 func (v *View) Verify(user, password string) (User, error) {
 	denied := fail(CodeAuthFailure, "Authentication failure")
 	u, known := v.User(user)

@@ -15,39 +15,38 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/level"
 )
 
-// View is the metadata as it was after one entry of the log. It is never
-// changed once published, so it may be kept and read without a lock. All its
-// slices are ordered by their key; iteration is the same on every host.
+// A View is the metadata as of one log entry. A published View is immutable and may be retained and
+// read without a lock. Its slices have a fixed order, so iteration is the same on every host.
 type View struct {
-	Index   id.Index // the last entry that it holds
-	Term    id.Term  // of that entry
+	Index   id.Index // last applied entry
+	Term    id.Term  // term of that entry
 	Cluster Cluster
-	// Arbitrator is the one in force, zero if none.
+	// Arbitrator is the current arbitrator, or zero if there is none.
 	Arbitrator Arbitrator
-	// Former are arbitrators that have been replaced and are still a member of
-	// some group: until they are not, hosts stay connected to them.
+	// Former lists replaced arbitrators that are still members of some group. Hosts stay
+	// connected to them until they have left all groups.
 	Former    []Arbitrator `json:",omitempty"`
 	Dnodes    []Dnode      // by ID; dropped ones stay as tombstones (A28)
 	Users     []User       // by Name
 	Databases []Database   // by Name
-	Groups    []Group      // by ID; the mnode's own is the first
-	NextDnode id.Host      // never handed out yet
-	NextGroup id.Group     // never handed out yet
-	Recent    []Recent     // the newest answers, oldest first (R46)
-	// Definitions are the unfinished ones, by Number.
+	Groups    []Group      // by ID; the mnode group is first
+	NextDnode id.Host      // next unallocated dnode ID
+	NextGroup id.Group     // next unallocated group ID
+	Recent    []Recent     // results of recent requests, oldest first (R46)
+	// Definitions are the unfinished super table statements, by Number.
 	Definitions    []Definition        `json:",omitempty"`
-	LastDefinition uint64              `json:",omitempty"` // the last one that was handed out
-	Refused        []RefusedDefinition `json:",omitempty"` // the newest ones
-	// Failovers are the newest changes of master, in the order in which they
-	// became known.
+	LastDefinition uint64              `json:",omitempty"` // last allocated number
+	Refused        []RefusedDefinition `json:",omitempty"` // the most recent rejections
+	// Failovers are the most recent leader changes, in the order in which they were reported.
 	Failovers []Failover `json:",omitempty"`
-	// Level is what all members can read. Whoever writes what older programs can't asks it.
+	// Level is the feature level that all members support. Check it before writing anything
+	// that older versions cannot read.
 	Level level.Level `json:",omitzero"`
-	// Trash holds the dropped databases that are kept, in the order of their drops.
+	// Trash holds the dropped databases that can still be restored, oldest drop first.
 	Trash []Trashed `json:",omitempty"`
 	// SavedGrants are the grants on databases and tables in the trash, oldest first.
 	SavedGrants []SavedGrant `json:",omitempty"`
-	// Drain names the one machine that is taken out for maintenance.
+	// Drain identifies the one machine that is out of service for maintenance, if any.
 	Drain   Drain   `json:",omitzero"`
 	Balance Balance `json:",omitzero"`
 
@@ -55,30 +54,30 @@ type View struct {
 
 	Pipes []Pipe `json:",omitempty"` // by Name
 	Skips []Skip `json:",omitempty"` // oldest first
-	// DroppedNames are those of the databases that were dropped last: no pipe creates them again.
+	// DroppedNames lists the most recently dropped databases, so that no pipe recreates them.
 	DroppedNames []string     `json:",omitempty"`
 	Withdrawals  []Withdrawal `json:",omitempty"` // oldest first
 }
 
-// Cluster is what its hosts have in common.
+// Cluster holds the identity and the secret that all hosts share.
 type Cluster struct {
 	ID      id.Cluster
 	Name    string
 	Secret  peer.Secret
 	Created time.Time
-	// SecretNumber counts the changes of Secret; Former is the one before while it is
-	// valid.
+	// SecretNumber counts the rotations of Secret. Former is the previous secret while it
+	// remains valid.
 	SecretNumber uint32      `json:",omitempty"`
 	Former       peer.Secret `json:",omitzero"`
 }
 
-// Arbitrator is the vote-only member that the cluster may use.
+// Arbitrator describes the optional member that votes but stores no data.
 type Arbitrator struct {
 	EndPoint string
-	UUID     id.UUID   // zero: it has never answered
+	UUID     id.UUID   // zero until the arbitrator first responds
 	Since    time.Time // when this UUID was first seen
-	// Configured is what the configuration of all hosts named when the cluster
-	// last followed it. It differs from EndPoint after ALTER CLUSTER ARBITRATOR.
+	// Configured is the arbitrator setting of the hosts at the time the cluster last adopted it.
+	// It differs from EndPoint after ALTER CLUSTER ARBITRATOR.
 	Configured string `json:",omitempty"`
 }
 
@@ -86,20 +85,20 @@ type Arbitrator struct {
 type Dnode struct {
 	ID       id.Host
 	EndPoint string
-	UUID     id.UUID // zero: admitted, has never reported
-	// Proof is how the UUID of the directory begins that may take this place, in
-	// hexadecimal digits; empty: somebody must vouch for it.
+	UUID     id.UUID // data directory; zero until the host joins
+	// Proof is the hexadecimal prefix of the UUID of the directory that may join as this dnode.
+	// If it is empty, the host must be vouched for (see AdmitDnode.Vouched).
 	Proof    string `json:",omitempty"`
 	Created  time.Time
-	Dropped  bool // tombstone: neither the number nor the directory comes back
-	Dropping bool // leaves as soon as nothing of it is needed
-	// Removal says whether it was offlineThreshold that dropped it.
+	Dropped  bool // tombstone: the ID and the directory are never reused
+	Dropping bool // removed once it belongs to no group
+	// Removal records whether the dnode was dropped automatically after offlineThreshold.
 	Removal Removal `json:",omitempty"`
-	// Restoring: its directory is gone, and the next empty one that reports from
-	// its end point becomes this dnode.
+	// Restoring is set if the data directory was lost. The next empty directory that joins from
+	// EndPoint becomes this dnode.
 	Restoring bool `json:",omitempty"`
-	// OfflineSince is when it was last heard of; zero while it reports, or has been
-	// silent for a moment only.
+	// OfflineSince is the time of the last report of an offline dnode. It is zero while the
+	// dnode is online or only briefly silent.
 	OfflineSince time.Time `json:",omitzero"`
 	Labels       Labels    `json:",omitzero"`
 }
@@ -108,31 +107,32 @@ type Dnode struct {
 type User struct {
 	Name     string
 	Hash     string // argon2id in PHC form
-	Super    bool   // may do everything
+	Super    bool   // has all privileges
 	Enabled  bool   // may log in
 	Sysinfo  bool   // may see the state of the cluster, once it has any grant
 	CreateDB bool   // may create databases
-	Default  bool   // still has the password that everybody knows
+	Default  bool   // still has DefaultPassword
 	Created  time.Time
 	Grants   []Grant `json:",omitempty"` // by database and table
-	// Disablings counts how often the account was disabled. Each time invalidates its tokens permanently.
+	// Disablings counts how often the account was disabled. Each increment permanently
+	// invalidates its existing tokens.
 	Disablings uint32 `json:",omitzero"`
 
-	// ImportUsers lets a pipe with this account create users, and bring grants on the
-	// databases that the account may replicate. Pipes do not copy it.
+	// ImportUsers allows a pipe that logs in with this account to create users and to import
+	// grants on the databases that the account may replicate. Pipes do not copy this field.
 	ImportUsers bool `json:",omitempty"`
 }
 
-// Database is a name, its options and, through Group.Database, its vgroups.
+// A Database is a named set of vgroups with their options.
 type Database struct {
 	Name    string
 	Options Options
 	Created time.Time
 	Ready   bool       // every vgroup has been formed once
-	Groups  []id.Group // its vgroups in the order in which tables are dealt over them
+	Groups  []id.Group // vgroups in shard order; see Shard
 	Split   Split      `json:",omitzero"`
-	Grown   bool       `json:",omitempty"` // it had fewer vgroups once
-	Unpiped bool       `json:",omitempty"` // REPLICATE 0: no pipe takes it, or writes into it
+	Grown   bool       `json:",omitempty"` // the database has been split
+	Unpiped bool       `json:",omitempty"` // REPLICATE 0: no pipe reads or writes it
 
 	ReadOnly    bool        `json:",omitzero"` // READONLY 1: only pipes write into it
 	SchemaOwner SchemaOwner `json:",omitzero"` // zero: this cluster; see View.SchemaOwner
@@ -155,7 +155,7 @@ func (m RestoreMark) Matches(other RestoreMark) bool {
 	return m.RestoreID == other.RestoreID || !m.Restored && !other.Restored
 }
 
-// Recent is the remembered answer to a Request.
+// Recent is the cached result of a Request.
 type Recent struct {
 	Request Request
 	Result  Result
@@ -184,7 +184,7 @@ func (v *View) Live() []Dnode {
 	return slices.DeleteFunc(slices.Clone(v.Dnodes), func(d Dnode) bool { return d.Dropped })
 }
 
-// DataHosts counts the members that have come in.
+// DataHosts returns the number of dnodes that have joined and have not been dropped.
 func (v *View) DataHosts() int {
 	return len(slices.DeleteFunc(v.Live(), func(d Dnode) bool { return d.UUID.IsZero() }))
 }
@@ -225,15 +225,15 @@ func (v *View) Vgroups(database string) []Group {
 	return out
 }
 
-// NeedsArbitrator reports whether any group has the arbitrator as a member: an
-// odd group never makes anyone dial it (A39).
+// NeedsArbitrator reports whether any group has a witness. Groups with an odd number of data
+// replicas never cause a connection to the arbitrator (A39).
 func (v *View) NeedsArbitrator() bool {
 	return slices.ContainsFunc(v.Groups, func(g Group) bool {
 		return slices.ContainsFunc(g.Members, func(m Member) bool { return m.Witness })
 	})
 }
 
-// clone copies v so deeply that apply may change the copy.
+// clone returns a copy of v that is deep enough for commands to modify.
 func (v *View) clone() *View {
 	c := *v
 	c.Former = slices.Clone(v.Former)
@@ -285,14 +285,14 @@ func deref[T any](p *T) (value T, ok bool) {
 	return *p, true
 }
 
-// History is the life of a cluster since its last tnode recover. Its logs may have lost their ends then,
-// which other clusters have: so what it writes from there on has another origin (P1).
+// History identifies the period since the last tnode recover. A recovery may lose the tail of a log
+// that other clusters have already received, so later writes use a new origin ID (P1).
 type History struct {
 	Number uint32     // counts the recoveries
 	Origin id.Cluster // below 2^63; zero: the cluster's ID
 }
 
-// Later is the one of two that holds.
+// Later returns the more recent of h and o.
 func (h History) Later(o History) History {
 	if o.Number > h.Number {
 		return o
@@ -305,20 +305,21 @@ func (v *View) NextHistory() History {
 	return History{Number: v.History.Number + 1, Origin: 1 + rand.N[id.Cluster](math.MaxInt64)}
 }
 
-// After reports whether v is newer than another View. That of a lost history may have the larger Index.
+// After reports whether v is newer than o. It compares the history first, because a View from
+// before a recovery may have the larger Index.
 func (v *View) After(o *View) bool {
 	return cmp.Or(cmp.Compare(v.History.Number, o.History.Number), cmp.Compare(v.Index, o.Index)) > 0
 }
 
-// Hosts of two versions live together while a cluster is upgraded. What only the newer
-// ones can read is written once all members have said that they can:
+// During a rolling upgrade, hosts of two versions run together. Data that only the newer version
+// can read is written once all members have reported that they support it:
 //
 //	level n ── every member reports n+1 or more ──▶ level n+1
 //
-// Invariant: View.Level is not above what the program of any member has, and never goes
-// back. A member that is away holds it: it must find a cluster that it can read.
+// Invariant: View.Level never decreases and never exceeds the level of any member's binary. An
+// offline member blocks the increase, because it must be able to read the data when it returns.
 
-// SetLevel says what every member can read from now on.
+// SetLevel raises the feature level of the cluster. It never lowers it.
 type SetLevel struct{ Level level.Level }
 
 func (c SetLevel) apply(v *View, _ time.Time) Result {
@@ -326,7 +327,7 @@ func (c SetLevel) apply(v *View, _ time.Time) Result {
 	return Result{Number: uint64(v.Level)}
 }
 
-// sets is the level that a command gives to the cluster; None: it gives none.
+// sets returns the feature level that c sets, or level.None if it sets none.
 func sets(c Command) level.Level {
 	switch c := c.(type) {
 	case SetLevel:
@@ -341,12 +342,12 @@ func sets(c Command) level.Level {
 // introduced it. A field that was added later states its level in a struct tag.
 var since = map[kind]level.Level{}
 
-// needs is the level that a cluster must have before a command is written.
+// needs returns the minimum feature level at which c may be proposed.
 func needs(c Command) level.Level {
 	return max(since[kindOf(c)], level.Of(c))
 }
 
-// propose puts a command into the log that every member can read.
+// propose appends c to the log. It rejects c if the cluster's feature level is too low for it.
 func (s *Master) propose(ctx context.Context, request Request, c Command) (Result, error) {
 	if now, need := s.mnode.View().Level, needs(c); !now.Has(need) {
 		return refuse(CodeConflict, "not before all hosts run the new version: this needs level %d, and the cluster has %d; SHOW TRANSACTIONS says whom that waits for", need, now), nil
@@ -354,8 +355,8 @@ func (s *Master) propose(ctx context.Context, request Request, c Command) (Resul
 	return propose(ctx, s.executor, Envelope{Request: request, At: s.timeOf(c).UTC(), Command: c})
 }
 
-// timeOf dates a command. That of a Define becomes a stamp, which other clusters see. The plan measures
-// the others against this host's own clock.
+// timeOf returns the proposal time of c. The time of a Define becomes an HLC timestamp that other
+// clusters see. Other commands use the wall clock, because Plan compares their times with it.
 func (s *Master) timeOf(c Command) time.Time {
 	if _, stamps := c.(Define); stamps && s.cfg.Now != nil {
 		return s.cfg.Now()
@@ -363,9 +364,9 @@ func (s *Master) timeOf(c Command) time.Time {
 	return time.Now()
 }
 
-// level raises the cluster's level to what every member has. A dnode whose directory has
-// yet to come holds nothing up: Join looks at its program. Nor does one that is away and being
-// dropped.
+// level raises the cluster's feature level to the lowest level of its members. It ignores dnodes
+// that are waiting for a directory, because Join checks their version, and offline dnodes that are
+// being dropped.
 func (p *planner) level() {
 	next, waits := level.Newest, ""
 	for _, d := range p.v.Live() {
@@ -376,7 +377,7 @@ func (p *planner) level() {
 		away := p.f.silent(p.now, d) > quietIntervals*p.f.Interval
 		switch {
 		case away && d.Dropping:
-		case !away && (!ok || r.UUID != d.UUID): // it is about to report
+		case !away && (!ok || r.UUID != d.UUID): // a report is expected shortly
 			next = level.None
 		case away:
 			next, waits = level.None, fmt.Sprintf("dnode %d is away: bring it back; if it is lost for good, RESTORE or DROP DNODE %d", d.ID, d.ID)
@@ -391,11 +392,11 @@ func (p *planner) level() {
 	}
 }
 
-// olderProgram is why a dnode is offline whose program can't read what the cluster writes.
+// olderProgram is the offline reason for a dnode whose binary is below the cluster's feature level.
 const olderProgram = "its program is too old: install the version that the other hosts run"
 
-// tooOld refuses a host whose program can't read what this cluster writes. It is logged
-// once, until that host has another program.
+// tooOld returns an error if a host's feature level is below the cluster's. It logs the rejection
+// only once, until the host has been upgraded.
 func (s *Master) tooOld(endPoint string, reads level.Level) *Error {
 	now := s.mnode.View().Level
 	s.mu.Lock()
