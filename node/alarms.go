@@ -26,29 +26,29 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host"
 )
 
-// lookEvery is how often a host looks for what is wrong.
+// lookEvery is the interval between alarm checks.
 const lookEvery = time.Second
 
-// alarms looks for what is wrong, logs each alarm when it is raised and when it
-// is cleared, and keeps what holds now for whoever asks. What is wrong, others
-// know (look); for how long makes it an alarm, alarm.Board does.
+// alarms polls for findings, logs each alarm when it is raised or cleared, and publishes the
+// active alarms. The look function supplies the findings; alarm.Board decides how long a finding
+// must last to become an alarm.
 type alarms struct {
 	look     func() ([]alarm.Finding, consensus.Mode)
-	election time.Duration // how long one may take
+	election time.Duration // the longest expected duration of an election
 	log      *slog.Logger
 	now      atomic.Pointer[outlook]
 }
 
-// outlook is what a host knew at its last look. It is replaced, never changed.
+// outlook is the immutable result of one alarm check.
 type outlook struct {
-	alarms []alarm.Alarm // the most urgent first
-	// mode is how safe the data is, and since when; known from the start of
-	// this process on.
+	alarms []alarm.Alarm // most urgent first
+	// mode is the replication mode of the least safe group, and since is when this process
+	// first observed it.
 	mode  consensus.Mode
 	since time.Time
 }
 
-// Alarms returns the alarms that hold now, the most urgent first.
+// Alarms returns the active alarms, most urgent first.
 func (a *alarms) Alarms() []alarm.Alarm { return a.outlook().alarms }
 
 func (a *alarms) outlook() outlook {
@@ -58,7 +58,7 @@ func (a *alarms) outlook() outlook {
 	return outlook{}
 }
 
-// run looks until ctx ends.
+// run checks for alarms every lookEvery until ctx ends.
 func (a *alarms) run(ctx context.Context) error {
 	board := alarm.Board{Election: a.election}
 	for range loop.NowAndEvery(ctx, lookEvery) {
@@ -76,6 +76,7 @@ func (a *alarms) run(ctx context.Context) error {
 	return nil
 }
 
+// say logs that an alarm was raised or cleared.
 func (a *alarms) say(now time.Time, c alarm.Change) {
 	if !c.Raised {
 		a.log.Info("alarm cleared", "code", c.Code, "object", c.Object, "took", now.Sub(c.Since).Round(time.Second))
@@ -106,8 +107,8 @@ func (a *alarms) collect(t *api.MetricText) {
 	}
 }
 
-// findings is what this host finds now: the cluster's troubles as it knows
-// them. An old copy knows only that it is one, and so does a host that was dropped.
+// findings returns the cluster's current problems and replication mode as seen from this host.
+// A host that was dropped, or has a stale data directory, reports only that condition.
 func (n *Node) findings() ([]alarm.Finding, consensus.Mode) {
 	switch r := n.host.Readiness(); r.State {
 	case host.OldCopy:
@@ -119,7 +120,8 @@ func (n *Node) findings() ([]alarm.Finding, consensus.Mode) {
 	return append(o.Findings(), backupFindings(o.View.Databases, n.config.BackupMaxAge, time.Now())...), o.Mode()
 }
 
-// duty says who tells people of alarms. An old copy knows of no master.
+// duty returns which host is responsible for alert notifications. A host with a stale data
+// directory does not track the mnode leader.
 func (n *Node) duty() host.Duty {
 	if n.isOldCopy() {
 		return host.Duty{Self: n.host.Dnode()}
@@ -127,7 +129,8 @@ func (n *Node) duty() host.Duty {
 	return n.host.Duty()
 }
 
-// ownFindings is what only this host can see. Its report tells the others.
+// ownFindings returns the problems that only this host can detect. They reach the other hosts
+// in its status report.
 func (n *Node) ownFindings() []alarm.Finding {
 	found := slices.Concat(n.space.findings(n.name()), n.damageFindings(), n.guard.findings(n.name()), n.teller.findings(n.name()), n.streams.Outlook().Findings)
 	found = append(found, quotaFindings(n.name(), n.limits, n.catalog.used(), n.vnodeCount())...)
@@ -153,7 +156,7 @@ func (n *Node) ownFindings() []alarm.Finding {
 	return found
 }
 
-// name is this host in alarms.
+// name returns this host's name for use in alarms.
 func (n *Node) name() string {
 	if d := n.host.Dnode(); d != 0 {
 		return name(d)
@@ -161,34 +164,34 @@ func (n *Node) name() string {
 	return "this host"
 }
 
-// settled is how long this host must have been the mnode master before it tells
-// people anything: until then its picture of the others is not complete, and the
-// master before it may still be telling.
+// settled is how long this host must have been the mnode leader before it sends alerts. Until
+// then its information about the other hosts is incomplete, and the previous leader may still be
+// sending alerts.
 const settled = 5 * time.Second
 
-// teller has people told of alarms, by the operator's own program (alertCommand). The
-// mnode master tells. Without one, each host tells that there is none.
+// teller sends alert notifications by running the operator's alertCommand. Normally only the
+// mnode leader sends them. If there is no leader, each host sends an alert about that.
 //
-// What people know goes with the master's answers to reports, so the next master tells
-// what is new only. The last word of a master that dies within a statusInterval of
-// having told it is told again, and none is lost: alarm.Ledger owes what was not told.
+// The leader includes the list of notified alarms in its responses to status reports, so the next
+// leader sends only new changes. Delivery is at least once: if a leader dies within statusInterval
+// of sending an alert, the alert is repeated, and alarm.Ledger keeps unsent changes pending.
 type teller struct {
-	command alertCommand // empty: nobody is told
+	command alertCommand // empty disables notifications
 	log     *slog.Logger
 	alarms  func() []alarm.Alarm
 	duty    func() host.Duty
 
-	said    atomic.Pointer[[]alarm.Told] // of the ledger, for the other hosts
-	trouble atomic.Pointer[string]       // why nobody can be told; nil: nothing is wrong
+	said    atomic.Pointer[[]alarm.Told] // snapshot of ledger, for the other hosts
+	trouble atomic.Pointer[string]       // why alerts cannot be sent; nil if they can
 
 	// ---- owned by run ----
-	ledger  alarm.Ledger // what the master tells
-	alone   alarm.Ledger // what this host tells while there is none
-	master  time.Time    // since when this host is it; zero: it is not
-	adopted time.Time    // Duty.ToldAt of what the ledger has taken last
+	ledger  alarm.Ledger // alerts that the mnode leader sends
+	alone   alarm.Ledger // alerts that this host sends while there is no leader
+	master  time.Time    // when this host became the mnode leader; zero if it is not
+	adopted time.Time    // Duty.ToldAt of the state that ledger last adopted
 }
 
-// Told is what this host has told as the master.
+// Told returns the notified alarms in this host's copy of the mnode leader's ledger.
 func (t *teller) Told() []alarm.Told {
 	if said := t.said.Load(); said != nil {
 		return *said
@@ -196,16 +199,17 @@ func (t *teller) Told() []alarm.Told {
 	return nil
 }
 
-// run tells until ctx ends.
+// run sends notifications until ctx ends.
 func (t *teller) run(ctx context.Context) error {
 	for range loop.NowAndEvery(ctx, lookEvery) {
-		for t.look(ctx) && ctx.Err() == nil { // what took long is out of date: look again
+		for t.look(ctx) && ctx.Err() == nil { // sending can be slow, so check again at once
 		}
 	}
 	return nil
 }
 
-// look tells the most urgent of what is due, and reports whether there was anything.
+// look sends the most urgent pending notification of each ledger, and reports whether there
+// was one.
 func (t *teller) look(ctx context.Context) bool {
 	now, duty, list := time.Now(), t.duty(), t.alarms()
 	switch leads := duty.Master != 0 && duty.Master == duty.Self; {
@@ -214,7 +218,7 @@ func (t *teller) look(ctx context.Context) bool {
 	case !leads:
 		t.master = time.Time{}
 	}
-	if duty.Told != nil && duty.ToldAt.After(t.adopted) { // also if that master has died since the last look
+	if duty.Told != nil && duty.ToldAt.After(t.adopted) { // even if that leader has died since the last check
 		t.ledger.Adopt(duty.Told)
 		t.adopted = duty.ToldAt
 	}
@@ -222,7 +226,7 @@ func (t *teller) look(ctx context.Context) bool {
 	if t.command != "" {
 		if !t.master.IsZero() && now.Sub(t.master) >= settled {
 			busy = t.tell(ctx, &t.ledger, slices.DeleteFunc(slices.Clone(list), func(a alarm.Alarm) bool {
-				return a.Code == alarm.AlertFails && a.Object == name(duty.Self) // once it can be told it is over
+				return a.Code == alarm.AlertFails && a.Object == name(duty.Self) // if this could be sent, it would be over
 			}))
 		}
 		busy = t.tell(ctx, &t.alone, slices.DeleteFunc(slices.Clone(list), func(a alarm.Alarm) bool {
@@ -235,7 +239,7 @@ func (t *teller) look(ctx context.Context) bool {
 	return busy
 }
 
-// tell tells the most urgent that a ledger owes.
+// tell sends the most urgent pending notification of l, and reports whether there was one.
 func (t *teller) tell(ctx context.Context, l *alarm.Ledger, raised []alarm.Alarm) bool {
 	next := l.Next(time.Now(), raised)
 	if len(next) == 0 {
@@ -243,7 +247,7 @@ func (t *teller) tell(ctx context.Context, l *alarm.Ledger, raised []alarm.Alarm
 	}
 	output, err := t.command.run(ctx, next, t.duty().Self)
 	switch {
-	case ctx.Err() != nil: // this host stops; the next master tells it
+	case ctx.Err() != nil: // shutting down; the next leader sends it
 	case err != nil:
 		l.Failed(time.Now(), next)
 		if t.trouble.Load() == nil {
@@ -258,7 +262,8 @@ func (t *teller) tell(ctx context.Context, l *alarm.Ledger, raised []alarm.Alarm
 	return true
 }
 
-// check notes whether people can be told: on every host, before it has to.
+// check updates t.trouble. Every host verifies that the command is executable, so that a
+// problem shows before the host has to send an alert.
 func (t *teller) check() {
 	if err := unix.Access(string(t.command), unix.X_OK); err != nil {
 		why := "can't be run: " + err.Error()
@@ -272,7 +277,7 @@ func (t *teller) check() {
 	}
 }
 
-// findings is what keeps a host of this name from telling anybody.
+// findings returns an AlertFails finding for the named host if it cannot send alerts.
 func (t *teller) findings(host string) []alarm.Finding {
 	why := t.trouble.Load()
 	if why == nil {
@@ -284,24 +289,23 @@ func (t *teller) findings(host string) []alarm.Finding {
 	}}
 }
 
-// alertCommand is the path of a program that tells people of an alarm. It is run
-// without a shell and without arguments: what there is to say is in its environment
-// and, as text for people, on its standard input. docs/operate/alerts.md has the
-// names, which scripts rely on.
+// alertCommand is the path of the program that delivers alerts. It runs without a shell or
+// arguments. It receives the alert in environment variables, and as readable text on standard
+// input. Scripts depend on the variable names, which docs/operate/alerts.md lists.
 type alertCommand string
 
 const (
-	// tellWithin is how long the program may take: a mail server may be slow.
+	// tellWithin is the command's timeout. It allows for a slow mail server.
 	tellWithin = 30 * time.Second
-	// tellObjects is how many objects one message lists.
+	// tellObjects is the maximum number of objects that one message lists.
 	tellObjects = 20
-	// tellText is how long each text may be: what a program can be given has a limit.
+	// tellText is the maximum length of each text in bytes; the environment's size is limited.
 	tellText = 4 << 10
-	// tellOutput is how much of what the program prints is logged if it fails.
+	// tellOutput is how many bytes of the command's output are logged if it fails.
 	tellOutput = 1 << 10
 )
 
-// message is what the program gets.
+// message is the alert that is passed to the command.
 type message struct {
 	State   string    `json:"state"` // raised or cleared
 	Code    string    `json:"code"`
@@ -310,7 +314,7 @@ type message struct {
 	Since   time.Time `json:"since"`
 	Text    string    `json:"text"`
 	Next    string    `json:"next"`
-	From    string    `json:"from"` // the host that tells it
+	From    string    `json:"from"` // the sending host
 	Subject string    `json:"subject"`
 }
 
@@ -327,14 +331,14 @@ func newMessage(changes []alarm.Change, from id.Host) message {
 	return m
 }
 
-// plain is a text in one line, so that nothing in it is taken for a line of a mail's
-// head: some names come from other machines.
+// plain returns s as one printable line of at most tellText bytes. This prevents mail header
+// injection, since some names come from other machines.
 func plain(s string) string {
 	s = printable.Replace(s, ' ')
 	return strings.ToValidUTF8(s[:min(len(s), tellText)], "")
 }
 
-// objects names what the alarms are about.
+// objects returns a comma-separated list of the objects that the changes affect.
 func objects(changes []alarm.Change) string {
 	var names []string
 	for i, c := range changes {
@@ -347,29 +351,31 @@ func objects(changes []alarm.Change) string {
 	return strings.Join(names, ", ")
 }
 
-// environment is that of this process, but for what is between it and systemd.
+// environment returns this process's environment without the systemd variables, plus the
+// ALERT_ variables of m.
 func (m message) environment() []string {
 	env := slices.DeleteFunc(os.Environ(), func(v string) bool {
 		return strings.HasPrefix(v, "NOTIFY_SOCKET=") || strings.HasPrefix(v, "WATCHDOG_") || strings.HasPrefix(v, "LISTEN_")
 	})
-	asJSON, _ := json.Marshal(m) // texts and a time: it can't fail
+	asJSON, _ := json.Marshal(m) // cannot fail for strings and a time
 	return append(env, "ALERT_STATE="+m.State, "ALERT_CODE="+m.Code, "ALERT_OBJECT="+m.Object, "ALERT_LEVEL="+m.Level,
 		"ALERT_SINCE="+m.Since.Format(time.RFC3339), "ALERT_TEXT="+m.Text, "ALERT_NEXT="+m.Next, "ALERT_FROM="+m.From,
 		"ALERT_SUBJECT="+m.Subject, "ALERT_JSON="+string(asJSON))
 }
 
-// String is the message for people.
+// String returns the message as readable text.
 func (m message) String() string {
 	return fmt.Sprintf("%s\n\n%s\nWhat to do: %s\n\nSince %s. Told by %s.\n", m.Subject, m.Text, m.Next, m.Since.Format(time.RFC3339), m.From)
 }
 
-// run tells people of changes in the same words. If that fails it returns what the
-// program has printed. The program and all that it has started end with ctx, and when
-// their time is up.
+// run sends one notification for changes, which must share the same text. It returns the end of
+// the command's output. The command and its process group are killed when ctx ends or tellWithin
+// has passed.
 func (c alertCommand) run(ctx context.Context, changes []alarm.Change, from id.Host) (output string, err error) {
 	return c.say(ctx, newMessage(changes, from), tellWithin)
 }
 
+// say runs the command for m with the given timeout.
 func (c alertCommand) say(ctx context.Context, m message, within time.Duration) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
@@ -378,10 +384,10 @@ func (c alertCommand) say(ctx context.Context, m message, within time.Duration) 
 	cmd.Env, cmd.Dir, cmd.Stdin, cmd.Stdout, cmd.Stderr = m.environment(), "/", strings.NewReader(m.String()), &output, &output
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
-	cmd.WaitDelay = time.Second // for what still holds its output
+	cmd.WaitDelay = time.Second // a child process may keep the output pipe open
 	err := cmd.Run()
 	switch {
-	case errors.Is(err, exec.ErrWaitDelay): // it has ended well and left something running
+	case errors.Is(err, exec.ErrWaitDelay): // the command succeeded but left a child running
 		err = nil
 	case ctx.Err() != nil:
 		err = fmt.Errorf("has not ended within %v", within)
@@ -391,7 +397,7 @@ func (c alertCommand) say(ctx context.Context, m message, within time.Duration) 
 	return strings.TrimSpace(string(output)), err
 }
 
-// tail keeps the end of what is written to it.
+// tail is an io.Writer that keeps the last tellOutput bytes.
 type tail []byte
 
 func (t *tail) Write(b []byte) (int, error) {

@@ -25,32 +25,33 @@ import (
 )
 
 const (
-	// Each question to the arbitrator takes a connection of its own.
+	// The arbitrator is polled less often, because each request opens a new connection.
 	hostClocksEvery, arbitratorClockEvery = 2 * time.Second, 10 * time.Second
-	// clockAnswerWithin is long enough for a connection to a far arbitrator.
+	// clockAnswerWithin is the request timeout. It allows for connecting to a distant arbitrator.
 	clockAnswerWithin = 8 * time.Second
-	// After a start stamps wait so long at most for other clocks, about as long as an election takes.
-	// Meanwhile hosts are asked often, as their connections are just being made.
+	// After a start, HLC timestamps wait at most firstClocksWithin for other clocks, which is about
+	// as long as an election. Meanwhile hosts are polled often, as connections are still being set up.
 	firstClocksWithin, firstClocksEvery = time.Second, 20 * time.Millisecond
 )
 
-// otherClock makes the call peer.CallClock.
+// otherClock reads the clock of another machine with peer.CallClock.
 type otherClock func(context.Context) ([]byte, error)
 
-// clock is the median of the wall clocks of this host, the other hosts and the arbitrator.
-// HLC timestamps follow it through a clockGuard. Elections, commits and the order within a log do not depend on it.
+// clock is the median of the wall clocks of this host, the other hosts and the arbitrator. HLC
+// timestamps follow it through a clockGuard. Elections, commits and the order within a log do not
+// depend on it.
 type clock struct {
 	wall       func() time.Time
 	hosts      func() []otherClock
-	arbitrator func() []otherClock // one, or none
+	arbitrator func() []otherClock // returns at most one
 	log        *slog.Logger
 	began      time.Time
 	onStep     func(median hlc.Setting, others []hlc.Reading) // called by run before it publishes a median
 
 	median  atomic.Pointer[hlc.Median] // nil until settled
 	settled chan struct{}              // closed once there is a median
-	needed  atomic.Bool                // the hosts alone do not confirm this one
-	doubted bool                       // as it was logged last; owned by run
+	needed  atomic.Bool                // the other hosts do not confirm this clock, so ask the arbitrator
+	doubted bool                       // a correction was last logged as active; owned by run
 }
 
 func newClock(wall func() time.Time, hosts, arbitrator func() []otherClock, log *slog.Logger) *clock {
@@ -60,7 +61,8 @@ func newClock(wall func() time.Time, hosts, arbitrator func() []otherClock, log 
 	}
 }
 
-// Now waits only in the first second of run.
+// Now returns the median time. It blocks until the first median is known, at most for the first
+// second of run.
 func (c *clock) Now() time.Time {
 	if c.median.Load() == nil {
 		<-c.settled
@@ -79,7 +81,8 @@ func (c *clock) settingOf(t time.Time) hlc.Setting {
 	return time.Duration(t.UnixNano()) - time.Since(c.began)
 }
 
-// run asks hosts and arbitrator apart, so that one who is silent holds nobody up.
+// run updates the median until ctx ends. It polls the hosts and the arbitrator in separate
+// goroutines, so that a timeout of one does not delay the other.
 func (c *clock) run(ctx context.Context) error {
 	fromHosts, fromArbitrator := make(chan []hlc.Reading), make(chan []hlc.Reading)
 	var askers sync.WaitGroup
@@ -96,7 +99,7 @@ func (c *clock) run(ctx context.Context) error {
 		case <-patience:
 			waits = false
 		case <-ctx.Done():
-			c.step(nil, 0) // nobody is left waiting
+			c.step(nil, 0) // unblock callers of Now
 			return nil
 		}
 		_, own := c.own()
@@ -108,6 +111,7 @@ func (c *clock) run(ctx context.Context) error {
 	}
 }
 
+// step publishes a new median, and logs when a correction of the local clock begins or ends.
 func (c *clock) step(others []hlc.Reading, elapsed time.Duration) {
 	var median hlc.Median
 	if last := c.median.Load(); last != nil {
@@ -137,7 +141,8 @@ func (c *clock) askHosts(ctx context.Context, out chan<- []hlc.Reading) {
 	}
 }
 
-// askArbitrator leaves it in peace while the hosts agree: its clock would not change the median.
+// askArbitrator polls the arbitrator's clock. It skips the request while the hosts agree,
+// because the reading would not change the median.
 func (c *clock) askArbitrator(ctx context.Context, out chan<- []hlc.Reading) {
 	for pause := time.Duration(0); loop.Pause(ctx, pause) == nil; pause = arbitratorClockEvery {
 		var who []otherClock
@@ -148,7 +153,7 @@ func (c *clock) askArbitrator(ctx context.Context, out chan<- []hlc.Reading) {
 	}
 }
 
-// ask sends what those of some clocks show that answer.
+// ask reads the given clocks in parallel and sends the successful readings to out.
 func (c *clock) ask(ctx context.Context, who []otherClock, out chan<- []hlc.Reading) {
 	round, cancel := context.WithTimeout(ctx, clockAnswerWithin)
 	defer cancel()
@@ -158,7 +163,7 @@ func (c *clock) ask(ctx context.Context, who []otherClock, out chan<- []hlc.Read
 		all.Go(func() {
 			asked := time.Since(c.began)
 			answer, err := call(round)
-			if shown, bad := peer.ParseClock(answer); err == nil && bad == nil { // else it has no vote
+			if shown, bad := peer.ParseClock(answer); err == nil && bad == nil { // otherwise it is left out
 				readings[i] = []hlc.Reading{{Least: shown - time.Since(c.began), Most: shown - asked}}
 			}
 		})

@@ -17,7 +17,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host"
 )
 
-// overall is the cluster on one screen, for api.Status.
+// overall supplies the cluster summary for api.Status and api.Safe.
 type overall struct{ *Node }
 
 // Cluster implements api.Overall.
@@ -75,7 +75,7 @@ func restrict(s client.Status, v *mnode.View, user string) client.Status {
 	return s
 }
 
-// lastFailovers is how many changes of master fit on the screen.
+// lastFailovers is the number of recent leader changes that the status shows.
 const lastFailovers = 5
 
 func failovers(all []mnode.Failover) []client.Failover {
@@ -92,15 +92,15 @@ func failovers(all []mnode.Failover) []client.Failover {
 	return list
 }
 
-// name is a data host as people know it.
+// name returns the display name of a data host.
 func name(d id.Host) string { return fmt.Sprintf("dnode %d", d) }
 
-// describe completes what a host says of itself by what it knows of the cluster.
+// describe adds cluster-wide information to s, which describes only this host.
 func describe(o host.Overview, now outlook, s client.Status) client.Status {
 	s.Dnode, s.Cluster = uint32(o.Self), strconv.FormatUint(uint64(o.View.Cluster.ID), 10)
 	s.Level = int(o.View.Level)
 	s.Service = [...]string{"none", "full", "partly"}[o.Alive]
-	// The last look may be a second old; what it does not know yet has just begun.
+	// The last alarm check may be a second old. If it saw another mode, this one has just begun.
 	mode := o.Mode()
 	s.Mode, s.ModeSince = mode.String(), s.At
 	if now.mode == mode && !now.since.IsZero() {
@@ -153,7 +153,7 @@ func machines(o host.Overview) []client.Machine {
 	return list
 }
 
-// diskReason says why a host that is there stores nothing new, and what to do.
+// diskReason returns why a running host cannot store new data, with a remedy, or "".
 func diskReason(d host.DnodeRow) string {
 	for _, f := range d.Findings {
 		switch f.Code {
@@ -185,7 +185,7 @@ func tasks(all []mnode.Task) []client.Task {
 	return list
 }
 
-// databases adds up the groups of each database, and begins with the metadata.
+// databases aggregates the groups of each database. The first row is the metadata group.
 func databases(o host.Overview) []client.Database {
 	list, modes, feeds := []client.Database{}, map[string]consensus.Mode{}, map[string]consensus.FeedState{}
 	for _, g := range append([]host.GroupRow{o.Metadata}, o.Groups...) {
@@ -198,10 +198,10 @@ func databases(o host.Overview) []client.Database {
 		}
 		d := &list[i]
 		d.Vgroups++
-		feeds[g.Database] = max(feeds[g.Database], g.Feed) // of the group that it is told most of
+		feeds[g.Database] = max(feeds[g.Database], g.Feed) // the group that involves the arbitrator most
 		d.Feed = feeds[g.Database].String()
 		d.Replicas = max(d.Replicas, len(g.Members))
-		modes[g.Database] = min(modes[g.Database], g.Safety()) // of the least safe group
+		modes[g.Database] = min(modes[g.Database], g.Safety()) // the least safe group
 		d.Mode = modes[g.Database].String()
 		for _, m := range g.Members {
 			if m.Role != consensus.RoleMaster {

@@ -1,5 +1,7 @@
-// Package node is one data host: it puts log, network, groups, replicas and
-// HTTP server together, starts them in order and stops them in the reverse order.
+// Package node runs one data host. It wires together the WAL, the network, the Raft groups, the
+// replicas and the HTTP server, starts them in dependency order and stops them in reverse order.
 //
-// It decides nothing: what a part does stands in the part's own package.
+// It also contains the host-wide background tasks: disk space monitoring, quotas, scrubbing,
+// purging the trash, clock checks and alert notifications. The logic of every other component is
+// in that component's package.
 package node

@@ -24,11 +24,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// callGossip asks a connected host where it gossips, and whether with the same
-// key: nothing -> gossipPlace.
+// callGossip asks a connected host for its gossip port and key fingerprint. The request is
+// empty and the response is a gossipPlace.
 const callGossip = "gossip.place"
 
-// The rhythm in which a connected host is asked, until it answers.
+// Backoff and timeout of callGossip, which is retried until the host answers.
 const (
 	askGossipFirst = 250 * time.Millisecond // doubled up to askGossipMost
 	askGossipMost  = 15 * time.Second
@@ -37,33 +37,34 @@ const (
 
 type gossipPlace struct {
 	Port  uint16
-	Print string // of the key
+	Print string // fingerprint of the gossip key
 }
 
-// gossip is this host's part in gossip: it tells whom to seek and where, and
-// hands what is heard to whom it makes faster. A host serves on without it.
+// gossip connects membership.Gossip to this host. It supplies the peers and their addresses, and
+// passes the results on as hints that speed up status updates and reconnection. The host keeps
+// serving if gossip fails.
 type gossip struct {
 	config conf.Config
 	ports  *membership.Ports
 	log    *slog.Logger
-	wake   loop.Bell // a link, the record or an answer has changed
+	wake   loop.Bell // rung when a link changes or a host answers callGossip
 
-	keys  atomic.Pointer[gossipKeys]        // nil: this host is in no cluster yet
-	heard atomic.Pointer[membership.Gossip] // nil: it does not run
+	keys  atomic.Pointer[gossipKeys]        // nil until this host is in a cluster
+	heard atomic.Pointer[membership.Gossip] // nil until gossip has started
 
 	mu struct {
 		sync.Mutex
-		refused map[id.UUID]time.Time // since when the end point of a directory refuses connections
-		places  map[id.UUID]asked     // what connected hosts have answered
-		starts  map[id.UUID]uint64    // which start of each is connected
+		refused map[id.UUID]time.Time // when each directory's endpoint refused a connection
+		places  map[id.UUID]asked     // responses to callGossip
+		starts  map[id.UUID]uint64    // the start number of each connected directory
 	}
 }
 
-// asked is what one start of a directory has said of its gossip.
+// asked is the callGossip response from one start of a directory.
 type asked struct {
 	start peer.Start
 	place gossipPlace
-	other bool // its key is another one
+	other bool // it uses a key that this host does not accept
 }
 
 func newGossip(c conf.Config, ports *membership.Ports, log *slog.Logger) *gossip {
@@ -80,8 +81,8 @@ func (g *gossip) EndPoint(u id.UUID) string {
 	return ""
 }
 
-// Gone implements host.Hints: a process whose end point refuses connections is
-// gone; one that gossip misses may be frozen or cut off as well.
+// Gone implements host.Hints. If the endpoint refuses connections, the process has ended. If
+// only gossip has lost contact, the host may also be frozen or partitioned.
 func (g *gossip) Gone(u id.UUID) (since time.Time, why string) {
 	g.mu.Lock()
 	since, refuses := g.mu.refused[u]
@@ -96,12 +97,12 @@ func (g *gossip) Gone(u id.UUID) (since time.Time, why string) {
 	return time.Time{}, ""
 }
 
-// missed says why gossip takes a host for gone; empty if it does not.
+// missed returns why gossip considers h gone, or "" if it does not.
 func (g *gossip) missed(h membership.Host) string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	switch start, linked := g.mu.starts[h.UUID]; {
-	case linked && start != h.Start: // news of a clone, which gossips until it is refused
+	case linked && start != h.Start: // h is a clone, which gossips until it is rejected
 	case h.State == membership.Silent:
 		return "it does not answer"
 	case h.State == membership.Left:
@@ -110,7 +111,7 @@ func (g *gossip) missed(h membership.Host) string {
 	return ""
 }
 
-// linked takes news of a connection. It never waits.
+// linked handles a change of a connection's state. It does not block.
 func (g *gossip) linked(r peer.Remote, s peer.LinkState) {
 	g.mu.Lock()
 	if delete(g.mu.starts, r.UUID); s == peer.LinkUp {
@@ -125,7 +126,7 @@ func (g *gossip) linked(r peer.Remote, s peer.LinkState) {
 	g.wake.Ring()
 }
 
-// answer tells a connected host where this one gossips.
+// answer handles callGossip.
 func (g *gossip) answer(context.Context, id.UUID, []byte) ([]byte, error) {
 	keys := g.keys.Load()
 	if keys == nil {
@@ -134,8 +135,8 @@ func (g *gossip) answer(context.Context, id.UUID, []byte) ([]byte, error) {
 	return json.Marshal(gossipPlace{Port: g.config.GossipPort, Print: keys.newest.Print()})
 }
 
-// runGossip gossips from the moment this host is a member. That it can't is
-// said; it ends nothing.
+// runGossip runs gossip once this host is a cluster member. A failure is logged, but does not
+// stop the host.
 func (n *Node) runGossip(ctx context.Context) error {
 	select {
 	case <-n.host.Started():
@@ -163,7 +164,8 @@ func (n *Node) runGossip(ctx context.Context) error {
 	return nil
 }
 
-// gossipChanged hands news on to the host and to the dialler.
+// gossipChanged notifies the host of new hints, and prompts the network to redial disconnected
+// peers that gossip sees as alive.
 func (n *Node) gossipChanged() {
 	n.host.HintsChanged()
 	for _, l := range n.net.Links() {
@@ -173,7 +175,8 @@ func (n *Node) gossipChanged() {
 	}
 }
 
-// seekByGossip tells gossip whom to seek, and asks connected hosts where.
+// seekByGossip keeps m's keys and peer list up to date, and asks connected hosts for their
+// gossip ports.
 func (n *Node) seekByGossip(ctx context.Context, m *membership.Gossip) {
 	var questions sync.WaitGroup
 	defer questions.Wait()
@@ -189,7 +192,7 @@ func (n *Node) seekByGossip(ctx context.Context, m *membership.Gossip) {
 			for _, r := range open {
 				questions.Go(func() { n.askGossip(ctx, r) })
 			}
-			questions.Wait() // askGossipFor at most
+			questions.Wait() // at most askGossipFor
 			timer.Reset(wait)
 			wait = min(2*wait, askGossipMost)
 		} else {
@@ -205,18 +208,19 @@ func (n *Node) seekByGossip(ctx context.Context, m *membership.Gossip) {
 	}
 }
 
-// gossipKeys are the key to speak with, and others that are heard: while the cluster's
-// secret is changed there are two.
+// gossipKeys holds the key for sending, and other keys that are accepted. There are two keys
+// while the cluster secret is being rotated.
 type gossipKeys struct {
 	newest membership.Key
 	others []membership.Key
 }
 
-// hears reports whether a host is heard that speaks with the key of this print.
+// hears reports whether the key with the given fingerprint is accepted.
 func (k *gossipKeys) hears(print string) bool {
 	return k.newest.Print() == print || slices.ContainsFunc(k.others, func(o membership.Key) bool { return o.Print() == print })
 }
 
+// keysOf returns the configured gossip key, or else keys derived from the cluster secrets.
 func (g *gossip) keysOf(secret, former peer.Secret) *gossipKeys {
 	if own, set := g.config.GossipSecret(); set {
 		return &gossipKeys{newest: own}
@@ -241,13 +245,13 @@ func (g *gossip) followKeys(m *membership.Gossip, keys *gossipKeys) {
 	}
 }
 
-// askGossip asks one connected host.
+// askGossip sends callGossip to one connected host and records the response.
 func (n *Node) askGossip(ctx context.Context, r peer.Remote) {
 	ctx, cancel := context.WithTimeout(ctx, askGossipFor)
 	defer cancel()
 	reply, err := n.net.Call(ctx, r.UUID, callGossip, nil)
 	if err != nil {
-		return // it is asked again
+		return // seekByGossip retries
 	}
 	var place gossipPlace
 	if err := json.Unmarshal(reply, &place); err != nil {
@@ -256,7 +260,7 @@ func (n *Node) askGossip(ctx context.Context, r peer.Remote) {
 	n.gossip.noteAnswer(r, place)
 }
 
-// noteAnswer keeps an answer, and says once if the keys differ.
+// noteAnswer records a callGossip response, and logs when a key mismatch begins or ends.
 func (g *gossip) noteAnswer(r peer.Remote, place gossipPlace) {
 	now := asked{start: r.Start, place: place, other: !g.keys.Load().hears(place.Print)}
 	g.mu.Lock()
@@ -284,8 +288,8 @@ func (g *gossip) unasked(links []peer.Link) (open []peer.Remote) {
 	return open
 }
 
-// sought lists the other members and where their gossip may be; where says at
-// which end points they may be dialled.
+// sought returns the other members with their candidate gossip addresses. The where function
+// returns the endpoints at which a member may be dialled.
 func (g *gossip) sought(v *mnode.View, self id.UUID, links []peer.Link, where func(mnode.Dnode) []string) []membership.Sought {
 	up := map[id.UUID]peer.Remote{}
 	for _, l := range links {
@@ -316,7 +320,7 @@ func (g *gossip) sought(v *mnode.View, self id.UUID, links []peer.Link, where fu
 	return list
 }
 
-// around lists where a host with this end point may gossip.
+// around returns the candidate gossip addresses of a host with the given endpoint.
 func (g *gossip) around(endPoint string, port uint16) []string {
 	return membership.AddrsFor(endPoint, port, g.config.GossipPort)
 }

@@ -14,24 +14,26 @@ import (
 )
 
 const (
-	// heldEvery is how often the logs that pipes hold are measured, and told their budgets.
+	// heldEvery is the interval at which the WAL retained for pipes is measured and its budgets
+	// are updated.
 	heldEvery = time.Second
-	// growthLooks is over how many looks the growth of a held log is averaged.
+	// growthLooks is the number of samples over which the growth rate is averaged.
 	growthLooks = 60
-	// longestRunway stands for all longer ones.
+	// longestRunway caps the estimated time until a budget is exhausted.
 	longestRunway = 365 * 24 * time.Hour
 )
 
-// heldLog is what a replica's log takes for pipes, as of one look.
+// heldLog is a sample of the WAL that one replica retains for pipes.
 type heldLog struct {
 	applied        id.Index
 	bytes          uint64
-	looks          int // that bytesPerSecond comes from
+	looks          int // number of samples in bytesPerSecond
 	bytesPerSecond float64
 }
 
-// next is h at the next look. newBytes is what the entries since the last one pin: while a stream keeps
-// up the log does not grow, but it would by so much.
+// next returns h updated with a new sample. newBytes is the WAL pinned by the entries since the
+// previous sample. While a stream keeps up the retained WAL does not grow, but it would grow by
+// newBytes if the stream stalled.
 func (h heldLog) next(applied id.Index, bytes, newBytes uint64, elapsed time.Duration) heldLog {
 	grown := max(newBytes, bytes-min(bytes, h.bytes))
 	h.applied, h.bytes, h.looks = applied, bytes, min(h.looks+1, growthLooks)
@@ -39,13 +41,14 @@ func (h heldLog) next(applied id.Index, bytes, newBytes uint64, elapsed time.Dur
 	return h
 }
 
-// watchHeldLogs keeps budgets and n.heldLogs up to date. What is held the groups learn from their vnodes.
+// watchHeldLogs keeps the retention budgets and n.heldLogs up to date. It does not set the
+// retention pins; the groups get those from their vnodes.
 func (n *Node) watchHeldLogs(ctx context.Context) error {
 	var before map[id.Group]heldLog
 	for last := time.Now(); loop.Pause(ctx, heldEvery) == nil; last = time.Now() {
 		logs := map[id.Group]heldLog{}
 		for g, shard := range n.host.Shards() {
-			v := shard.(*vnode.Vnode) // openShard makes no other kind
+			v := shard.(*vnode.Vnode) // openShard returns no other type
 			after, held := v.Retained()
 			budget, known := n.logBudget(g)
 			if !held || !known {
@@ -65,15 +68,17 @@ func (n *Node) watchHeldLogs(ctx context.Context) error {
 	return nil
 }
 
-// logBudget is how much log a group may pin for pipes on this host, if its View has the group.
+// logBudget returns how many bytes of WAL group g may pin for pipes on this host, and whether
+// the View contains g.
 func (n *Node) logBudget(g id.Group) (bytes uint64, known bool) {
 	view := n.host.View()
 	group, known := view.Group(g)
-	db, _ := view.Database(group.Database) // one in the trash takes no rows: any budget will do
+	db, _ := view.Database(group.Database) // a database in the trash accepts no rows, so any budget works
 	return db.Options.RetentionBytes(n.space.disk().DiskBytes), known
 }
 
-// runway is how much more log this host may hold for a stream that needs what follows an entry. It never waits.
+// runway returns the retention budget that remains on this host for a stream that needs the
+// entries after the given index. It does not block.
 func (n *Node) runway(g id.Group, after id.Index) (r pipes.Runway) {
 	r.BudgetBytes, _ = n.logBudget(g)
 	if _, err := n.wal.Term(g, after); errors.Is(err, wal.ErrCompacted) {

@@ -14,27 +14,28 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host"
 )
 
-// layers runs the parts of a host. Each has a context of its own, so that they
-// stop in the reverse order of their start, each after all that stand on it.
+// layers runs the components of a host. Each has its own context, so they can be stopped in
+// reverse start order, each after the components that depend on it.
 //
-// Owned by Node.Run: only its goroutine calls the methods.
+// Only the goroutine of Run may call its methods.
 type layers struct {
 	log    *slog.Logger
-	flush  func() // waits for log; nil: there is nothing to wait for
+	flush  func() // waits until log is written; may be nil
 	list   []layer
-	failed chan error // capacity 1: the first part that ended before it was told to
+	failed chan error // capacity 1; the error of the first component that exited unexpectedly
 }
 
 type layer struct {
 	name string
-	stop func() // cancels the part and waits until it has returned
+	stop func() // cancels the component and waits for it to return
 }
 
 func newLayers(log *slog.Logger, flush func()) *layers {
 	return &layers{log: log, flush: flush, failed: make(chan error, 1)}
 }
 
-// start runs a part until stop, or until it ends by itself, which ends the host.
+// start runs a component until it is stopped. If the component returns earlier, its error is
+// sent to l.failed, which shuts the host down.
 func (l *layers) start(name string, run func(context.Context) error) {
 	stop := loop.Go(context.Background(), func(ctx context.Context) {
 		err := l.run(ctx, run)
@@ -53,8 +54,7 @@ func (l *layers) start(name string, run func(context.Context) error) {
 	l.list = append(l.list, layer{name, stop})
 }
 
-// run runs a part. If it panics, what led there is in the log before the process
-// ends.
+// run runs a component. If it panics, run flushes the log before the process ends.
 func (l *layers) run(ctx context.Context, part func(context.Context) error) error {
 	returned := false
 	defer func() {
@@ -67,7 +67,7 @@ func (l *layers) run(ctx context.Context, part func(context.Context) error) erro
 	return err
 }
 
-// stop stops all parts, the last one first.
+// stop stops all components in reverse start order.
 func (l *layers) stop() {
 	for _, part := range slices.Backward(l.list) {
 		part.stop()
@@ -75,22 +75,20 @@ func (l *layers) stop() {
 	l.list = nil
 }
 
-// stopOnly stops the parts with these names, the last one first, and leaves the
-// others running.
+// stopOnly stops the named components in reverse start order and leaves the others running.
 func (l *layers) stopOnly(names ...string) {
 	for _, part := range slices.Backward(l.list) {
 		if slices.Contains(names, part.name) {
-			part.stop() // a second call, by l.stop, does nothing
+			part.stop() // idempotent, so l.stop may call it again
 		}
 	}
 }
 
-// stopWithin bounds how long a stop may take. After a failed disk a store tries
-// for ever to write what it holds; its log, or the other host, has it all.
+// stopWithin is the shutdown timeout. After a disk failure a store retries its flush forever.
+// Abandoning it is safe, because the WAL or the other host has the data.
 const stopWithin = 10 * time.Second
 
-// within runs f and reports whether it has returned in time. One that has not
-// is left behind.
+// within runs f and reports whether it returned before the timeout. If not, f keeps running.
 func within(most time.Duration, f func()) bool {
 	done := make(chan struct{})
 	go func() {
@@ -105,24 +103,23 @@ func within(most time.Duration, f func()) bool {
 	}
 }
 
-// pulseEvery is how often Config.Alive is called. A service manager that hears nothing for
-// many times as long ends this process and starts another.
+// pulseEvery is the interval between calls of Config.Alive. A service manager restarts the
+// process if it misses many heartbeats in a row.
 const pulseEvery = time.Second
 
-// hangs is how long the loop of the groups may take for one turn until this host doesn't
-// count as alive.
+// hangs is how long the consensus loop may go without a tick before heartbeats stop.
 const hangs = 5 * time.Second
 
-// pulse says what this host does, as long as the loop runs that all its groups depend on.
-// A disk that hangs does not stop that loop: starting again would not mend it. An old copy
-// has no such loop, and stays to say what it is.
+// pulse sends a watchdog heartbeat if the consensus loop is running. A hung disk does not block
+// that loop, and a restart would not fix the disk. A host with a stale data directory has no
+// consensus loop, but keeps sending heartbeats so that it stays up to report its state.
 func (n *Node) pulse() {
 	if n.config.Alive != nil && (n.isOldCopy() || n.groups.SinceTick() < hangs) {
 		n.config.Alive(plain(n.activity()))
 	}
 }
 
-// activity is a line for whoever asks the service manager.
+// activity returns the status line for the service manager.
 func (n *Node) activity() string {
 	if r := n.host.Readiness(); r.State != host.Serving {
 		return cmp.Or(r.Next, r.What)

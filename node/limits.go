@@ -13,11 +13,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// leastMemory is what statements get on the smallest machine.
+// leastMemory is the minimum memory budget for statements, in bytes.
 const leastMemory = 64 << 20
 
-// statementMemory is how many bytes all statements may take together, given what the
-// configuration says.
+// statementMemory returns the memory budget of all statements together, in bytes. If configured
+// is zero, it is a quarter of the usable memory.
 func statementMemory(configured uint64) int64 {
 	if configured > 0 {
 		return int64(max(configured, leastMemory))
@@ -39,10 +39,11 @@ func LimitHeap() {
 // connectionBytes is the memory of a client connection whose request has the most headers possible.
 const connectionBytes = 512 << 10
 
-// usableMemory is what this process may use: all of the machine's, or less if its
-// cgroup, its data limit (ulimit -d) or GOMEMLIMIT says so. root is where the files of the system are.
+// usableMemory returns how many bytes this process may use: the machine's memory, or a lower
+// limit from its cgroup, its data limit (ulimit -d) or GOMEMLIMIT. root is the directory that
+// contains proc and sys.
 func usableMemory(root string) int64 {
-	const unknown = 4 << 30 // no Linux
+	const unknown = 4 << 30 // fallback on systems other than Linux
 	most := configuredHeapLimit
 	var data unix.Rlimit
 	if unix.Getrlimit(unix.RLIMIT_DATA, &data) == nil {
@@ -64,7 +65,7 @@ func usableMemory(root string) int64 {
 	return most
 }
 
-// memTotal reads the memory of the machine.
+// memTotal returns the machine's memory in bytes from a file in /proc/meminfo format.
 func memTotal(file string) (int64, bool) {
 	b, err := os.ReadFile(file)
 	if err != nil {
@@ -79,8 +80,8 @@ func memTotal(file string) (int64, bool) {
 	return 0, false
 }
 
-// limitFiles are where the limits of this process's cgroup may stand, and of those
-// around it; in a container they stand at the top.
+// limitFiles returns the files that may hold the memory limits of this process's cgroup and its
+// ancestors. In a container, the limit is at the root of the hierarchy.
 func limitFiles(root string) []string {
 	top := filepath.Join(root, "sys/fs/cgroup")
 	files := []string{filepath.Join(top, "memory/memory.limit_in_bytes")}
@@ -101,13 +102,13 @@ func limitFiles(root string) []string {
 	}
 }
 
-// leastClients is how many connections of clients there are whatever the limit
-// of open files is: an operator must get in.
+// leastClients is the number of client connections allowed regardless of the open file limit,
+// so that an operator can always connect.
 const leastClients = 16
 
-// clients is how many connections of clients there may be, of so many that are
-// wanted: half of the open files that the system allows. The stores and the log
-// need the others, and a replica that can't open a file is stopped for good.
+// clients returns the client connection limit: wanted, capped at half of the open file limit.
+// The stores and the WAL need the other half, because a replica that cannot open a file is
+// stopped permanently.
 func clients(wanted int, log *slog.Logger) int {
 	var limit unix.Rlimit
 	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &limit); err != nil || limit.Cur/2 >= uint64(wanted) {

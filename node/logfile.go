@@ -10,28 +10,27 @@ import (
 	"time"
 )
 
-// maxLogBytes bounds a log file; then it becomes the old one, of which one is
-// kept.
+// maxLogBytes is the size at which the log file is rotated. One previous file is kept.
 const maxLogBytes = 64 << 20
 
-// logName is the log in the directory of logs.
+// logName is the name of the log file in logDir.
 const logName = "tnode.log"
 
-// openWithin is how long a start waits for the disk of its log.
+// openWithin is how long startup waits for the log file to open.
 const openWithin = 2 * time.Second
 
-// LogFile is a log of messages that does not fill the disk. It belongs to one
-// goroutine, which waits for the disk: that of a logqueue.Writer.
+// A LogFile is a message log with size-based rotation. Writes block on the disk, and it is not
+// safe for concurrent use; the goroutine of a logqueue.Writer owns it.
 type LogFile struct {
 	path  string
-	ready func() error // waits until the file is open, or returns why it is not
+	ready func() error // blocks until the file is open or opening has failed
 	file  *os.File
 	size  int64
 }
 
-// OpenLog opens the log in a directory, which is made if there is none. It does
-// not wait long for a disk that does not answer, so that a host can start
-// without: then it is late, and the first Write waits.
+// OpenLog opens the log file in dir, creating dir if necessary. It waits at most openWithin, so
+// that a host can start even if that disk hangs. In that case late is true, and the first Write
+// blocks until the file is open.
 func OpenLog(dir string) (l *LogFile, late bool, err error) {
 	l = &LogFile{path: filepath.Join(dir, logName)}
 	l.ready = sync.OnceValue(func() error {
@@ -46,7 +45,7 @@ func OpenLog(dir string) (l *LogFile, late bool, err error) {
 	return l, false, l.ready()
 }
 
-// open begins or goes on with the file at path. If it can't, l is what it was.
+// open opens or creates the file at l.path for appending. On error, l is unchanged.
 func (l *LogFile) open() error {
 	f, err := os.OpenFile(l.path, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
 	if err != nil {
@@ -61,8 +60,7 @@ func (l *LogFile) open() error {
 	return nil
 }
 
-// Write appends messages. The file that they would make too large is put aside
-// first.
+// Write appends b to the log. It rotates the file first if b would make it exceed maxLogBytes.
 func (l *LogFile) Write(b []byte) (int, error) {
 	if err := l.ready(); err != nil {
 		return 0, err
@@ -75,8 +73,8 @@ func (l *LogFile) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// rotate begins a new file. While that is impossible the one that is open is
-// written on: nobody would read of it elsewhere.
+// rotate starts a new file. If that fails, writes continue to the current file. The error is
+// dropped, because there is no other place to report it.
 func (l *LogFile) rotate() {
 	err := os.Rename(l.path, l.path+".old")
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -34,22 +34,22 @@ import (
 // Config configures a host. Ready must not be nil.
 type Config struct {
 	conf.Config
-	Secrets    keyfile.Secrets // that the configuration names
-	NewCluster bool            // bootstrap a cluster although the arbitrator is silent (--new-cluster)
-	// TrustDirectory goes on although the arbitrator has taken the data directory for an
-	// old copy (--trust-directory).
+	Secrets    keyfile.Secrets // loaded from the key files that the configuration names
+	NewCluster bool            // bootstrap a cluster even if the arbitrator does not answer (--new-cluster)
+	// TrustDirectory starts the host even though the arbitrator has marked its data directory
+	// as stale (--trust-directory).
 	TrustDirectory bool
-	// Ready is called once: when this host serves, or waits to get into a cluster.
+	// Ready is called once, when the host starts to serve or is waiting to join a cluster.
 	Ready func()
-	// Alive, if not nil, is called every pulseEvery with what this host does, unless the
-	// part hangs on which all others depend.
+	// Alive, if not nil, is the watchdog heartbeat. It is called every pulseEvery with a status
+	// line, unless the consensus loop is stuck.
 	Alive func(activity string)
-	// Flush is called before a panic of a part ends the process: it waits a moment
-	// for what was logged to be written.
+	// Flush is called before a panic in a component ends the process. It waits briefly for
+	// queued log messages to be written.
 	Flush func()
 }
 
-// Node is one data host. Run starts it.
+// A Node is one data host. Run creates and starts it.
 type Node struct {
 	config Config
 	log    *slog.Logger
@@ -81,18 +81,18 @@ type Node struct {
 	heldLogs  atomic.Pointer[map[id.Group]heldLog] // written by watchHeldLogs
 	lateDrops atomic.Pointer[[]alarm.Finding]      // written by watchLateDrops
 
-	refused  chan refusal            // capacity 1: somebody says that it is one
-	letIn    atomic.Pointer[id.UUID] // the arbitrator that has let this process in last
-	unheeded sync.Once               // its later word is not believed, which is said once
+	refused  chan refusal            // capacity 1; a peer has rejected the data directory as stale
+	letIn    atomic.Pointer[id.UUID] // the arbitrator that last accepted a connection with this process
+	unheeded sync.Once               // logs once that a later rejection by that arbitrator is ignored
 
 	peers, http  net.Listener
-	socket       *api.Socket       // nil: it could not be made
-	certificates *api.Certificates // nil: clients are not encrypted
+	socket       *api.Socket       // nil if it could not be created
+	certificates *api.Certificates // nil if client connections do not use TLS
 	gossip       *gossip
 }
 
-// Run runs a host until ctx ends, then hands its groups over and stops. It
-// returns early if the host can't start, or if a part fails.
+// Run runs a host until ctx ends, then transfers leadership of its groups and stops. It
+// returns an error early if the host cannot start or a component fails.
 func Run(ctx context.Context, config Config, log *slog.Logger) error {
 	n := &Node{config: config, log: log, began: time.Now(), parts: newLayers(log, config.Flush), refused: make(chan refusal, 1)}
 	if err := n.open(); err != nil {
@@ -116,8 +116,8 @@ func Run(ctx context.Context, config Config, log *slog.Logger) error {
 	return err
 }
 
-// open takes what only one process may have: directory, log, ports. What is
-// taken by someone else is said before anything has begun.
+// open acquires the exclusive resources: ports, data directory and WAL. A conflict with another
+// process is therefore reported before any component starts.
 func (n *Node) open() error {
 	c := n.config
 	var err error
@@ -134,7 +134,7 @@ func (n *Node) open() error {
 	}
 	ports, err := membership.Listen(c.Listen(c.GossipPort))
 	if err != nil {
-		return conf.ListenError(err, "gossipPort", "bind") // it names the port and its key
+		return conf.ListenError(err, "gossipPort", "bind") // the error names the port and its configuration key
 	}
 	n.gossip = newGossip(c.Config, ports, n.log)
 	if n.record, err = host.OpenRecord(c.DataDir); err != nil {
@@ -160,7 +160,7 @@ func (n *Node) open() error {
 	return n.record.Begin(n.wal.StartSequence())
 }
 
-// close gives back what open has taken, once nothing runs any more.
+// close releases the resources that open acquired. All components must have stopped.
 func (n *Node) close() {
 	if n.peers != nil {
 		n.peers.Close()
@@ -187,7 +187,7 @@ func (n *Node) close() {
 	}
 }
 
-// build makes the parts. They know each other; none of them runs.
+// build creates and connects the components, but does not start them.
 func (n *Node) build() {
 	c, log := n.config, n.log
 	who := n.record.Identity()
@@ -220,15 +220,15 @@ func (n *Node) build() {
 	}
 }
 
-// groupConfig derives how the groups work from the keys that users may set.
+// groupConfig derives the consensus configuration from the user's settings.
 func groupConfig(c conf.Config) consensus.Config {
 	g := consensus.DefaultConfig().Timed(c.ElectionTimeout, c.WaitReplicaTimeout)
 	g.KeepForReplicaBytes = c.WALKeepForReplica
 	return g
 }
 
-// start starts the parts, each after those that it depends on. If the configuration
-// is wrong, it starts none and returns an error.
+// start starts the components in dependency order. If the configuration is invalid, it starts
+// none and returns an error.
 func (n *Node) start() error {
 	if err := n.newHost(); err != nil {
 		return fmt.Errorf("configuration: %w", err)
@@ -245,7 +245,7 @@ func (n *Node) start() error {
 		n.startMarked(refusal{why, n.record.Finder()})
 		return nil
 	}
-	n.space.look(n.space.measure()) // before the first row
+	n.space.look(n.space.measure()) // measure before the first row is accepted
 	n.parts.start("log", n.writer.Run)
 	n.parts.start("address book", n.book.run)
 	n.parts.start("network", n.runNet)
@@ -362,7 +362,7 @@ func (n *Node) newHTTP() (err error) {
 	return nil
 }
 
-// serve waits until ctx ends or a part fails.
+// serve blocks until ctx ends or a component fails.
 func (n *Node) serve(ctx context.Context) error {
 	started := n.host.Started()
 	pulse := time.NewTicker(pulseEvery)
@@ -373,7 +373,7 @@ func (n *Node) serve(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-pulse.C:
-			if n.host.Readiness().State <= host.Unadmitted { // that may last for ever
+			if n.host.Readiness().State <= host.Unadmitted { // joining may take indefinitely
 				ready()
 			}
 			n.pulse()
@@ -390,10 +390,9 @@ func (n *Node) serve(ctx context.Context) error {
 	}
 }
 
-// shutDown hands over what this host leads while it still serves, so that
-// statements under way find the new master, and stops everything. After a part
-// has failed the network ends first: others then take over at once, however long
-// the rest needs.
+// shutDown transfers leadership while the host still serves, so that statements in flight find
+// the new leader, and then stops all components. After a component has failed, it stops the
+// network first instead, so that other hosts take over at once even if the rest is slow to stop.
 func (n *Node) shutDown(ctx context.Context) {
 	if ctx.Err() == nil {
 		n.parts.stopOnly("network")

@@ -8,25 +8,26 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host"
 )
 
-// A host whose data directory turns out to be an old copy of itself has
-// forgotten what it acknowledged and voted. It must not take part in anything
-// any more, as a whole and for ever: its vote or its log could undo what others
-// rely on (R42). The process stays, so that an operator can read why.
+// An old copy is a stale data directory, such as one restored from a disk image. Its host has
+// forgotten acknowledgements and votes, so its vote or its log could undo committed writes (R42).
+// The whole host therefore permanently stops participating in the cluster. The process keeps
+// running so that an operator can read the reason.
 //
 //	           refused by a host, or at its start by the arbitrator
 //	serving ─────────────────────────────────────────────────────▶ old copy
 //	   ▲                                                            │   ▲
 //	   └── tnode start --trust-directory, if only an arbitrator ────┘   │
-//	       has said so                                                  │
+//	       has refused it                                               │
 //	                    start with a directory that is marked as one ───┘
 //
-// A directory is put back while no process runs over it. So an arbitrator that has once
-// let this process in knows nothing new, but that others went on without this host: a
-// stolen one can't stop hosts that serve. At a start its word counts: it may be the only
-// one who has seen rows that this directory lacks, if the other host was down.
+// A directory can be replaced only while no process uses it. Once an arbitrator has accepted this
+// process, its later rejections are therefore ignored, unless they report that another host was
+// recovered without this one. This keeps a compromised arbitrator from stopping serving hosts. At
+// startup its rejection counts: if the other host was down, the arbitrator may be the only witness
+// of writes that this directory lacks.
 
-// noteRefusal takes the news that somebody refuses this directory. It never
-// waits; the first news is enough.
+// noteRefusal is called when a peer rejects this directory as stale. It does not block; only
+// the first rejection is needed.
 func (n *Node) noteRefusal(by peer.Remote, why string) {
 	if n.record.Overrules(by.UUID) {
 		return
@@ -47,19 +48,19 @@ func (n *Node) noteRefusal(by peer.Remote, why string) {
 	}
 }
 
-// refusal is somebody's word that this directory is an old copy.
+// refusal is a peer's claim that this directory is stale.
 type refusal struct {
 	why        string
-	arbitrator id.UUID // whose word it is; zero: a data host's
+	arbitrator id.UUID // the arbitrator that made the claim; zero for a data host
 }
 
-// becomeOldCopy stops everything that serves or votes, and makes sure that no
-// later start does.
+// becomeOldCopy stops all components that serve or vote, and marks the directory as stale for
+// later starts.
 func (n *Node) becomeOldCopy(r refusal) {
 	if n.isOldCopy() {
 		return
 	}
-	n.host.BecomeOldCopy(oldCopyTexts(n.host.Dnode(), r)) // from here on clients are answered with it
+	n.host.BecomeOldCopy(oldCopyTexts(n.host.Dnode(), r)) // clients get this error from now on
 	n.net.MarkOldCopy()
 	n.net.SetPeers(nil)
 	if err := n.record.MarkOldCopy(r.why, r.arbitrator); err != nil {
@@ -69,26 +70,26 @@ func (n *Node) becomeOldCopy(r refusal) {
 	n.parts.stopOnly("gossip", "host", "groups")
 }
 
-// isOldCopy reports whether the data directory is known to be one.
+// isOldCopy reports whether the data directory is known to be stale.
 func (n *Node) isOldCopy() bool { return n.host.Readiness().State == host.OldCopy }
 
-// oldCopyTexts says what an old copy is, and what to do. Nobody is told to delete
-// anything: which of two directories is the true one the host can't know, and that the
-// true one is lost only its operator does.
+// oldCopyTexts returns the description and the remedy for a stale directory. The remedy never
+// suggests deleting anything: the host cannot determine which of two directories is current, or
+// whether the current one is lost.
 func oldCopyTexts(d id.Host, r refusal) (what, next string) {
 	if peer.CauseOf(r.why) == peer.Cloned {
 		return fmt.Sprintf("dnode %d runs on two machines, and this is the second (%s): it serves and votes nothing", d, r.why),
 			fmt.Sprintf("stop tnode here; if dnode %d is to be on this machine, stop the other one first, move what is in dataDir here aside and copy the directory from there", d)
 	}
 	takeBack := ""
-	if !r.arbitrator.IsZero() { // an operator may know better than it
+	if !r.arbitrator.IsZero() { // an operator may override the arbitrator
 		takeBack = "; if you know that it is the true directory, and nothing newer is anywhere: tnode start --trust-directory"
 	}
 	return fmt.Sprintf("this directory is an old copy of dnode %d (%s): it serves and votes nothing", d, r.why),
 		fmt.Sprintf("stop tnode here and put the true directory back, from whatever disk or machine has it; only if it is lost for good, move what is in dataDir aside, start tnode and type RESTORE DNODE %d on another host%s", d, takeBack)
 }
 
-// receive takes a frame from the network.
+// receive handles a frame from the network.
 func (n *Node) receive(from peer.Remote, class peer.Class, msgs []peer.Message) {
 	if n.isOldCopy() {
 		return
@@ -99,7 +100,7 @@ func (n *Node) receive(from peer.Remote, class peer.Class, msgs []peer.Message) 
 	n.groups.Receive(from.UUID, class, msgs)
 }
 
-// linked takes news of a connection.
+// linked handles a change of a connection's state.
 func (n *Node) linked(r peer.Remote, s peer.LinkState) {
 	if s != peer.LinkUp {
 		n.lineages.LinkLost()
@@ -112,8 +113,8 @@ func (n *Node) linked(r peer.Remote, s peer.LinkState) {
 	}
 }
 
-// startMarked starts what an old copy still runs: the HTTP server, which says what it
-// is, and the network, where it says so to whoever asks.
+// startMarked starts the components that run with a stale directory. The HTTP server and the
+// network report the condition to clients and peers, and the alarms to the operator.
 func (n *Node) startMarked(r refusal) {
 	n.host.BecomeOldCopy(oldCopyTexts(n.host.Dnode(), r))
 	n.net.MarkOldCopy()
@@ -126,7 +127,7 @@ func (n *Node) startMarked(r refusal) {
 	n.config.Ready() // there is nothing to wait for, and a restart would not help
 }
 
-// verify refuses directories that were given up here (R35) and old copies (R42).
+// verify rejects directories that a recovery on this host abandoned (R35), and stale ones (R42).
 func (n *Node) verify(c id.Cluster, u id.UUID, l peer.Lineage) error {
 	if err := n.record.GivenUp(u); err != nil {
 		return err

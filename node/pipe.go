@@ -24,7 +24,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// servePipes lets the streams of other clusters in, and other hosts ask about those of this one.
+// servePipes registers the handlers for incoming streams from other clusters, and for other
+// hosts' requests for the status of this host's streams.
 func (n *Node) servePipes(auth *api.Authenticator) {
 	h := pipeHost{cluster{Host: n.host}, n}
 	receiver := replication.Receiver{Host: h, Overruled: replication.NewOverruledFile(n.config.OverruledFile), Audit: n.auditPipe}
@@ -47,7 +48,7 @@ func (n *Node) auditPipe(by replication.Client, database, action string, tables 
 	n.engine.AuditChange(query.Session{User: by.User, Address: by.Address}, "pipe: "+action, objects...)
 }
 
-// url is where the pipes of other clusters find this host.
+// url returns the HTTP address at which the pipes of other clusters reach this host.
 func (n *Node) url() string {
 	at := net.JoinHostPort(n.config.FQDN, fmt.Sprint(n.config.HTTPPort))
 	if n.certificates != nil {
@@ -56,7 +57,7 @@ func (n *Node) url() string {
 	return "http://" + at
 }
 
-// pipeHost is a host as both ends of a pipe want it.
+// pipeHost adapts a Node to the host interfaces of a pipe's source and sink.
 type pipeHost struct {
 	cluster
 	node *Node
@@ -151,7 +152,7 @@ func createdIn(v *vnode.Vnode, name string) time.Time {
 	return time.Time{}
 }
 
-// collectPipes writes how the pipes of the whole cluster do.
+// collectPipes writes the cluster-wide pipe metrics.
 func (n *Node) collectPipes(t *api.MetricText) {
 	o := n.streams.Outlook()
 	t.Family("tnode_pipe_info", "gauge", "1 for each pipe that leaves the cluster, with what SHOW PIPES says of it.")
@@ -186,7 +187,7 @@ func (n *Node) collectPipes(t *api.MetricText) {
 	t.Sample(float64(connected))
 }
 
-// collectShipped writes what this host has done for them.
+// collectShipped writes the pipe counters of this host.
 func (n *Node) collectShipped(t *api.MetricText) {
 	o := n.streams.Outlook()
 	per := func(name, help string, of func(pipes.Totals) float64) {

@@ -14,44 +14,44 @@ import (
 )
 
 const (
-	// purgeEvery is how often the trash is looked at.
+	// purgeEvery is the interval between checks of the trash.
 	purgeEvery = time.Second
-	// longestDoubt bounds for how long the wall clock must say that a grace is over. A host
-	// that starts years ahead and is set right a minute later purges nothing.
+	// longestDoubt caps how long a grace period must appear expired before the purge. The delay
+	// ensures that a host whose clock starts years ahead and is corrected a minute later purges nothing.
 	longestDoubt = 10 * time.Minute
-	// tightFor is how long a disk must need room before something is purged for it. By then a
-	// temporary file is gone, and so is what was purged before.
+	// tightFor is how long disk space must be low before an item is purged to free space. By then
+	// temporary files are gone, and the previous purge has taken effect.
 	tightFor = 5 * time.Second
 )
 
-// purger ends the grace of dropped databases and tables: when it is over, or when this
-// host's disk needs the room. It has no way of its own to remove anything: it says PURGE.
+// purger purges dropped databases and tables when their grace period expires, or earlier if this
+// host is low on disk space. It removes data only by issuing PURGE.
 type purger struct {
 	now   func() time.Time // without unconfirmed clock jumps
-	trash func() []kept    // the oldest drop first
-	room  func() room      // of this host's disk
+	trash func() []kept    // oldest drop first
+	room  func() room      // the free space level of this host's disk
 	purge func(context.Context, sql.Dropped) error
 	log   *slog.Logger
 
 	// ---- owned by run ----
-	overdue map[sql.Dropped]time.Duration // for how long each has been seen to be
-	needy   time.Duration                 // for how long the disk has needed room
-	purged  int                           // things that have gone for that, one after the other
-	failing map[string]bool               // databases in which a purge has failed at the last look
+	overdue map[sql.Dropped]time.Duration // how long each item has been observed as expired
+	needy   time.Duration                 // how long disk space has been low since the last purge
+	purged  int                           // items purged for space during this shortage
+	failing map[string]bool               // databases in which a purge failed in the last check
 }
 
-// kept is something in the trash, as one host sees it.
+// kept is a database or table in the trash, as seen from this host.
 type kept struct {
 	sql.Dropped
-	until int64 // milliseconds since 1970
-	led   bool  // this host leads the group that records it, so its clock counts
-	here  bool  // it takes room on this host
-	// doubted: it may have been undropped in entries that tnode recover has given up. An
-	// operator gets another whole grace to notice.
+	until int64 // end of the grace period, in Unix milliseconds
+	led   bool  // this host leads the group that records it, so its clock decides
+	here  bool  // it uses disk space on this host
+	// doubted means that log entries lost in tnode recover may have undropped it. The operator
+	// gets another full grace period to notice.
 	doubted bool
 }
 
-// doubt is for how long k has to be overdue.
+// doubt returns how long k must be observed as expired before it is purged.
 func (k kept) doubt() time.Duration {
 	grace := time.Duration(k.until-k.ID) * time.Millisecond
 	if k.doubted {
@@ -69,11 +69,12 @@ func (p *purger) run(ctx context.Context) error {
 	return nil
 }
 
-// look purges what is due. now is the wall clock; elapsed, since the last look, does not leap.
+// look purges the items that are due. now is the wall clock time, and elapsed is the monotonic
+// time since the previous call.
 func (p *purger) look(ctx context.Context, now time.Time, elapsed time.Duration) {
 	failed := map[string]bool{}
 	purge := func(k kept, level slog.Level, why string) bool {
-		if failed[k.Of.Database] { // each try may wait for a master
+		if failed[k.Of.Database] { // each attempt may block waiting for a leader
 			return false
 		}
 		err := p.purge(ctx, k.Dropped)
@@ -84,7 +85,7 @@ func (p *purger) look(ctx context.Context, now time.Time, elapsed time.Duration)
 		}
 		return err == nil
 	}
-	var databases, tables []kept // that stay, and take room here
+	var databases, tables []kept // items that remain and use space on this host
 	overdue := map[sql.Dropped]time.Duration{}
 	for _, k := range p.trash() {
 		if now.UnixMilli() >= k.until {
@@ -99,7 +100,7 @@ func (p *purger) look(ctx context.Context, now time.Time, elapsed time.Duration)
 			tables = append(tables, k)
 		}
 	}
-	here := slices.Concat(databases, tables) // databases free their room soonest
+	here := slices.Concat(databases, tables) // databases free their space soonest
 	due := p.due(elapsed, len(here))
 	for _, k := range here {
 		if due > 0 && purge(k, slog.LevelWarn, "the disk needs the room") {
@@ -110,12 +111,13 @@ func (p *purger) look(ctx context.Context, now time.Time, elapsed time.Duration)
 	p.overdue, p.failing = overdue, failed
 }
 
-// due is how many of the things that are here have to go now for room: one, and while that
-// does not help, more and more. While rows are refused there is no time for many rounds.
+// due returns how many items to purge now for disk space; here is the number of candidates. It
+// starts with one and escalates while that does not help. It escalates faster while rows are being
+// rejected, as there is no time for many rounds.
 func (p *purger) due(elapsed time.Duration, here int) int {
 	const hurry = 30
 	now := p.room()
-	if p.needy += elapsed; now < roomTight || now == roomNone { // then it takes no entries, and would gain nothing
+	if p.needy += elapsed; now < roomTight || now == roomNone { // at roomNone the WAL could not take a PURGE
 		p.needy = 0
 	}
 	if now < roomTight || here == 0 {

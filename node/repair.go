@@ -20,10 +20,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// methodPatch fetches rows that a disk has lost from any replica: docs/format/store.md.
+// methodPatch fetches repair data for damaged ranges from any replica. See docs/format/store.md.
 const methodPatch = "vgroup.patch"
 
-// peersOf is the replicas of a group on other hosts.
+// peersOf returns a methodPatch client for each data replica of g on another host.
 func (n *Node) peersOf(g id.Group) (list []vnode.Peer) {
 	group, _ := n.host.View().Group(g)
 	for _, m := range group.Members {
@@ -46,10 +46,10 @@ func (n *Node) servePatch(_ context.Context, _ id.UUID, g id.Group, request []by
 	if !ok {
 		return nil, consensus.ErrNoGroup
 	}
-	return s.(*vnode.Vnode).Patch(request) // openShard makes no other kind
+	return s.(*vnode.Vnode).Patch(request) // openShard returns no other type
 }
 
-// lackingRows is the groups whose replicas here have lost rows, and can't fetch them.
+// lackingRows returns the groups whose local replicas have damaged ranges that they cannot fetch.
 func (n *Node) lackingRows() (list []id.Group) {
 	for _, v := range n.scrubber.vnodes() {
 		if d := v.Damage(); d.Ranges > 0 {
@@ -59,7 +59,7 @@ func (n *Node) lackingRows() (list []id.Group) {
 	return list
 }
 
-// damageFindings is what is wrong with the files of this host.
+// damageFindings returns a finding for each local replica with damaged files.
 func (n *Node) damageFindings() (found []alarm.Finding) {
 	for _, v := range n.scrubber.vnodes() {
 		if d := v.Damage(); d.What != "" {
@@ -72,8 +72,8 @@ func (n *Node) damageFindings() (found []alarm.Finding) {
 	return found
 }
 
-// explainDamage words the alarm of a replica. A DELETE reaches all replicas, so it is spelled
-// out only for one that is alone.
+// explainDamage returns the alarm text and remedy for a damaged replica. It suggests a DELETE
+// only if there is no other replica, because a DELETE applies to all replicas.
 func explainDamage(d vnode.Damage, database string, alone bool) (what, next string) {
 	if d.Ranges == 0 {
 		return d.What, "nothing yet: the file is being repaired. If this stays, the log of that host says why; if it comes again, have the disk checked"
@@ -101,20 +101,17 @@ func explainDamage(d vnode.Damage, database string, alone bool) (what, next stri
 }
 
 const (
-	// scrubRate is how much is read in a second. Nobody notices it, on a memory card
-	// either, and 100 GB take seven hours.
+	// scrubRate is the scrub's read rate in bytes per second. It is unnoticeable even on a
+	// memory card, and covers 100 GB in seven hours.
 	scrubRate = 4 << 20
-	// scrubAfter is how long after the start the first scrub may begin: a host that
-	// comes back has other things to do.
+	// scrubAfter delays the first scrub, so that it does not compete with catching up after a start.
 	scrubAfter = 10 * time.Minute
 )
 
-// scrubber reads again and again what the replicas of this host have stored. Disks
-// lose and change things silently; it should be found while another host has them,
-// and not when that one is gone.
-// What it finds the replicas repair.
+// scrubber periodically reads all data of this host's replicas, to detect silent corruption
+// while another host still has a good copy. The replicas repair the damage that it finds.
 type scrubber struct {
-	every    time.Duration // from the end of one scrub to the next; zero: never
+	every    time.Duration // pause between scrubs; zero disables scrubbing
 	replicas func() map[id.Group]host.Shard
 	log      *slog.Logger
 
@@ -170,7 +167,7 @@ func (s *scrubber) note(change func(*mnode.Scrub)) {
 	change(&s.mu.Scrub)
 }
 
-// scrubbed is how far this host has checked its files.
+// scrubbed returns this host's scrub progress.
 func (n *Node) scrubbed() mnode.Scrub {
 	n.scrubber.mu.Lock()
 	defer n.scrubber.mu.Unlock()
@@ -191,12 +188,12 @@ func (n *Node) collectScrub(t *api.MetricText) {
 	t.Sample(float64(p.Repaired))
 }
 
-// vnodes is the replicas in the order of their groups.
+// vnodes returns the local replicas, sorted by group.
 func (s *scrubber) vnodes() []*vnode.Vnode {
 	replicas := s.replicas()
 	var list []*vnode.Vnode
 	for _, g := range slices.Sorted(maps.Keys(replicas)) {
-		list = append(list, replicas[g].(*vnode.Vnode)) // openShard makes no other kind
+		list = append(list, replicas[g].(*vnode.Vnode)) // openShard returns no other type
 	}
 	return list
 }

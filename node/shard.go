@@ -28,31 +28,32 @@ func (n *Node) openShard(s host.Spec) (host.Shard, error) {
 	return v, nil
 }
 
-// cluster is a host as node/query wants it.
+// cluster adapts a host to the interface that node/query needs.
 type cluster struct {
 	*host.Host
 	*alarms
 }
 
-// Vnode is this host's replica of a group, if it has one that serves clients. One in the
-// trash does not, whatever the host believes that forwards to it.
+// Vnode returns this host's replica of g, if it has one that serves clients. A replica in the
+// trash does not, even if the forwarding host's View still lists its database.
 func (c cluster) Vnode(g id.Group) (*vnode.Vnode, bool) {
 	s, ok := c.Shard(g)
 	if !ok || c.View().InTrash(g) {
 		return nil, false
 	}
-	return s.(*vnode.Vnode), true // openShard makes no other kind
+	return s.(*vnode.Vnode), true // openShard returns no other type
 }
 
 const (
-	// ageEvery is how often replicas are told that time has passed. They seldom write it down.
+	// ageEvery is the interval between calls of Vnode.Age. Few of the calls write a log entry.
 	ageEvery = time.Second
 	// ageWithin is how long a round waits for groups that can't commit.
 	ageWithin = 5 * time.Second
 )
 
-// ageRows lets rows grow old, whether or not anybody writes. The new vgroups of a split are
-// left out until they serve: their rows are as old as the old ones say.
+// ageRows advances each replica's retention (KEEP) time, so that rows expire even without writes.
+// It skips the new vgroups of a split until they serve, because the old vgroups determine the age
+// of their rows.
 func (n *Node) ageRows(ctx context.Context) error {
 	for last := time.Now(); loop.Pause(ctx, ageEvery) == nil; {
 		elapsed := time.Since(last)

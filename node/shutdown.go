@@ -16,13 +16,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host"
 )
 
-// giveWayEvery is how often a host with damaged replicas looks for one that can lead
-// them.
+// giveWayEvery is how often a host with damaged replicas tries to transfer their leadership.
 const giveWayEvery = 5 * time.Second
 
-// giveWay lets another host answer as long as replicas of this one lack rows that they
-// can't fetch, as their disk takes nothing, say. Where nobody else is well this host
-// leads on.
+// giveWay transfers leadership away while local replicas have damaged ranges that they cannot
+// repair, for example because the disk rejects writes. If no other host is healthy, this host
+// remains the leader.
 func (n *Node) giveWay(ctx context.Context) error {
 	for loop.Pause(ctx, giveWayEvery) == nil {
 		damaged := n.lackingRows()
@@ -39,15 +38,15 @@ func (n *Node) giveWay(ctx context.Context) error {
 	return nil
 }
 
-// gift is a group that this host leads, and the member that is to lead it.
+// gift is a planned leader transfer: a group that this host leads, and the target member.
 type gift struct {
 	consensus.Status
 	to consensus.MemberStatus
 }
 
-// toGive is what a host gives away that has damaged groups, to hosts that are well. With
-// two data hosts everything follows the metadata (R44), so that goes first, and alone:
-// what is handed over before would come back.
+// toGive plans the leader transfers of damaged groups to the healthy hosts in well. With two
+// data hosts, all leaders follow the mnode leader (R44). If this host leads the mnode, only that
+// group is transferred, because any group transferred earlier would move back.
 func toGive(damaged []id.Group, led []consensus.Status, well []id.UUID) []gift {
 	led = slices.DeleteFunc(slices.Clone(led), func(s consensus.Status) bool { return s.Role != consensus.RoleMaster })
 	if slices.ContainsFunc(led, func(s consensus.Status) bool { return s.Group == id.Mnode }) {
@@ -58,7 +57,7 @@ func toGive(damaged []id.Group, led []consensus.Status, well []id.UUID) []gift {
 		to := slices.IndexFunc(s.Members, func(m consensus.MemberStatus) bool {
 			return m.Role == consensus.RoleSlave && !m.Witness && !m.Learner && slices.Contains(well, m.UUID)
 		})
-		// Without an arbitrator the library sees to it that the other one has everything.
+		// Without an arbitrator, the Raft library ensures that the target is up to date.
 		safe := s.Mode == consensus.ModeSync || s.Feed == consensus.FeedNone
 		if slices.Contains(damaged, s.Group) && safe && to >= 0 {
 			list = append(list, gift{s, s.Members[to]})
@@ -67,8 +66,7 @@ func toGive(damaged []id.Group, led []consensus.Status, well []id.UUID) []gift {
 	return list
 }
 
-// well is the directories of the hosts that are there and find nothing wrong with
-// their disks.
+// well returns the directories of the hosts that are ready and report no disk failure.
 func (n *Node) well() []id.UUID {
 	v := n.host.View()
 	var list []id.UUID
@@ -80,15 +78,16 @@ func (n *Node) well() []id.UUID {
 	return list
 }
 
+// ails reports whether d has a failing disk.
 func ails(d host.DnodeRow) bool {
 	return slices.ContainsFunc(d.Findings, alarm.Finding.DiskFails)
 }
 
-// lastHolder remembers who lacked what this host had committed when it led
-// last. If this host stops then, the others wait for it: it must start first.
+// lastHolder records which replicas lacked committed entries when this host last led their
+// groups. If this host stops in that state, the others wait for it, so it must be started first.
 //
-// It goes on knowing after a group has lost its quorum, which is how a pair that
-// is stopped one box after the other ends.
+// The information is kept after a group loses its quorum, which happens when the two hosts of a
+// pair are stopped one after the other.
 type lastHolder struct {
 	groups func() []consensus.Status
 	mu     struct {
@@ -97,11 +96,11 @@ type lastHolder struct {
 	}
 }
 
-// sampleEvery is how often to look: far more often than a leader that has lost
-// its quorum needs to notice that.
+// sampleEvery is the sampling interval. It is much shorter than the time that a leader takes to
+// detect the loss of its quorum.
 const sampleEvery = 100 * time.Millisecond
 
-// run looks until ctx ends.
+// run samples the groups until ctx ends.
 func (l *lastHolder) run(ctx context.Context) error {
 	for range loop.NowAndEvery(ctx, sampleEvery) {
 		l.note(l.groups())
@@ -109,7 +108,7 @@ func (l *lastHolder) run(ctx context.Context) error {
 	return nil
 }
 
-// note takes what this host sees of its groups now.
+// note records the current status of the groups.
 func (l *lastHolder) note(groups []consensus.Status) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -120,13 +119,13 @@ func (l *lastHolder) note(groups []consensus.Status) {
 		switch s := &groups[i]; {
 		case s.Role == consensus.RoleMaster:
 			l.mu.behind[s.Group] = lacking(s)
-		case !s.Leader.IsZero(): // it holds all that was acknowledged
+		case !s.Leader.IsZero(): // another leader has all acknowledged entries
 			delete(l.mu.behind, s.Group)
 		}
 	}
 }
 
-// lacking is the data replicas that have not confirmed everything committed.
+// lacking returns the other voting data replicas that have not acknowledged all committed entries.
 func lacking(s *consensus.Status) (behind []id.UUID) {
 	for _, m := range s.Members {
 		if !m.Witness && !m.Learner && m.Replica != s.Self && m.Match < s.Commit {
@@ -153,8 +152,8 @@ func (l *lastHolder) others(name func(id.UUID) string) (names []string, groups i
 	return slices.Compact(names), groups
 }
 
-// say tells an operator, once this host leads nothing any more, that it must
-// start first, if that matters.
+// say logs a warning if this host must be started first. It is called at shutdown, after the
+// leader transfers.
 func (l *lastHolder) say(log *slog.Logger, name func(id.UUID) string) {
 	l.note(l.groups())
 	names, groups := l.others(name)
@@ -165,7 +164,7 @@ func (l *lastHolder) say(log *slog.Logger, name func(id.UUID) string) {
 		"others", strings.Join(names, ", "), "groups", groups)
 }
 
-// nameOf is how operators know a directory.
+// nameOf returns the display name of a directory.
 func (n *Node) nameOf(u id.UUID) string {
 	if d, ok := n.host.View().DnodeOf(u); ok {
 		return fmt.Sprintf("dnode %d (%s)", d.ID, d.EndPoint)

@@ -22,42 +22,42 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// room is how a disk stands. As it fills, a host gives up one thing after the other, so that
-// there is always room for the statements that make room (docs/decisions/0018-room.md).
+// room is the free space level of a disk. As the disk fills, the host sheds work in stages, so
+// that there is always space for the statements that free space (docs/decisions/0018-room.md).
 type room uint8
 
 const (
-	roomAmple room = iota // or not known
-	roomLow               // an operator hears of it
-	roomTight             // the log kept for others goes, and the trash; stores hurry
-	roomFull              // rows are refused, for every vgroup that is in sync here
-	roomNone              // no entry is taken: the others go on without this host
+	roomAmple room = iota // enough space, or not measured yet
+	roomLow               // an alarm is raised
+	roomTight             // retained WAL and the trash are freed; stores reclaim space sooner
+	roomFull              // rows are rejected for every vgroup with an in-sync replica here
+	roomNone              // no log entry is accepted; the groups continue without this host
 )
 
-// marks are the free bytes below which a disk has each kind of room.
+// marks holds the watermarks of a disk: a level begins when the free bytes fall below its mark.
 type marks struct {
 	below [roomNone + 1]uint64
-	// step is what may still arrive while a measure takes effect, here and on other hosts.
+	// step is how many bytes may still arrive until a level takes effect on all hosts.
 	step uint64
 }
 
-// marksOf is those of a disk of a size, whose log has such segments and whose stores need
-// so many bytes for their next flush and sweep.
+// marksOf returns the watermarks for a disk of the given size. segment is the WAL segment size,
+// and stores is the space that the stores need for their next flush and compaction, all in bytes.
 func marksOf(size, segment, stores uint64) marks {
 	const smallFiles = 16 << 20 // metadata, manifests
 	m := marks{step: min(max(size/32, 16<<20), 256<<20)}
-	m.below[roomNone] = smallFiles + 3*segment // one for the log, two to flush what it holds
+	m.below[roomNone] = smallFiles + 3*segment // one for the WAL, two to flush its contents
 	m.below[roomFull] = m.below[roomNone] + stores + m.step
-	m.below[roomTight] = m.below[roomFull] + 3*m.step // the log takes some seconds to go
+	m.below[roomTight] = m.below[roomFull] + 3*m.step // freeing the WAL takes a few seconds
 	m.below[roomLow] = max(m.below[roomTight]*3/2, size/20)
 	return m
 }
 
-// ends is how much has to be free for r to be over: more than began it, so that a disk at
-// the edge does not flap.
+// ends returns the free bytes at which level r ends. It is above the mark at which r begins;
+// the hysteresis prevents flapping.
 func (m marks) ends(r room) uint64 { return m.below[r] + m.below[r]/8 }
 
-// room is how a disk stands that has so much free, and stood at was.
+// room returns the level for the given free bytes, if the previous level is was.
 func (m marks) room(free uint64, was room) room {
 	for r := roomNone; r > roomAmple; r-- {
 		if free < m.below[r] || r <= was && free < m.ends(r) {
@@ -67,35 +67,36 @@ func (m marks) room(free uint64, was room) room {
 	return roomAmple
 }
 
-// forCopy is what a copy leaves free: it must not be why rows are refused.
+// forCopy returns the bytes that an incoming snapshot must leave free, so that it does not cause
+// rows to be rejected.
 func (m marks) forCopy() uint64 { return m.below[roomFull] + m.step }
 
 const (
-	// roomEvery is how often the disk is asked: another program that fills it
-	// at 1 GB/s gets through a fraction of the room in that time.
+	// roomEvery is the interval between disk measurements. Another program that writes 1 GB/s
+	// uses only a fraction of the reserve in that time.
 	roomEvery = 25 * time.Millisecond
-	// othersEvery is how often the reports of other hosts are looked at.
+	// othersEvery is the interval between checks of the other hosts' reports.
 	othersEvery = 100 * time.Millisecond
-	// copyRetriedWithin is longer than the pause between two tries of a copy.
+	// copyRetriedWithin is longer than the pause between two attempts to send a snapshot.
 	copyRetriedWithin = 90 * time.Second
 )
 
-// What an operator can do about a disk.
+// Remedies for a full disk, used in alarms and errors.
 const (
 	freeOthers = "make the disk larger, or free space on it, but delete nothing in dataDir itself"
 	freeRows   = freeOthers + "; or give up rows for good: ALTER DATABASE db KEEP days, DELETE FROM tb WHERE ts < time, " +
 		"DROP TABLE or DROP DATABASE; see docs/operate/disk-full.md"
 )
 
-// space watches the disk of a host, and tells those who write to it how it stands.
+// space monitors the free space of the data disk and notifies the components that write to it.
 type space struct {
 	dir     string
-	segment uint64 // bytes of one of the log
+	segment uint64 // WAL segment size in bytes
 	stores  *store.Disk
-	tell    func(room) // of each change, in order; it never waits
+	tell    func(room) // called on each level change, in order; must not block
 	log     *slog.Logger
 
-	// fullMembers holds the vgroups that take no rows, and whose disk that is for.
+	// fullMembers maps each vgroup that rejects rows to the other host whose disk is full.
 	fullMembers atomic.Pointer[map[id.Group]id.Host]
 
 	mu struct {
@@ -104,13 +105,13 @@ type space struct {
 	}
 }
 
-// standing is what is known of a disk; zero until it has been asked.
+// standing is the last known state of a disk. It is zero until the first measurement.
 type standing struct {
 	disk        balance.Disk
 	marks       marks
 	measured    room
-	logFull     bool      // the log says so
-	copyRefused time.Time // zero: the last piece of a copy found room
+	logFull     bool      // the WAL writer reports a full disk
+	copyRefused time.Time // when a snapshot chunk was rejected; zero if the last one fitted
 }
 
 func (s standing) room() room {
@@ -126,8 +127,8 @@ func newSpace(dir string, segment uint64, tell func(room), log *slog.Logger) *sp
 	return s
 }
 
-// measure asks the disk; zeros if it does not say. As for df, what is reserved for root is
-// not part of it.
+// measure returns the free and total bytes of the disk, or zeros on error. Like df, it excludes
+// the space reserved for root.
 func (s *space) measure() (free, size uint64) {
 	var fs unix.Statfs_t
 	if unix.Statfs(s.dir, &fs) != nil {
@@ -143,8 +144,8 @@ func (s *space) run(ctx context.Context) error {
 	return nil
 }
 
-// look notes a measurement. A disk that can't be asked stays what it was: the log will say
-// if it is full.
+// look records a measurement. A failed measurement leaves the state unchanged; the WAL still
+// reports a full disk.
 func (s *space) look(free, size uint64) {
 	if size == 0 {
 		return
@@ -155,9 +156,10 @@ func (s *space) look(free, size uint64) {
 	})
 }
 
-// logFull notes what the log says.
+// logFull records whether the WAL writer has run out of space.
 func (s *space) logFull(full bool) { s.note(func(st *standing) { st.logFull = full }) }
 
+// note applies change under the lock. If the level changes, it notifies the stores and s.tell.
 func (s *space) note(change func(*standing)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -170,6 +172,7 @@ func (s *space) note(change func(*standing)) {
 	}
 }
 
+// say logs a level change.
 func (s *space) say(was room, st standing) {
 	log := s.log.With("data_dir", s.dir, "free", mib(st.disk.FreeBytes))
 	switch now := st.room(); {
@@ -193,13 +196,13 @@ func (s *space) standing() standing {
 func (s *space) room() room         { return s.standing().room() }
 func (s *space) disk() balance.Disk { return s.standing().disk }
 
-// report is what other hosts have to know.
+// report returns the disk state for this host's status report.
 func (s *space) report() mnode.Room {
 	st := s.standing()
 	return mnode.Room{RefusesRows: st.room() == roomFull, ReserveBytes: st.marks.ends(roomTight)}
 }
 
-// findings is what is wrong with the disk of a host of this name.
+// findings returns the disk space finding for the named host, if there is one.
 func (s *space) findings(host string) []alarm.Finding {
 	st := s.standing()
 	f := alarm.Finding{Code: alarm.DiskFull, Object: host, What: "the disk of " + s.dir, Next: freeRows}
@@ -220,7 +223,7 @@ func (s *space) findings(host string) []alarm.Finding {
 	return []alarm.Finding{f}
 }
 
-// collect writes how long the disk will do.
+// collect writes the disk space metrics.
 func (s *space) collect(t *api.MetricText) {
 	st := s.standing()
 	if st.disk.DiskBytes == 0 {
@@ -234,7 +237,7 @@ func (s *space) collect(t *api.MetricText) {
 	t.Sample(float64(st.marks.below[roomFull]))
 }
 
-// roomForCopy says why there is no room for more of a copy of a replica.
+// roomForCopy returns an error if there is not enough space for another snapshot chunk.
 func (s *space) roomForCopy() (err error) {
 	s.note(func(st *standing) {
 		st.copyRefused = time.Time{}
@@ -246,7 +249,7 @@ func (s *space) roomForCopy() (err error) {
 	return err
 }
 
-// backupDisk returns what a backup must leave free on this disk. It stops where
+// backupDisk returns the space that a backup must leave free on this disk. A backup stops where
 // DISK_NEARLY_FULL would begin, which is well before the trash is purged.
 func (s *space) backupDisk() backup.Disk {
 	dir, _ := filepath.Abs(s.dir) // fails only without a working directory; the tool then finds no disk
@@ -255,10 +258,10 @@ func (s *space) backupDisk() backup.Disk {
 
 func mib(bytes uint64) string { return fmt.Sprintf("%d MiB", bytes>>20) }
 
-// roomChanged tells the groups and the other hosts.
+// roomChanged passes a new level on to the groups and the other hosts.
 func (n *Node) roomChanged(now room) {
 	var keepBytes uint64
-	if now >= roomTight { // half a segment in all, which the log takes anyway
+	if now >= roomTight { // half a segment in total, which the WAL occupies anyway
 		keepBytes = n.space.segment / 2 / uint64(len(n.wal.Groups())+1)
 	}
 	n.groups.DiskTight(keepBytes)
@@ -275,8 +278,9 @@ func (n *Node) watchOthers(ctx context.Context) error {
 	return nil
 }
 
-// roomForRows says why a vgroup that this host leads takes no rows. A member whose disk is
-// full stops them, too: left behind, it would never get the statement that makes room.
+// roomForRows returns an error if vgroup g, which this host leads, must reject rows for lack of
+// disk space. A full disk on an in-sync follower counts too: if that follower fell behind, it
+// would never receive the statement that frees space.
 func (n *Node) roomForRows(g id.Group) error {
 	var full id.Host
 	if n.space.room() == roomFull {

@@ -19,7 +19,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/query"
 )
 
-// users are the accounts as this host has them in its memory.
+// users looks up accounts in this host's View.
 type users struct{ host *host.Host }
 
 // PasswordHash implements api.Users. The result changes not only with the password, but also
@@ -110,12 +110,12 @@ func (n *Node) collect(t *api.MetricText) {
 	per("tnode_group_faulty", "gauge", "1 if the replica is stopped and someone must come.", func(i int) float64 { return oneIf(statuses[i].Faulty != nil) })
 }
 
-// collectRisk writes what may be lost or stop next.
+// collectRisk writes the metrics about the effect of the next failure.
 func (n *Node) collectRisk(t *api.MetricText) {
 	t.Family("tnode_start_time_seconds", "gauge", "When this process started.")
 	t.Sample(float64(n.began.Unix()))
 	if n.isOldCopy() {
-		return // it knows nothing of the others
+		return // it has no information about the other hosts
 	}
 	t.Family("tnode_next_failure_stops_service", "gauge", "1 if something would have no master once this machine, which is up, failed next.")
 	for _, l := range n.host.Overview().Losses() {
@@ -129,7 +129,7 @@ func (n *Node) collectRisk(t *api.MetricText) {
 	}
 }
 
-// lag is how many committed entries the replica lacks that has fewest.
+// lag returns the number of committed entries that the slowest data replica lacks.
 func lag(s consensus.Status) id.Index {
 	least := s.Commit
 	for _, m := range s.Members {
@@ -150,8 +150,8 @@ func oneIf(condition bool) float64 {
 	return 0
 }
 
-// timed runs statements and notes how long each kind takes, waiting for a master
-// included.
+// timed wraps a rest.Runner and records statement latency by kind, including the time spent
+// waiting for a leader.
 type timed struct {
 	runner rest.Runner
 	kinds  [len(statementKinds)]struct{ done, failed api.Latency }
@@ -160,11 +160,11 @@ type timed struct {
 	lastUnserved          atomic.Int64 // Unix time in seconds; zero: never
 }
 
-// statementKinds are the first words that are counted apart. The last stands for
-// every other.
+// statementKinds lists the leading keywords that have their own metrics. The last element covers
+// all other statements.
 var statementKinds = [...]string{"insert", "select", "show", "create", "drop", "other"}
 
-// kindOf is the place of a statement in statementKinds.
+// kindOf returns the index of a statement's kind in statementKinds.
 func kindOf(statement []byte) int {
 	last := len(statementKinds) - 1
 	for i, word := range statementKinds[:last] {
@@ -193,7 +193,7 @@ func (t *timed) Run(ctx context.Context, s query.Session, statement []byte) (*qu
 	return result, err
 }
 
-// collect writes the histograms of what was run at all.
+// collect writes the latency histograms that have samples.
 func (t *timed) collect(text *api.MetricText) {
 	text.Family("tnode_statement_seconds", "histogram", "Time that statements took on this host, by their first word and outcome.")
 	for i := range t.kinds {
@@ -208,7 +208,7 @@ func (t *timed) collect(text *api.MetricText) {
 	}
 }
 
-// collectTotals writes what does not depend on the kind.
+// collectTotals writes the statement metrics that are not broken down by kind.
 func (t *timed) collectTotals(text *api.MetricText) {
 	text.Family("tnode_rows_taken_total", "counter", "Rows that were acknowledged to clients of this host.")
 	text.Sample(float64(t.rows.Load()))

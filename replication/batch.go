@@ -13,35 +13,35 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// The acts of a Sender that bring something to the sink.
+// This file implements the actions of a Sender that deliver data to the sink.
 
-// Task is one batch.
+// A Task describes one batch, for status and metrics.
 type Task struct {
 	Act   Act            // Ship or Compare
-	First id.Index       // its first entry; of a comparison the anchor
-	Upto  vnode.Position // its last
+	First id.Index       // first entry; for Compare, the resync start
+	Upto  vnode.Position // last entry
 	Ended time.Time
 	Took  time.Duration
-	Lag   time.Duration // from the stamp of its first entry until the sink had it
+	Lag   time.Duration // from the first entry's HLC timestamp until the sink had the batch
 	Counts
 }
 
-// Counts says what has become of rows.
+// Counts holds the number of bytes sent and the number of rows by outcome.
 type Counts struct {
-	Bytes    int64 // of parcels, before they are compressed
+	Bytes    int64 // batch size before compression
 	Sent     int64
-	Filtered int64 // the sink has them, or gets them from their origin
-	Skipped  int64 // by an operator
+	Filtered int64 // the sink has them already, or receives them from their origin
+	Skipped  int64 // skipped by an operator
 	vnode.Tally
 }
 
-// Add adds those of another batch.
+// Add adds o to c.
 func (c *Counts) Add(o Counts) {
 	c.Bytes, c.Sent, c.Filtered, c.Skipped = c.Bytes+o.Bytes, c.Sent+o.Sent, c.Filtered+o.Filtered, c.Skipped+o.Skipped
 	c.Tally.Add(o.Tally)
 }
 
-// trip takes batches to the sink, for one act.
+// trip holds the state of one action that delivers batches to the sink.
 type trip struct {
 	*Sender
 	began    time.Time
@@ -77,7 +77,7 @@ func (s *Sender) ship(ctx context.Context) (e Shipped, _ error) {
 	if err != nil {
 		return e, err
 	}
-	for len(entries) > 0 && entries[len(entries)-1].Index > latest { // they may not be applied
+	for len(entries) > 0 && entries[len(entries)-1].Index > latest { // drop entries that may not be applied yet
 		entries = entries[:len(entries)-1]
 	}
 	if len(entries) == 0 {
@@ -154,7 +154,8 @@ func (s *Sender) confirm(ctx context.Context, vgroups []int) (Confirmed, error) 
 	return Confirmed{t.receipts}, err
 }
 
-// fail leaves what some vgroups have taken to the next task of its kind: they will not get it again.
+// fail saves the counts of a partly delivered batch for the next task of the same kind. The vgroups
+// that accepted those rows will not receive them again.
 func (t *trip) fail() {
 	c := t.counts.Tally
 	t.uncounted[t.batch.Act].Add(Counts{Sent: c.Stored + c.TooOld + c.Dropped, Tally: c})
@@ -170,14 +171,14 @@ func (t *trip) end(lag time.Duration) {
 	}
 }
 
-// leg is what has come of a batch at one vgroup of the sink.
+// leg is the result of delivering a batch to one vgroup of the sink.
 type leg struct {
 	Counts
 	differ []vnode.Stretch
 	err    error
 }
 
-// deliver brings a batch to all vgroups that it has something for, and returns the stretches that differ.
+// deliver sends b to every vgroup for which it has data, and returns the row ranges that differ.
 func (t *trip) deliver(ctx context.Context, b *vnode.Batch) (differ []vnode.Stretch, err error) {
 	legs, slots := make([]leg, len(b.Parcels)), make(chan struct{}, t.cfg.Parallel)
 	var all sync.WaitGroup
@@ -200,13 +201,13 @@ func (t *trip) deliver(ctx context.Context, b *vnode.Batch) (differ []vnode.Stre
 	for _, l := range legs {
 		t.counts.Add(l.Counts)
 		if differ = append(differ, l.differ...); l.err != nil && (err == nil || FailureOf(l.err).Table != "") {
-			err = l.err // a conflict in one vgroup may be why the others fail
+			err = l.err // prefer a schema conflict, which may have caused the other failures
 		}
 	}
 	return differ, err
 }
 
-// deliverTo brings one vgroup its parcels. The last one moves its position.
+// deliverTo sends one vgroup its parts of b. The last part advances the vgroup's position.
 func (t *trip) deliverTo(ctx context.Context, vgroup int, b *vnode.Batch) (l leg) {
 	for i, p := range b.Parcels[vgroup] {
 		d := vnode.Delivery{Stream: t.sink.Stream, Receipt: t.receipts[vgroup], Cut: t.cut, Again: t.cut != 0 && t.stream.Repair.Pass > 1, Parcel: p.Bytes}

@@ -1,20 +1,32 @@
-// Package replication ships the log of a vgroup to another cluster, and finds what that lacks where
-// the log does not reach. It knows neither HTTP nor who leads: node/pipes begins and ends streams, and
-// package vnode says what is in a parcel and what it does at the sink.
+// Package replication ships the log of a vgroup to another cluster, and resyncs the data that the
+// log no longer covers. It is independent of HTTP and of leadership: package node/pipes starts and
+// stops streams, and package vnode encodes batches and applies them at the sink.
 //
-// A pipe is a record in the mnode. A stream is a pipe at one vgroup of the source. [Stream] decides what
-// it does next, [Sender] does it, and [Receiver] brings what comes to the vgroups of the sink.
+// A pipe is a record in the mnode that links a source cluster to a sink. A stream is the part of a
+// pipe that runs on one vgroup of the source. [Stream] is a pure state machine that decides the next
+// action, [Sender] performs it, and [Receiver] routes deliveries to the vgroups of the sink.
 //
-// Invariants (docs/pipes.md says how each is kept):
+// Each vgroup of the sink stores a checkpoint per stream (vnode.Receipt). The source retains its log
+// with a retention pin (vnode.Hold), which also stores the stream's progress. A stream begins with a
+// handshake ([Hello] and [Welcome]) that fetches the checkpoints. If the log can continue from them,
+// the stream ships committed entries in batches. Otherwise it starts a resync ([Repair]): it pins
+// the log at a new entry, the anchor, and ships from there. Between batches it compares checksums of
+// the older rows with the sink and sends the ranges that differ.
 //
-//   - P1. A version of a value names one content for ever.
-//   - P2. What exists follows from the set of deliveries, not from their order, number or cut.
-//   - P3. Entries have effect once in each vgroup of the sink, in order, or not at all.
-//   - P4. A position passes nothing that concerns its vgroup. Only committed entries leave a cluster.
-//   - P5. Shipping brings no cluster rows whose path names it.
-//   - P6. A held log is cut only beyond its budget or on a full disk. Then the stream repairs.
-//   - P7. Age removes no erasure and no drop while a row can exist that it is about.
+// Invariants (docs/pipes.md explains how each is maintained):
+//
+//   - P1. A version of a value always identifies the same content.
+//   - P2. The resulting data depends on the set of deliveries, not on their order, repetition or
+//     batching.
+//   - P3. Each vgroup of the sink applies entries in order and at most once.
+//   - P4. A checkpoint never skips an entry that affects its vgroup. Only committed entries leave a
+//     cluster.
+//   - P5. Shipping never sends rows to a cluster that is already on their replication path.
+//   - P6. A pinned log is compacted only if it exceeds its budget or the disk is full. The stream
+//     then resyncs.
+//   - P7. A range or table tombstone does not expire while a row that it covers can exist.
 //   - P8. No write waits for another cluster.
 //   - P9. Rows that are too old, dropped or skipped are counted.
-//   - P10. With writers stopped and links whole, clusters that are joined both ways get equal summaries.
+//   - P10. If writes stop and the links work, clusters that replicate in both directions converge to
+//     equal checksums.
 package replication

@@ -21,40 +21,40 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// The methods by which a Receiver reaches the masters of its cluster's vgroups.
+// The RPC methods that a Receiver calls on the leaders of its cluster's vgroups.
 const (
 	MethodReceipt = "pipe.receipt"
 	MethodDeliver = "pipe.deliver"
 )
 
-// directFor is for how long after its last delivery an origin is trusted to bring its rows itself.
+// directFor is how long after its last delivery an origin is assumed to send its rows directly.
 const directFor = time.Hour
 
-// Host is what a Receiver needs of the host that it runs on.
+// Host is the interface to the host on which a Receiver runs.
 type Host interface {
 	View() *mnode.View
 	Origin() id.Cluster
 	Now() time.Time
-	// Vnode is this host's replica of a group, if it has one.
+	// Vnode returns this host's replica of a group, if it has one.
 	Vnode(g id.Group) (*vnode.Vnode, bool)
-	// Forward has the master of a group Serve a method.
+	// Forward calls Serve on the leader of a group.
 	Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error)
-	// Define returns once all vgroups of a database have carried a statement out.
+	// Define returns once all vgroups of a database have applied the statement.
 	Define(ctx context.Context, d mnode.Define) error
-	// Grace is that of what is dropped now.
+	// Grace returns the grace period for objects that are dropped now.
 	Grace() mnode.Grace
 }
 
-// Receiver is the Sink that any host of a cluster is. It keeps nothing. Its caller has checked the
-// sender's rights, and made the database.
+// A Receiver implements Sink on any host of the sink cluster. It is stateless. The caller must have
+// authorized the sender and created the database.
 type Receiver struct {
 	Host      Host
-	Overruled *OverruledFile // nil: such rows are only counted
+	Overruled *OverruledFile // if nil, rows that lose a conflict are only counted
 	// Audit logs that a delivery drops or defines tables of a database. It may be nil.
 	Audit func(by Client, database, action string, tables []string)
 }
 
-// status is what one vgroup adds to a Welcome.
+// status is one vgroup's contribution to a Welcome.
 type status struct {
 	Receipt vnode.Receipt
 	Direct  []id.Cluster
@@ -110,7 +110,8 @@ func forward[T any](ctx context.Context, h Host, method string, req Request) (re
 	return DecodeAnswer[T](body)
 }
 
-// Serve runs a method on the host that leads a group. An error says that another host is to be asked.
+// Serve runs a method on the leader of a group. A returned error means that the caller should try
+// another host; errors of the method itself are encoded in the response.
 func (r Receiver) Serve(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error) {
 	req, err := DecodeRequest(body)
 	if err != nil {
@@ -174,7 +175,7 @@ func (r Receiver) deliver(ctx context.Context, v *vnode.Vnode, req Request) (vno
 			err := r.Host.Define(ctx, mnode.Define{
 				Database: db.Name, Table: stable, First: mnode.Shard(stable, len(db.Groups)), Unite: definition, Grace: grace,
 			})
-			if err != nil && outcome.Coded(err).Code == outcome.Coded(vnode.ErrTableExists).Code { // the mnode keeps only the code
+			if err != nil && outcome.Coded(err).Code == outcome.Coded(vnode.ErrTableExists).Code { // the mnode keeps only the error code
 				return vnode.ErrTableExists
 			}
 			return err
@@ -182,13 +183,15 @@ func (r Receiver) deliver(ctx context.Context, v *vnode.Vnode, req Request) (vno
 	})
 }
 
-// OverruledFile keeps the rows that lose to newer ones, as statements. It is safe for concurrent use.
+// An OverruledFile records, as INSERT statements, the rows that lose a conflict with newer ones. It
+// is safe for concurrent use.
 type OverruledFile struct {
 	path string
-	turn chan struct{} // holds a token while somebody writes
+	turn chan struct{} // holds a token during a write
 }
 
-// NewOverruledFile opens nothing yet. Without a path it is nil.
+// NewOverruledFile returns an OverruledFile for path, or nil if path is empty. It does not open the
+// file.
 func NewOverruledFile(path string) *OverruledFile {
 	if path == "" {
 		return nil
@@ -196,8 +199,8 @@ func NewOverruledFile(path string) *OverruledFile {
 	return &OverruledFile{path, make(chan struct{}, 1)}
 }
 
-// keep appends a line for each row, durably. If it can't, it refuses the delivery: the rows then wait in the
-// log of their source.
+// keep durably appends one line per row. On failure it refuses the delivery, so the rows stay in the
+// source's log.
 func (f *OverruledFile) keep(ctx context.Context, database string, rows []vnode.Overruled) error {
 	var text []byte
 	for _, r := range rows {
@@ -217,11 +220,12 @@ func (f *OverruledFile) keep(ctx context.Context, database string, rows []vnode.
 	return nil
 }
 
-// appendWhole appends all or nothing. It opens the file anew each time, so that may be moved away at any moment.
+// appendWhole appends all of text or nothing. It reopens the file on every call, so the file can be
+// rotated at any time.
 func appendWhole(path string, text []byte) error {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
 	if err != nil {
-		return err // it names the file
+		return err // err includes the path
 	}
 	size, err := f.Seek(0, io.SeekEnd)
 	if err == nil {

@@ -17,48 +17,48 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// Config says what a Sender ships. It is fixed after NewSender: when the pipe changes, another one goes on.
+// Config configures a Sender. It is immutable after NewSender; a changed pipe needs a new Sender.
 type Config struct {
 	Hello  Hello
 	Pipe   mnode.Pipe
-	Skips  []mnode.Skip // of this stream
-	Vnode  *vnode.Vnode // which leads its group
-	Groups []id.Group   // of its database
+	Skips  []mnode.Skip // skips that apply to this stream
+	Vnode  *vnode.Vnode // leader of the source vgroup
+	Groups []id.Group   // all vgroups of the source database
 	Sink   Sink
-	// Committed reads the committed entries of the group after one: at least one, and about so many bytes.
-	// If they are cut off it fails with vnode.ErrGap.
+	// Committed returns the group's committed entries that follow after: at least one, and up to
+	// about the given size. It returns vnode.ErrGap if they have been compacted.
 	Committed func(ctx context.Context, after id.Index, bytes int) ([]consensus.Entry, error)
-	// Pace waits until a repair may have read so many bytes.
+	// Pace rate-limits a resync. It blocks until the limit allows the given number of bytes.
 	Pace func(ctx context.Context, bytes int) error
-	// Now is the clock that stamps are made of. Pauses do not go by it.
+	// Now is the clock behind HLC timestamps. It is not used to time pauses.
 	Now func() time.Time
 	// ObserveClock, if not nil, receives the sink's time after each greeting.
 	ObserveClock func(time.Time)
-	// Parallel is to how many vgroups of the sink it delivers at a time. Default 8.
+	// Parallel limits concurrent deliveries to the vgroups of the sink. The default is 8.
 	Parallel int
-	// Done, if set, is told of each batch that had something for a pipe. It must not wait.
+	// Done, if set, is called after each batch that had data for a pipe. It must not block.
 	Done func(Task)
 	Log  *slog.Logger
 }
 
-// Sender is the shell of a Stream. It belongs to one goroutine, but for Status.
+// A Sender performs the effects of a Stream. Only Status is safe for concurrent use.
 type Sender struct {
 	cfg    Config
 	status atomic.Pointer[Status]
 
 	// ---- owned by the caller of Run, or of Next and Do ----
 	stream  Stream
-	event   Event // what has come of the last effect
+	event   Event // result of the last effect
 	welcome Welcome
 	skew    time.Duration
-	batch   Task // the last one that was begun
+	batch   Task // most recently started batch
 	said    Status
 	roster  vnode.Roster
-	// uncounted is what batches have done before they failed, by their act.
+	// uncounted holds the counts of failed batches that are not yet reported, indexed by Act.
 	uncounted [Note + 1]Counts
 }
 
-// NewSender makes a Sender that does nothing by itself.
+// NewSender returns a Sender. It starts no goroutine.
 func NewSender(cfg Config) *Sender {
 	cfg.Parallel = cmp.Or(cfg.Parallel, 8)
 	s := &Sender{cfg: cfg}
@@ -66,7 +66,7 @@ func NewSender(cfg Config) *Sender {
 	return s
 }
 
-// Run ships until ctx ends.
+// Run runs the stream until ctx is done.
 func (s *Sender) Run(ctx context.Context) {
 	for began := time.Now(); ctx.Err() == nil; {
 		_, moved := s.cfg.Vnode.Latest()
@@ -86,7 +86,8 @@ func (s *Sender) Run(ctx context.Context) {
 	}
 }
 
-// Next steps the stream. Unless the effect is to wait, Do comes before the next call.
+// Next advances the stream and returns its next effect. Unless that is Wait, the caller must call Do
+// before calling Next again.
 func (s *Sender) Next(now time.Duration) Effect {
 	latest, _ := s.cfg.Vnode.Latest()
 	effect := s.stream.Step(now, latest, s.event)
@@ -95,7 +96,7 @@ func (s *Sender) Next(now time.Duration) Effect {
 	return effect
 }
 
-// Do carries an effect out.
+// Do performs e and saves the result for Next.
 func (s *Sender) Do(ctx context.Context, e Effect) {
 	var err error
 	switch e.Act {
@@ -130,7 +131,8 @@ func (s *Sender) greet(ctx context.Context) (g Greeted, _ error) {
 	if len(w.Groups) == 0 || len(w.Groups) != len(w.Receipts) {
 		return g, fmt.Errorf("the sink has %d receipts for %d vgroups", len(w.Receipts), len(w.Groups))
 	}
-	// After the answer: a master that was deposed must not take the positions of the next for unknown.
+	// Confirm leadership after the response. Otherwise a deposed leader would treat the positions
+	// shipped by its successor as unknown.
 	if err := s.cfg.Vnode.ReadOn(ctx); err != nil {
 		return g, err
 	}
@@ -139,14 +141,14 @@ func (s *Sender) greet(ctx context.Context) (g Greeted, _ error) {
 		Hold: s.cfg.Vnode.Held(s.cfg.Pipe.Number), Sink: fmt.Sprint(s.cfg.Hello.Stream.Source, w.Origin, w.Groups),
 		Resyncs: s.cfg.Pipe.Resyncs, Receipts: w.Receipts, Direct: w.Direct,
 	}
-	if len(s.cfg.Groups) > 0 && w.Newest > slices.Max(s.cfg.Groups) { // this side was put back to before a split
+	if len(s.cfg.Groups) > 0 && w.Newest > slices.Max(s.cfg.Groups) { // the source was restored to a point before a split
 		g.Sink += fmt.Sprint(" ", w.Newest)
 	}
 	g.Noted = progressOf(g.Hold)
 	for i, r := range w.Receipts {
 		at := r.Furthest()
 		if known := s.stream.Receipts; i < len(known) && at == known[i].Furthest() && !s.stream.greeting.Unknown || at == s.batch.Upto {
-			continue // its entry may be gone by now
+			continue // already verified, and its entry may be compacted by now
 		}
 		found, err := s.finds(ctx, at, g.Hold)
 		if g.Unknown = !found; g.Unknown {
@@ -156,7 +158,8 @@ func (s *Sender) greet(ctx context.Context) (g Greeted, _ error) {
 	return g, nil
 }
 
-// progressOf is zero, which asks for a repair, unless the note of a hold can be read.
+// progressOf decodes the progress stored in a retention pin. If that fails it returns the zero value,
+// which triggers a resync.
 func progressOf(h vnode.Hold) (p Progress) {
 	if json.Unmarshal(h.Note, &p) != nil {
 		return Progress{}
@@ -164,7 +167,7 @@ func progressOf(h vnode.Hold) (p Progress) {
 	return p
 }
 
-// finds reports whether a position of the sink is one of this log, or too old to matter.
+// finds reports whether the sink's position p is in this log or is too old to matter.
 func (s *Sender) finds(ctx context.Context, p vnode.Position, h vnode.Hold) (bool, error) {
 	switch {
 	case p.Index == 0, p.Index < h.At.Index, p == h.At:
@@ -181,7 +184,7 @@ func (s *Sender) finds(ctx context.Context, p vnode.Position, h vnode.Hold) (boo
 
 func (s *Sender) anchor(ctx context.Context, doubt bool) (Anchored, error) {
 	hold, err := s.cfg.Vnode.Anchor(ctx, s.cfg.Pipe.Number, doubt)
-	if err == nil && hold.At.Index == 0 { // it was let go in the same moment
+	if err == nil && hold.At.Index == 0 { // the pin was released concurrently
 		err = vnode.ErrGap
 	}
 	return Anchored{hold}, err
@@ -195,39 +198,39 @@ func (s *Sender) note(ctx context.Context) (Noted, error) {
 	return Noted{}, s.cfg.Vnode.Advance(ctx, s.cfg.Pipe.Number, s.stream.At, note)
 }
 
-// Status is a stream as operators see it.
+// Status is the state of a stream as shown to operators.
 type Status struct {
-	// Current is up to which entry the sink has the log, Latest the last entry that concerns it.
+	// Current is the index up to which the sink has the log. Latest is the last entry to replicate.
 	Current, Latest id.Index
-	// Joined says that the sink has answered once, under whichever master: the log is held for it.
+	// Joined is true once the sink has responded to any leader. The log is then retained for it.
 	Joined bool
-	Sink   id.Cluster    `json:",omitzero"` // zero: it has not answered this host
-	Skew   time.Duration `json:",omitzero"` // by how much its clock is ahead, at least
-	// Repair is the one under way, or the last. Percent is of the tables, in its pass.
+	Sink   id.Cluster    `json:",omitzero"` // zero until the sink responds to this host
+	Skew   time.Duration `json:",omitzero"` // lower bound of how far the sink's clock is ahead
+	// Repair is the current or last resync. Percent is the share of tables done in its current pass.
 	Repair  Repair `json:",omitzero"`
 	Percent int    `json:",omitzero"`
 
-	Failure  Failure       `json:",omitzero"` // zero: all is well
-	Failing  time.Duration `json:",omitzero"` // for how long, at its last try
+	Failure  Failure       `json:",omitzero"` // zero if the stream is healthy
+	Failing  time.Duration `json:",omitzero"` // duration of the failure as of the last attempt
 	Refusals int           `json:",omitzero"`
-	// Skip is what would get it past a refusal; zero: nothing would.
+	// Skip is the skip that would get the stream past a refusal, or zero if there is none.
 	Skip mnode.Skip `json:",omitzero"`
 }
 
-// Stopped reports whether the stream has given up, but for one try a minute.
+// Stopped reports whether the stream was refused so often that it retries only once a minute.
 func (s *Status) Stopped() bool { return s.Refusals >= MaxRefusals }
 
-// StatusOf is what a replica knows of a pipe without a Sender.
+// StatusOf returns the status of a pipe at a replica that has no running Sender for it.
 func StatusOf(v *vnode.Vnode, pipe uint64) Status {
 	hold := v.Held(pipe)
 	noted := progressOf(hold)
 	return Status{Current: hold.After, Joined: noted.Sink != "", Repair: noted.Repair}.at(v)
 }
 
-// Status is the stream as of its last step. Any goroutine may ask.
+// Status returns the status as of the stream's last step. It is safe for concurrent use.
 func (s *Sender) Status() Status { return s.status.Load().at(s.cfg.Vnode) }
 
-// at adds what the replica says now.
+// at returns s updated with the current state of v.
 func (s Status) at(v *vnode.Vnode) Status {
 	s.Latest, _ = v.Latest()
 	s.Current = min(s.Current, s.Latest)
@@ -247,7 +250,7 @@ func (s *Sender) publish(now time.Duration) {
 		next.Repair = Repair{Pass: 1, Why: m.why}
 	}
 	next.Sink, next.Skew = s.welcome.Cluster, s.skew
-	// A stream mends these by its next try.
+	// Stale and Undescribed normally resolve on the next attempt, so report them only if they persist.
 	if t.Tries > 2 || t.Tries > 0 && t.Cause != Stale && t.Cause != Undescribed {
 		next.Failure, next.Failing, next.Refusals = t.Failure, now-t.Since, t.Refusals
 	}
@@ -256,7 +259,7 @@ func (s *Sender) publish(now time.Duration) {
 			Pipe: s.cfg.Pipe.Name, Number: s.cfg.Pipe.Number, Database: s.cfg.Hello.Database, Group: s.cfg.Vnode.Group(),
 			Table: t.Table, First: s.batch.First, Last: s.batch.Upto.Index, Reason: t.Text,
 		}
-		if t.Table != "" { // its later rows would stop the stream again
+		if t.Table != "" { // later rows of the table would stop the stream again
 			next.Skip.Last = s.cfg.Vnode.Applied()
 		}
 	}
@@ -264,10 +267,10 @@ func (s *Sender) publish(now time.Duration) {
 	s.tell(next)
 }
 
-// quietFor is how long a failure lasts before it is logged: longer than an election at the sink.
+// quietFor is how long a failure must last to be logged. It is longer than an election at the sink.
 const quietFor = 3 * time.Second
 
-// tell logs what has changed.
+// tell logs changes of the status.
 func (s *Sender) tell(now Status) {
 	if now.Failing < quietFor {
 		now.Failure = Failure{}

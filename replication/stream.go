@@ -14,46 +14,47 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// Stream decides what a pipe does next at one vgroup, while this host leads it.
+// Stream is the state machine of a pipe at one vgroup. It runs while this host leads the vgroup.
 //
-//	                    the sink has what it had, and the log what follows
-//	begin ─▶ greeting ─────────────────────────────────────────────────────▶ shipping ◀─┐
-//	          ▲    │ a new sink, another history, a sink that was put back     │  ▲     │ with a repair:
-//	          │    ▼                                                           │  │     │ by turns, until a
-//	          │ anchoring ◀───────────────── the log was cut ──────────────────┘  │     │ pass finds nothing
-//	          │    └─▶ resetting ── the sink has the anchor; a repair begins ─────┴─────┘
+//	                    the log can continue from the sink's checkpoints
+//	start ─▶ greeting ─────────────────────────────────────────────────────▶ shipping ◀─┐
+//	          ▲    │ new sink, diverged history, or restored sink              │  ▲     │ during a resync:
+//	          │    ▼                                                           │  │     │ alternate until a
+//	          │ anchoring ◀───────────────── log compacted ────────────────────┘  │     │ pass finds nothing
+//	          │    └─▶ resetting ── the sink has the anchor; a resync starts ─────┴─────┘
 //	          │
-//	          └── from each: a failure, after a pause; from shipping also every greetEvery
+//	          └── from any phase after a failure and a backoff; from shipping also every greetEvery
 //
-// After MaxRefusals refusals in a row it counts as stopped, and tries once a minute. A pipe that an
-// operator has stopped has no Stream; its hold stays.
+// After MaxRefusals consecutive refusals the stream counts as stopped and retries once a minute. A
+// pipe stopped by an operator has no Stream, but keeps its retention pin.
 //
-// Stream is a pure value, and its zero value the beginning. Its owner does one Effect at a time, and
-// may read the fields.
+// Stream is pure, and its zero value is the initial state. The caller performs one Effect at a time
+// and may read the fields.
 //
-// Invariant: the sink has all that this vgroup had at Read, but for what Repair has yet to pass.
+// Invariant: the sink has all data that this vgroup had at index Read, except for data that the
+// resync has not covered yet.
 type Stream struct {
 	Phase Phase
 	Progress
 	Anchor   vnode.Position
-	At       vnode.Position // the last entry up to Read that concerned pipes
+	At       vnode.Position // last entry up to Read that is relevant to pipes
 	Read     id.Index
 	Receipts []vnode.Receipt
 	Omitted  []id.Cluster
 	Trouble  Trouble
 
 	last     Effect
-	began    time.Duration // the last effect
-	greeting Greeted       // the last one
-	why      string        // it is anchored
-	doubt    bool          // of the next anchor: see Effect.Doubt
+	began    time.Duration // start time of the last effect
+	greeting Greeted       // result of the last handshake
+	why      string        // reason for the resync
+	doubt    bool          // Effect.Doubt of the next Anchor
 	lost     bool          // the sink has yet to receive vnode.Delivery.SourceLost
-	halved   int           // how often a batch was, as the link is slow
+	halved   int           // how many times the batch size is halved for a slow link
 	owed     owed
 	due      due
 }
 
-// Phase is where a Stream is in its diagram.
+// Phase is a state in the diagram of Stream.
 type Phase uint8
 
 // The phases.
@@ -64,17 +65,17 @@ const (
 	Shipping
 )
 
-// owed is what a Stream has yet to do.
+// owed lists the pending actions of a Stream.
 type owed struct {
-	confirm bool // it is further than its hold
-	note    bool // and the sink has confirmed that
-	compare bool // it is the repair's turn
+	confirm bool // the stream is ahead of its retention pin
+	note    bool // the sink has confirmed the progress; store it in the pin
+	compare bool // a resync step goes before the next Ship
 }
 
-// due is the earliest times of acts.
+// due holds the earliest time for each action.
 type due struct{ any, greet, ship, confirm, beat time.Duration }
 
-// Trouble is the failure of an act that has not succeeded since. Zero: there is none.
+// Trouble describes an action that failed and has not succeeded since. It is zero if there is none.
 type Trouble struct {
 	Failure
 	Act      Act
@@ -84,33 +85,34 @@ type Trouble struct {
 	Describe bool // see vnode.Sink
 }
 
-// MaxRefusals is after how many refusals in a row a stream counts as stopped.
+// MaxRefusals is the number of consecutive refusals after which a stream counts as stopped.
 const MaxRefusals = 30
 
 const (
-	// batchBytes of the log are under way at most: 50 MB/s for each vgroup at a round trip of 20 ms.
-	// On a link that is too slow for that, it is halved down to 16 KiB.
+	// batchBytes limits the log data in flight, which allows 50 MB/s per vgroup at a round trip
+	// of 20 ms. On a slow link it is halved repeatedly, down to 16 KiB.
 	batchBytes = 1 << 20
 	mostHalved = 6
-	// linger lets entries gather, so that a busy source makes few batches. It counts from the beginning
-	// of the last one: what came while that was under way has waited already.
+	// linger lets entries accumulate, so that a busy source sends few batches. It is measured from
+	// the start of the last batch, because entries that arrived during it have already waited.
 	linger = 80 * time.Millisecond
-	// greetEvery is how soon an idle stream notices that its sink is gone, or has lost something.
+	// greetEvery is the handshake interval. It bounds the time until an idle stream notices that
+	// its sink is unreachable or has lost data.
 	greetEvery = 5 * time.Second
-	// confirmEvery bounds how long the log is held for what the sink has.
+	// confirmEvery limits how long the log retains entries that the sink already has.
 	confirmEvery = 10 * time.Second
-	// beatEvery keeps an idle stream among those that its sink calls direct.
+	// beatEvery is the heartbeat interval that keeps an idle stream in the sink's Welcome.Direct.
 	beatEvery = directFor / 6
 
 	firstPause, longestPause   = 100 * time.Millisecond, 5 * time.Second
 	refusedPause, stoppedPause = 500 * time.Millisecond, time.Minute
 )
 
-// BatchBytes is how much the next Ship or Compare is to read.
+// BatchBytes returns the number of bytes that the next Ship or Compare should read.
 func (s *Stream) BatchBytes() int { return batchBytes >> s.halved }
 
-// Step takes what has come of the last effect, and returns the next. latest is the last entry of the
-// log that concerns pipes.
+// Step consumes the result of the last effect and returns the next effect. latest is the last log
+// entry that is relevant to pipes.
 func (s *Stream) Step(now time.Duration, latest id.Index, event Event) Effect {
 	if _, failed := event.(*Failure); !failed && s.last.Act == s.Trouble.Act {
 		s.Trouble = Trouble{}
@@ -121,7 +123,7 @@ func (s *Stream) Step(now time.Duration, latest id.Index, event Event) Effect {
 	case Anchored:
 		s.Phase, s.Anchor, s.At, s.Read, s.Omitted = Resetting, e.Hold.Anchor, e.Hold.At, e.Hold.At.Index, nil
 		s.Progress = Progress{Repair: Repair{Pass: 1, Why: s.why}}
-		s.doubt, s.owed.compare = false, true // drops go first: rows may show a gap until they have come round
+		s.doubt, s.owed.compare = false, true // compare first: rows may fail with Gap until the drops are sent
 	case Shipped:
 		s.shipped(now, e)
 	case Compared:
@@ -138,7 +140,7 @@ func (s *Stream) Step(now time.Duration, latest id.Index, event Event) Effect {
 		s.failed(now, e)
 	}
 	if s.last, s.began = s.next(now, latest), now; s.last.ForLog {
-		s.Trouble = Trouble{} // nothing is left that could fail
+		s.Trouble = Trouble{} // no work is left, so the failure is obsolete
 	}
 	return s.last
 }
@@ -152,7 +154,7 @@ func (s *Stream) greeted(now time.Duration, g Greeted) {
 	}
 	s.greeting, s.Receipts, s.due.greet = g, g.Receipts, now+greetEvery
 	s.lost = s.lost || g.Unknown || s.Sink != "" && s.Sink != g.Sink
-	s.doubt = s.lost || g.Hold.Anchor.Index == 0 // no receipt vouches for this log
+	s.doubt = s.lost || g.Hold.Anchor.Index == 0 // no checkpoint confirms this log
 	if s.why = s.lacks(&g); s.why != "" {
 		s.Phase = Anchoring
 		return
@@ -165,7 +167,7 @@ func (s *Stream) greeted(now time.Duration, g Greeted) {
 	}
 }
 
-// lacks says why the log can't be trusted to bring the sink all that it lacks; empty: it can.
+// lacks returns the reason why a resync is needed, or "" if shipping the log is sufficient.
 func (s *Stream) lacks(g *Greeted) string {
 	switch {
 	case g.Unknown:
@@ -209,7 +211,7 @@ func (s *Stream) shipped(now time.Duration, e Shipped) {
 	}
 }
 
-// grow doubles the batch after one that has not taken long.
+// grow doubles a reduced batch size after a batch that finished before the next handshake was due.
 func (s *Stream) grow(now time.Duration) {
 	if now < s.due.greet {
 		s.halved = max(0, s.halved-1)
@@ -237,8 +239,8 @@ func (s *Stream) failed(now time.Duration, f *Failure) {
 	}
 	described := t.Describe
 	t.Failure, t.Act, t.Tries, t.Describe = *f, s.last.Act, t.Tries+1, described || f.Cause == Undescribed || f.Table != ""
-	s.owed.compare = false // the log goes on, though a repair can't
-	s.Phase = Greeting     // some of its deliveries may have had effect
+	s.owed.compare = false // keep shipping the log even if the resync fails
+	s.Phase = Greeting     // some deliveries may have been applied
 	pause := min(firstPause<<min(t.Tries-1, 10), longestPause)
 	switch {
 	case f.Cause == Gap && (t.Act == Ship || t.Act == Compare):
@@ -282,8 +284,8 @@ func (s *Stream) next(now time.Duration, latest id.Index) Effect {
 	return Effect{Act: Wait, Until: s.due.greet, ForLog: true}
 }
 
-// confirm is for the vgroups whose position is below an entry. They had no rows in the last batches, and
-// would hold the log for ever.
+// confirm returns a Confirm effect for the vgroups whose position is less than below. They received
+// no rows in recent batches, and would otherwise pin the log forever.
 func (s *Stream) confirm(below id.Index) Effect {
 	e := Effect{Act: Confirm}
 	for i, r := range s.Receipts {
@@ -300,66 +302,67 @@ func union(a, b []id.Cluster) []id.Cluster {
 	return slices.Compact(all)
 }
 
-// Act is what a Stream wants done next.
+// An Act is an action that a Stream requests.
 type Act uint8
 
-// The acts, each with the event that says it is done. Any may end with a *Failure instead.
+// The actions, each with the event that reports its success. Any may result in a *Failure instead.
 const (
-	Wait    Act = iota // for Effect.Until, or for the log; nil
-	Greet              // ask the sink for its receipts; Greeted
-	Anchor             // hold the log from a new entry on; Anchored
-	Ship               // the entries after Stream.Read; Shipped
-	Compare            // the next step of Stream.Repair; Compared
-	Confirm            // bring the positions of Effect.Vgroups to Stream.At; Confirmed
-	Note               // write Stream.Progress into the hold; Noted
+	Wait    Act = iota // wait until Effect.Until or for a new entry; nil
+	Greet              // fetch the sink's checkpoints; Greeted
+	Anchor             // pin the log at a new entry to start a resync; Anchored
+	Ship               // send the entries after Stream.Read; Shipped
+	Compare            // run the next step of Stream.Repair; Compared
+	Confirm            // advance the positions of Effect.Vgroups to Stream.At; Confirmed
+	Note               // store Stream.Progress in the retention pin; Noted
 )
 
 func (a Act) String() string {
 	return [...]string{"wait", "greet", "anchor", "ship", "compare", "confirm", "note"}[a]
 }
 
-// Effect is an act with its details.
+// An Effect is an action with its parameters.
 type Effect struct {
 	Act
-	Until   time.Duration // of Wait
-	ForLog  bool          // of Wait: a new entry ends it
-	Doubt   bool          // of Anchor: this vgroup may have lost entries that the sink has
-	Vgroups []int         // of Confirm: places among those of the sink
+	Until   time.Duration // for Wait: the deadline
+	ForLog  bool          // for Wait: a new entry ends the wait
+	Doubt   bool          // for Anchor: this vgroup may have lost entries that the sink has
+	Vgroups []int         // for Confirm: indexes into the sink's vgroups
 }
 
-// Event is what has come of an Effect. Receipts are those of all vgroups of the sink, in their order.
+// An Event is the result of an Effect. Its Receipts field, if any, holds the checkpoints of all
+// vgroups of the sink, in order.
 type Event interface{ event() }
 
 type (
-	// Greeted is what both ends remember of the stream.
+	// Greeted holds the stream state stored at the source and at the sink.
 	Greeted struct {
 		Hold     vnode.Hold
-		Noted    Progress // in the hold
-		Sink     string   // names the sink's origin and vgroups
-		Resyncs  uint32   // how often an operator has asked for a comparison
+		Noted    Progress // decoded from Hold
+		Sink     string   // identifies the sink's origin and vgroups
+		Resyncs  uint32   // number of resyncs requested by an operator
 		Receipts []vnode.Receipt
 		Direct   []id.Cluster
-		Unknown  bool // a position of the sink is not found in this log
+		Unknown  bool // a position of the sink is not in this log
 	}
-	// Anchored is the new hold.
+	// Anchored holds the new retention pin.
 	Anchored struct{ Hold vnode.Hold }
-	// Shipped says that the sink has all that is for it up to an entry.
+	// Shipped reports that the sink has all its data up to the entry Read.
 	Shipped struct {
 		Read     id.Index
-		Upto     vnode.Position // the last entry that concerned pipes; zero: none did
+		Upto     vnode.Position // last entry relevant to pipes; zero if there was none
 		Omitted  []id.Cluster
-		More     bool // the batch had no room for all
+		More     bool // more entries are waiting
 		Receipts []vnode.Receipt
 	}
-	// Compared says that the sink has all that is before a cursor.
+	// Compared reports that the sink has all rows before Cursor.
 	Compared struct {
 		Cursor   vnode.Cursor
-		Mended   int64 // rows that it lacked
+		Mended   int64 // rows that the sink was missing
 		Receipts []vnode.Receipt
 	}
-	// Confirmed says that every vgroup of the sink has Stream.At, or more.
+	// Confirmed reports that every vgroup of the sink has reached Stream.At.
 	Confirmed struct{ Receipts []vnode.Receipt }
-	// Noted says that the hold has it, too.
+	// Noted reports that the retention pin has been advanced to Stream.At.
 	Noted struct{}
 )
 
@@ -371,48 +374,49 @@ func (Confirmed) event() {}
 func (Noted) event()     {}
 func (*Failure) event()  {}
 
-// Progress is what the next master needs to go on: the note of a hold, as JSON.
+// Progress is the state that the next leader needs to resume the stream. It is stored as JSON in the
+// retention pin.
 type Progress struct {
 	Sink    string
 	Resyncs uint32   `json:",omitzero"`
-	Counts  []uint64 // of the sink's receipts, at least
+	Counts  []uint64 // lower bounds of the sink's Receipt.Count values
 	Repair  Repair   `json:",omitzero"`
 }
 
-// Repair is the comparison of all that is older than a stream's anchor. It goes through the vgroup until
-// a whole pass finds nothing lacking.
+// Repair is the state of a resync, which compares all data older than the stream's anchor with the
+// sink. It repeats until a full pass over the vgroup finds nothing missing.
 type Repair struct {
-	Pass   int // from 1; zero: it is over
+	Pass   int // starts at 1; zero when finished
 	Why    string
 	Cursor vnode.Cursor `json:",omitzero"`
-	Found  bool         `json:",omitzero"` // the pass at hand has
-	Mended int64        `json:",omitzero"` // rows, in all passes
+	Found  bool         `json:",omitzero"` // the current pass found missing rows
+	Mended int64        `json:",omitzero"` // rows repaired in all passes
 }
 
-// Cause says what a Failure means to a stream. The texts are part of the wire format.
+// A Cause classifies a Failure. The values are part of the wire format.
 type Cause string
 
 // The causes.
 const (
-	Silent      Cause = "silent"      // no answer, or no master: it passes by itself
-	Stale       Cause = "stale"       // the sink is not as it was at the greeting
-	Gap         Cause = "gap"         // the log does not have what follows
-	Undescribed Cause = "undescribed" // the sink does not know a table
-	Ahead       Cause = "ahead"       // the sink waits for its clock
-	Refused     Cause = "refused"     // right, disk, schema: somebody may have to come
+	Silent      Cause = "silent"      // no response or no leader; transient
+	Stale       Cause = "stale"       // the sink has changed since the handshake
+	Gap         Cause = "gap"         // the log no longer has the next entries
+	Undescribed Cause = "undescribed" // the sink lacks a table's definition
+	Ahead       Cause = "ahead"       // the sink is waiting for its clock to catch up
+	Refused     Cause = "refused"     // permission, disk or schema problem; may need an operator
 )
 
-// Failure is why an act was not done, or not all of it.
+// A Failure is the reason why an action failed, entirely or in part.
 type Failure struct {
 	Cause Cause
 	Text  string
-	Table string `json:",omitempty"` // whose definitions are in conflict
+	Table string `json:",omitempty"` // table whose definitions conflict
 	Login bool   `json:",omitzero"`  // the sink did not accept the account or its password
 }
 
 func (f *Failure) Error() string { return f.Text }
 
-// FailureOf is what an error of either end means to a stream.
+// FailureOf classifies an error from the source or the sink.
 func FailureOf(err error) *Failure {
 	if f, ok := errors.AsType[*Failure](err); ok {
 		return f
@@ -429,7 +433,7 @@ func FailureOf(err error) *Failure {
 		f.Cause = Ahead
 	case errors.Is(err, vnode.ErrSuperseded), errors.Is(err, outcome.ErrDropped), code == mnode.CodeConflict:
 		f.Cause = Stale
-	case code == mnode.CodeOutOfMemory, code == mnode.CodeOutOfVnodes: // the text names a dnode, and the source shows it
+	case code == mnode.CodeOutOfMemory, code == mnode.CodeOutOfVnodes: // the text names a dnode of the sink but is shown at the source
 		f.Cause, f.Text = Refused, "at the sink: "+f.Text
 	case errors.Is(err, vnode.ErrNoRoom), errors.Is(err, consensus.ErrDiskFull), outcome.Of(err) == outcome.Refused:
 		f.Cause = Refused

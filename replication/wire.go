@@ -16,50 +16,52 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// Sink is the other cluster. Both calls may be repeated. FailureOf says what their errors mean.
+// A Sink is the receiving cluster. Both methods are safe to retry. FailureOf classifies their errors.
 type Sink interface {
 	Greet(ctx context.Context, h Hello) (Welcome, error)
 	Deliver(ctx context.Context, r Request) (vnode.Delivered, error)
 }
 
-// Hello begins a stream, and is said again every few seconds.
+// Hello is the handshake request. A stream sends it when it starts and then every few seconds.
 type Hello struct {
 	Pipe     string
 	Cluster  id.Cluster
-	From     string         // the end point of the host that sends
-	Stream   vnode.StreamID // without its Sink
+	From     string         // endpoint of the sending host
+	Stream   vnode.StreamID // Stream.Sink is not set
 	Database string
-	Options  mnode.Options // a database that is missing gets these
-	// SchemaOwner is the owner of the database, as far as the source knows.
+	Options  mnode.Options // used to create the database if it is missing
+	// SchemaOwner is the owner of the database according to the source.
 	SchemaOwner mnode.SchemaOwner `json:",omitzero"`
-	// To is the only cluster that is to answer, at an address that the pipe was not given; zero: any.
+	// To, if not zero, is the only cluster that may answer. It is set for addresses that were
+	// discovered rather than configured.
 	To id.Cluster `json:",omitzero"`
 	// Mark is the restore mark of the source's database.
 	Mark mnode.RestoreMark `json:",omitzero"`
 }
 
-// Welcome is what a sink has of a stream.
+// Welcome is the handshake response: the sink's state for a stream.
 type Welcome struct {
 	Cluster  id.Cluster
 	Origin   id.Cluster
-	Groups   []id.Group      // of the database, as tables are dealt over them
-	Receipts []vnode.Receipt // of each
-	Direct   []id.Cluster    `json:",omitempty"` // the origins that all of them have heard of lately
-	Oldest   int64           // the smallest timestamp that all of them keep
+	Groups   []id.Group      // vgroups of the database, in shard order
+	Receipts []vnode.Receipt // stream checkpoint of each vgroup
+	Direct   []id.Cluster    `json:",omitempty"` // origins that recently delivered to every vgroup
+	Oldest   int64           // oldest timestamp that every vgroup retains
 	Lost     []hlc.Stamp     `json:",omitempty"` // see vnode.Sink
-	Newest   id.Group        `json:",omitzero"`  // the last vgroup of the source that has a receipt
-	OneWay   bool            `json:",omitzero"`  // no pipe leaves the database at the sink
+	Newest   id.Group        `json:",omitzero"`  // highest source vgroup that has a checkpoint
+	OneWay   bool            `json:",omitzero"`  // the sink has no outgoing pipe for the database
 	Empty    bool            `json:"-"`          // the database has no tables or super tables; used only at the sink
 	Clock    time.Time
-	// Hosts is the URL of each of its dnodes; empty: not known now.
+	// Hosts holds the URL of each dnode of the sink. An empty URL is currently unknown.
 	Hosts map[id.Host]string `json:",omitempty"`
 }
 
-// Request is a delivery with its address.
+// A Request is a delivery with its destination.
 type Request struct {
 	Database string
 	Group    id.Group
-	// Client is set by the host of the sink that has authenticated the request, whatever the source has sent.
+	// Client is set by the sink host that authenticated the request. It overwrites any value from
+	// the source.
 	Client Client `json:",omitzero"`
 	vnode.Delivery
 }
@@ -67,16 +69,17 @@ type Request struct {
 // Client is the account and the address from which a delivery came.
 type Client struct{ User, Address string }
 
-// MaxRequestBytes bounds a request, compressed or not.
+// MaxRequestBytes limits the size of a request, both compressed and uncompressed.
 const MaxRequestBytes = 4 << 20
 
-// Encode is the bytes of a request: a line of JSON, and the parcel (docs/format/pipe.md).
+// Encode returns the wire encoding of r: a line of JSON followed by the batch data. See
+// docs/format/pipe.md.
 func (r *Request) Encode() ([]byte, error) {
 	head, err := json.Marshal(r)
 	return slices.Concat(head, []byte{'\n'}, r.Parcel), err
 }
 
-// DecodeRequest reads what Encode wrote. The parcel is a part of b, and is not looked at.
+// DecodeRequest decodes the output of Request.Encode. r.Parcel aliases b and is not validated.
 func DecodeRequest(b []byte) (r Request, err error) {
 	head, parcel, _ := bytes.Cut(b, []byte{'\n'})
 	if err := decodeHead(head, &r); err != nil {
@@ -86,7 +89,7 @@ func DecodeRequest(b []byte) (r Request, err error) {
 	return r, nil
 }
 
-// DecodeHello reads the JSON of a greeting.
+// DecodeHello decodes a JSON-encoded Hello.
 func DecodeHello(b []byte) (h Hello, _ error) {
 	if err := decodeHead(b, &h); err != nil {
 		return Hello{}, fmt.Errorf("read a greeting: %w", err)
@@ -94,7 +97,7 @@ func DecodeHello(b []byte) (h Hello, _ error) {
 	return h, nil
 }
 
-// maxHeadBytes bounds the JSON that names the database, and so is read before rights can be checked.
+// maxHeadBytes limits the JSON header. It names the database, so it is parsed before authorization.
 const maxHeadBytes = 64 << 10
 
 func decodeHead(b []byte, into any) error {
@@ -123,13 +126,13 @@ func Decompress(b []byte) ([]byte, error) {
 	return b, nil
 }
 
-// answer is what a call has returned, between hosts and between clusters.
+// answer is the wire form of a call's result, between hosts and between clusters.
 type answer[T any] struct {
 	Result  *T       `json:",omitempty"`
 	Failure *Failure `json:",omitempty"`
 }
 
-// EncodeAnswer is the JSON of what a call has returned.
+// EncodeAnswer encodes the result or the error of a call as JSON.
 func EncodeAnswer[T any](result T, err error) ([]byte, error) {
 	if err != nil {
 		return json.Marshal(answer[T]{Failure: FailureOf(err)})
@@ -137,7 +140,7 @@ func EncodeAnswer[T any](result T, err error) ([]byte, error) {
 	return json.Marshal(answer[T]{Result: &result})
 }
 
-// DecodeAnswer reads it. Its error is a *Failure.
+// DecodeAnswer decodes the output of EncodeAnswer. Any error is a *Failure.
 func DecodeAnswer[T any](b []byte) (result T, _ error) {
 	var a answer[T]
 	switch err := json.Unmarshal(b, &a); {

@@ -26,30 +26,29 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/query"
 )
 
-// The refusals of a request's credentials. The first four never reach the SQL
-// layer.
+// Authentication errors. The first four report a missing or malformed Authorization header.
 var (
 	ErrNoAuth     = errors.New("no auth info input")
 	ErrAuthScheme = errors.New("invalid type of Authorization")
 	ErrAuthBasic  = errors.New("invalid basic Authorization")
 	ErrAuthTaosd  = errors.New("invalid taosd Authorization")
-	// ErrAuthFailed is a well-formed but wrong user, password or token. It does
-	// not say which.
+	// ErrAuthFailed reports well-formed credentials with a wrong user, password or token.
+	// It does not reveal which was wrong.
 	ErrAuthFailed = errors.New("Authentication failure") //nolint:staticcheck // the text is part of the protocol
-	// ErrFirstPassword is a right one that everybody knows.
+	// ErrFirstPassword reports that a remote client used the publicly known default password.
 	ErrFirstPassword = fmt.Errorf("%w: the password of every new cluster is good on a data host itself only", ErrAuthFailed)
 )
 
-// Challenge says with a refusal, in WWW-Authenticate, how to log in: many programs
-// send nothing before they are asked.
+// Challenge is the WWW-Authenticate header of a 401 response. Many clients send
+// credentials only after a challenge.
 const Challenge = `Basic realm="tnode", charset="UTF-8"`
 
-// Users gives the Authenticator the newest accounts that the host has in memory.
+// Users provides the Authenticator with the host's latest in-memory account data.
 type Users interface {
 	// PasswordHash returns a string that changes whenever the user's password and tokens
 	// become invalid. It returns false if the user does not exist or may not log in.
 	PasswordHash(user string) (hash string, ok bool)
-	// FirstPassword reports whether the user has the password that every new cluster has.
+	// FirstPassword reports whether the user still has the default password.
 	FirstPassword(user string) bool
 	// VerifyPassword checks a password. It is slow on purpose, also for a user that does
 	// not exist, so that the time does not reveal which names do.
@@ -91,9 +90,9 @@ type Authenticator struct {
 	users    Users
 	throttle loginThrottle
 	log      *slog.Logger  // rate limited, for events that the throttle does not bound
-	key      [32]byte      // of this process
-	macs     sync.Pool     // of *fingerprinter, each under key
-	secret   func() []byte // of the cluster, so that a token is good on every host
+	key      [32]byte      // random per-process key for fingerprints
+	macs     sync.Pool     // *fingerprinter values that use key
+	secret   func() []byte // cluster secret; makes tokens valid on every host
 
 	known, unknown sync.Mutex // held while a password of such a client is hashed
 
@@ -125,9 +124,9 @@ type comparison struct {
 	right bool // valid once done is closed
 }
 
-// NewAuthenticator makes an Authenticator. The cluster's secret makes a token that one
-// host issued good on all of them; it is asked for each time, as a host may
-// join a cluster later.
+// NewAuthenticator returns an Authenticator. Tokens are signed with the cluster secret, so
+// every host accepts them. clusterSecret is called on each use because the host may join
+// a cluster later.
 func NewAuthenticator(users Users, clusterSecret func() []byte, log *slog.Logger) *Authenticator {
 	a := &Authenticator{users: users, secret: clusterSecret, log: loglimit.New(log), throttle: loginThrottle{log: log, counts: map[throttleKey]*failureCount{}}}
 	a.mu.verified, a.mu.refused = map[fingerprint]time.Time{}, map[fingerprint]time.Time{}
@@ -138,8 +137,8 @@ func NewAuthenticator(users Users, clusterSecret func() []byte, log *slog.Logger
 	return a
 }
 
-// Authenticate returns the session of a request. A request on the host's socket needs no
-// credentials, and is root's.
+// Authenticate verifies the credentials of r and returns its session. A request without
+// credentials on the host's Unix socket is authenticated as root.
 func (a *Authenticator) Authenticate(r *http.Request) (query.Session, error) {
 	s, err := a.authenticate(r.Context(), r.Header.Get("Authorization"))
 	if s.Address, _, _ = net.SplitHostPort(r.RemoteAddr); s.Address == "" {
@@ -177,10 +176,10 @@ func (a *Authenticator) authenticate(ctx context.Context, header string) (s quer
 	return s, ErrAuthScheme
 }
 
-// Collect writes the metrics of those who were not let in.
+// Collect writes the metrics for failed and throttled logins.
 func (a *Authenticator) Collect(t *MetricText) { a.throttle.collect(t) }
 
-// Check reports whether a password is right, and good where the request comes from.
+// Check returns nil if the password is correct and may be used from the client's address.
 func (a *Authenticator) Check(ctx context.Context, user, password string) error {
 	if err := a.compare(ctx, user, password); err != nil {
 		return err
@@ -188,7 +187,7 @@ func (a *Authenticator) Check(ctx context.Context, user, password string) error 
 	return a.checkFirstPassword(ctx, user)
 }
 
-// checkFirstPassword refuses the first password from other machines.
+// checkFirstPassword rejects the default password unless the client is on this machine.
 func (a *Authenticator) checkFirstPassword(ctx context.Context, user string) error {
 	if a.users.FirstPassword(user) && !local(ctx) {
 		a.log.Warn(msgLoginRefused, "user", user, "from", nameOf(origin(ctx)), "reason", "default password from another machine")
@@ -197,7 +196,7 @@ func (a *Authenticator) checkFirstPassword(ctx context.Context, user string) err
 	return nil
 }
 
-// compare compares a password with the stored one, or remembers that it did.
+// compare checks a password against the stored hash, using a cached result if there is one.
 func (a *Authenticator) compare(ctx context.Context, user, password string) error {
 	hash, enabled := a.users.PasswordHash(user)
 	id, from := a.fingerprint(user, password, hash), origin(ctx)
@@ -317,8 +316,7 @@ func putBounded[K comparable, V any](m map[K]V, limit int, key K, value V) {
 	}
 }
 
-// fingerprinter is an HMAC with the memory for its input. It is used again, as
-// every request needs one.
+// fingerprinter is an HMAC and its input buffer. It is pooled because every request needs one.
 type fingerprinter struct {
 	mac   hash.Hash
 	input []byte
@@ -335,14 +333,15 @@ func (a *Authenticator) fingerprint(user, password, hash string) (id fingerprint
 	f.mac.Write(f.input)
 	f.input = f.mac.Sum(f.input[:0])
 	copy(id[:], f.input)
-	// The password is overwritten only in part by the sum: clear all of it.
+	// The sum overwrites only part of the password, so clear the whole buffer.
 	clear(f.input[:cap(f.input)])
 	a.macs.Put(f)
 	return id
 }
 
-// A token is: expiry (8 bytes, Unix seconds), nonce (8), user, MAC (16). The
-// MAC covers the stored hash too, so a changed password ends all tokens.
+// tokenOverhead is the length of a token without the user name. The layout is: expiry
+// (8 bytes, Unix seconds), nonce (8), user, MAC (16). The MAC also covers the stored hash,
+// so changing a password invalidates all of the user's tokens.
 const tokenOverhead = 8 + 8 + 16
 
 // Token issues a token for a user whose password has just been checked.
@@ -368,7 +367,7 @@ func (a *Authenticator) tokenMAC(body []byte, hash string) []byte {
 }
 
 func (a *Authenticator) checkToken(ctx context.Context, token string) (s query.Session, err error) {
-	var account string // that the token claims, if it is enabled; other bytes of a token stay out of the log
+	var account string // the claimed user, if enabled; no other bytes of a token are logged
 	b, err := base64.RawURLEncoding.DecodeString(token)
 	if err == nil && len(b) > tokenOverhead {
 		body, sum := b[:len(b)-16], b[len(b)-16:]
@@ -399,12 +398,13 @@ func (a *Authenticator) logRefusedToken(ctx context.Context, user, reason string
 	a.log.Warn("token refused", "user", user, "from", nameOf(origin(ctx)), "reason", reason)
 }
 
-// oldTokenKey is the published key of the tokens that TDengine issues. Such a
-// token is the password in a thin disguise; it is accepted, never issued.
+// oldTokenKey is the published DES key of TDengine's tokens. Such a token is only an
+// obfuscated password, so it is accepted but never issued.
 var oldTokenKey = []byte{64, 182, 122, 48, 86, 115, 253, 68}
 
-// oldToken reads a token that an old script has kept: base64 of DES-ECB of the
-// user in 24 bytes and the password in 24 or the next multiple of 8.
+// oldToken decodes a TDengine token, which existing scripts may have stored. It is the
+// base64 of the DES-ECB encryption of the user, padded to 24 bytes, and the password,
+// padded to 24 bytes or the next multiple of 8.
 func oldToken(token string) (user, password string, ok bool) {
 	b, err := base64.StdEncoding.DecodeString(token)
 	if err != nil || len(b) < 48 || len(b)%8 != 0 || len(b) > 24+256 {

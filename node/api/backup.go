@@ -19,7 +19,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/query"
 )
 
-// Archiver gives backups, and takes them back. *query.Engine is one.
+// Archiver creates and restores backups. *query.Engine implements it.
 type Archiver interface {
 	Shards(ctx context.Context, s query.Session, databases []string) ([]backup.Shard, error)
 	Users(s query.Session) []backup.User
@@ -37,13 +37,13 @@ type backupHandler struct {
 	disk     func() backup.Disk
 }
 
-// Backups hangs the paths on a server by which backups are taken and put back:
+// Backups registers the backup and restore endpoints on server:
 //
-//	POST /api/v1/restore-user                   the body is a user as JSON
-//	POST /api/v1/backup/done                    the body lists the completely saved databases, one on each line
-//	GET  /api/v1/backup?database=a&database=b   which vgroups a backup has, as JSON
-//	POST /api/v1/backup/7                       one of them, without the days whose digests are the body
-//	POST /api/v1/restore/a[?overwrite]          a frame with tables
+//	POST /api/v1/restore-user                   restores the user in the JSON body
+//	POST /api/v1/backup/done                    records a complete backup; one database per line
+//	GET  /api/v1/backup?database=a&database=b   lists the vgroups to back up, as JSON
+//	POST /api/v1/backup/7                       exports a vgroup, skipping the day digests in the body
+//	POST /api/v1/restore/a[?overwrite]          restores one frame of tables
 func Backups(server *Server, auth *Authenticator, archiver Archiver, disk func() backup.Disk) {
 	k := &backupHandler{server, archiver, disk}
 	server.Handle("/api/v1/backup", auth.guard(http.MethodGet, k.shards))
@@ -53,7 +53,8 @@ func Backups(server *Server, auth *Authenticator, archiver Archiver, disk func()
 	server.Handle("/api/v1/restore/", auth.guard(http.MethodPost, k.restore))
 }
 
-// guard serves those whom the authenticator knows. An error is answered with its code.
+// guard returns a handler that checks the method, authenticates the request and calls serve.
+// It sends errors as JSON with their code.
 func (a *Authenticator) guard(method string, serve func(http.ResponseWriter, *http.Request, query.Session) error) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != method {
@@ -123,7 +124,7 @@ func (k *backupHandler) restoreUser(ctx context.Context, s query.Session, body [
 	return k.archiver.RestoreUser(ctx, s, u)
 }
 
-// answerTo sends an answer at once, however little of it there is, and notes that it has begun.
+// answerTo is a ResponseWriter that flushes every write and records that the response has begun.
 type answerTo struct {
 	http.ResponseWriter
 	begun bool
@@ -138,7 +139,7 @@ func (a *answerTo) Write(b []byte) (int, error) {
 	return n, http.NewResponseController(a.ResponseWriter).Flush()
 }
 
-// number reads a number of a path or of a parameter.
+// number parses an unsigned integer from a path or query parameter.
 func number(text string, bits int) (uint64, error) {
 	n, err := strconv.ParseUint(text, 10, bits)
 	if err != nil {
@@ -156,18 +157,18 @@ func (k *backupHandler) part(w http.ResponseWriter, r *http.Request, s query.Ses
 	if err != nil {
 		return err
 	}
-	defer body.Release() // it stands for the memory of known
+	defer body.Release() // held until the end to account for the memory of known
 	known, err := backup.DecodeKnown(body.Bytes())
 	if err != nil {
 		return &outcome.CodedError{Code: CodeUnreadable, Text: err.Error()}
 	}
 	w.Header().Set("Content-Type", "application/octet-stream")
 	to, control := &answerTo{ResponseWriter: w}, http.NewResponseController(w)
-	// A connection that knows no deadline, as in tests, has no slow client.
+	// Ignore the error: connections without deadlines, as in tests, have no slow clients.
 	cut := func() { _ = control.SetWriteDeadline(time.Unix(1, 0)) }
 	if err := k.archiver.Backup(r.Context(), s, id.Group(g), known, to, cut); err != nil {
 		if to.begun {
-			panic(http.ErrAbortHandler) // a part without its end is none, and the client asks again
+			panic(http.ErrAbortHandler) // the client discards the truncated part and retries
 		}
 		return err
 	}
@@ -190,17 +191,17 @@ func (k *backupHandler) restore(w http.ResponseWriter, r *http.Request, s query.
 	return nil
 }
 
-// Summarizer sums up what a database holds. *query.Engine is one.
+// Summarizer computes the checksums of a database. *query.Engine implements it.
 type Summarizer interface {
 	Summary(ctx context.Context, s query.Session, r query.SummaryRequest) (query.SummaryPage, error)
 }
 
-// Summaries hangs the path on a server by which two clusters are compared:
+// Summaries registers the checksum endpoint, which is used to compare two clusters:
 //
 //	GET /api/v1/summary?database=a&oldest=1700000000000&before=1800000000000&from=TOKEN
 //
-// The answer is one page, with the token of the next unless it is the last. The numbers of all pages add up,
-// modulo 2^64.
+// Each response is one page and, unless it is the last, has the token of the next page.
+// The totals are the sums over all pages, modulo 2^64.
 func Summaries(server *Server, auth *Authenticator, source Summarizer) {
 	server.Handle("/api/v1/summary", auth.guard(http.MethodGet, func(w http.ResponseWriter, r *http.Request, s query.Session) error {
 		request, err := summaryRequest(r.URL.Query())

@@ -27,7 +27,7 @@ const (
 	firstBuffer = 4 << 10
 	maxGrowth   = 16
 	gzipBytes   = 48 << 10 // the state of a gzip.Reader
-	maxDrained  = 16 << 20 // of a refused body
+	maxDrained  = 16 << 20 // read and discarded from a rejected body
 )
 
 // buffers holds unused buffers. Those in buffers[i] have a capacity of firstBuffer<<i, up to 256 KiB.
@@ -55,7 +55,7 @@ func (s *Server) ReadBody(r *http.Request, account string) (*Body, error) {
 	return s.ReadBodyUpTo(r, account, s.config.MaxBodyBytes)
 }
 
-// ReadBodyUpTo is ReadBody for a path with a limit of its own, in bytes.
+// ReadBodyUpTo is like ReadBody, but with its own size limit in bytes.
 func (s *Server) ReadBodyUpTo(r *http.Request, account string, limit int64) (*Body, error) {
 	defer waits(r.Context())()
 	if r.ContentLength > limit {
@@ -81,7 +81,7 @@ func (s *Server) ReadBodyUpTo(r *http.Request, account string, limit int64) (*Bo
 // drain discards the rest of a refused body. A client that writes everything before it
 // reads would otherwise find its connection reset, and no answer.
 func drain(r *http.Request) {
-	_, _ = io.CopyN(io.Discard, r.Body, maxDrained) // the answer reports the refusal, not this
+	_, _ = io.CopyN(io.Discard, r.Body, maxDrained) // the response already reports the rejection
 }
 
 func (b *Body) read(r *http.Request, limit int) error {

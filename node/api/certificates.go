@@ -14,34 +14,34 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
-// Certificates is what the port of clients proves itself with, read from files. It
-// reads them again when they change. A pair that does not fit, as while a new one is
-// being written, changes nothing; one that stays so raises an alarm.
+// Certificates holds the TLS certificate of the client port and reloads it when its files
+// change. If the files are invalid, for example while they are being replaced, the previous
+// certificate stays in use. If they remain invalid, an alarm is raised.
 type Certificates struct {
 	files certificateFiles
 	log   *slog.Logger
 
 	now    atomic.Pointer[certificate]
-	broken atomic.Pointer[string] // why the files as they are can't be used; nil: they can
+	broken atomic.Pointer[string] // error from the last reload; nil if the files are valid
 }
 
-// certificateFiles are tlsCert, tlsKey and tlsClientCA.
+// certificateFiles holds the paths tlsCert, tlsKey and tlsClientCA.
 type certificateFiles struct{ cert, key, clientCA string }
 
-// certificate is the content of the files at one moment.
+// certificate is the result of one successful load of the files.
 type certificate struct {
 	config *tls.Config
-	until  time.Time // it is valid
-	state  string    // of the files, as they were
+	until  time.Time // expiry time
+	state  string    // certificateFiles.state at load time
 }
 
 const (
-	lookAgain = 5 * time.Second // at the files
+	lookAgain = 5 * time.Second // polling interval for the files
 	expiresIn = 30 * 24 * time.Hour
 )
 
-// OpenCertificates reads a certificate with its key, and if clientCA is not empty the
-// authorities that must have signed those of clients.
+// OpenCertificates loads a certificate and its key. If clientCA is not empty, clients must
+// present a certificate signed by a CA in that file.
 func OpenCertificates(cert, key, clientCA string, log *slog.Logger) (*Certificates, error) {
 	c := &Certificates{files: certificateFiles{cert, key, clientCA}, log: log}
 	read, err := c.files.read()
@@ -64,14 +64,14 @@ func (f certificateFiles) read() (*certificate, error) {
 	}
 	config := &tls.Config{
 		MinVersion: tls.VersionTLS12, Certificates: []tls.Certificate{pair},
-		NextProtos: []string{"http/1.1"}, // the limits of the server are those of one request after the other
+		NextProtos: []string{"http/1.1"}, // the server's limits assume one request at a time per connection
 	}
 	if f.clientCA != "" {
 		if config.ClientCAs, err = readAuthorities(f.clientCA); err != nil {
 			return nil, fmt.Errorf("read tlsClientCA: %w", err)
 		}
 		config.ClientAuth = tls.RequireAndVerifyClientCert
-		config.SessionTicketsDisabled = true // a ticket would outlive the authority
+		config.SessionTicketsDisabled = true // a ticket would stay valid after its CA is removed
 	}
 	return &certificate{config: config, until: pair.Leaf.NotAfter, state: state}, nil
 }
@@ -88,7 +88,7 @@ func readAuthorities(file string) (*x509.CertPool, error) {
 	return pool, nil
 }
 
-// state changes when one of the files does.
+// state returns a string that changes with the modification time, size or mode of any file.
 func (f certificateFiles) state() string {
 	state := ""
 	for _, name := range []string{f.cert, f.key, f.clientCA} {
@@ -99,7 +99,8 @@ func (f certificateFiles) state() string {
 	return state
 }
 
-// config is that of a listener. Each connection gets what is in force when it comes.
+// config returns the TLS configuration for a listener. Each new connection uses the
+// current certificate.
 func (c *Certificates) config() *tls.Config {
 	return &tls.Config{
 		MinVersion:         tls.VersionTLS12,
@@ -107,14 +108,14 @@ func (c *Certificates) config() *tls.Config {
 	}
 }
 
-// run looks at the files until ctx ends.
+// run polls the files until ctx is done.
 func (c *Certificates) run(ctx context.Context) {
 	for range loop.Every(ctx, lookAgain) {
 		c.look()
 	}
 }
 
-// look reads the files if they have changed, or if they could not be read.
+// look reloads the files if they have changed since the last successful load.
 func (c *Certificates) look() {
 	if c.files.state() == c.now.Load().state {
 		c.broken.Store(nil)
@@ -133,7 +134,8 @@ func (c *Certificates) look() {
 	c.log.Info("new certificate in force", "file", c.files.cert, "until", read.until)
 }
 
-// Findings says what is wrong with the certificate of the host that is named.
+// Findings returns alarms for invalid files and for a certificate that has expired or
+// expires within 30 days. host is the object named in the alarms.
 func (c *Certificates) Findings(host string) []alarm.Finding {
 	var found []alarm.Finding
 	if why := c.broken.Load(); why != nil {

@@ -13,11 +13,11 @@ import (
 type Failure struct {
 	Code         uint16
 	Text         string
-	Status       int // of HTTP; 200 for everything that the SQL layer says
-	StrictStatus int // the same with httpCodeServerError
+	Status       int // HTTP status; 200 for all errors of the SQL layer
+	StrictStatus int // HTTP status if httpCodeServerError is set
 }
 
-// Codes that more than one package needs to name.
+// Error codes that are used by more than one package.
 const (
 	CodeOutOfService = 0x0020
 	CodeTooLong      = 0x0219
@@ -26,15 +26,15 @@ const (
 	CodeUncoded      = outcome.Uncoded
 )
 
-// partial is implemented by the errors of statements of which a part is stored;
-// every text says which.
+// partial is implemented by the errors of statements that were partly stored. Describe
+// always includes Stored in the text.
 type partial interface {
 	error
 	Stored() string
 }
 
-// refusals are the errors of requests that never become a statement. Those of
-// statements are in the table of node/outcome.
+// refusals lists the errors that reject a request before it is parsed. Statement errors
+// are in the table in node/outcome.
 var refusals = []struct {
 	err    error
 	code   uint16
@@ -45,14 +45,14 @@ var refusals = []struct {
 	{err: ErrAuthScheme, code: 0x1122, status: http.StatusUnauthorized},
 	{err: ErrAuthBasic, code: 0x1124, status: http.StatusUnauthorized},
 	{err: ErrAuthTaosd, code: 0x1125, status: http.StatusUnauthorized},
-	{err: ErrAuthFailed, code: CodeAuthFailure}, // and why, where that helps nobody to guess
+	{err: ErrAuthFailed, code: CodeAuthFailure}, // the text includes the reason if that does not help an attacker
 	{err: ErrBodyTooLong, code: CodeTooLong, text: "SQL statement too long: at most 1 MiB"},
 	{err: ErrBody, code: CodeUnreadable, status: http.StatusBadRequest},
 	{err: ErrOverloaded, code: CodeUncoded, status: http.StatusServiceUnavailable},
 }
 
-// Describe finds the code of any error. What has none is 0xFFFF with its own
-// text.
+// Describe maps err to the code, text and HTTP status that a client receives. An error
+// without a code gets 0xFFFF and keeps its text.
 func Describe(err error) Failure {
 	for _, r := range refusals {
 		if errors.Is(err, r.err) {
@@ -66,8 +66,7 @@ func Describe(err error) Failure {
 	return Failure{Code: code, Text: text, Status: http.StatusOK, StrictStatus: strictStatus(code)}
 }
 
-// strictStatus is the HTTP status of an error of the SQL layer when clients
-// want one (httpCodeServerError).
+// strictStatus returns the HTTP status for an SQL error code if httpCodeServerError is set.
 func strictStatus(code uint16) int {
 	switch {
 	case code == 0x0216 || code == 0x021B || code == 0x2600 || code == 0x060B || code == 0x0224 || code == 0x263B:

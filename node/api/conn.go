@@ -19,46 +19,46 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/connlimit"
 )
 
-// What a connection waits for, which is its rank: those with the first are evicted first.
-// One whose request is being served is busy.
+// The states of a waiting connection, in eviction order. A connection whose request is
+// being served is busy.
 //
 //	 accepted         a request         waits for its client       answered
 //	──────────▶ fresh ─────────▶  busy   ◀──────────────────▶ slow ─────────▶ idle
 //	                                ▲                                          │
 //	                                └──────────────────────────────────────────┘
 const (
-	fresh = iota // for its first request
-	idle         // for the next one
-	slow         // for its client to send, or to read
+	fresh = iota // waiting for its first request
+	idle         // waiting for the next request
+	slow         // waiting for the client to send or read
 )
 
-// patience is how long a client may take to read pieceBytes of an answer. There is
-// no limit to the time for a whole one: a client that reads on gets all of it.
+// patience is the write timeout for each pieceBytes of a response. There is no timeout for
+// the whole response, so a client that keeps reading receives all of it.
 const (
 	patience   = 30 * time.Second
 	pieceBytes = 64 << 10
 )
 
-// clientConn is one connection of a client, whatever its protocol.
+// clientConn is a client connection of any protocol.
 type clientConn struct {
 	net.Conn
 	*connlimit.Slot
-	from netip.Prefix // as the limiter counts it; not valid: not from a network
-	here bool         // it comes from this machine
+	from netip.Prefix // address as counted by the limiter; invalid for a Unix socket
+	here bool         // the client is on this machine
 
-	requests *budget // nil: no limit for an account
-	account  string  // for which the current request is counted in requests; used only by its handler
+	requests *budget // per-account request limit; nil if there is none
+	account  string  // account charged for the current request; used only by its handler
 
-	wish  atomic.Pointer[time.Time] // the server's own limit, such as for a TLS handshake
-	limit atomic.Int64              // that of Conn in Unix nanoseconds; 0: to be set anew
+	wish  atomic.Pointer[time.Time] // write deadline set by the server, such as for a TLS handshake
+	limit atomic.Int64              // write deadline of Conn in Unix nanoseconds; 0 forces a renewal
 }
 
 func newClientConn(nc net.Conn, slot *connlimit.Slot) *clientConn {
 	return &clientConn{Conn: nc, Slot: slot, from: connlimit.AddressOf(nc), here: fromHere(nc)}
 }
 
-// fromHere reports whether a connection comes from this machine: over its loopback
-// interface, from the very address that it leads to, or over no network.
+// fromHere reports whether the peer is on this machine: its address is a loopback address,
+// equals the local address, or is not an IP address.
 func fromHere(nc net.Conn) bool {
 	from, err := netip.ParseAddrPort(nc.RemoteAddr().String())
 	if err != nil {
@@ -68,7 +68,7 @@ func fromHere(nc net.Conn) bool {
 	return from.Addr().Unmap().IsLoopback() || err == nil && from.Addr() == to.Addr()
 }
 
-// Write implements net.Conn. A client that does not read ends it.
+// Write implements net.Conn. It times out if the client stops reading.
 func (c *clientConn) Write(b []byte) (written int, err error) {
 	if c.Pause(slow) {
 		defer c.Busy()
@@ -85,8 +85,8 @@ func (c *clientConn) Write(b []byte) (written int, err error) {
 	return written, err
 }
 
-// renew gives the client its time to read. What is left of the last time is enough
-// while that is nearly all: setting a limit costs as much as a small answer.
+// renew extends the write deadline. It does nothing if the deadline was extended within the
+// last second, because setting a deadline costs as much as writing a small response.
 func (c *clientConn) renew(now time.Time) error {
 	const nearly = patience - time.Second
 	limit := c.limit.Load()
@@ -101,8 +101,8 @@ func (c *clientConn) renew(now time.Time) error {
 	return c.Conn.SetWriteDeadline(until)
 }
 
-// SetWriteDeadline implements net.Conn. The server takes its limit back after each
-// answer, also where it has set none.
+// SetWriteDeadline implements net.Conn. http.Server clears the deadline after every response
+// even if it has set none; such calls are ignored.
 func (c *clientConn) SetWriteDeadline(t time.Time) error {
 	if t.IsZero() && c.wish.Load() == nil {
 		return nil
@@ -112,8 +112,8 @@ func (c *clientConn) SetWriteDeadline(t time.Time) error {
 	return c.Conn.SetWriteDeadline(t)
 }
 
-// CloseWrite lets the server end an answer so that its client can read it before the
-// connection is reset.
+// CloseWrite half-closes the connection, so that the client can read the response before
+// the connection is reset.
 func (c *clientConn) CloseWrite() error {
 	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok {
 		return half.CloseWrite()
@@ -121,11 +121,10 @@ func (c *clientConn) CloseWrite() error {
 	return nil
 }
 
-// connKey finds the clientConn of a request in its context.
+// connKey is the context key for a request's clientConn.
 type connKey struct{}
 
-// clientConnOf finds the clientConn behind a connection, also one that is encrypted; nil:
-// there is none.
+// clientConnOf returns the clientConn underlying c, which may be a TLS connection, or nil.
 func clientConnOf(c net.Conn) *clientConn {
 	if outer, ok := c.(interface{ NetConn() net.Conn }); ok {
 		c = outer.NetConn()
@@ -134,8 +133,8 @@ func clientConnOf(c net.Conn) *clientConn {
 	return conn
 }
 
-// waits notes that a request waits for its client, or for its turn, until the
-// function that it returns is called: meanwhile it may have to make room.
+// waits marks the request's connection as slow, and thus evictable, until over is called.
+// It is used while a request waits for its client or for the host to become ready.
 func waits(ctx context.Context) (over func()) {
 	c, _ := ctx.Value(connKey{}).(*clientConn)
 	if c == nil || !c.Pause(slow) {
@@ -169,14 +168,15 @@ func (c *clientConn) endRequest() {
 	}
 }
 
-// limitedListener accepts as many connections as its limiter has room for.
+// limitedListener is a listener that enforces a connection limit.
 type limitedListener struct {
 	net.Listener
 	limiter  *connlimit.Limiter
 	requests *budget
 }
 
-// Accept returns the next connection for which there is room.
+// Accept returns the next connection that the limiter admits. It closes rejected and
+// evicted connections.
 func (l limitedListener) Accept() (net.Conn, error) {
 	for {
 		nc, err := l.Listener.Accept()
@@ -196,40 +196,40 @@ func (l limitedListener) Accept() (net.Conn, error) {
 	}
 }
 
-// A host serves its clients on a Unix socket in its data directory, too. Only the owner
-// of the directory and root can open it, and both could read the cluster's secret there:
-// so a client on it is root without a password.
+// A host also serves clients on a Unix socket in its data directory. Only the directory's
+// owner and root can open it. Both could read the cluster secret anyway, so a client on the
+// socket is authenticated as root without a password.
 
 const (
 	socketName = "tnode.sock"
-	// maxSocketConns is how many connections the socket takes at once, beside those of the
-	// port: an operator gets in however many clients there are.
+	// maxSocketConns is the socket's connection limit. It is separate from the port's limit,
+	// so that an operator can connect regardless of the number of clients.
 	maxSocketConns = 64
-	// maxSocketPath is what fits into the kernel's sockaddr_un, with a zero at its end.
+	// maxSocketPath is the longest path that fits in sockaddr_un with its terminating NUL.
 	maxSocketPath = 107
-	superUser     = "root" // of every cluster; it can't be dropped
+	superUser     = "root" // exists in every cluster and cannot be dropped
 )
 
-// Socket is the socket in a data directory. Closing it leaves its file there, which
-// then takes no connection: the disk may hang, and those who are connected come first.
+// Socket listens on the Unix socket in a data directory. Close does not unlink the file,
+// because a hung disk must not delay closing the connections of clients.
 type Socket struct {
 	net.Listener
 	path string
 }
 
-// Remove removes the file, for whoever copies the directory of a stopped host with a
-// program that knows no sockets.
+// Remove unlinks the socket file, so that tools that cannot handle sockets can copy the
+// directory of a stopped host.
 func (s *Socket) Remove() error { return os.Remove(s.path) }
 
-// ListenSocket opens the socket in a data directory. Only the process that has locked the
-// directory may: a file that is there was left by one that was killed.
+// ListenSocket listens on the socket in dataDir. The caller must hold the directory's lock,
+// because an existing socket file is assumed to be stale and is removed.
 func ListenSocket(dataDir string) (*Socket, error) {
 	path := filepath.Join(dataDir, socketName)
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("remove the socket of an earlier process: %w", err)
 	}
-	// Linux takes the rights of the file from those of the socket: there is no moment
-	// in which others could open it.
+	// Linux creates the file with the mode of the socket, so setting the mode before bind
+	// leaves no window in which other users could connect.
 	private := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error {
 		var failed error
 		err := c.Control(func(fd uintptr) { failed = unix.Fchmod(int(fd), 0o600) })
@@ -247,8 +247,7 @@ func ListenSocket(dataDir string) (*Socket, error) {
 	return &Socket{l, path}, nil
 }
 
-// DialSocket connects to the host that runs over a data directory, if the caller may
-// open its socket.
+// DialSocket connects to the socket of the host that runs in dataDir.
 func DialSocket(ctx context.Context, dataDir string) (conn net.Conn, err error) {
 	err = reach(dataDir, func(path string) error {
 		conn, err = new(net.Dialer).DialContext(ctx, "unix", path)
@@ -257,8 +256,8 @@ func DialSocket(ctx context.Context, dataDir string) (conn net.Conn, err error) 
 	return conn, err
 }
 
-// reach calls use with a path to the socket that is short enough for the kernel: one
-// that is not goes through the open directory.
+// reach calls use with a path to the socket that fits in sockaddr_un. If the real path is
+// too long, it opens the directory and uses /proc/self/fd.
 func reach(dataDir string, use func(path string) error) error {
 	path := filepath.Join(dataDir, socketName)
 	if len(path) <= maxSocketPath {
@@ -272,7 +271,7 @@ func reach(dataDir string, use func(path string) error) error {
 	return use(fmt.Sprintf("/proc/self/fd/%d/%s", dir.Fd(), socketName))
 }
 
-// overSocket reports whether the request with this context came over that socket.
+// overSocket reports whether the request of ctx arrived on the Unix socket.
 func overSocket(ctx context.Context) bool {
 	conn, _ := ctx.Value(connKey{}).(*clientConn)
 	if conn == nil {

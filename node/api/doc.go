@@ -1,6 +1,5 @@
-// Package api is what the handlers of all client protocols share: the HTTP server
-// with its limits, authentication, and the one table from errors to codes.
+// Package api provides the parts shared by all client protocols: the HTTP server and its
+// limits, authentication, and the mapping from errors to codes.
 //
-// It speaks no client protocol itself: each handler registers the paths that it
-// serves.
+// It implements no SQL protocol itself. Each protocol handler registers its own paths.
 package api

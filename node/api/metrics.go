@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// Metrics serves the Prometheus text of a host. A scrape calls the collectors one
-// after the other, so they must not block.
+// Metrics is a list of collectors that is served in the Prometheus text format. A scrape
+// calls them sequentially, so they must not block.
 type Metrics []func(*MetricText)
 
 // ServeHTTP answers GET /metrics.
@@ -19,7 +19,7 @@ func (m Metrics) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
 		collect(&t)
 	}
 	w.Header().Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
-	w.Write(t.b) //nolint:errcheck // the scraper has gone: there is no one to tell
+	w.Write(t.b) //nolint:errcheck // the scraper has disconnected
 }
 
 // MetricText collects metrics in the text format.
@@ -60,9 +60,10 @@ func (t *MetricText) sample(suffix string, value float64, labels []string) {
 // latencyBounds are the upper bounds of the buckets of a Latency, in seconds.
 var latencyBounds = []float64{0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 25}
 
-// Latency is a histogram of durations. Its zero value is ready.
+// Latency is a histogram of durations. The zero value is ready to use. It is safe for
+// concurrent use.
 type Latency struct {
-	buckets [17]atomic.Uint64 // the last is for what exceeds all bounds
+	buckets [17]atomic.Uint64 // the last one is the +Inf bucket
 	nanos   atomic.Int64
 }
 
@@ -73,7 +74,7 @@ func (l *Latency) Observe(d time.Duration) {
 	l.nanos.Add(int64(d))
 }
 
-// Count is how many durations were counted.
+// Count returns the number of observed durations.
 func (l *Latency) Count() (n uint64) {
 	for i := range l.buckets {
 		n += l.buckets[i].Load()

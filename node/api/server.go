@@ -20,18 +20,20 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
-// Config holds the limits of the HTTP server. Fixed after New.
+// Config holds the limits of the HTTP server. It is immutable after New.
 type Config struct {
-	MaxConnections int           // for one more, one that waits makes room; default 10,000
-	MaxBodyBytes   int64         // of one request, also after decompression; default 1 MiB and 64 KiB
-	MaxQueuedBytes int64         // of all bodies from the port, of which one account gets at most half; more is refused with 503; default 256 MiB
-	HeaderTimeout  time.Duration // for the head of a request; default 10 s
-	BodyTimeout    time.Duration // for a whole request; default 60 s
+	MaxConnections int   // at the limit, a new connection evicts a waiting one; default 10,000
+	MaxBodyBytes   int64 // per request, before and after decompression; default 1 MiB + 64 KiB
+	// MaxQueuedBytes limits the total size of request bodies on the port. One account may use
+	// at most half. Requests beyond the limit get status 503. The default is 256 MiB.
+	MaxQueuedBytes int64
+	HeaderTimeout  time.Duration // for reading the request headers; default 10 s
+	BodyTimeout    time.Duration // for reading a whole request; default 60 s
 	IdleTimeout    time.Duration // between two requests; default 10 min
-	Certificates   *Certificates // encrypts the port; default nil: it is not encrypted
+	Certificates   *Certificates // enables TLS on the port; default nil, no TLS
 }
 
-// DefaultConfig holds the defaults that Config's comments give.
+// DefaultConfig returns the default limits.
 func DefaultConfig() Config {
 	return Config{
 		MaxConnections: 10_000, MaxBodyBytes: 1<<20 + 64<<10, MaxQueuedBytes: 256 << 20,
@@ -39,7 +41,7 @@ func DefaultConfig() Config {
 	}
 }
 
-// Check reports everything that is wrong with c.
+// Check returns an error if the limits are invalid.
 func (c Config) Check() error {
 	if c.MaxConnections < 1 || c.MaxBodyBytes < 1 || c.MaxQueuedBytes < 4*c.MaxBodyBytes {
 		return errors.New("HTTP limits must be positive, and all bodies at least four times as many bytes as one")
@@ -47,11 +49,10 @@ func (c Config) Check() error {
 	return nil
 }
 
-// Server is the HTTP port of a host. Handlers register their paths on it.
+// Server is a host's HTTP server. Handlers register their paths on it.
 //
-// It keeps its own table of paths instead of http.ServeMux because a client
-// posts to a path with a trailing slash and would lose its body on the
-// redirect that the latter answers with.
+// It has its own routing table instead of http.ServeMux, which redirects some paths. A client
+// that posts to a path with a trailing slash would lose its body in the redirect.
 type Server struct {
 	config Config
 	http   *http.Server
@@ -67,7 +68,7 @@ type Server struct {
 const (
 	// socketBodyBytes is reserved for the bodies on the socket, so that the port cannot lock an operator out.
 	socketBodyBytes = 32 << 20
-	// maxHeaderBytes bounds the request line and the headers, which any stranger can make a host hold.
+	// maxHeaderBytes bounds the request line and headers, which are buffered before authentication.
 	maxHeaderBytes = 16 << 10
 )
 
@@ -80,7 +81,7 @@ func (r route) matches(path string) bool {
 	return path == r.path || strings.HasSuffix(r.path, "/") && strings.HasPrefix(path, r.path)
 }
 
-// New makes a server that Run starts.
+// New returns a Server. Call Run to start it.
 func New(config Config, log *slog.Logger) (*Server, error) {
 	if err := config.Check(); err != nil {
 		return nil, err
@@ -112,18 +113,17 @@ func New(config Config, log *slog.Logger) (*Server, error) {
 	return s, nil
 }
 
-// Handle serves one path. A path that ends in a slash stands for everything
-// below it, except for paths that were registered earlier. All paths are
-// registered before Run.
+// Handle registers h for path. A path that ends in a slash also matches all paths below it,
+// except those registered earlier. Handle must be called before Run.
 func (s *Server) Handle(path string, h http.Handler) {
 	s.routes = append(s.routes, route{path, h})
 }
 
-// Run serves until ctx ends, then lets requests under way finish for a second,
-// and returns when all of them have.
+// Run serves the listeners until ctx is done or one of them fails. It then gives running
+// requests one second to finish, cancels the rest and closes their connections.
 func (s *Server) Run(ctx context.Context, listeners ...net.Listener) error {
-	// Requests outlive ctx by the grace of Shutdown, so that an INSERT that is
-	// on its way to the log still gets its answer.
+	// Request contexts outlive ctx by the shutdown grace period, so that an INSERT that is
+	// being committed still gets its response.
 	requests, abandon := context.WithCancel(context.WithoutCancel(ctx))
 	defer abandon()
 	s.http.BaseContext = func(net.Listener) context.Context { return requests }
@@ -153,7 +153,7 @@ func (s *Server) Run(ctx context.Context, listeners ...net.Listener) error {
 	defer done()
 	if err := s.http.Shutdown(grace); err != nil {
 		abandon()
-		_ = s.http.Close() // what is left is cut off: there is no one to tell
+		_ = s.http.Close() // drops the remaining connections
 	}
 	for ; left > 0; left-- {
 		if err := <-served; !errors.Is(err, http.ErrServerClosed) {
@@ -166,15 +166,15 @@ func (s *Server) Run(ctx context.Context, listeners ...net.Listener) error {
 	return nil
 }
 
-// Connections is the number of open connections of clients.
+// Connections returns the number of open client connections on the port.
 func (s *Server) Connections() int { return s.limiter.Len() }
 
-// ServeHTTP finds the handler for a path.
+// ServeHTTP waits until the host is ready and dispatches r to the handler for its path.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if conn, _ := r.Context().Value(connKey{}).(*clientConn); conn != nil {
 		conn.Busy()
 		defer conn.endRequest()
-		defer conn.Wait(slow) // to read the end of its answer, or to send what nobody wants
+		defer conn.Wait(slow) // the client may still be reading the response or sending an unused body
 	}
 	if s.ready != nil && r.URL.Path != "/metrics" {
 		body, ok := s.waitReady(w, r)
@@ -204,37 +204,37 @@ func (s *Server) paths() []string {
 	return paths
 }
 
-// SetReady sets what tells whether this host may serve clients. While ready returns an
-// error, every path but /metrics answers with it, and with its code if it has one:
-// clients come back, or go to another host. It may wait until its context ends; when
-// that has ended already it says how things are now.
+// SetReady sets the readiness check. While ready returns an error, every path except
+// /metrics responds with that error, including its SQL code if it has one, so that clients
+// retry or try another host. ready may block until its context is done. If the context is
+// already done, it must return the current state. SetReady must be called before Run.
 func (s *Server) SetReady(ready func(context.Context) error) { s.ready = ready }
 
-// coded is implemented by the errors that know their own code.
+// coded is implemented by errors that carry an SQL error code.
 type coded interface {
 	error
 	SQLCode() uint16
 }
 
-// now is the context of a question that may not wait.
+// now is a cancelled context, used to check readiness without blocking.
 var now = func() context.Context {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	return ctx
 }()
 
-// waitReady waits until the host may serve a request, and refuses it if that takes too
-// long. The caller releases the body, if there is one.
+// waitReady waits until the host is ready, and rejects the request if that takes too long.
+// The caller must release body if it is not nil.
 //
-// The body of a request that waits is read first: the end of a connection is noticed
-// only once everything on it has been read, and a statement whose client has given
-// up must not run when the host is ready.
+// The body is read before waiting, because net/http detects a closed connection only after
+// the body has been read. A statement whose client has disconnected must not run later.
 func (s *Server) waitReady(w http.ResponseWriter, r *http.Request) (body *Body, ok bool) {
 	err := s.ready(now)
 	if err == nil {
 		return nil, true
 	}
-	// A ping and a look at the status ask how things are now. A pipe goes to the next host.
+	// Pings and status requests want the current state, and a pipe tries the next host, so
+	// none of them waits.
 	if r.URL.Path != "/-/ping" && r.URL.Path != statusPath && !strings.HasPrefix(r.URL.Path, "/pipe/") {
 		if body, err = s.bufferBody(r); err != nil {
 			refuse(w, Describe(err))
@@ -255,7 +255,7 @@ func (s *Server) waitReady(w http.ResponseWriter, r *http.Request) (body *Body, 
 	return body, false
 }
 
-// bufferBody reads the body of a request and leaves it in its place.
+// bufferBody reads the body of r into memory and replaces r.Body with a reader for it.
 func (s *Server) bufferBody(r *http.Request) (*Body, error) {
 	body, err := s.ReadBody(r, "") // accounts are not known before the host is ready
 	if err != nil {
@@ -263,11 +263,11 @@ func (s *Server) bufferBody(r *http.Request) (*Body, error) {
 	}
 	r.Body = io.NopCloser(bytes.NewReader(body.Bytes()))
 	r.ContentLength = int64(len(body.Bytes()))
-	r.Header.Del("Content-Encoding") // ReadBody has undone it
+	r.Header.Del("Content-Encoding") // ReadBody has decompressed the body
 	return body, nil
 }
 
-// refuse answers a request that no handler has seen.
+// refuse sends f as a JSON error response.
 func refuse(w http.ResponseWriter, f Failure) {
 	if f.Status == http.StatusServiceUnavailable {
 		w.Header().Set("Retry-After", "1")

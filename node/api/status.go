@@ -16,24 +16,25 @@ import (
 // Vnode is one replica of this host, as GET /api/v1/vnodes shows it.
 type Vnode = client.Vnode
 
-// Vnodes lists the replicas of this host. It asks nobody else.
+// Vnodes lists this host's replicas without contacting other hosts.
 type Vnodes interface {
-	// Vnodes lists by group those that the user may see; with digest every row is read.
+	// Vnodes returns the replicas that the user may see, ordered by group. If digest is
+	// true, it reads every row to compute checksums.
 	Vnodes(ctx context.Context, user string, digest bool) ([]Vnode, error)
 }
 
-// Overall knows the cluster as this host does. It asks nobody else.
+// Overall provides this host's view of the cluster without contacting other hosts.
 type Overall interface {
-	// Cluster never waits. It names only databases that the user may see.
+	// Cluster returns the status without blocking. It names only databases that the user may see.
 	Cluster(user string) client.Status
 }
 
-// Rights decides what an account may do. *query.Engine is one.
+// Rights authorizes requests. *query.Engine implements it.
 type Rights interface {
 	Allow(ctx context.Context, s query.Session, what fmt.Stringer, needs ...sql.Need) error
 }
 
-// seeing is the state of the cluster, as a refusal names it.
+// seeing describes a status request in a permission error.
 type seeing struct{ path string }
 
 func (s seeing) String() string { return "GET " + s.path }
@@ -59,12 +60,11 @@ func withSysinfo(auth *Authenticator, rights Rights, serve func(w http.ResponseW
 	}
 }
 
-// statusPath is answered at once by a host that serves nothing yet, too: with
-// the reason.
+// statusPath never waits for readiness. A host that is not ready responds with the reason.
 const statusPath = "/api/v1/status"
 
-// Status hangs the paths on a server that are answered by this host alone:
-// /-/ping, /metrics, /api/v1/vnodes and /api/v1/status.
+// Status registers the endpoints that are served from local state: /-/ping, /metrics,
+// /api/v1/vnodes and /api/v1/status.
 func Status(server *Server, auth *Authenticator, rights Rights, metrics Metrics, vnodes Vnodes, overall Overall, dnode func() uint32) {
 	server.Handle("/-/ping", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(http.StatusOK)
@@ -73,7 +73,7 @@ func Status(server *Server, auth *Authenticator, rights Rights, metrics Metrics,
 	server.Handle(statusPath, withSysinfo(auth, rights, func(w http.ResponseWriter, _ *http.Request, user string) {
 		writeJSON(w, overall.Cluster(user))
 	}))
-	// Digests read everything, so one at a time.
+	// Computing digests reads all data, so only one such request runs at a time.
 	busy := make(chan struct{}, 1)
 	server.Handle("/api/v1/vnodes", withSysinfo(auth, rights, func(w http.ResponseWriter, r *http.Request, user string) {
 		digest := r.URL.Query().Get("digest") != "false"
@@ -100,16 +100,17 @@ func writeJSON(w http.ResponseWriter, v any) {
 	json.NewEncoder(w).Encode(v) //nolint:errcheck // the client has gone
 }
 
-// Judge says whether a machine may be switched off. It names only databases that the user may see.
+// Judge decides whether a machine can be shut down safely. A verdict names only databases
+// that the user may see.
 type Judge interface {
 	Safe(ctx context.Context, user, machine string) (host.Verdict, error)
 }
 
-// safeAtOnce is how many questions a host works on; more wait. Each costs every machine
-// some syncs.
+// safeAtOnce limits concurrent safety checks; further requests wait. Each check causes
+// several disk syncs on every machine.
 const safeAtOnce = 2
 
-// Safe hangs /api/v1/safe?host=NAME on a server.
+// Safe registers /api/v1/safe?host=NAME on server.
 func Safe(server *Server, auth *Authenticator, rights Rights, judge Judge) {
 	busy := make(chan struct{}, safeAtOnce)
 	server.Handle("/api/v1/safe", withSysinfo(auth, rights, func(w http.ResponseWriter, r *http.Request, user string) {

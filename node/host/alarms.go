@@ -14,12 +14,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// clocksApart is how far the clocks of two hosts may differ. Order and
-// elections need none (hybrid time); rows that are stored with NOW do.
+// clocksApart is the clock skew between hosts that raises an alarm. Ordering and elections do not
+// need synchronized clocks (HLC), but rows that are stored with NOW do.
 const clocksApart = 5 * time.Second
 
-// Findings says what is wrong with the cluster as this host knows it (R36), and
-// what to do about each. It is a pure function of the Overview.
+// Findings returns the cluster's problems as seen from this host (R36), each with a remedy. It is
+// a pure function of the Overview.
 func (o Overview) Findings() []alarm.Finding {
 	var out []alarm.Finding
 	add := func(code alarm.Code, object, what, next string) {
@@ -44,10 +44,10 @@ func (o Overview) Findings() []alarm.Finding {
 	return out
 }
 
-// finder takes one finding.
+// finder is a callback that collects one finding.
 type finder func(code alarm.Code, object, what, next string)
 
-// findHosts looks at each data host.
+// findHosts checks each data host.
 func (o Overview) findHosts(add finder) {
 	for _, d := range o.Dnodes {
 		object, here := fmt.Sprintf("dnode %d", d.ID), d.ID == o.Self
@@ -93,7 +93,7 @@ func (o Overview) findUnknownHosts(add finder) {
 		"if that machine is yours, run tnode status there and look for TWO_CLUSTERS; otherwise block it from serverPort")
 }
 
-// findArbitrator looks at the third vote.
+// findArbitrator checks the arbitrator, or that none is needed.
 func (o Overview) findArbitrator(add finder) {
 	const object = "arbitrator"
 	if o.View.Arbitrator.EndPoint == "" {
@@ -153,17 +153,16 @@ func (o Overview) findArbitrator(add finder) {
 	}
 }
 
-// muteAfter is when a connected arbitrator that gives no answers counts as not
-// there: longer than a disk that is merely slow takes, and than it takes to ask
-// again.
+// muteAfter is how long a connected arbitrator may fail to respond before it counts as
+// unreachable. It is longer than a slow disk write, and longer than the retry interval.
 const muteAfter = 2 * time.Second
 
-// mute reports whether the arbitrator leaves a master without answers.
+// mute reports whether any leader has waited at least muteAfter for the arbitrator's response.
 func (o Overview) mute() bool {
 	return slices.ContainsFunc(o.all(), func(g GroupRow) bool { return g.Unanswered >= muteAfter })
 }
 
-// refused names the groups for which the arbitrator gives one of these refusals.
+// refused returns the names of the groups that the arbitrator rejects for one of the given reasons.
 func (o Overview) refused(why ...peer.Refusal) string {
 	var groups []string
 	for _, g := range o.all() {
@@ -174,7 +173,7 @@ func (o Overview) refused(why ...peer.Refusal) string {
 	return strings.Join(groups, ", ")
 }
 
-// findMasters looks for groups that nobody leads.
+// findMasters checks for groups without a leader.
 func (o Overview) findMasters(add finder) {
 	masterless := func(g GroupRow) bool { return g.Status == mnode.Formed && !g.led() }
 	objects := o.objects(masterless)
@@ -202,7 +201,8 @@ func (o Overview) findMasters(add finder) {
 	}
 }
 
-// missedLeavers names the hosts that are being dropped, are not there, and have a replica of a group without a master.
+// missedLeavers returns the names of the offline hosts that are being dropped and have a replica
+// of a group without a leader.
 func (o Overview) missedLeavers() (names []string) {
 	for _, d := range o.Dnodes {
 		misses := func(g GroupRow) bool {
@@ -215,7 +215,7 @@ func (o Overview) missedLeavers() (names []string) {
 	return names
 }
 
-// alone reports whether this host reaches nobody of the others that there are.
+// alone reports whether there are other hosts, and neither they nor the arbitrator are reachable.
 func (o Overview) alone() bool {
 	others := false
 	for _, d := range o.Dnodes {
@@ -233,7 +233,7 @@ func (o Overview) alone() bool {
 	return others
 }
 
-// away names everyone who is not there.
+// away returns the names of the offline hosts, and of the arbitrator if it is not ready.
 func (o Overview) away() []string {
 	var names []string
 	for _, d := range o.Dnodes {
@@ -247,8 +247,7 @@ func (o Overview) away() []string {
 	return names
 }
 
-// findReplicas looks at how safe the data is: at each database, and at each
-// replica that someone must see to.
+// findReplicas checks for faulty replicas and for databases that are not fully replicated.
 func (o Overview) findReplicas(add finder) {
 	modes, lacks := map[string]consensus.Mode{}, map[string]bool{}
 	var objects []string
@@ -261,7 +260,7 @@ func (o Overview) findReplicas(add finder) {
 		object := objectOf(g)
 		mode := g.Safety()
 		if mode == consensus.ModeUnknown {
-			continue // without a master
+			continue // no leader
 		}
 		if was, ok := modes[object]; !ok {
 			objects = append(objects, object)
@@ -316,13 +315,13 @@ func (o Overview) findSingleReplicas(add finder) {
 	}
 }
 
-// awayData names the data hosts that are not there.
+// awayData returns the names of the offline data hosts.
 func (o Overview) awayData() []string {
 	o.Arbitrator = nil
 	return o.away()
 }
 
-// all lists the groups, the metadata's first.
+// all returns all groups, starting with the metadata group.
 func (o Overview) all() []GroupRow {
 	if o.Metadata.Group == 0 {
 		return o.Groups
@@ -343,7 +342,7 @@ func (o Overview) objects(match func(GroupRow) bool) (names []string) {
 	return names
 }
 
-// objectOf names what a group belongs to.
+// objectOf returns the alarm object for g: its database, or the metadata.
 func objectOf(g GroupRow) string {
 	if g.Database == "" {
 		return "metadata"
@@ -351,23 +350,24 @@ func objectOf(g GroupRow) string {
 	return "database " + g.Database
 }
 
+// led reports whether the group has a leader.
 func (g GroupRow) led() bool {
 	return slices.ContainsFunc(g.Members, func(m MemberRow) bool { return m.Role == consensus.RoleMaster })
 }
 
-// errNotConnected is why an arbitrator serves no host that answers hosts it does not know, when
-// nothing else is known.
+// errNotConnected is the fallback reason for an arbitrator that answers unauthenticated lookups
+// but is not connected to any data host.
 var errNotConnected = errors.New("no data host has a connection with it")
 
-// noteArbitrator remembers what came of asking the arbitrator that is in force.
+// noteArbitrator records the result of a lookup call if addr is the current arbitrator.
 func (h *Host) noteArbitrator(addr string, err error) {
 	if addr == h.View().Arbitrator.EndPoint {
 		h.asked.Store(&err)
 	}
 }
 
-// refusal finds what an operator can do something about among what went wrong; nil:
-// nothing of that.
+// refusal returns the key or secret mismatch that err wraps, or nil if there is none. These are
+// the errors that an operator can fix.
 func refusal(err error) error {
 	for _, why := range []error{peer.ErrNeedsKey, peer.ErrOtherKey, peer.ErrOtherSecret} {
 		if errors.Is(err, why) {
@@ -377,7 +377,7 @@ func refusal(err error) error {
 	return nil
 }
 
-// remedy says what an arbitrator has against this cluster, and what to do.
+// remedy returns why the arbitrator rejects this cluster, and how to fix that.
 func remedy(why error) (what, next string) {
 	switch {
 	case errors.Is(why, peer.ErrNeedsKey):
@@ -394,8 +394,8 @@ func remedy(why error) (what, next string) {
 		"look at tarbitrator status there, and at the log of this host for why it is not connected"
 }
 
-// arbitratorRefuses says why an arbitrator does not serve this cluster; nil: nothing is
-// known against it. answers: it has answered hosts it does not know lately.
+// arbitratorRefuses returns why arbitrator u does not serve this cluster, or nil if no reason is
+// known. answers means that it has recently answered an unauthenticated lookup.
 func (h *Host) arbitratorRefuses(u id.UUID, answers bool) error {
 	if err := h.asked.Load(); err != nil {
 		if why := refusal(*err); why != nil {
@@ -415,23 +415,23 @@ func (h *Host) arbitratorRefuses(u id.UUID, answers bool) error {
 	return nil
 }
 
-// findRefusal is about an arbitrator that does not serve this cluster.
+// findRefusal adds the finding for an arbitrator that rejects this cluster.
 func (o Overview) findRefusal(add finder) {
 	what, next := remedy(o.Arbitrator.Refuses)
 	add(alarm.ArbitratorRefuses, "arbitrator", o.View.Arbitrator.EndPoint+" "+what+"; no effect now, but the next failure stops service", next)
 }
 
-// Duty says whose part it is to tell people of alarms: the mnode master's, and if there
-// is none everybody's.
+// A Duty determines which host sends alert notifications: the mnode leader, or every host if
+// there is no leader.
 type Duty struct {
-	Master id.Host // zero: none is known
+	Master id.Host // the mnode leader; zero if none is known
 	Self   id.Host
-	// Told is what another master has told, as it last said; nil: it says nothing of it.
+	// Told lists the notified alarms in the last response from another leader. It may be nil.
 	Told   []alarm.Told
-	ToldAt time.Time // when it said so
+	ToldAt time.Time // time of that response
 }
 
-// Duty never waits.
+// Duty returns the current notification duty. It does not block.
 func (h *Host) Duty() Duty {
 	d := Duty{Master: h.masterOf(time.Now(), h.View()), Self: h.Dnode()}
 	if t := h.toldByOther.Load(); t != nil {

@@ -17,14 +17,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// A first host bootstraps a cluster, once it has made sure that there is none which it
-// belongs to.
+// The first host bootstraps a cluster, after checking that it does not already belong to one.
 
-// beginBootstrap makes sure that no cluster with this end point exists, and then notes
-// that this host is the first of a new one. If there is one, it returns whom to
-// ask to be let in.
+// beginBootstrap checks that no existing cluster has this endpoint, and then records this host
+// as the first member of a new cluster. If secondEp is in a cluster, it instead returns the
+// endpoints to send join requests to.
 func (h *Host) beginBootstrap(ctx context.Context) (helpers []string, err error) {
-	for waited := true; waited; { // a host that was not there before may have come since
+	for waited := true; waited; { // secondEp may have come up during the wait
 		if helpers, err = h.askSecondEP(ctx); err != nil || len(helpers) > 0 {
 			return helpers, err
 		}
@@ -41,8 +40,8 @@ func (h *Host) beginBootstrap(ctx context.Context) (helpers []string, err error)
 	})
 }
 
-// askSecondEP returns secondEp as the helper if it is in a cluster, and waits while it
-// is about to bootstrap one as well.
+// askSecondEP returns secondEp if that host is in a cluster. It blocks while that host is also
+// configured to bootstrap a cluster.
 func (h *Host) askSecondEP(ctx context.Context) (helpers []string, err error) {
 	if h.cfg.SecondEP == "" || h.cfg.SecondEP == h.cfg.EndPoint {
 		return nil, nil
@@ -51,7 +50,7 @@ func (h *Host) askSecondEP(ctx context.Context) (helpers []string, err error) {
 		a, err := h.lookup(ctx, h.cfg.SecondEP)
 		switch text := h.rival(a); {
 		case err != nil:
-			return nil, nil //nolint:nilerr // it is not there
+			return nil, nil //nolint:nilerr // secondEp is unreachable
 		case a.Known:
 			h.sayGone(a, h.cfg.SecondEP)
 			return []string{h.cfg.SecondEP}, nil
@@ -69,8 +68,8 @@ func (h *Host) askSecondEP(ctx context.Context) (helpers []string, err error) {
 	}
 }
 
-// sayGone tells the operator of a first host that was a member before what to
-// type. --new-cluster does not help against another host that still is one.
+// sayGone logs the statement that restores a first host which is already a member but has lost
+// its directory. --new-cluster has no effect while another member of that cluster answers.
 func (h *Host) sayGone(a lookupAnswer, helper string) {
 	text := mnode.GoneText(a.Dnode, a.Cluster, mnode.Introduction(h.cfg.EndPoint, h.Self()), helper)
 	if a.Taken {
@@ -80,7 +79,7 @@ func (h *Host) sayGone(a lookupAnswer, helper string) {
 	h.log.Error("no second cluster is bootstrapped: this host is a member of one, without its directory", "text", text)
 }
 
-// finishBootstrap writes the cluster's first command once this host leads its mnode.
+// finishBootstrap proposes the cluster's first command once this host leads the mnode.
 func (h *Host) finishBootstrap(ctx context.Context) error {
 	self := h.record.Identity()
 	first := mnode.BootstrapCluster{
@@ -89,7 +88,7 @@ func (h *Host) finishBootstrap(ctx context.Context) error {
 	}
 	if h.cfg.Arbitrator != "" {
 		if a, err := h.lookupArbitrator(ctx, h.cfg.Arbitrator); err == nil {
-			first.Witness, _ = id.ParseUUID(a.Witness) // zero: its first answer will tell
+			first.Witness, _ = id.ParseUUID(a.Witness) // if zero, it is learned from a later response
 		}
 	}
 	for said := ""; ; {
@@ -111,17 +110,16 @@ func (h *Host) finishBootstrap(ctx context.Context) error {
 	}
 }
 
-// Before a first host bootstraps a cluster it asks whether there is one already that has its
-// end point: then its directory is missing, and another cluster beside the old one would
-// split the data.
+// Before the first host bootstraps a cluster, it checks whether an existing cluster has its
+// endpoint. If so, its data directory is missing, and a second cluster would split the data.
 //
-// Only the operator says which cluster may be joined, with secondEp. The arbitrator's word stops a
-// bootstrap and is shown, no more: anybody may have left it there, and so may another
-// site that has the same private addresses.
+// The host joins only a cluster that the operator has named with secondEp. The arbitrator's
+// response can block a bootstrap and is displayed, but is not trusted further: any machine may
+// have registered that endpoint, including one at another site with the same private addresses.
 
-// awaitArbitrator waits until the arbitrator has nothing against a new cluster, the
-// operator insists on one, or secondEp is in a cluster that is to be joined. waited: who
-// was not there before may have come since.
+// awaitArbitrator blocks until the arbitrator has no conflicting cluster, the operator forces a
+// new cluster, or secondEp is in a cluster that this host can join. If waited is true, the caller
+// must check secondEp again.
 func (h *Host) awaitArbitrator(ctx context.Context) (waited bool, err error) {
 	log := loglimit.New(h.log)
 	said, owner, since := "", lookupAnswer{}, time.Time{}
@@ -144,7 +142,7 @@ func (h *Host) awaitArbitrator(ctx context.Context) (waited bool, err error) {
 		h.waits(state, text)
 		about := text
 		if state == Outside {
-			about = "silence" // whose reason may change from time to time
+			about = "silence" // the error text varies between attempts
 		}
 		if about != said {
 			said = about
@@ -160,7 +158,7 @@ func (h *Host) awaitArbitrator(ctx context.Context) (waited bool, err error) {
 	return false, nil
 }
 
-// secondIsMember reports whether the host at secondEp is in a cluster by now.
+// secondIsMember reports whether the host at secondEp is in a cluster.
 func (h *Host) secondIsMember(ctx context.Context) bool {
 	if h.cfg.SecondEP == "" || h.cfg.SecondEP == h.cfg.EndPoint {
 		return false
@@ -169,11 +167,12 @@ func (h *Host) secondIsMember(ctx context.Context) bool {
 	return err == nil && a.Cluster != 0
 }
 
-// heardAfter is longer than a word of a dead host can be under way to the arbitrator.
+// heardAfter is longer than a message from a dead host can be in flight to the arbitrator.
 const heardAfter = 2 * time.Second
 
-// livesElsewhere reports whether the host that has the end point in question was heard
-// well after this one has begun to ask: then it is another machine, with its directory.
+// livesElsewhere reports whether the arbitrator heard from the endpoint's registered host well
+// after this host began to ask. If so, that host is another running machine. asking is the time
+// since the first request.
 func (a *lookupAnswer) livesElsewhere(asking time.Duration) bool {
 	return a.Lives > 0 && a.Lives+heardAfter < asking
 }
@@ -181,8 +180,8 @@ func (a *lookupAnswer) livesElsewhere(asking time.Duration) bool {
 // maxOthersBytes bounds the end points that notYet repeats from the arbitrator.
 const maxOthersBytes = 512
 
-// notYet says why this host bootstraps no cluster, and the ways out. err is the arbitrator's
-// silence; nil: a is its word.
+// notYet returns the state and a message that explains why no cluster is bootstrapped, with
+// remedies. err is the error of the lookup call; if it is nil, a is the arbitrator's response.
 func (h *Host) notYet(a lookupAnswer, err error) (s ReadyState, text string) {
 	if why := refusal(err); why != nil {
 		what, next := remedy(why)
@@ -210,13 +209,12 @@ func (h *Host) notYet(a lookupAnswer, err error) (s ReadyState, text string) {
 	return Unadmitted, text
 }
 
-// A configuration that was copied from another machine still has that one's name. The
-// host with it would ask for the other's place, and whoever helped it would give away
-// that of a host that is well. So a host that is in no cluster yet first asks who
-// answers at its own end point.
+// A configuration copied from another machine may still contain that machine's name. The new
+// host would then ask to replace the other, and an operator who complied would evict a healthy
+// host. A host that is not in a cluster yet therefore first calls its own endpoint.
 
-// awaitOwnName returns once the end point of this host does not lead to another one.
-// Nobody may answer there at all: not every network leads a machine back to itself.
+// awaitOwnName blocks while this host's endpoint leads to another process. An unreachable
+// endpoint is accepted, because not every network routes a machine's address back to itself.
 func (h *Host) awaitOwnName(ctx context.Context) error {
 	log := loglimit.New(h.log)
 	for said := ""; ; {
@@ -232,14 +230,14 @@ func (h *Host) awaitOwnName(ctx context.Context) error {
 				h.waits(Unadmitted, text)
 				log.Error("this host has the name of another machine: it asks for no place in a cluster", "text", text)
 			}
-		} // else the other one is down now, and keeps its name
+		} // else the other machine is down, but still owns the name
 		if err := loop.Pause(ctx, askEvery); err != nil {
 			return err
 		}
 	}
 }
 
-// who names the process that has answered.
+// who describes the process that sent a.
 func (a lookupAnswer) who() string {
 	switch {
 	case a.Witness != "":

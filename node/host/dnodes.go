@@ -15,44 +15,44 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// known is what there is to know about one host.
+// known is this host's combined information about one data host.
 type known struct {
 	report mnode.Report
 	has    bool
-	there  bool          // it answers, and what it reports holds
-	why    mnode.Unready // why it does not count as ready although it may be there
-	copy   bool          // its directory is refused as an old copy
+	there  bool          // it is online, so its report is current
+	why    mnode.Unready // why it is not ready; may be set even if it is online
+	copy   bool          // its directory is rejected as stale
 	ahead  time.Duration
-	remark mnode.Remark // the master's
+	remark mnode.Remark // from the mnode leader
 	seen   time.Duration
 }
 
-// ready reports whether the host is there and fits the cluster.
+// ready reports whether the host is online and compatible with the cluster.
 func (k known) ready() bool { return k.there && k.why == mnode.Unready{} }
 
-// arbitrated reports whether a host that is there is connected with the arbitrator.
+// arbitrated reports whether the host is online and connected to the arbitrator.
 func (k known) arbitrated(arb mnode.Arbitrator) bool {
 	return k.there && !arb.UUID.IsZero() && k.report.Arbitrator == arb.UUID
 }
 
-// sight is what this host sees of another one.
+// sight is the evidence from which assess derives another host's status.
 type sight struct {
-	reported bool          // the mnode master has a report of it
-	ago      time.Duration // since that report
-	linked   bool          // it is connected with this host
-	noMaster bool          // nobody answers the reports of this host
-	copy     bool          // its directory is refused as an old copy
-	gone     string        // why it has gone since its report, as a hint says; empty: it has not
-	unfit    mnode.Unready // what the master has against it although it reports
-	remark   mnode.Unready // what the master knows of it besides
-	found    mnode.Unready // what this host has found at its end point
+	reported bool          // the mnode leader has a report from it
+	ago      time.Duration // age of that report
+	linked   bool          // it is connected to this host
+	noMaster bool          // this host's own reports go unanswered
+	copy     bool          // its directory is rejected as stale
+	gone     string        // why a hint considers it gone since its report; empty if none does
+	unfit    mnode.Unready // the leader's objection to its report
+	remark   mnode.Unready // additional information from the leader
+	found    mnode.Unready // the result of probing its endpoint
 }
 
-// assess says whether the other host is there, so that what it has reported holds, and why it
-// does not count as ready; zero: it does.
+// assess returns whether the other host is online, which makes its report current, and why it
+// is not ready. why is zero if it is ready.
 func (s sight) assess(interval time.Duration) (there bool, why mnode.Unready) {
-	// A report that is a little late is no news, unless the connection is gone, too. Without
-	// a master nobody tells of reports, and the connection is all there is.
+	// A late report is tolerated while the connection is up. Without an mnode leader no reports
+	// are relayed, so the connection is the only evidence.
 	there = s.linked && (s.reported || s.noMaster) || s.reported && s.ago <= interval
 	there = there && s.gone == "" && !s.copy
 	switch {
@@ -63,7 +63,7 @@ func (s sight) assess(interval time.Duration) (there bool, why mnode.Unready) {
 	case s.found.Reason != "" && s.remark.Cause == mnode.OtherCause,
 		s.found.Cause == mnode.NewDirectory && s.remark.Cause == mnode.RemovalBlocked:
 		return there, s.found
-	case s.remark.Reason != "": // it names the next step
+	case s.remark.Reason != "": // the remark includes the remedy
 		return there, s.remark
 	case s.gone != "":
 		return there, mnode.Unready{Reason: s.gone}
@@ -73,7 +73,8 @@ func (s sight) assess(interval time.Duration) (there bool, why mnode.Unready) {
 	return there, mnode.Unready{Reason: "status msg timeout"}
 }
 
-// reported is the last reports from the master's memory, which is this host's or was passed on.
+// reported returns the last report of each host. The reports come from the mnode leader's
+// memory, directly if this host leads, or else from the leader's last response.
 func (h *Host) reported(now time.Time) map[id.Host]known {
 	out := map[id.Host]known{}
 	if t := h.told.Load(); t != nil {
@@ -89,10 +90,10 @@ func (h *Host) reported(now time.Time) map[id.Host]known {
 	return out
 }
 
-// known gathers the reports of all hosts, this one's own as of now.
+// known returns the status of all hosts. This host's own report is generated on the spot.
 func (h *Host) known(now time.Time, v *mnode.View) map[id.Host]known {
 	out, self := h.reported(now), h.Dnode()
-	var own mnode.Unready // what the master has against this host
+	var own mnode.Unready // the leader's objection to this host
 	if t := h.told.Load(); t != nil {
 		own = t.answer.Unready
 	}
@@ -103,9 +104,9 @@ func (h *Host) known(now time.Time, v *mnode.View) map[id.Host]known {
 		k.remark = remarks[d.ID]
 		s := sight{reported: k.has, ago: k.seen, linked: links.to(d.UUID), noMaster: noMaster, unfit: k.why, remark: k.remark.Unready}
 		s.found = h.foundAt(d)
-		s.copy = !s.linked && h.isCopy(d.UUID) // the connected directory is the true one
+		s.copy = !s.linked && h.isCopy(d.UUID) // a connected directory has passed verification
 
-		if s.reported && (!s.linked || !s.noMaster) { // else no report could refute it
+		if s.reported && (!s.linked || !s.noMaster) { // otherwise no new report could refute the hint
 			s.gone = h.vanished(d.UUID, now.Add(-k.seen))
 		}
 		k.there, k.why = s.assess(h.cfg.Interval)
@@ -121,8 +122,8 @@ func (h *Host) known(now time.Time, v *mnode.View) map[id.Host]known {
 	return out
 }
 
-// remarks returns what the mnode master has to add, and what it has not finished:
-// this host's own, or what it was told.
+// remarks returns the mnode leader's remarks on hosts and its pending tasks, directly if this
+// host leads, or else from the leader's last response.
 func (h *Host) remarks() (map[id.Host]mnode.Remark, []mnode.Task) {
 	var list []mnode.Remark
 	var tasks []mnode.Task
@@ -138,10 +139,10 @@ func (h *Host) remarks() (map[id.Host]mnode.Remark, []mnode.Task) {
 	return out, tasks
 }
 
-// isCopy reports whether this host refuses a directory as an old copy.
+// isCopy reports whether this host rejects directory u as stale.
 func (h *Host) isCopy(u id.UUID) bool { return h.cfg.Copy != nil && h.cfg.Copy(u) != nil }
 
-// noMaster reports whether nobody has answered this host's reports lately.
+// noMaster reports whether this host's reports have gone unanswered for three intervals.
 func (h *Host) noMaster(now time.Time) bool {
 	t := h.told.Load()
 	return t == nil || now.Sub(t.at) > 3*h.cfg.Interval
@@ -173,9 +174,10 @@ func dnodeRow(d mnode.Dnode, k known) DnodeRow {
 	return row
 }
 
-// arbitratorRow shows the arbitrator. It is ready while a host is connected with it,
-// for then both have proved who they are: an answer at its address proves nothing. One
-// that nobody needs is not connected to (A39), and says so instead of looking lost.
+// arbitratorRow returns the arbitrator's status, or nil if none is configured. It is ready only
+// while a host is connected to it, because a connection is mutually authenticated and a mere
+// response from its address is not. Hosts do not connect to an arbitrator that no group needs
+// (A39); the reason then explains this, so that the arbitrator does not appear to have failed.
 func (h *Host) arbitratorRow(now time.Time, v *mnode.View, hosts map[id.Host]known) *DnodeRow {
 	arb := v.Arbitrator
 	if arb.EndPoint == "" {
@@ -224,8 +226,8 @@ func (h *Host) arbitratorRow(now time.Time, v *mnode.View, hosts map[id.Host]kno
 	return row
 }
 
-// A dnode that does not report can't say why. So each host calls the end points of those
-// that it has no connection with. What it finds is shown, and decides nothing.
+// A dnode that sends no reports cannot explain its absence, so each host probes the endpoints of
+// the dnodes that it is not connected to. The results are for display only.
 
 // probeEvery is below the time after which HOST_OFFLINE is raised, so that the first message
 // usually has the cause.
@@ -241,7 +243,7 @@ type probeTarget struct {
 
 func targetOf(d mnode.Dnode) probeTarget { return probeTarget{d.EndPoint, d.UUID, d.Restoring} }
 
-// probeAbsent keeps what is found at the end points of the dnodes that are not connected.
+// probeAbsent periodically probes the disconnected dnodes and stores the results in h.probed.
 func (h *Host) probeAbsent(ctx context.Context) error {
 	for loop.Pause(ctx, probeEvery) == nil {
 		dnodes, links := h.View().Live(), h.linked()
@@ -262,8 +264,8 @@ func (h *Host) probeAbsent(ctx context.Context) error {
 	return nil
 }
 
-// probe asks who answers at an end point. The question names no cluster: a mistyped
-// CREATE DNODE must not raise an alarm in another cluster.
+// probe identifies the process at d's endpoint. The request names no cluster, so that a mistyped
+// CREATE DNODE does not raise an alarm in another cluster.
 //
 // The advice for an absent dnode depends only on this answer. A request to join that names
 // the same end point is no evidence, because any machine can send one.
@@ -291,7 +293,7 @@ func inOtherCluster(c id.Cluster, founder bool) mnode.Unready {
 	return mnode.Unready{Cause: mnode.OtherCluster, Reason: fmt.Sprintf("%s (%d)", what, c)}
 }
 
-// unresolved names what the resolver has failed on; zero: err is something else.
+// unresolved returns the reason for a DNS failure, or zero if err is not one.
 func unresolved(err error) mnode.Unready {
 	var dns *net.DNSError
 	if !errors.As(err, &dns) {
@@ -300,7 +302,7 @@ func unresolved(err error) mnode.Unready {
 	return mnode.Unready{Cause: mnode.Unresolved, Detail: dns.Name, Reason: "the name " + dns.Name + " does not resolve"}
 }
 
-// foundAt is what the last probe of a dnode has found; zero: nothing that explains an absence.
+// foundAt returns the result of the last probe of d. It is zero if the probe found no cause.
 func (h *Host) foundAt(d mnode.Dnode) mnode.Unready {
 	if found := h.probed.Load(); found != nil {
 		return (*found)[targetOf(d)]
@@ -308,8 +310,8 @@ func (h *Host) foundAt(d mnode.Dnode) mnode.Unready {
 	return mnode.Unready{}
 }
 
-// unresolvedArbitrator says whether the last attempt to connect with the arbitrator has failed
-// on its name. It is not probed: one that nobody needs is left alone (A39).
+// unresolvedArbitrator returns a reason if the last attempt to reach the arbitrator failed in
+// DNS. The arbitrator is not probed, because it must not be contacted unless it is needed (A39).
 func (h *Host) unresolvedArbitrator(u id.UUID) mnode.Unready {
 	for _, l := range h.net.Links() {
 		if l.Remote.UUID == u {
@@ -322,7 +324,7 @@ func (h *Host) unresolvedArbitrator(u id.UUID) mnode.Unready {
 	return mnode.Unready{}
 }
 
-// adviseOffline is the next step for a dnode that is offline.
+// adviseOffline returns the remedy for an offline dnode.
 func (o Overview) adviseOffline(d DnodeRow) string {
 	record, _ := o.View.Dnode(d.ID)
 	joined := !record.UUID.IsZero()
@@ -348,7 +350,7 @@ func adviseName(name string) string {
 	return "make " + name + " resolve on every data host, in DNS or in /etc/hosts"
 }
 
-// findRemoved looks for dnodes that the cluster has dropped by itself (A27).
+// findRemoved checks for dnodes that the cluster has dropped automatically (A27).
 func (o Overview) findRemoved(add finder) {
 	for _, d := range o.View.Dnodes {
 		if d.Removal != mnode.RemovalUnacknowledged {

@@ -1,13 +1,12 @@
-// Package host keeps one data host equal to the cluster's record: it bootstraps or
-// joins a cluster, opens, creates and removes this host's replicas as the mnode
-// has written down, reports to the mnode master, and carries requests to the
-// host that leads a group.
+// Package host reconciles one data host with the cluster metadata. It bootstraps or joins a
+// cluster, opens, creates and removes local replicas as the mnode's View specifies, sends status
+// reports to the mnode leader, and forwards requests to the host that leads a group.
 //
-// It decides nothing about the cluster (that is package mnode) and nothing
-// about elections (that is package consensus); it runs no SQL.
+// Cluster-wide decisions belong to package mnode, and elections to package consensus. This package
+// runs no SQL.
 //
-// What a host must remember stands in its record, one small file that is
-// replaced whole: who it is, and which replicas it ever held. A replica that
-// the record calls made and the log does not know is lost: it is never made
-// anew under its old id (R40), the host says so and serves the rest.
+// The host's durable state is its [Record], a small file that is replaced atomically. It holds the
+// host's identity and the list of its replicas. If the Record lists a replica as created but the
+// WAL does not contain it, the replica is lost. It is never recreated under its old ID (R40); the
+// host reports the fault and serves its other replicas.
 package host

@@ -11,9 +11,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// followLevel notes the cluster's level in this host's record, so that a program which
-// can't read what is written from now on stops before it touches anything. False: it is to
-// be tried again.
+// followLevel saves the cluster's feature level in the Record, so that an older binary that
+// cannot read the new formats stops before it modifies anything. It returns false if the caller
+// must retry.
 func (h *Host) followLevel(v *mnode.View) bool {
 	if v.Level <= h.record.level() {
 		return true
@@ -26,8 +26,7 @@ func (h *Host) followLevel(v *mnode.View) bool {
 	return true
 }
 
-// outdated reports whether a directory that is connected has a program with a lower level
-// than this one.
+// outdated reports whether u is connected and runs a binary with a lower feature level.
 func (h *Host) outdated(u id.UUID) bool {
 	for _, l := range h.net.Links() {
 		if l.Remote.UUID == u && l.State == peer.LinkUp {
@@ -37,17 +36,19 @@ func (h *Host) outdated(u id.UUID) bool {
 	return false
 }
 
-// Origin is that of the stamps which this cluster gives now. It never waits.
+// Origin returns the origin of the HLC timestamps that this cluster issues now. It does not block.
 //
-// Invariant: no replica runs here with an origin from before the last tnode recover. The View may be
-// older than that, or lost, so the record has it: the survivor's since the recovery, that of a host
-// which joins since before its first replica. All other hosts were given up.
+// Invariant: no local replica runs with an origin from before the last tnode recover. The View may
+// be older than that, or lost, so the Record also stores the origin. The survivor stores it during
+// the recovery, and a joining host before it creates its first replica. The recovery abandoned all
+// other hosts.
 func (h *Host) Origin() id.Cluster {
 	c := h.record.get()
 	return cmp.Or(c.History.Later(h.View().History).Origin, c.Identity.Cluster)
 }
 
-// followHistory notes the cluster's history in this host's record. False: it is to be tried again.
+// followHistory saves the cluster's recovery history in the Record. It returns false if the
+// caller must retry.
 func (h *Host) followHistory(v *mnode.View) bool {
 	if v.History.Number <= h.record.get().History.Number {
 		return true
@@ -62,15 +63,15 @@ func (h *Host) followHistory(v *mnode.View) bool {
 	return err == nil
 }
 
-// ChangeSecret gives the cluster another secret (ALTER CLUSTER SECRET). The old one is
-// valid until every host and the arbitrator know the new one.
+// ChangeSecret rotates the cluster secret (ALTER CLUSTER SECRET). The old secret remains valid
+// until every host and the arbitrator have the new one.
 func (h *Host) ChangeSecret(ctx context.Context) error {
 	var secret peer.Secret
 	rand.Read(secret[:]) // never fails (crypto/rand, Go 1.24)
 	return h.Exec(ctx, mnode.ChangeSecret{Secret: secret})
 }
 
-// takeSecrets takes over the cluster's secrets.
+// takeSecrets copies the cluster secrets from v.
 func (i *Identity) takeSecrets(v *mnode.View) {
 	i.Secret, i.Number, i.Former = v.Cluster.Secret, v.Cluster.SecretNumber, v.Cluster.Former
 }
@@ -86,9 +87,9 @@ func (h *Host) Secrets() (newest, former peer.Secret) {
 	return self.Secret, self.Former
 }
 
-// followSecret makes the secrets of the newest View those of this host. They are in its
-// record before anybody is told that it has them: without them it would be outside. False:
-// it is to be tried again.
+// followSecret switches this host to the secrets in v. It saves them in the Record before it
+// announces them, because a host that lost them in a crash would be locked out. It returns false
+// if the caller must retry.
 func (h *Host) followSecret(v *mnode.View) bool {
 	self := h.record.Identity()
 	next := self
@@ -105,7 +106,7 @@ func (h *Host) followSecret(v *mnode.View) bool {
 	return true
 }
 
-// secretOf is the number of the secret that another directory has proved to know.
+// secretOf returns the number of the secret with which peer u authenticated.
 func (h *Host) secretOf(u id.UUID) uint32 {
 	for _, l := range h.net.Links() {
 		if l.Remote.UUID == u {

@@ -18,22 +18,21 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 )
 
-// Handler runs a forwarded request on the host that leads group g, or refuses
-// with a *consensus.NotLeaderError if this host does not. from is the host that
-// forwards, this one included. An error with SQLCode() reaches the caller with
-// code and text.
+// A Handler runs a forwarded request on the leader of group g. It must return a
+// *consensus.NotLeaderError if this host is not the leader. from is the forwarding host, which may
+// be this one. An error with an SQLCode method reaches the caller with its code and text.
 type Handler func(ctx context.Context, from id.UUID, g id.Group, body []byte) ([]byte, error)
 
 const (
 	callPrefix = "group." // + method: [group u32 LE][body] -> reply
-	// tryTime bounds one try. A broken connection or another leader ends it much
-	// earlier; CREATE DATABASE may take 20 s.
+	// tryTime is the timeout of one attempt. CREATE DATABASE may take 20 s. A broken connection
+	// or a leader change ends an attempt much earlier.
 	tryTime    = 30 * time.Second
-	firstPause = 10 * time.Millisecond // between rounds that found no master
+	firstPause = 10 * time.Millisecond // initial backoff between rounds that found no leader
 	lastPause  = 200 * time.Millisecond
 )
 
-// handlers are fixed once Run has begun.
+// handlers maps methods to their Handlers. It does not change once Run has started.
 type handlers struct {
 	mu sync.Mutex
 	m  map[string]Handler
@@ -66,9 +65,9 @@ func (h *Host) Handle(method string, fn Handler) {
 	})
 }
 
-// mayAsk refuses hosts that are no members, though they know the secret: one that was
-// dropped must neither change anything nor be told the next secret. The mnode master
-// judges reports itself, and says what has become of their sender.
+// mayAsk rejects calls from hosts that have the cluster secret but are not members. A dropped
+// host must neither change anything nor learn the next secret. Status reports are exempt: the mnode
+// leader checks them itself, and its response informs the sender of its removal.
 func (h *Host) mayAsk(from id.UUID, method string) error {
 	switch d, known := h.View().DnodeOf(from); {
 	case method == methodReport, known && !d.Dropped:
@@ -79,7 +78,7 @@ func (h *Host) mayAsk(from id.UUID, method string) error {
 	return fmt.Errorf("%w: this host has not heard of directory %s yet", outcome.ErrNotRun, from.Short())
 }
 
-// flight is one forwarded call that is under way.
+// flight is a forwarded call in progress.
 type flight struct {
 	group  id.Group
 	target id.UUID
@@ -87,8 +86,8 @@ type flight struct {
 	cancel context.CancelFunc
 }
 
-// flights lets one goroutine end every forwarded call whose host is seen to
-// lead no more (R46).
+// flights tracks the forwarded calls in progress, so that one goroutine can cancel those whose
+// target is no longer the leader (R46).
 type flights struct {
 	leaders leaders
 
@@ -110,7 +109,7 @@ func (f *flights) remove(x *flight) {
 	delete(f.all, x)
 }
 
-// abandon ends the flights to others than these leaders.
+// abandon cancels the calls whose target differs from the given leader of their group.
 func (f *flights) abandon(leaders map[id.Group]id.UUID) {
 	f.mu.Lock()
 	var stale []*flight
@@ -125,7 +124,7 @@ func (f *flights) abandon(leaders map[id.Group]id.UUID) {
 	}
 }
 
-// slow returns the groups that have a flight under way for longer than slowCall, with its target.
+// slow returns the groups with a call that has taken at least slowCall, and the call's target.
 func (f *flights) slow() map[id.Group]id.UUID {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -138,7 +137,7 @@ func (f *flights) slow() map[id.Group]id.UUID {
 	return targets
 }
 
-// watch ends flights to former leaders until ctx ends.
+// watch cancels calls to former leaders until ctx ends.
 func (f *flights) watch(ctx context.Context, groups Groups) error {
 	for {
 		changed := groups.Changed()
@@ -155,10 +154,9 @@ func (f *flights) watch(ctx context.Context, groups Groups) error {
 	}
 }
 
-// Forward runs method on the host that leads g and returns its answer. It waits
-// for a leader until ctx ends. A try that certainly did nothing is repeated; so
-// is one whose outcome is unknown, with the same body: whoever forwards a
-// change puts an id into it under which the leader knows a repetition (R46).
+// Forward runs method on the leader of g and returns the response. It waits for a leader until
+// ctx ends. It retries attempts that had no effect, and also attempts with an unknown outcome. The
+// body of a write must therefore contain an ID by which the leader detects duplicates (R46).
 func (h *Host) Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error) {
 	s := leaderSearch{h: h, group: g}
 	wait := firstPause
@@ -167,7 +165,7 @@ func (h *Host) Forward(ctx context.Context, g id.Group, method string, body []by
 		if s.dropped() {
 			return nil, s.droppedError()
 		}
-		for range s.members() { // at most one round over all before a pause
+		for range s.members() { // at most one attempt per member before backing off
 			target, ok := s.next()
 			if !ok {
 				break
@@ -195,7 +193,7 @@ func (h *Host) Forward(ctx context.Context, g id.Group, method string, body []by
 	}
 }
 
-// Ask runs method once on a certain host, whether it leads g or not.
+// Ask runs method once on target, whether or not that host leads g.
 func (h *Host) Ask(ctx context.Context, target id.UUID, g id.Group, method string, body []byte) ([]byte, error) {
 	reply, err := h.net.Call(ctx, target, callPrefix+method, append(binary.LittleEndian.AppendUint32(nil, uint32(g)), body...))
 	if err != nil {
@@ -204,7 +202,7 @@ func (h *Host) Ask(ctx context.Context, target id.UUID, g id.Group, method strin
 	return outcome.Decode(g, reply)
 }
 
-// try runs one call. Calls to this host take the short way.
+// try makes one attempt. A call to this host invokes the handler directly.
 func (h *Host) try(ctx context.Context, target id.UUID, g id.Group, method string, body []byte) ([]byte, error) {
 	if target == h.Self() {
 		fn := h.handlers.get(method)
@@ -225,7 +223,7 @@ func (h *Host) try(ctx context.Context, target id.UUID, g id.Group, method strin
 	switch {
 	case err == nil:
 		return outcome.Decode(g, reply)
-	case errors.Is(err, outcome.ErrWaited): // but the call may be under way
+	case errors.Is(err, outcome.ErrWaited): // timed out, but the call may still be running
 		return nil, fmt.Errorf("%w: %w", consensus.ErrUnknownOutcome, err)
 	}
 	return nil, err
@@ -235,14 +233,15 @@ func (h *Host) try(ctx context.Context, target id.UUID, g id.Group, method strin
 type leaderSearch struct {
 	h          *Host
 	group      id.Group
-	hint       id.UUID // whom the last refusal named
-	recalled   id.UUID // who was asked for having answered last
-	asked      int     // members asked in turn
-	mayHaveRun bool    // some try may have run
+	hint       id.UUID // the leader named by the last NotLeaderError
+	recalled   id.UUID // the cached leader that has already been tried
+	asked      int     // number of round-robin attempts
+	mayHaveRun bool    // an attempt had an unknown outcome
 	last       error
 }
 
-// members returns the data members' directories, this host first if it is one.
+// members returns the directories of the group's data members. If the View has no mnode members
+// yet, it returns this host for the mnode.
 func (s *leaderSearch) members() []id.UUID {
 	g, _ := s.h.View().Group(s.group)
 	var out []id.UUID
@@ -255,15 +254,14 @@ func (s *leaderSearch) members() []id.UUID {
 	return out
 }
 
-// dropped reports whether the group was dropped, as far as this host knows: nobody will
-// answer for it.
+// dropped reports whether the View shows the group as dropped, so that no leader will answer.
 func (s *leaderSearch) dropped() bool {
 	v := s.h.View()
 	g, known := v.Group(s.group)
 	return s.group != id.Mnode && (known && g.State == mnode.Dropping || v.InTrash(s.group) || !known && s.group < v.NextGroup)
 }
 
-// droppedError says what is known of a request to a group that is gone.
+// droppedError returns the error for a request to a dropped group.
 func (s *leaderSearch) droppedError() error {
 	err := fmt.Errorf("vgroup %d: %w", s.group, outcome.ErrDropped)
 	if s.mayHaveRun {
@@ -272,8 +270,8 @@ func (s *leaderSearch) droppedError() error {
 	return err
 }
 
-// next picks whom to ask: the one that a refusal has just named, the leader
-// that this host sees, the one that has answered last, or one member after the other.
+// next returns the host to try next. In order of preference, that is the leader named by the last
+// error, the local replica's leader, the cached leader, or the next member in round-robin order.
 func (s *leaderSearch) next() (id.UUID, bool) {
 	if !s.hint.IsZero() {
 		u := s.hint
@@ -296,7 +294,7 @@ func (s *leaderSearch) next() (id.UUID, bool) {
 	return u, true
 }
 
-// retry takes the failure of a try and reports whether another one is in order.
+// retry records a failed attempt and reports whether to try again.
 func (s *leaderSearch) retry(err error) bool {
 	switch outcome.Of(err) {
 	case outcome.Elsewhere:
@@ -306,7 +304,7 @@ func (s *leaderSearch) retry(err error) bool {
 	case outcome.Unknown:
 		s.mayHaveRun = true
 	case outcome.Later:
-		if !s.mayHaveRun { // this try did nothing, which says nothing about the earlier one
+		if !s.mayHaveRun { // otherwise keep trying, to learn the outcome of the earlier attempt
 			return false
 		}
 	case outcome.Refused:
@@ -316,9 +314,9 @@ func (s *leaderSearch) retry(err error) bool {
 	return true
 }
 
-// refusal is what the caller is told of a try that is not repeated. If mayAsk has refused
-// it, this host was dropped and has not heard of it yet: that is no verdict on the
-// statement, which clients are to take to another host.
+// refusal returns the caller's error for an attempt that is not retried. A rejection by mayAsk
+// means that this host was dropped and has not noticed yet. The statement itself is not at fault,
+// so the error directs the client to another host.
 func (s *leaderSearch) refusal(method string, err error) error {
 	switch {
 	case method == methodReport, method == callJoin, !errors.Is(err, &outcome.CodedError{Code: mnode.CodeRefused}):
@@ -329,7 +327,7 @@ func (s *leaderSearch) refusal(method string, err error) error {
 	return Readiness{State: Dropped, What: err.Error(), Next: "ask another host"}.Err()
 }
 
-// noMaster says what is known when ctx has ended.
+// noMaster returns the error for a search that ended with ctx.
 func (s *leaderSearch) noMaster(ctx context.Context) error {
 	g, _ := s.h.View().Group(s.group)
 	e := &outcome.NoMasterError{Group: s.group, CutOff: s.h.cutOff(), Waits: s.h.waitsFor(g), Err: s.last}
@@ -342,9 +340,9 @@ func (s *leaderSearch) noMaster(ctx context.Context) error {
 	return e
 }
 
-// leaders remembers who has answered last for each group. A host without a replica of a
-// group sees none of its elections, and has nothing else to go by. It is a hint: whoever is
-// asked wrongly refuses.
+// leaders caches the host that last answered for each group. A host without a replica of a group
+// sees none of its elections, and has no other way to locate the leader. The cache is only a hint,
+// since a host that is not the leader rejects the call.
 type leaders struct {
 	mu sync.Mutex
 	of map[id.Group]id.UUID
@@ -365,7 +363,7 @@ func (l *leaders) set(g id.Group, u id.UUID) {
 	l.of[g] = u
 }
 
-// prune forgets who is no member of its group any more.
+// prune removes the cached leaders that are no longer members of their groups.
 func (l *leaders) prune(v *mnode.View) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -377,15 +375,16 @@ func (l *leaders) prune(v *mnode.View) {
 }
 
 const (
-	// slowCall is how long a call is under way until the other members are asked whether
-	// they lead, and how often they are: it adds at most that to a failover.
+	// slowCall is how long a call runs before the other members are asked whether they lead. It
+	// is also the polling interval, and so the most that polling adds to a failover.
 	slowCall = 50 * time.Millisecond
-	// leadsWithin is how long their answer is waited for; it takes no disk.
+	// leadsWithin is the timeout of that request, which needs no disk I/O.
 	leadsWithin = 200 * time.Millisecond
 )
 
-// findLeaders does for groups whose leader this host does not see what flights.watch does for the
-// others. Without it a call to a host that has frozen would last until the connection is given up.
+// findLeaders cancels calls to former leaders of groups whose elections this host does not see;
+// flights.watch covers the other groups. Without it, a call to a frozen host would last until the
+// connection times out.
 func (h *Host) findLeaders(ctx context.Context) error {
 	var seen *mnode.View
 	for loop.Pause(ctx, slowCall) == nil {
@@ -410,7 +409,7 @@ func (h *Host) findLeaders(ctx context.Context) error {
 	return nil
 }
 
-// askLeads sends the calls for a group to a member, if that says that it leads.
+// askLeads asks member whether it leads g, and if so redirects the calls for g to it.
 func (h *Host) askLeads(ctx context.Context, g id.Group, member id.UUID) {
 	ctx, cancel := context.WithTimeout(ctx, leadsWithin)
 	defer cancel()
@@ -427,23 +426,21 @@ func (h *Host) serveLeads(_ context.Context, _ id.UUID, g id.Group, _ []byte) ([
 	return nil, nil
 }
 
-// Hints is what this host hears of others beside reports and the log. Hints may
-// be late, wrong or missing: they make a status newer and a connection earlier,
-// and nothing that must be right goes by them.
+// Hints supplies information about other hosts from outside reports and the log, such as gossip.
+// Hints may be late, wrong or missing. They speed up status updates and reconnection, and
+// correctness never depends on them.
 type Hints interface {
-	// EndPoint is where a directory said last that it can be dialled; empty: it
-	// was never heard.
+	// EndPoint returns the endpoint that u last advertised, or "" if there is none.
 	EndPoint(u id.UUID) string
-	// Gone says since when a directory seems to be gone, and why; an empty why:
-	// it does not seem so.
+	// Gone returns since when and why u appears to be gone. why is empty if it does not.
 	Gone(u id.UUID) (since time.Time, why string)
 }
 
-// HintsChanged makes this host look at its hints again.
+// HintsChanged notifies the host that its Hints have changed.
 func (h *Host) HintsChanged() { h.wakeReconcile.Ring() }
 
-// vanished says why a host that was heard at a given time has gone since; empty: no
-// hint says so. What comes later than a hint refutes it.
+// vanished returns why u appears to have gone after the time heard, or "" if no hint suggests
+// that. Contact after a hint refutes the hint.
 func (h *Host) vanished(u id.UUID, heard time.Time) string {
 	if h.cfg.Hints == nil {
 		return ""
@@ -455,10 +452,10 @@ func (h *Host) vanished(u id.UUID, heard time.Time) string {
 	return why
 }
 
-// Addrs lists where a member may be dialled: where it was heard, where the
-// record of the cluster has it, and what the configuration and the arbitrator
-// name that belongs to nobody else. The last is how hosts that have all moved
-// find each other; the handshake tells who answers.
+// Addrs returns the addresses at which d may be dialled: its advertised endpoint, its endpoint in
+// the View, and any endpoints from the configuration or the arbitrator that belong to no other
+// member. The last let hosts find each other after they have all moved; the handshake verifies
+// the peer's identity.
 func (h *Host) Addrs(d mnode.Dnode) []string {
 	var list []string
 	add := func(ep string) {
@@ -476,17 +473,17 @@ func (h *Host) Addrs(d mnode.Dnode) []string {
 	}
 	for _, ep := range elsewhere {
 		of, taken := h.View().DnodeAt(ep)
-		if !taken || of.ID == h.Dnode() { // what was this host's may be anyone's now
+		if !taken || of.ID == h.Dnode() { // another host may now have this host's old address
 			add(ep)
 		}
 	}
 	return list
 }
 
-// applyPeers tells the network whom to keep connections to: every other
-// member, and the arbitrator while any group has it as a member (A39), or it is to hear of a
-// new secret. A survivor keeps to it: it must be seen there before another host may go on
-// alone (R35). Without a View, the host dials the members that its configuration names.
+// applyPeers sets the peers that the network stays connected to. They are all other members, and
+// the arbitrator while it is a member of any group (A39) or must learn a new secret. The survivor
+// of a recovery always connects to the arbitrator, so that no other host gets permission to recover
+// while it runs (R35). Without a View, the host dials the members that its configuration names.
 func (h *Host) applyPeers(v *mnode.View) {
 	var peers []peer.Peer
 	if seeds := h.seeds.Load(); seeds != nil && v.Cluster.ID == 0 {
@@ -501,14 +498,14 @@ func (h *Host) applyPeers(v *mnode.View) {
 	if arb := v.Arbitrator; !arb.UUID.IsZero() && arb.EndPoint != "" && (survived || v.NeedsArbitrator() || v.Cluster.Former != peer.Secret{}) {
 		peers = append(peers, peer.Peer{UUID: arb.UUID, Addrs: []string{arb.EndPoint}, Arbitrator: true, AdmissionKey: h.cfg.EnrolKey})
 	}
-	for _, arb := range slices.Concat(v.Former, displaced(v)) { // until every group has the new one
+	for _, arb := range slices.Concat(v.Former, displaced(v)) { // until every group uses the new one
 		peers = append(peers, peer.Peer{UUID: arb.UUID, Addrs: []string{arb.EndPoint}, Arbitrator: true, AdmissionKey: h.cfg.EnrolKey})
 	}
 	h.net.SetPeers(peers)
 }
 
-// displaced is the directories that still vote although another one has answered at the
-// arbitrator's address. If one is put back, it may be the only majority there is.
+// displaced returns the arbitrator directories that are still voters although another directory
+// has answered at the arbitrator's address. If one is restored, it may be the only way to a quorum.
 func displaced(v *mnode.View) (list []mnode.Arbitrator) {
 	if v.Arbitrator.EndPoint == "" {
 		return nil

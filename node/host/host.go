@@ -21,43 +21,43 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// Config is fixed after New.
+// Config configures a Host. It must not change after New.
 type Config struct {
-	DataDir     string        // holds the record, mnode/ and vnode/
-	EnrolKey    peer.Secret   // proved to an arbitrator that does not know the cluster, and by it; zero: none
-	EndPoint    string        // own, as others dial it: fqdn:serverPort
-	URL         string        // own, as clients dial it: http://fqdn:httpPort
-	FirstEP     string        // who is asked first; equal to EndPoint on the first host
-	SecondEP    string        // who is asked next, empty for none
-	Arbitrator  string        // end point, empty for none
-	NumOfMnodes int           // wanted replicas of the metadata; default 3
-	Interval    time.Duration // of status reports; default 1 s
-	// OfflineThreshold is how long a host may be away before it is removed, if
-	// its replicas have another place; zero: for ever.
+	DataDir     string        // contains the Record, mnode/ and vnode/
+	EnrolKey    peer.Secret   // authenticates this cluster and a new arbitrator to each other; zero if none
+	EndPoint    string        // address that peers dial: fqdn:serverPort
+	URL         string        // address that clients dial: http://fqdn:httpPort
+	FirstEP     string        // first host to contact; equal to EndPoint on the first host
+	SecondEP    string        // second host to contact; may be empty
+	Arbitrator  string        // endpoint of the arbitrator; may be empty
+	NumOfMnodes int           // desired number of metadata replicas; default 3
+	Interval    time.Duration // interval between status reports; default 1 s
+	// OfflineThreshold is how long a host may be offline before it is removed, provided that its
+	// replicas can be placed elsewhere. Zero disables removal.
 	OfflineThreshold time.Duration
-	JoinKey          peer.Secret // hosts that have the same one let each other in; zero: none
-	NewCluster       bool        // bootstrap a cluster although the arbitrator is silent or knows one
-	Version          string      // shown
-	Cores            int         // shown
-	// Copy says why a directory is refused as an old copy (R42); nil: it is not.
-	// Lineages.Copy is one. Nil: nobody is.
+	JoinKey          peer.Secret // hosts with the same key admit each other; zero if none
+	NewCluster       bool        // bootstrap even if the arbitrator is unreachable or has a cluster with EndPoint
+	Version          string      // for display only
+	Cores            int         // for display only
+	// Copy returns why a directory is rejected as stale (R42), or nil if it is not. It is usually
+	// Lineages.Copy. If Copy is nil, no directory counts as stale.
 	Copy func(u id.UUID) error
 	// FillReport sets the fields of a report that describe the machine: its disk, Room,
 	// Quota, Scrub and Findings. It must not block. If it is nil, they stay zero.
 	FillReport func(r *mnode.Report)
-	// Balance is what this host's configuration says of balancing.
+	// Balance holds this host's load balancing settings.
 	Balance mnode.BalanceConfig
-	// Told is which alarms this host has told people of as the mnode master; nil: nobody
-	// is ever told.
+	// Told returns the alarms for which notifications were sent, for the mnode leader's responses
+	// to reports. It may be nil.
 	Told  func() []alarm.Told
-	Hints Hints // nil: there are none
-	// Now is the time of stamps; nil: this host's wall clock.
+	Hints Hints // may be nil
+	// Now returns the time for HLC timestamps. If it is nil, the wall clock is used.
 	Now func() time.Time
 	// Settings are the configuration keys that must be equal on all hosts.
 	Settings map[string]string
 }
 
-// Check reports everything that is wrong with c.
+// Check returns an error that lists all invalid fields of c, or nil.
 func (c Config) Check() error {
 	var errs []error
 	if c.DataDir == "" {
@@ -75,7 +75,7 @@ func (c Config) Check() error {
 	return errors.Join(errs...)
 }
 
-// Net is what a host needs of the network. *peer.Net is one.
+// Net is the network interface that a Host needs. *peer.Net implements it.
 type Net interface {
 	Call(ctx context.Context, to id.UUID, method string, req []byte) ([]byte, error)
 	CallAddr(ctx context.Context, addr string, admission peer.Secret, method string, req []byte) ([]byte, error)
@@ -86,7 +86,7 @@ type Net interface {
 	Links() []peer.Link
 }
 
-// Groups is what a host needs of the replicated logs. *consensus.Host is one.
+// Groups is the interface to the Raft groups that a Host needs. *consensus.Host implements it.
 type Groups interface {
 	Stored() ([]consensus.Stored, error)
 	Attach(ctx context.Context, g id.Group, sm consensus.StateMachine) error
@@ -107,33 +107,32 @@ type Groups interface {
 	DataHosts(n int)
 }
 
-// Shard is the state machine of one replica of a database's shard. A
-// *vnode.Vnode is one.
+// A Shard is the state machine of one vgroup replica. *vnode.Vnode implements it.
 type Shard interface {
 	consensus.StateMachine
-	// Run works for the replica until ctx ends or it is closed.
+	// Run does the replica's background work until ctx ends or the replica is closed.
 	Run(ctx context.Context) error
-	// Counts returns how many tables and super tables it holds, cheaply.
+	// Counts returns the number of tables and super tables. It must be cheap.
 	Counts() (tables, stables int)
-	// Size returns the bytes that it stores, and those of all entries that it has applied.
+	// Size returns the stored bytes, and the total bytes of the applied entries.
 	Size() (stored, applied uint64)
-	// Abandon says that it is about to be removed: Close need not save anything.
+	// Abandon marks the replica as about to be removed, so Close need not save anything.
 	Abandon()
 }
 
-// Spec says which shard to open.
+// A Spec describes a shard to open.
 type Spec struct {
 	Dir        string
 	Group      id.Group
 	Cluster    id.Cluster
 	Options    mnode.Options
-	Checkpoint id.Index // durable here as the log says; zero for a new one
+	Checkpoint id.Index // index up to which the WAL records the state as durable; zero if new
 }
 
-// Host is this host's part in the cluster. Its exported methods may be called
-// by any goroutine once Run has been started; those that only look never wait.
+// A Host manages this process's cluster membership and replicas. Once Run has started, its
+// exported methods are safe for concurrent use, and those that only read local state do not block.
 //
-// Lock order: each lock alone; nothing foreign is called with one held.
+// Lock order: no two locks are held at once, and no external code is called under a lock.
 type Host struct {
 	cfg    Config
 	record *Record
@@ -142,26 +141,26 @@ type Host struct {
 	open   func(Spec) (Shard, error)
 	log    *slog.Logger
 
-	// What this host is.
+	// Local state.
 	readiness readiness
 	replicas  replicas
-	done      atomic.Uint64                      // View.Index that the replicas are equal to
+	done      atomic.Uint64                      // View.Index of the last complete reconciliation
 	meters    atomic.Pointer[map[id.Group]meter] // written by measure
 	shipped   sync.Map                           // mnode.Shipped by id.Group
 
-	// What it has heard last.
-	view         atomic.Pointer[mnode.View]                    // the newest that this host has
-	told         atomic.Pointer[told]                          // the master's last answer
-	toldByOther  atomic.Pointer[told]                          // the last of these that was not its own
-	asked        atomic.Pointer[error]                         // what came of asking the arbitrator, as a guest
-	others       atomic.Pointer[[]string]                      // where the arbitrator has seen other members
+	// The latest information from other machines.
+	view         atomic.Pointer[mnode.View]                    // the newest View that this host has
+	told         atomic.Pointer[told]                          // the mnode leader's last response to a report
+	toldByOther  atomic.Pointer[told]                          // the last such response from another host
+	asked        atomic.Pointer[error]                         // result of the last lookup call to the arbitrator
+	others       atomic.Pointer[[]string]                      // endpoints of other members, from the arbitrator
 	seeds        atomic.Pointer[[]peer.Peer]                   // the members at firstEp and secondEp; dialled while there is no View
-	probed       atomic.Pointer[map[probeTarget]mnode.Unready] // why nobody reports from an end point
+	probed       atomic.Pointer[map[probeTarget]mnode.Unready] // probe results for disconnected dnodes
 	unknownHosts recent[string, UnknownHost]                   // answers from firstEp and secondEp that named another cluster
 	claims       recent[netip.Addr, netip.Addr]                // addresses of callers that claimed to be in another cluster
 
-	// What it carries to masters, and does for others.
-	sequence atomic.Uint64 // of this host's requests to the mnode
+	// Request forwarding.
+	sequence atomic.Uint64 // numbers this host's requests to the mnode
 	handlers handlers
 	flights  flights
 
@@ -174,13 +173,13 @@ type Host struct {
 	viewChanged loop.Signal
 }
 
-// told is what the mnode master last said, and when.
+// told is a response of the mnode leader to a status report, with the time of the request.
 type told struct {
 	answer mnode.Answer
 	at     time.Time
 }
 
-// New makes a host and registers its calls with net, which must not run yet.
+// New returns a Host and registers its handlers with net, which must not be running yet.
 func New(cfg Config, record *Record, net Net, groups Groups, open func(Spec) (Shard, error), log *slog.Logger) (*Host, error) {
 	if err := cfg.Check(); err != nil {
 		return nil, err
@@ -203,12 +202,12 @@ func New(cfg Config, record *Record, net Net, groups Groups, open func(Spec) (Sh
 	return h, nil
 }
 
-// worker is something that runs as long as the host does.
+// worker is a background task of a Host.
 type worker func(ctx context.Context) error
 
-// Run makes this host a member, starts its replicas and keeps them as the mnode
-// says until ctx ends. It returns early only if the host can't be what it is
-// told to be. The network and the groups must be running.
+// Run bootstraps or joins a cluster if necessary, starts the local replicas and reconciles them
+// with the metadata until ctx ends. It returns early only on a fatal error, such as an
+// inconsistent configuration. The network and the groups must be running.
 func (h *Host) Run(ctx context.Context) error {
 	h.applyPeers(h.View())
 	if err := h.enter(ctx); err != nil {
@@ -222,7 +221,7 @@ func (h *Host) Run(ctx context.Context) error {
 	return h.workers.Wait()
 }
 
-// serve starts what this host holds and then follows the cluster's record.
+// serve opens the stored replicas and starts the background workers.
 func (h *Host) serve(ctx context.Context) error {
 	if err := h.attachStored(ctx); err != nil {
 		return err
@@ -256,7 +255,7 @@ func (h *Host) begin(ctx context.Context, w worker) {
 	h.workers.Go(func() error { return w(ctx) })
 }
 
-// follow adopts what this host's own replica of the metadata applies.
+// follow adopts each View that the local mnode replica produces.
 func (h *Host) follow(ctx context.Context, m *mnode.Mnode) error {
 	for {
 		changed := m.Watch()
@@ -270,10 +269,10 @@ func (h *Host) follow(ctx context.Context, m *mnode.Mnode) error {
 	}
 }
 
-// View returns the newest metadata that this host has. It costs nothing.
+// View returns the newest metadata that this host has. It does not block.
 func (h *Host) View() *mnode.View { return h.view.Load() }
 
-// adopt takes a View if it is newer than the one at hand.
+// adopt replaces the current View with v if v is newer.
 func (h *Host) adopt(v *mnode.View) {
 	h.adopting.Lock()
 	newer := v != nil && v.After(h.view.Load())
@@ -288,23 +287,23 @@ func (h *Host) adopt(v *mnode.View) {
 	}
 }
 
-// Watch returns a channel that is closed at the next newer View.
+// Watch returns a channel that is closed when the View next changes.
 func (h *Host) Watch() <-chan struct{} { return h.viewChanged.Watch() }
 
-// Started is closed once this host is a member of a cluster and its replicas
-// run.
+// Started returns a channel that is closed once this host is a cluster member and its replicas
+// are running.
 func (h *Host) Started() <-chan struct{} { return h.started }
 
-// Shard returns this host's replica of a group, if it runs.
+// Shard returns this host's replica of vgroup g, and whether it is running.
 func (h *Host) Shard(g id.Group) (Shard, bool) {
 	r := h.replicas.get(g)
 	return r.open.shard, r.state == stateRunning && r.open.shard != nil
 }
 
-// UpToDate reports whether this host's replica of a group has what was committed until
+// UpToDate reports whether this host's replica of g has the entries that were committed up to
 // about a second ago.
 func (h *Host) UpToDate(g id.Group) bool {
-	const underWay = 1024 // entries that are applied at once
+	const underWay = 1024 // allowance for entries that are about to be applied
 	s, ok := h.groups.Status(g)
 	return ok && (s.Role == consensus.RoleMaster || s.Role == consensus.RoleSlave) && s.Commit <= s.Applied+underWay
 }
@@ -320,11 +319,11 @@ func (h *Host) Shards() map[id.Group]Shard {
 	return out
 }
 
-// Boot is the number of this start, unique among all starts of all hosts.
+// Boot returns a random number that identifies this start among all starts of all hosts.
 func (h *Host) Boot() uint64 { return h.record.Boot() }
 
-// Self is this host's directory.
+// Self returns the UUID of this host's data directory.
 func (h *Host) Self() id.UUID { return h.record.Identity().UUID }
 
-// Dnode is this host's number, zero until it is a member.
+// Dnode returns this host's dnode ID, or zero if it is not a member yet.
 func (h *Host) Dnode() id.Host { return h.record.Identity().Dnode }

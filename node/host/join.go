@@ -18,22 +18,22 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// The calls that a guest may make.
+// The calls that an unauthenticated peer may make.
 const (
-	callLookup = "cluster.lookup" // lookupRequest: do you know a cluster with this end point?
-	callJoin   = "cluster.join"   // joinRequest: let me in
+	callLookup = "cluster.lookup" // lookupRequest: asks whether a cluster has this endpoint
+	callJoin   = "cluster.join"   // joinRequest: asks for admission to the cluster
 )
 
 const (
-	knockEvery  = 300 * time.Millisecond // so that a host is in within 1 s of CREATE DNODE
-	askEvery    = time.Second            // the arbitrator, before a bootstrap
-	guestAnswer = 2 * time.Second        // a guest waits so long for one answer of a data host
-	farAnswer   = 8 * time.Second        // ... of an arbitrator, which may be a second away: a connection takes several ways
+	knockEvery  = 300 * time.Millisecond // join retry interval, to join within 1 s of CREATE DNODE
+	askEvery    = time.Second            // retry interval during a bootstrap
+	guestAnswer = 2 * time.Second        // timeout of an unauthenticated call to a data host
+	farAnswer   = 8 * time.Second        // the same for an arbitrator: several trips of up to 1 s each
 )
 
 type lookupRequest struct {
 	EndPoint string     `json:"end_point"`
-	Cluster  id.Cluster `json:"cluster,omitempty,string"` // of the caller, if it is in one
+	Cluster  id.Cluster `json:"cluster,omitempty,string"` // the caller's cluster, if any
 }
 
 type lookupAnswer struct {
@@ -41,36 +41,36 @@ type lookupAnswer struct {
 	Cluster id.Cluster `json:"cluster,string"`
 	Dnode   id.Host    `json:"dnode"`
 	Witness string     `json:"witness,omitempty"` // the arbitrator's directory
-	Taken   bool       `json:"taken,omitempty"`   // the member with that end point is running
-	First   string     `json:"first,omitempty"`   // firstEp of a host
-	Host    string     `json:"host,omitempty"`    // the directory of a host
-	// Of an arbitrator:
+	Taken   bool       `json:"taken,omitempty"`   // the member with that endpoint is running
+	First   string     `json:"first,omitempty"`   // the responding host's firstEp
+	Host    string     `json:"host,omitempty"`    // the responding host's directory
+	// Only an arbitrator sets the following fields.
 	Others []string      `json:"others,omitempty"` // end points of the cluster's other hosts
-	Lives  time.Duration `json:"lives,omitempty"`  // how long ago the host with that end point was heard; zero: never
+	Lives  time.Duration `json:"lives,omitempty"`  // time since contact with the endpoint's host; zero if never
 }
 
-// joinRequest is what a guest says; the network proves its directory.
+// joinRequest is the request of callJoin. The transport authenticates the sender's directory UUID.
 type joinRequest struct {
 	EndPoint string
-	Level    level.Level `json:",omitzero"` // of its program
+	Level    level.Level `json:",omitzero"` // feature level of the sender's binary
 }
 
-// joinForward is what the host that was asked tells the mnode master.
+// joinForward is a joinRequest as forwarded to the mnode leader.
 type joinForward struct {
 	EndPoint string
 	UUID     id.UUID
-	Vouched  bool        // mnode.AdmitDnode's
+	Vouched  bool        // as in mnode.AdmitDnode
 	Level    level.Level `json:",omitzero"`
 }
 
 type joinAnswer struct {
 	Dnode id.Host
-	View  json.RawMessage // with the cluster's secret
+	View  json.RawMessage // includes the cluster secret
 }
 
-// enter makes this host a member of a cluster, if it is not one yet: the first
-// host bootstraps it, every other joins it. So does a first host of which a cluster
-// knows already: its directory is gone, and it waits to be restored.
+// enter makes this host a cluster member, unless it is one already. The first host bootstraps
+// the cluster, and the others join it. A first host also joins if an existing cluster has its
+// endpoint; it has then lost its directory and waits for RESTORE DNODE.
 func (h *Host) enter(ctx context.Context) error {
 	self := h.record.Identity()
 	if self.Cluster == 0 {
@@ -107,8 +107,8 @@ func (h *Host) lookupWithin(ctx context.Context, addr string, admission peer.Sec
 	return a, err
 }
 
-// lookupArbitrator asks somebody who has to be an arbitrator. A data host at its
-// address answers too, and that it knows no cluster says nothing.
+// lookupArbitrator sends callLookup to the arbitrator at addr. It returns an error if a data host
+// answers instead, because that response would not show whether a cluster exists.
 func (h *Host) lookupArbitrator(ctx context.Context, addr string) (lookupAnswer, error) {
 	a, err := h.lookupWithin(ctx, addr, h.cfg.EnrolKey, farAnswer)
 	if err == nil && a.Witness == "" {
@@ -118,6 +118,7 @@ func (h *Host) lookupArbitrator(ctx context.Context, addr string) (lookupAnswer,
 	return a, err
 }
 
+// guestCall makes a JSON call to addr that does not require cluster membership.
 func (h *Host) guestCall(ctx context.Context, addr string, admission peer.Secret, method string, request, answer any) error {
 	body, err := json.Marshal(request)
 	if err != nil {
@@ -125,7 +126,7 @@ func (h *Host) guestCall(ctx context.Context, addr string, admission peer.Secret
 	}
 	reply, err := h.net.CallAddr(ctx, addr, admission, method, body)
 	if err != nil {
-		return err // it names method and addr
+		return err // the error already names method and addr
 	}
 	if json.Unmarshal(reply, answer) != nil { // the error would quote the unverified answer
 		return fmt.Errorf("call %s at %s: malformed answer", method, addr)
@@ -133,8 +134,8 @@ func (h *Host) guestCall(ctx context.Context, addr string, admission peer.Secret
 	return nil
 }
 
-// join knocks at the hosts of a cluster until one of them lets this host in. It
-// says once what an operator has to type.
+// join sends join requests to helpers until one of them admits this host. It logs once the
+// statement that an operator must run.
 func (h *Host) join(ctx context.Context, helpers []string) error {
 	said, log := map[string]string{}, loglimit.New(h.log)
 	for {
@@ -152,7 +153,7 @@ func (h *Host) join(ctx context.Context, helpers []string) error {
 			case errors.Is(err, peer.ErrSelf) && addr == h.cfg.FirstEP:
 				return fmt.Errorf("firstEp %s is this host, which calls itself %s: make firstEp agree with fqdn and serverPort", addr, h.cfg.EndPoint)
 			case errors.Is(err, peer.ErrSelf):
-				continue // secondEp is another name of this host: nobody to ask
+				continue // secondEp is an alias of this host
 			}
 			h.sayWaiting(log, said, addr, err)
 		}
@@ -162,13 +163,14 @@ func (h *Host) join(ctx context.Context, helpers []string) error {
 	}
 }
 
-// admission is the statement that lets this host in. Where all hosts have a joinKey it
-// is also right with the proof.
+// admission returns the CREATE DNODE statement that admits this host. It includes the proof,
+// which is also valid if all hosts have a joinKey.
 func (h *Host) admission() string {
 	return fmt.Sprintf("CREATE DNODE '%s'%s", h.cfg.EndPoint, mnode.Introduction(h.cfg.EndPoint, h.Self()))
 }
 
-// sayWaiting logs why this host is not in yet: once for each reason.
+// sayWaiting logs why this host has not been admitted and updates its readiness. said holds the
+// last error from each address, to suppress repeats.
 func (h *Host) sayWaiting(log *slog.Logger, said map[string]string, addr string, err error) {
 	text := err.Error()
 	if said[addr] == text {
@@ -189,7 +191,7 @@ func (h *Host) sayWaiting(log *slog.Logger, said map[string]string, addr string,
 		h.waits(state, addr+" answers: "+refused.Text)
 		log.Warn("this host is not let in", "by", addr, "reason", refused.Text)
 	default:
-		if h.Readiness().State != Unadmitted { // else what to type there is known
+		if h.Readiness().State != Unadmitted { // otherwise keep the more specific instructions
 			text := fmt.Sprintf("this host (%s) is in no cluster yet: %s does not answer (%v); start that host, and type %s there", h.cfg.EndPoint, addr, err, h.admission())
 			h.waits(Outside, text)
 		}
@@ -197,6 +199,7 @@ func (h *Host) sayWaiting(log *slog.Logger, said map[string]string, addr string,
 	}
 }
 
+// joined saves the identity from a successful join and adopts its View.
 func (h *Host) joined(a joinAnswer) error {
 	v, err := mnode.DecodeView(a.View)
 	if err != nil {
@@ -218,14 +221,14 @@ func (h *Host) joined(a joinAnswer) error {
 	return nil
 }
 
-// answerLookup tells a guest whether its end point belongs to a member.
+// answerLookup handles callLookup. It responds whether the caller's endpoint belongs to a member.
 func (h *Host) answerLookup(_ context.Context, from peer.Remote, body []byte) ([]byte, error) {
 	var q lookupRequest
 	if err := json.Unmarshal(body, &q); err != nil {
 		return nil, fmt.Errorf("read lookup: %w", err)
 	}
 	if own := h.record.Identity().Cluster; q.Cluster != 0 && own != 0 && q.Cluster != own {
-		h.claims.put(from.Source, from.Source) // unauthenticated: keep nothing that it has sent
+		h.claims.put(from.Source, from.Source) // unauthenticated, so store none of its content
 	}
 	v := h.View()
 	a := lookupAnswer{Cluster: h.record.Identity().Cluster, First: h.cfg.FirstEP, Host: h.Self().String()}
@@ -235,7 +238,7 @@ func (h *Host) answerLookup(_ context.Context, from peer.Remote, body []byte) ([
 	return json.Marshal(a)
 }
 
-// answerJoin takes a guest's knock to the mnode master.
+// answerJoin forwards a join request to the mnode leader.
 func (h *Host) answerJoin(ctx context.Context, from peer.Remote, body []byte) ([]byte, error) {
 	var q joinRequest
 	if err := json.Unmarshal(body, &q); err != nil {
@@ -262,7 +265,7 @@ func (h *Host) answerJoin(ctx context.Context, from peer.Remote, body []byte) ([
 	return reply, err
 }
 
-// serveJoin lets a host in, on the mnode master.
+// serveJoin handles a forwarded join request on the mnode leader.
 func (h *Host) serveJoin(ctx context.Context, _ id.UUID, _ id.Group, body []byte) ([]byte, error) {
 	var q joinForward
 	if err := json.Unmarshal(body, &q); err != nil {
@@ -284,18 +287,17 @@ func (h *Host) serveJoin(ctx context.Context, _ id.UUID, _ id.Group, body []byte
 	return json.Marshal(joinAnswer{Dnode: d.ID, View: view})
 }
 
-// Two hosts that were to be one cluster can each have bootstrapped one: started with
-// themselves as firstEp, or while they did not reach each other. Clients that know both
-// then write into two clusters. Each keeps asking the hosts that firstEp and secondEp
-// name which cluster they are in, and says with the question which its own is: so both
-// learn of it, whoever is configured wrongly.
+// Two hosts that were meant to form one cluster can each bootstrap their own, if each has itself
+// as firstEp or they could not reach each other. Clients that use both then write to two clusters.
+// Each host therefore polls firstEp and secondEp for their cluster ID, and includes its own in the
+// request. Both hosts detect the problem, whichever one is misconfigured.
 //
-// Only an answer from a configured address raises TWO_CLUSTERS. Any machine can send the
-// question, so the host that receives it shows a notice with the source address.
+// Only a response from a configured address raises TWO_CLUSTERS. Any machine can send the request,
+// so the host that receives it shows only a notice with the source address.
 
 const (
-	// unknownHostsEvery is how often a host asks; unknownHostsLast is how long an answer
-	// counts: three questions.
+	// unknownHostsEvery is the polling interval. A response remains valid for unknownHostsLast,
+	// which covers three polls.
 	unknownHostsEvery = 10 * time.Second
 	unknownHostsLast  = 35 * time.Second
 	// maxClaims bounds the source addresses that UNVERIFIED_CLAIM names.
@@ -347,8 +349,8 @@ func (r *recent[K, V]) expireLocked() {
 	maps.DeleteFunc(r.entries, func(_ K, e recentEntry[V]) bool { return time.Since(e.at) > unknownHostsLast })
 }
 
-// watchUnknownHosts asks the hosts that the configuration names, but for members that are
-// connected. The members among them are the seeds of a host that has no View.
+// watchUnknownHosts polls firstEp and secondEp, unless they are connected members. It records
+// hosts of other clusters. If this host has no View, it uses the members that it finds as seeds.
 func (h *Host) watchUnknownHosts(ctx context.Context) error {
 	for {
 		var seeds []peer.Peer
@@ -377,7 +379,8 @@ func (h *Host) watchUnknownHosts(ctx context.Context) error {
 	}
 }
 
-// rival says that secondEp is to bootstrap a cluster as this host is, empty if it is not so.
+// rival returns a message if secondEp, which sent a, is also configured to bootstrap a cluster.
+// Otherwise it returns "".
 func (h *Host) rival(a lookupAnswer) string {
 	if a.Cluster != 0 || a.First != h.cfg.SecondEP {
 		return ""

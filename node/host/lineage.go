@@ -22,40 +22,40 @@ var lineagesMagic = checkfile.Magic{'T', 'A', 'R', 'S', 'E', 'E', 'N', '1'}
 
 const (
 	lineagesName = "sightings"
-	// lineagesEvery is how often a host tells how far its log has come, and
-	// writes down what it was told: the rhythm of the pulse (R19). A copy that
-	// is younger passes if this host dies, too.
+	// lineagesEvery is how often a host announces its WAL sequence number and saves those of its
+	// peers. It matches the pulse interval (R19). A stale directory that is less than this far behind
+	// goes undetected if this host crashes too.
 	lineagesEvery = 5 * time.Second
 )
 
-// Lineages is what this host remembers of other directories, the arbitrator's
-// included, so that an old copy of one is known when it comes back (R30, R42).
+// Lineages records the last seen start and WAL sequence number of each peer's directory,
+// including the arbitrator's, in order to detect a stale directory when it connects (R30, R42).
 //
-// Verify, Heard and Copy may be called by any goroutine and wait for no disk.
+// Verify, Heard and Copy are safe for concurrent use and do no disk I/O.
 type Lineages struct {
 	path string
 	log  *slog.Logger
-	wake loop.Bell // save before the next round
+	wake loop.Bell // triggers a save before the next tick
 
 	mu struct {
 		sync.Mutex
 		seen    map[id.UUID]peer.LastSeen
-		copies  map[id.UUID]error // directories that are refused now
+		copies  map[id.UUID]error // directories that are currently rejected
 		changed bool              // since the last save
 	}
 
 	// ---- owned by Run ----
-	unkept bool // the last save failed, and that was said
+	unkept bool // the last save failed, and the failure was logged
 }
 
-// seenLine is one line of the file.
+// seenLine is one entry of the file.
 type seenLine struct {
 	UUID id.UUID
 	peer.LastSeen
 }
 
-// OpenLineages reads what earlier starts have seen. A file that can't be read
-// costs nothing but what it remembers, so it stops nobody.
+// OpenLineages loads the lineages saved in dir. If the file is unreadable, it logs an error and
+// starts empty, since only the detection of stale directories is weakened.
 func OpenLineages(dir string, log *slog.Logger) *Lineages {
 	s := &Lineages{path: filepath.Join(dir, lineagesName), log: log, wake: loop.NewBell()}
 	s.mu.seen, s.mu.copies = map[id.UUID]peer.LastSeen{}, map[id.UUID]error{}
@@ -89,8 +89,8 @@ func decodeLineages(b []byte) ([]seenLine, error) {
 	return list, nil
 }
 
-// Verify decides whether a directory continues what was seen of it, and
-// remembers it if so. It is a peer.Config's Verify.
+// Verify returns an error if l does not continue the last seen lineage of u, and otherwise
+// records l. It implements peer.Config.Verify.
 func (s *Lineages) Verify(_ id.Cluster, u id.UUID, l peer.Lineage) error {
 	s.mu.Lock()
 	was := s.mu.seen[u]
@@ -116,8 +116,7 @@ func (s *Lineages) Verify(_ id.Cluster, u id.UUID, l peer.Lineage) error {
 	return err
 }
 
-// Heard notes how far another directory's log has come. It is a peer.Config's
-// OnSequence.
+// Heard records a peer's WAL sequence number. It implements peer.Config.OnSequence.
 func (s *Lineages) Heard(from peer.Remote, sequence uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -128,8 +127,7 @@ func (s *Lineages) Heard(from peer.Remote, sequence uint64) {
 	}
 }
 
-// HeardAnswers notes the arbitrator's generation, which all its answers carry
-// (R30).
+// HeardAnswers records the arbitrator's generation, which all its responses carry (R30).
 func (s *Lineages) HeardAnswers(from peer.Remote, msgs []peer.Message) {
 	generation := uint64(0)
 	for i := range msgs {
@@ -142,19 +140,18 @@ func (s *Lineages) HeardAnswers(from peer.Remote, msgs []peer.Message) {
 	}
 }
 
-// Copy says why a directory is refused; nil: it is not.
+// Copy returns why directory u is rejected as stale, or nil if it is not.
 func (s *Lineages) Copy(u id.UUID) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.mu.copies[u]
 }
 
-// LinkLost makes Run write down what was heard: whoever has gone may come back
-// as something else.
+// LinkLost makes Run save at once, because the disconnected peer may return with a stale directory.
 func (s *Lineages) LinkLost() { s.wake.Ring() }
 
-// Run tells others how far this host's log has come, and keeps what they tell,
-// until ctx ends; then it does both once more.
+// Run periodically announces this host's WAL sequence number by calling tell, and saves those of
+// the peers. When ctx ends, it does both once more and returns.
 func (s *Lineages) Run(ctx context.Context, sequence func() uint64, tell func(sequence uint64)) error {
 	tick := time.NewTicker(lineagesEvery)
 	defer tick.Stop()
@@ -176,8 +173,7 @@ func (s *Lineages) Run(ctx context.Context, sequence func() uint64, tell func(se
 	return nil
 }
 
-// save replaces the file if anything has changed. A disk that refuses it stops
-// nothing: the next round tries again.
+// save rewrites the file if anything has changed. A failure is logged and retried on the next call.
 func (s *Lineages) save() {
 	s.mu.Lock()
 	if !s.mu.changed {

@@ -15,7 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 )
 
-// The methods that reach the mnode master.
+// The methods for managing metadata and groups. Unless noted, the mnode leader serves them.
 const (
 	methodExec     = "mnode.exec"     // [index of the caller's View][envelope] -> execAnswer
 	methodView     = "mnode.view"     // [index of the caller's View] -> View, empty if not newer
@@ -23,19 +23,19 @@ const (
 	methodPlan     = "mnode.plan"     // nothing -> list of mnode.PlanRow
 	methodChange   = "group.change"   // consensus.Change, to the leader of the group
 	methodTransfer = "group.transfer" // replica u64, to the leader of the group
-	methodLeads    = "group.leads"    // nothing; refused by whoever does not lead the group
+	methodLeads    = "group.leads"    // empty; any host but the group's leader rejects it
 	callPush       = "host.view"      // View, to any host
 )
 
-// execAnswer is what a statement did, and the View that holds it.
+// execAnswer is the result of a command, with a View that includes its effect.
 type execAnswer struct {
 	Result mnode.Result
 	View   json.RawMessage `json:",omitempty"`
-	// Creating: the statement was done, but the database can't be used yet.
+	// Creating is set if the command succeeded but the database is not usable yet.
 	Creating *mnode.Error `json:",omitempty"`
 }
 
-// registerCalls offers what other hosts and guests call.
+// registerCalls registers the handlers for calls from members and unauthenticated peers.
 func (h *Host) registerCalls() {
 	h.net.HandleAll(callLookup, h.answerLookup)
 	h.net.HandleAll(callJoin, h.answerJoin)
@@ -52,9 +52,8 @@ func (h *Host) registerCalls() {
 	h.Handle(methodRollCall, h.serveRollCall)
 }
 
-// exec runs one command on the mnode master and returns once this host's own
-// View holds what it did. A repetition inside it does not run twice: it carries
-// an id.
+// exec runs a command on the mnode leader and returns once the local View includes its effect.
+// The command carries a request ID, so retries are idempotent.
 func (h *Host) exec(ctx context.Context, c mnode.Command) (mnode.Result, error) {
 	request := mnode.Request{Boot: h.Boot(), Seq: h.sequence.Add(1)}
 	envelope, err := mnode.Envelope{Request: request, Command: c}.Encode()
@@ -108,8 +107,8 @@ func (h *Host) serveExec(ctx context.Context, _ id.UUID, _ id.Group, body []byte
 	return json.Marshal(a)
 }
 
-// Refresh asks the mnode master for the newest View: what is not in it did not
-// exist when the call began.
+// Refresh fetches the newest View from the mnode leader. The result includes every change that
+// was committed before the call.
 func (h *Host) Refresh(ctx context.Context) (*mnode.View, error) {
 	body := binary.LittleEndian.AppendUint64(nil, uint64(h.View().Index))
 	reply, err := h.Forward(ctx, id.Mnode, methodView, body)
@@ -150,8 +149,8 @@ func (h *Host) serveView(ctx context.Context, _ id.UUID, _ id.Group, body []byte
 	return mnode.EncodeView(v)
 }
 
-// servePush takes a View that the mnode master hands out. A host that was away for long may
-// never have heard of that master, so only those that were dropped are refused.
+// servePush adopts a View pushed by the mnode leader. After a long outage the leader may be
+// missing from the local View, so only senders that are known to be dropped are rejected.
 func (h *Host) servePush(_ context.Context, from id.UUID, body []byte) ([]byte, error) {
 	if d, _ := h.View().DnodeOf(from); d.Dropped {
 		return nil, fmt.Errorf("dnode %d was dropped", d.ID)
@@ -167,8 +166,8 @@ func (h *Host) servePush(_ context.Context, from id.UUID, body []byte) ([]byte, 
 	return nil, nil
 }
 
-// CreateDnode admits the host that will report from endPoint with the directory that
-// proof names. Where none is needed (proved) it need not be up.
+// CreateDnode admits the host at endPoint whose directory matches proof. If no proof is required
+// (see proved), the host need not be running yet.
 func (h *Host) CreateDnode(ctx context.Context, endPoint, proof string) (id.Host, error) {
 	if err := h.proved(endPoint, proof); err != nil {
 		return 0, err
@@ -182,8 +181,7 @@ func (h *Host) DropDnode(ctx context.Context, n id.Host) error {
 	return h.Exec(ctx, mnode.DropDnode{Dnode: n})
 }
 
-// RestoreDnode lets the next empty directory that reports from a dnode's end
-// point take its place.
+// RestoreDnode lets the next empty directory that joins from dnode n's endpoint replace that dnode.
 func (h *Host) RestoreDnode(ctx context.Context, n id.Host, proof string) error {
 	if d, ok := h.View().Dnode(n); ok {
 		if err := h.proved(d.EndPoint, proof); err != nil {
@@ -193,8 +191,9 @@ func (h *Host) RestoreDnode(ctx context.Context, n id.Host, proof string) error 
 	return h.Exec(ctx, mnode.RestoreDnode{Dnode: n, Proof: proof})
 }
 
-// proved refuses to let in the first process that knocks: it would be given the cluster's secret. On
-// the machine itself, and among hosts with a joinKey, nobody else can.
+// proved returns an error if a required proof is missing. Without a proof, the first process to
+// send a join request would receive the cluster secret. No proof is required for a loopback
+// endpoint or with a joinKey, since other machines cannot join in those cases.
 func (h *Host) proved(endPoint, proof string) error {
 	if proof != "" || h.cfg.JoinKey != (peer.Secret{}) || mnode.Loopback(endPoint) {
 		return nil
@@ -203,22 +202,21 @@ func (h *Host) proved(endPoint, proof string) error {
 		"Invalid parameters: PROOF '...' is missing, which says that the host at %s is yours: start tnode there, with an empty dataDir; its log and tnode status there print the whole statement (or give all hosts the same joinKey)", endPoint)}
 }
 
-// CreateDatabase returns once the database can be used, or with code
-// mnode.CodeCreating if that takes more than 20 s: it goes on all the same.
-// Its owner, if there is one, gets READ, WRITE and REPLICATE on it.
+// CreateDatabase creates a database and returns once it is usable. After 20 s it returns an error
+// with code mnode.CodeCreating, and the creation continues in the background. The owner, if any,
+// is granted READ, WRITE and REPLICATE on the database.
 func (h *Host) CreateDatabase(ctx context.Context, name string, o mnode.Options, owner string) error {
 	return h.Exec(ctx, mnode.CreateDatabase{Name: name, Options: o, Owner: owner})
 }
 
-// Define has all vgroups of a database carry out a statement about a super table. It
-// returns once they have, or with mnode.CodeConflict if one has no master: the
-// statement goes on all the same.
+// Define runs a super table statement in all vgroups of a database, and waits for them. If one
+// has no leader, it returns an error with code mnode.CodeConflict, and the statement continues in
+// the background.
 func (h *Host) Define(ctx context.Context, d mnode.Define) error {
 	return h.Exec(ctx, d)
 }
 
-// Exec runs a command that needs nothing of this host but the way to the mnode master.
-// It returns once this host's View holds the change.
+// Exec runs a command on the mnode leader. It returns once the local View includes the change.
 func (h *Host) Exec(ctx context.Context, c mnode.Command) error {
 	_, err := h.exec(ctx, c)
 	return err
@@ -233,7 +231,7 @@ func (h *Host) CreateUser(ctx context.Context, name, password string, a mnode.Ac
 	return h.Exec(ctx, mnode.CreateUser{Name: name, Hash: hash, Default: password == mnode.DefaultPassword, Account: a})
 }
 
-// AlterUser gives an account another password, other settings or both.
+// AlterUser changes an account's password, its settings or both.
 func (h *Host) AlterUser(ctx context.Context, name, password string, a mnode.Account) error {
 	c := mnode.AlterUser{Name: name, Default: password == mnode.DefaultPassword, Account: a, EndTokens: a.Enable != nil && !*a.Enable}
 	if password != "" || a == (mnode.Account{}) {
@@ -281,7 +279,7 @@ func (h *Host) serveCachedView(context.Context, id.UUID, id.Group, []byte) ([]by
 	return mnode.EncodeView(h.View())
 }
 
-// BalancePlan asks the mnode master what it is going to move.
+// BalancePlan returns the moves that the mnode leader plans for load balancing.
 func (h *Host) BalancePlan(ctx context.Context) (rows []mnode.PlanRow, err error) {
 	reply, err := h.Forward(ctx, id.Mnode, methodPlan, nil)
 	if err != nil {
@@ -322,8 +320,8 @@ func (h *Host) masterConfig() mnode.MasterConfig {
 	}
 }
 
-// ChangeMembers goes straight to the host that the master saw leading; if that
-// has changed, the master's next look names another.
+// ChangeMembers calls leader directly, without retries. If leadership has changed, the mnode
+// leader's next planning round uses the new one.
 func (m masterCalls) ChangeMembers(ctx context.Context, leader id.UUID, g id.Group, c consensus.Change) error {
 	body, err := json.Marshal(c)
 	if err != nil {
@@ -341,7 +339,7 @@ func (h *Host) serveChange(ctx context.Context, _ id.UUID, g id.Group, body []by
 	return nil, h.groups.ChangeMembers(ctx, g, c)
 }
 
-// Transfer goes the same way.
+// Transfer asks leader to transfer leadership. Like ChangeMembers, it does not retry.
 func (m masterCalls) Transfer(ctx context.Context, leader id.UUID, g id.Group, to id.Replica) error {
 	_, err := m.try(ctx, leader, g, methodTransfer, binary.LittleEndian.AppendUint64(nil, uint64(to)))
 	return err
@@ -354,8 +352,8 @@ func (h *Host) serveTransfer(ctx context.Context, _ id.UUID, g id.Group, body []
 	return nil, h.groups.Transfer(ctx, g, id.Replica(binary.LittleEndian.Uint64(body)))
 }
 
-// MethodDefine is how the master of a vgroup is told to carry out an mnode.Order; it
-// answers nothing, or refuses with a code.
+// MethodDefine asks a vgroup's leader to execute an mnode.Order. The response is empty, or an
+// error with a code.
 const MethodDefine = "vgroup.define"
 
 func (m masterCalls) Define(ctx context.Context, g id.Group, order mnode.Order) (*mnode.Error, error) {

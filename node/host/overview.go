@@ -14,18 +14,18 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// Overview is the cluster as this host knows it now. It never waits: roles of
-// groups with a replica here come from that replica, the rest from what the
-// mnode master last told, with its age.
+// An Overview is a snapshot of the cluster's status as seen from this host. The roles of a group
+// come from the local replica if there is one. The rest comes from the mnode leader's last
+// response, and is shown with its age.
 type Overview struct {
 	View         *mnode.View
 	Self         id.Host // this host, zero until it is a member
-	Master       id.Host // mnode master, zero if none is known
+	Master       id.Host // the mnode leader, zero if none is known
 	Dnodes       []DnodeRow
 	Arbitrator   *DnodeRow // nil if none is configured
 	Mnodes       []MnodeRow
 	Metadata     GroupRow   // the mnode's own group
-	Groups       []GroupRow // those of databases, by group
+	Groups       []GroupRow // the vgroups, sorted by ID
 	Tasks        []mnode.Task
 	UnknownHosts []UnknownHost // hosts of other clusters that answer at firstEp or secondEp
 	Claims       []netip.Addr  // sources of unverified calls that name another cluster
@@ -43,29 +43,29 @@ type DnodeRow struct {
 	Role          string // any, arb
 	Created       time.Time
 	mnode.Unready // why it is offline
-	// RemovalBlocked says why a host that has been away for longer than
-	// offlineThreshold is still a member; empty: it is not that long.
+	// RemovalBlocked explains why a host that has been offline for longer than offlineThreshold
+	// is still a member. It is empty for other hosts.
 	RemovalBlocked string
 	Version        string
 	Labels         mnode.Labels
-	Copy           bool            // its directory is refused as an old copy
-	Emptied        bool            // another directory answers there; of the arbitrator only
-	Refuses        error           // it answers, and does not serve this cluster: why; of the arbitrator only
-	Arbitrated     bool            // its connection to the arbitrator stands: both have proved who they are
-	Ahead          time.Duration   // of its clock before this host's, as far as a report tells; zero for this host
-	Findings       []alarm.Finding // what it finds wrong with itself
+	Copy           bool            // its directory is rejected as stale
+	Emptied        bool            // arbitrator only: another directory answers at its address
+	Refuses        error           // arbitrator only: why it answers but does not serve this cluster
+	Arbitrated     bool            // it has an authenticated connection to the arbitrator
+	Ahead          time.Duration   // its clock minus this host's, from its report; zero for this host
+	Findings       []alarm.Finding // the problems that it reports about itself
 	Scrub          mnode.Scrub
-	Seen           time.Duration // age of what is shown; negative: never heard of
+	Seen           time.Duration // age of the information; negative if there is none
 }
 
-// DnodeStatus says whether a machine does its part.
+// A DnodeStatus is the availability of a machine.
 type DnodeStatus uint8
 
-// What a machine can be, the cautious one first.
+// The statuses of a machine. The zero value is DnodeOffline.
 const (
 	DnodeOffline DnodeStatus = iota
 	DnodeReady
-	DnodeDropping // it is to leave the cluster
+	DnodeDropping // it is being removed from the cluster
 )
 
 func (s DnodeStatus) String() string { return [...]string{"offline", "ready", "dropping"}[s] }
@@ -87,14 +87,14 @@ type GroupRow struct {
 	Tables   int64
 	Onlines  int // members that are master or slave
 	Members  []MemberRow
-	Mode     consensus.Mode // over the replicas that vote; see Safety
-	Missing  int            // data replicas that are wanted and do not vote
-	Joining  int            // of those, being made
+	Mode     consensus.Mode // considers only voting replicas; see Safety
+	Missing  int            // configured data replicas that are absent or do not vote
+	Joining  int            // data replicas that are being added
 	Feed     consensus.FeedState
-	Refusal  peer.Refusal // why the arbitrator votes no more for it
-	// Unanswered is how long the arbitrator has owed the master an answer.
+	Refusal  peer.Refusal // why the arbitrator no longer votes in this group
+	// Unanswered is how long the leader has been waiting for a response from the arbitrator.
 	Unanswered time.Duration
-	Waits      string // whom it waits for, while it has no master
+	Waits      string // the machines that the group is waiting for, if it has no leader
 	Seen       time.Duration
 }
 
@@ -108,11 +108,11 @@ type MemberRow struct {
 	FailedEntry id.Index `json:",omitzero"`
 }
 
-// Copy is how much of another replica's state has arrived, in bytes; zero while
-// none is on its way. Bytes is about right.
+// Copy is the progress of a snapshot transfer in bytes. It is zero if none is in progress. The
+// total, Bytes, is an estimate.
 type Copy struct{ Done, Bytes uint64 }
 
-// Overview collects what this host knows.
+// Overview returns the cluster's status as seen from this host. It does not block.
 func (h *Host) Overview() Overview {
 	now, v := time.Now(), h.View()
 	o := Overview{View: v, Self: h.Dnode(), UnknownHosts: h.unknownHosts.values(), Claims: h.claims.values()}
@@ -146,7 +146,7 @@ func (h *Host) Overview() Overview {
 	return o
 }
 
-// masterOf is the mnode master as this host knows it, zero if it knows none.
+// masterOf returns the mnode leader, or zero if none is known.
 func (h *Host) masterOf(now time.Time, v *mnode.View) id.Host {
 	var master id.UUID
 	if s, ok := h.groups.Status(id.Mnode); ok {
@@ -161,8 +161,8 @@ func (h *Host) masterOf(now time.Time, v *mnode.View) id.Host {
 	return d.ID
 }
 
-// shown returns the data members of a group, one for each dnode: while a lost
-// replica is being replaced, the new one.
+// shown returns the data members of g, one for each dnode. If a lost replica is being replaced,
+// it returns the replacement.
 func shown(g mnode.Group) []mnode.Member {
 	data := g.Data()
 	var out []mnode.Member
@@ -174,13 +174,13 @@ func shown(g mnode.Group) []mnode.Member {
 	return out
 }
 
-// groupRow shows a group. What this host's own replica sees comes first: a
-// change of master shows at once.
+// groupRow returns the status of g. It prefers the local replica's status to reports, so that
+// a leader change shows at once.
 func (h *Host) groupRow(g mnode.Group, hosts map[id.Host]known) GroupRow {
 	row := GroupRow{Group: g.ID, Database: g.Database, Status: g.State, Seen: -1}
 	own, here := h.groups.Status(g.ID)
 	leader := own.Leader
-	var master consensus.Status // as it says itself
+	var master consensus.Status // the leader's own status
 	for _, m := range shown(g) {
 		k := hosts[m.Dnode]
 		line, has := k.report.Group(g.ID)
@@ -225,8 +225,8 @@ func (h *Host) groupRow(g mnode.Group, hosts map[id.Host]known) GroupRow {
 	return row
 }
 
-// copyOf finds the copy on its way to a replica among what one host knows of a
-// group's members: only its receiver and its sender know.
+// copyOf returns the progress of a snapshot transfer to replica r, given one host's member
+// statuses. Only the sender and the receiver have this information.
 func copyOf(r id.Replica, members []consensus.MemberStatus) Copy {
 	for _, m := range members {
 		if m.Replica == r {
@@ -236,8 +236,8 @@ func copyOf(r id.Replica, members []consensus.MemberStatus) Copy {
 	return Copy{}
 }
 
-// seenRole is another member's role as this host's replica sees it, which is
-// newer than the report when the leader has just changed.
+// seenRole returns another member's role as seen by the local replica. After a leader change,
+// that is more recent than the member's report.
 func seenRole(own consensus.Status, m mnode.Member, line mnode.GroupReport) consensus.Role {
 	if m.UUID == own.Leader {
 		return consensus.RoleMaster
@@ -247,24 +247,24 @@ func seenRole(own consensus.Status, m mnode.Member, line mnode.GroupReport) cons
 		return own.Members[i].Role
 	}
 	if line.Role == consensus.RoleMaster {
-		return consensus.RoleUnsynced // it was, until a moment ago
+		return consensus.RoleUnsynced // it has just lost leadership
 	}
 	return line.Role
 }
 
-// Failovers returns the changes of master that this host knows of, newest first.
-// It never waits; the slice is the caller's.
+// Failovers returns the known leader changes, newest first. It does not block, and the caller
+// owns the slice.
 func (h *Host) Failovers() []mnode.Failover {
 	list := slices.Clone(h.View().Failovers)
 	slices.Reverse(list)
 	return list
 }
 
-// waitsFor names whom a group without a master waits for: the members that are
-// not connected to this host. Empty: all are, and an election is all it takes.
+// waitsFor returns the names of the members that a leaderless group is waiting for: those that
+// are not connected to this host. It returns "" if all are connected and only an election is needed.
 //
-// With the arbitrator connected the one that is named is certainly needed: had
-// this host everything that was acknowledged, the arbitrator would have voted.
+// If the arbitrator is connected, the named host is certainly needed: the arbitrator would have
+// voted for this host if it had all acknowledged entries.
 func (h *Host) waitsFor(g mnode.Group) string {
 	return waits(g, h.Self(), h.linked(), func(d id.Host) string {
 		at, _ := h.View().Dnode(d)
@@ -286,8 +286,8 @@ func waits(g mnode.Group, self id.UUID, linked links, endPoint func(id.Host) str
 	return strings.Join(away, " or ")
 }
 
-// arbitratorNamed names the arbitrator where it is waited for. If it was emptied, the
-// program is there, and what is missed is its directory (R41).
+// arbitratorNamed returns the name of an arbitrator that is being waited for. If it was emptied,
+// its process is running but its original directory is missing (R41).
 func arbitratorNamed(endPoint string, emptied bool) string {
 	if emptied {
 		return fmt.Sprintf("the true directory of the arbitrator (%s)", endPoint)
@@ -295,7 +295,8 @@ func arbitratorNamed(endPoint string, emptied bool) string {
 	return fmt.Sprintf("the arbitrator (%s)", endPoint)
 }
 
-// cutOff reports whether there are other members and nobody answers where they are.
+// cutOff reports whether there are other hosts, and nothing answers at their addresses or at the
+// arbitrator's.
 func (h *Host) cutOff() bool {
 	at := h.linked()
 	others := false
@@ -314,22 +315,22 @@ func (h *Host) cutOff() bool {
 	return others
 }
 
-// reach is what answers where a member is. Zero: nobody.
+// reach describes the response at a member's address. Zero means that there is none.
 type reach uint8
 
 const (
-	linkedTo     reach = iota + 1 // the member
-	anotherThere                  // a program with another directory: the member's is lost, or elsewhere
-	refusesUs                     // the arbitrator, which does not serve this cluster
+	linkedTo     reach = iota + 1 // the member is connected
+	anotherThere                  // a process with another directory answers; the member's is lost or moved
+	refusesUs                     // the arbitrator answers, but rejects this cluster
 )
 
-// links is who answers for which directory.
+// links maps each peer's directory to its reachability.
 type links map[id.UUID]reach
 
 // to reports whether the directory itself is connected.
 func (l links) to(u id.UUID) bool { return l[u] == linkedTo }
 
-// linked tells where members are whether somebody answers now.
+// linked returns the current reachability of all peers.
 func (h *Host) linked() links {
 	out := links{}
 	for _, l := range h.net.Links() {

@@ -13,44 +13,44 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 )
 
-// Readiness says whether a host may serve clients, and if not, why.
+// Readiness describes whether a host may serve clients, and if not, why.
 //
-//	outside ◀── asks again ──▶ unadmitted
-//	   └───────── let in ─────────┘
+//	outside ◀─── retries ───▶ unadmitted
+//	   └──────── admitted ────────┘
 //	                 ▼
-//	             starting ── replicas run ──▶ bootstrapping ── record begins ──▶ serving
-//	                                                                             │     ▲
-//	                                                   the mnode takes no report │     │ it does again
-//	                                                                             ▼     │
-//	old copy ◀── from everywhere, for the life of the process                    dropped
+//	             starting ── replicas run ──▶ bootstrapping ── has metadata ──▶ serving
+//	                                                                            │     ▲
+//	                                                  mnode rejects its reports │     │ accepts them
+//	                                                                            ▼     │
+//	old copy ◀── from any state, for the life of the process                    dropped
 //
-// It is a value. Writers replace it with readiness.step; readers never wait for them.
+// It is an immutable value. Writers replace it with readiness.step, and readers never block.
 type Readiness struct {
 	State ReadyState
-	What  string // for people; empty while it serves
-	Next  string // what to do about it, if What does not say it
+	What  string // readable explanation; empty while serving
+	Next  string // the remedy, unless What includes it
 }
 
-// ReadyState is how far a host has come on its way to serve.
+// A ReadyState is a host's stage on the way to serving clients.
 type ReadyState uint8
 
-// The states of a host, the cautious one first.
+// The states of a host. The zero value does not serve.
 const (
-	Outside       ReadyState = iota // in no cluster yet: it looks for one, or waits for another machine
-	Unadmitted                      // in no cluster until an operator does something
+	Outside       ReadyState = iota // not in a cluster; searching for one or waiting for another machine
+	Unadmitted                      // not in a cluster; an operator must act
 	Starting                        // a member: its replicas are being opened
 	Bootstrapping                   // a member without a View: the first host of a new cluster, or one that lost its cache
 	Serving
-	Dropped // the mnode master takes no report of it: it hears nothing new of users and tables
-	OldCopy // its data directory is an old copy of itself (R42)
+	Dropped // the mnode leader rejects its reports, so its metadata is no longer updated
+	OldCopy // its data directory is stale (R42)
 )
 
 func (s ReadyState) String() string {
 	return [...]string{"outside", "unadmitted", "starting", "bootstrapping", "serving", "dropped", "old copy"}[s]
 }
 
-// Err is what clients are told; nil: the host serves. Where somebody has to type something
-// it has the code of a dnode that does not exist.
+// Err returns the error for clients, or nil if the host serves. In the states Unadmitted and
+// Dropped, which need an operator, the error has the code mnode.CodeNoDnode.
 func (r Readiness) Err() error {
 	text := r.What
 	if r.Next != "" {
@@ -65,10 +65,10 @@ func (r Readiness) Err() error {
 	return errors.New(text)
 }
 
-// passes reports whether it only takes a moment until the host serves.
+// passes reports whether the state is transient, so that the host will serve shortly.
 func (r Readiness) passes() bool { return r.State == Starting || r.State == Bootstrapping }
 
-// asked is what came of asking for a place in a cluster: the host is outside, or unadmitted.
+// asked returns the state after a failed attempt to enter a cluster. s is Outside or Unadmitted.
 func (r Readiness) asked(s ReadyState, what string) Readiness {
 	if r.State > Unadmitted {
 		return r
@@ -76,7 +76,7 @@ func (r Readiness) asked(s ReadyState, what string) Readiness {
 	return Readiness{State: s, What: what}
 }
 
-// letIn makes the host a member.
+// letIn returns the state after the host has become a member.
 func (r Readiness) letIn() Readiness {
 	if r.State > Unadmitted {
 		return r
@@ -84,7 +84,7 @@ func (r Readiness) letIn() Readiness {
 	return Readiness{State: Starting, What: "this host is starting"}
 }
 
-// runs follows when the replicas of the host run.
+// runs returns the state after the host's replicas have started.
 func (r Readiness) runs() Readiness {
 	if r.State != Starting {
 		return r
@@ -92,7 +92,8 @@ func (r Readiness) runs() Readiness {
 	return Readiness{State: Bootstrapping, What: "this host is waiting for the cluster's metadata"}
 }
 
-// recorded looks whether the cluster's record has begun. The host may have had it before.
+// recorded moves from Bootstrapping to Serving if v contains the cluster's initial metadata. The
+// host may have had v before it reached Bootstrapping.
 func (r Readiness) recorded(v *mnode.View) Readiness {
 	if r.State != Bootstrapping || len(v.Users) == 0 {
 		return r
@@ -100,8 +101,8 @@ func (r Readiness) recorded(v *mnode.View) Readiness {
 	return Readiness{State: Serving}
 }
 
-// reported is what the mnode master says of a report, which a host sends once its replicas
-// run. Empty: the master takes it.
+// reported returns the state after the mnode leader has answered a status report. refusal is
+// empty if the leader accepted the report. A host sends reports once its replicas run.
 func (r Readiness) reported(refusal string) Readiness {
 	switch {
 	case r.State <= Unadmitted, r.State == OldCopy:
@@ -113,7 +114,7 @@ func (r Readiness) reported(refusal string) Readiness {
 	return r
 }
 
-// outdated ends the service of the host for good. The first reason stays.
+// outdated returns the final state OldCopy. The first reason is kept.
 func (r Readiness) outdated(what, next string) Readiness {
 	if r.State == OldCopy {
 		return r
@@ -121,10 +122,10 @@ func (r Readiness) outdated(what, next string) Readiness {
 	return Readiness{State: OldCopy, What: what, Next: next}
 }
 
-// readiness is the Readiness of this host, for all who have news of it and who ask.
+// readiness holds the current Readiness. It is safe for concurrent use.
 type readiness struct {
 	mu      sync.Mutex
-	now     atomic.Pointer[Readiness] // replaced with mu held; nil: the zero one
+	now     atomic.Pointer[Readiness] // replaced with mu held; nil means the zero value
 	changed loop.Signal
 }
 
@@ -135,7 +136,7 @@ func (x *readiness) get() Readiness {
 	return Readiness{}
 }
 
-// step takes news.
+// step applies a state transition and notifies the watchers.
 func (x *readiness) step(news func(Readiness) Readiness) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -144,11 +145,11 @@ func (x *readiness) step(news func(Readiness) Readiness) {
 	x.changed.Notify()
 }
 
-// Readiness says whether this host may serve clients now. It costs nothing.
+// Readiness returns whether this host may serve clients now. It does not block.
 func (h *Host) Readiness() Readiness { return h.readiness.get() }
 
-// AwaitReady returns nil once this host may serve clients. It waits, for as long as ctx and
-// patience last, only for what passes by itself.
+// AwaitReady returns nil once this host may serve clients, and otherwise Readiness.Err. It waits
+// only in transient states, until ctx ends or patience has passed.
 func (h *Host) AwaitReady(ctx context.Context, patience time.Duration) error {
 	if r := h.Readiness(); !r.passes() {
 		return r.Err()
@@ -169,12 +170,13 @@ func (h *Host) AwaitReady(ctx context.Context, patience time.Duration) error {
 	}
 }
 
-// BecomeOldCopy ends the service of this host for good: its data directory is an old copy.
+// BecomeOldCopy permanently stops this host from serving clients because its data directory is
+// stale. The arguments set Readiness.What and Readiness.Next.
 func (h *Host) BecomeOldCopy(what, next string) {
 	h.readiness.step(func(r Readiness) Readiness { return r.outdated(what, next) })
 }
 
-// firstReadiness is that of a host that begins.
+// firstReadiness returns the initial state of this host.
 func (h *Host) firstReadiness() Readiness {
 	switch {
 	case h.Dnode() != 0:
@@ -186,7 +188,7 @@ func (h *Host) firstReadiness() Readiness {
 		h.cfg.EndPoint, h.cfg.FirstEP, h.admission())}
 }
 
-// waits keeps what came of asking for a place in a cluster.
+// waits records why this host has not entered a cluster yet.
 func (h *Host) waits(s ReadyState, what string) {
 	h.readiness.step(func(r Readiness) Readiness { return r.asked(s, what) })
 }

@@ -12,11 +12,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// retryReconcile is when a step that failed is tried again.
+// retryReconcile is the delay before a failed reconciliation is retried.
 const retryReconcile = time.Second
 
-// attachStored starts every replica that this host holds, without asking
-// anybody. One that can't be opened is a fault of its own; the others run.
+// attachStored starts every replica in the Record, without contacting other hosts. A replica that
+// cannot be opened is marked faulty and does not affect the others.
 func (h *Host) attachStored(ctx context.Context) error {
 	stored, err := h.groups.Stored()
 	if err != nil {
@@ -42,12 +42,12 @@ func (h *Host) attachStored(ctx context.Context) error {
 		h.log.Error("the log holds a group that this host's record does not know", "group", g)
 	}
 	if h.record.Identity().Bootstrapping {
-		h.reconcile(ctx, h.View()) // a first host has nothing to start with
+		h.reconcile(ctx, h.View()) // a first host must create its mnode replica
 	}
 	return ctx.Err()
 }
 
-// attach opens a replica whose state is durable up to checkpointed, as the log says.
+// attach opens a stored replica. According to the WAL, its state is durable up to checkpointed.
 func (h *Host) attach(ctx context.Context, r replica, checkpointed id.Index) {
 	sm, err := h.openMachine(r.replicaRecord, checkpointed)
 	if err == nil {
@@ -65,7 +65,7 @@ func (h *Host) attach(ctx context.Context, r replica, checkpointed id.Index) {
 	h.advance(ctx, r.step(opened))
 }
 
-// advance keeps a replica after a step, and lets it work once it is to run.
+// advance stores r after a state transition, and starts its workers if it is now running.
 func (h *Host) advance(ctx context.Context, r replica) {
 	h.replicas.put(r)
 	if r.state != stateRunning {
@@ -78,14 +78,14 @@ func (h *Host) advance(ctx context.Context, r replica) {
 	}
 	h.begin(ctx, func(ctx context.Context) error {
 		if err := r.open.shard.Run(ctx); ctx.Err() == nil {
-			h.log.Info("shard ends", "group", r.Group, "reason", err) // closed with its group
+			h.log.Info("shard ends", "group", r.Group, "reason", err) // it was closed with its group
 		}
 		return nil
 	})
 }
 
-// fail keeps a replica after a step that did not succeed; the report carries the reason.
-// Once ctx has ended nothing is wrong with the replica: this host stops.
+// fail stores r with the reason for a failed step, which status reports then include. If ctx has
+// ended, the failure is due to shutdown and the reason is ignored.
 func (h *Host) fail(ctx context.Context, r replica, reason string) {
 	was := h.replicas.get(r.Group).fault
 	if ctx.Err() != nil {
@@ -96,8 +96,7 @@ func (h *Host) fail(ctx context.Context, r replica, reason string) {
 	h.replicas.put(r.failed(reason))
 }
 
-// reconcileLoop makes this host equal to each newer View, and tries again what
-// failed.
+// reconcileLoop reconciles this host with each new View, and retries after failures.
 func (h *Host) reconcileLoop(ctx context.Context) error {
 	saved, inForce := &mnode.View{}, h.cfg.Arbitrator // the first View may not be from the cache
 	retry := time.NewTimer(0)
@@ -111,7 +110,7 @@ func (h *Host) reconcileLoop(ctx context.Context) error {
 		}
 		v := h.View()
 		if v.After(saved) {
-			// Not needed for safety, so a disk that refuses it stops nothing.
+			// The cache is not needed for safety, so a write error is only logged.
 			if err := saveView(h.cfg.DataDir, v); err != nil {
 				h.log.Warn("view can't be cached", "err", err)
 			} else {
@@ -134,8 +133,8 @@ func (h *Host) reconcileLoop(ctx context.Context) error {
 	}
 }
 
-// sayOverruled says that this host's configuration names another arbitrator than
-// the one that is in force now (ALTER CLUSTER ARBITRATOR), if that is news.
+// sayOverruled logs a warning if the current arbitrator has changed from was (ALTER CLUSTER
+// ARBITRATOR) and differs from the configured one. It returns the current arbitrator's endpoint.
 func (h *Host) sayOverruled(v *mnode.View, was string) string {
 	now := v.Arbitrator.EndPoint
 	if v.Cluster.ID == 0 || now == was {
@@ -148,13 +147,14 @@ func (h *Host) sayOverruled(v *mnode.View, was string) string {
 	return now
 }
 
-// reconcile makes this host's replicas equal to v. It reports whether they are.
+// reconcile removes, forms and creates local replicas to match v. It reports whether all steps
+// succeeded.
 func (h *Host) reconcile(ctx context.Context, v *mnode.View) (equal bool) {
 	if v.Cluster.ID == 0 {
 		v = h.bootstrapView()
 	}
 	equal = true
-	// First what goes: a group may have another replica of this host by now.
+	// Remove first, because v may assign this host a new replica of the same group.
 	for _, r := range h.replicas.due(doRemove, v, h.Self()) {
 		equal = h.remove(ctx, r) && equal
 	}
@@ -168,8 +168,8 @@ func (h *Host) reconcile(ctx context.Context, v *mnode.View) (equal bool) {
 	return h.note(ctx, h.replicas.due(doNote, v, h.Self())) && equal
 }
 
-// bootstrapView is what a first host goes by until the cluster's record begins: it is to
-// have the first replica of the mnode. Empty: this host is not the first.
+// bootstrapView returns the View that the first host uses until the cluster has metadata. It
+// assigns the first mnode replica to this host. On other hosts it is empty.
 func (h *Host) bootstrapView() *mnode.View {
 	self := h.record.Identity()
 	if !self.Bootstrapping {
@@ -179,8 +179,8 @@ func (h *Host) bootstrapView() *mnode.View {
 	return &mnode.View{Groups: []mnode.Group{{ID: id.Mnode, State: mnode.Formed, Members: alone, Founders: alone}}}
 }
 
-// create makes some replicas from the initial records of their groups. Until the record of
-// this host calls them made, nobody is told of them.
+// create creates the listed replicas from the initial membership of their groups, and reports
+// whether all succeeded. Status reports omit them until note has recorded them.
 func (h *Host) create(ctx context.Context, v *mnode.View, list []replica) (done bool) {
 	records := make([]replicaRecord, len(list))
 	for i, r := range list {
@@ -205,8 +205,8 @@ func (h *Host) create(ctx context.Context, v *mnode.View, list []replica) (done 
 	return done
 }
 
-// note writes into this host's record that replicas are made, all at once, and starts
-// them. If it fails they stay open: a store can be opened once only.
+// note marks the replicas as created in one write of the Record, and starts them. If the write
+// fails they stay open, because a store can be opened only once.
 func (h *Host) note(ctx context.Context, made []replica) (done bool) {
 	running, records := slices.Clone(made), make([]replicaRecord, len(made))
 	for i, r := range made {
@@ -226,7 +226,7 @@ func (h *Host) note(ctx context.Context, made []replica) (done bool) {
 	return true
 }
 
-// form lets a replica take part once its group is formed.
+// form lets a replica participate in Raft once its group is formed.
 func (h *Host) form(ctx context.Context, r replica) (done bool) {
 	if status, ok := h.groups.Status(r.Group); !ok || status.Formed {
 		return true
@@ -239,14 +239,13 @@ func (h *Host) form(ctx context.Context, r replica) (done bool) {
 	return true
 }
 
-// remove takes a replica away for ever: its group's log, its directory, its
-// note. It goes on where a crash has stopped it.
+// remove permanently deletes a replica: its log, its directory and its entry in the Record. It
+// resumes a removal that a crash has interrupted.
 func (h *Host) remove(ctx context.Context, r replica) (done bool) {
 	var err error
 	if r.state != stateRemoving {
 		if r.open.meta != nil {
-			// A host that was an mnode keeps serving its View until it is stopped;
-			// it holds no vote any more.
+			// A former mnode host keeps serving its View until it is stopped, but no longer votes.
 			h.log.Info("this host is no mnode any more")
 		}
 		if r.open.shard != nil {
@@ -275,16 +274,16 @@ func (h *Host) remove(ctx context.Context, r replica) (done bool) {
 	return true
 }
 
-// The rhythm of asking for members that are not connected: one that has only
-// died is soon back where it was, so the arbitrator is asked less and less.
+// Backoff for asking the arbitrator about disconnected members. A member that has only crashed
+// soon returns at the same address, so the requests become less frequent.
 const (
 	lostFirst = 2 * time.Second // doubled up to lostMost
 	lostMost  = time.Minute
 )
 
-// locateLostMembers asks the arbitrator where members are that are not connected. It has
-// a fixed address and knows where hosts have connected from last: two hosts that
-// have both moved find each other through it when nothing else tells them.
+// locateLostMembers asks the arbitrator for the addresses of disconnected members. The arbitrator
+// has a fixed address and stores the last endpoint of each host, so two hosts that have both moved
+// can find each other through it.
 func (h *Host) locateLostMembers(ctx context.Context) error {
 	wait := lostFirst
 	for {
@@ -299,7 +298,7 @@ func (h *Host) locateLostMembers(ctx context.Context) error {
 		wait = min(2*wait, lostMost)
 		a, err := h.lookupArbitrator(ctx, v.Arbitrator.EndPoint)
 		if err != nil || a.Cluster != v.Cluster.ID {
-			continue // the connection to it says what is wrong
+			continue // the connection status already shows the problem
 		}
 		if was := h.others.Load(); was == nil || !slices.Equal(*was, a.Others) {
 			h.others.Store(&a.Others)

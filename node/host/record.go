@@ -36,73 +36,73 @@ const (
 	viewName   = "view"
 )
 
-// Identity is who this host is. The Key is made with the directory; the rest is
-// empty until the host has bootstrapped or joined a cluster.
+// An Identity identifies a host. Key is generated when the data directory is created. The cluster
+// fields are zero until the host has bootstrapped or joined a cluster.
 type Identity struct {
 	Key           peer.Key
-	UUID          id.UUID `json:"-"` // of Key
+	UUID          id.UUID `json:"-"` // derived from Key
 	Cluster       id.Cluster
 	Dnode         id.Host
 	Secret        peer.Secret
-	Number        uint32      `json:",omitempty"` // of Secret, and the one before while it is valid:
-	Former        peer.Secret `json:",omitzero"`  // mnode.Cluster's
-	Bootstrapping bool        `json:"Founding"`   // it has begun; its first command is not known to be in the log
+	Number        uint32      `json:",omitempty"` // version number of Secret
+	Former        peer.Secret `json:",omitzero"`  // the previous secret, while it is valid
+	Bootstrapping bool        `json:"Founding"`   // the first command is not yet known to be in the log
 }
 
-// Peer is the same for the network.
+// Peer returns the identity in the form that the transport uses.
 func (i *Identity) Peer() peer.Identity {
 	return peer.Identity{
 		Cluster: i.Cluster, Host: i.Dnode, Secret: i.Secret, Number: i.Number, Former: i.Former,
 	}
 }
 
-// phase says how far a replica's life on this host has come.
+// phase is the durable life cycle stage of a local replica.
 type phase uint8
 
 const (
-	phaseCreating phase = 0 // about to be made; nobody was told of it yet
-	phaseMade     phase = 1 // made and durable: if it is gone, it is lost
-	phaseRemoving phase = 2 // to be removed, whatever is left of it
+	phaseCreating phase = 0 // being created; not reported yet
+	phaseMade     phase = 1 // created and durable; if it is missing, it is lost
+	phaseRemoving phase = 2 // being removed; parts may remain
 )
 
-// replicaRecord is one replica that this host has, or had.
+// replicaRecord is the Record's entry for one local replica.
 type replicaRecord struct {
 	Group   id.Group
 	Replica id.Replica
 	Epoch   uint64
 	Phase   phase
-	// Database and Options open the shard without asking anybody.
+	// Database and Options allow opening the shard without a View.
 	Database string
 	Options  mnode.Options
 }
 
-// contents is the file.
+// contents is the JSON payload of the Record's file.
 type contents struct {
 	Identity Identity
-	Level    level.Level     `json:",omitzero"` // a program that can't read it does not begin here
-	Starts   peer.Lineage    // this start and those before it (R42)
-	OldCopy  string          `json:",omitempty"` // who has found this directory to be an old copy, and why
-	Finder   id.UUID         `json:",omitzero"`  // the arbitrator that has; zero: a data host
-	Unheeded id.UUID         `json:",omitzero"`  // an arbitrator whose word about this directory does not count
-	Replicas []replicaRecord // by Group
+	Level    level.Level     `json:",omitzero"` // cluster feature level; older binaries refuse to start
+	Starts   peer.Lineage    // this start and earlier ones (R42)
+	OldCopy  string          `json:",omitempty"` // why this directory is stale, and which peer detected it
+	Finder   id.UUID         `json:",omitzero"`  // the arbitrator that detected it; zero for a data host
+	Unheeded id.UUID         `json:",omitzero"`  // an arbitrator whose rejections are ignored
+	Replicas []replicaRecord // sorted by Group
 	Recovery *Recovery       `json:",omitempty"` // the last one (R35)
 	History  mnode.History   `json:",omitzero"`  // see Host.Origin
 }
 
-// Record is the file that a host must not lose: who it is and what it holds.
-// Every change is durable when the method returns.
+// A Record is the file that stores a host's identity and its list of replicas. The host must not
+// lose it. Every change is durable when the method returns. A Record is safe for concurrent use.
 type Record struct {
 	path string
-	boot uint64   // drawn at this start
+	boot uint64   // chosen at random for this start
 	lock *os.File // held until Close: one process per directory
 
-	// writing, unlike other locks, is held while the file is replaced: two changes must
-	// not overtake each other. A reader never waits for the disk.
+	// writing serializes changes. Unlike other locks it is held during file I/O, but readers do
+	// not take it.
 	writing sync.Mutex
-	now     atomic.Pointer[contents] // replaced, never changed; nil: nothing yet
+	now     atomic.Pointer[contents] // copy-on-write; nil until first read or written
 }
 
-// get is what the record says; nobody changes it.
+// get returns the current contents, which the caller must not modify.
 func (r *Record) get() *contents {
 	if c := r.now.Load(); c != nil {
 		return c
@@ -110,9 +110,9 @@ func (r *Record) get() *contents {
 	return &contents{}
 }
 
-// OpenRecord reads the record in dir, a host's dataDir. In an empty directory it
-// makes one with a new UUID. It must be the first to touch dataDir; Begin comes
-// next.
+// OpenRecord locks the data directory dir and reads its Record. In an empty directory it creates
+// a Record with a new UUID. It must be called before anything else accesses dir, and be followed
+// by Begin.
 func OpenRecord(dir string) (*Record, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("open data directory: %w", err)
@@ -128,8 +128,7 @@ func OpenRecord(dir string) (*Record, error) {
 	return r, nil
 }
 
-// foreign says what to do about files that another user has made, as root did who
-// copied the directory.
+// foreign adds a remedy to a permission error. The usual cause is that root has copied the directory.
 func foreign(dir string, err error) error {
 	if !errors.Is(err, fs.ErrPermission) {
 		return err
@@ -137,8 +136,8 @@ func foreign(dir string, err error) error {
 	return fmt.Errorf("%w: everything in the data directory must belong to the user who runs tnode: chown -R USER %s", err, dir)
 }
 
-// ReadIdentity returns whose data directory dir is, also while its host runs. It
-// changes nothing there.
+// ReadIdentity returns the identity stored in the data directory dir. It modifies nothing, and
+// works while the host is running.
 func ReadIdentity(dir string) (Identity, error) {
 	b, err := readRecord(filepath.Join(dir, recordName))
 	if err != nil {
@@ -165,11 +164,11 @@ func readRecord(path string) ([]byte, error) {
 	return b, err
 }
 
-// Close lets another process have the directory.
+// Close unlocks the data directory.
 func (r *Record) Close() error { return r.lock.Close() }
 
-// lockDir makes this process the only one in dir. Two of them would undo each
-// other's changes of the record before any other lock could stop them.
+// lockDir takes an exclusive lock on dir. Without it, two processes could overwrite each other's
+// changes to the Record before any other lock stopped them.
 func lockDir(dir string) (*os.File, error) {
 	f, err := os.OpenFile(filepath.Join(dir, lockName), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
@@ -182,7 +181,7 @@ func lockDir(dir string) (*os.File, error) {
 	return f, nil
 }
 
-// read reads the file, or makes it in an empty directory.
+// read loads the Record, or creates it in an empty directory.
 func (r *Record) read(dir string) error {
 	b, err := readRecord(r.path)
 	switch {
@@ -202,8 +201,9 @@ func (r *Record) read(dir string) error {
 	return err
 }
 
-// Begin counts this start, of which sequence is the last batch that it found in
-// its log. Nothing may be said to anybody before it has returned (R42).
+// Begin records this start in the lineage. sequence is the number of the last batch found in the
+// WAL; Begin fails if an earlier start found a later one. The host must not send any message until
+// Begin has returned (R42).
 func (r *Record) Begin(sequence uint64) error {
 	if last := r.Lineage(); sequence < last.Sequence {
 		return fmt.Errorf("the log in the data directory ends at batch %d, and start %d of this host had found batch %d there: part of the directory was put back from an old copy; put the rest back, too. Only if it is lost for good, move what is in dataDir aside, start tnode and type RESTORE DNODE with its number on another host",
@@ -212,19 +212,19 @@ func (r *Record) Begin(sequence uint64) error {
 	return r.change(func(c *contents) { c.Starts = c.Starts.Next(r.boot, sequence) })
 }
 
-// Lineage is what this directory says of its starts.
+// Lineage returns the history of this directory's starts.
 func (r *Record) Lineage() peer.Lineage { return r.get().Starts }
 
-// OldCopy says why this directory may serve nothing, ever again: it was found to
-// be an old copy of itself. Empty: it was not.
+// OldCopy returns why this directory was marked as stale, or "" if it was not. A stale directory
+// must not serve.
 func (r *Record) OldCopy() string { return r.get().OldCopy }
 
-// Finder is the arbitrator that has found this directory to be an old copy; zero: it was a
-// data host, or nobody.
+// Finder returns the arbitrator that detected this directory as stale. It is zero if a data host
+// did, or if the directory is not stale.
 func (r *Record) Finder() id.UUID { return r.get().Finder }
 
-// MarkOldCopy notes it for all later starts: whoever noticed may not be there
-// then. The first reason stays. arbitrator is who has found it, zero for a data host.
+// MarkOldCopy durably marks the directory as stale, because the peer that detected it may be
+// down at the next start. The first reason is kept. arbitrator is that peer, or zero for a data host.
 func (r *Record) MarkOldCopy(why string, arbitrator id.UUID) error {
 	if r.OldCopy() != "" {
 		return nil
@@ -232,8 +232,8 @@ func (r *Record) MarkOldCopy(why string, arbitrator id.UUID) error {
 	return r.change(func(c *contents) { c.OldCopy, c.Finder = why, arbitrator })
 }
 
-// Trust takes back that this directory is an old copy, on an operator's word, if nobody
-// but an arbitrator says so. A data host has rows to compare with, so its word stays.
+// Trust clears the stale mark at an operator's request, if an arbitrator set it. It returns an
+// error if a data host set it, because a data host has rows to compare with.
 func (r *Record) Trust() error {
 	now := r.get()
 	why, finder := now.OldCopy, now.Finder
@@ -246,9 +246,8 @@ func (r *Record) Trust() error {
 	return r.change(func(c *contents) { c.OldCopy, c.Finder, c.Unheeded = "", id.UUID{}, finder })
 }
 
-// checkEmpty refuses a directory that has lost its record but not its data:
-// taking it for a new host would forget what it has acknowledged. Nor does a host
-// begin in an arbitrator's directory, which is a log and nothing else.
+// checkEmpty rejects a directory that has data but no Record: treating it as a new host would
+// forget acknowledged writes. It also rejects an arbitrator's directory, which holds only a WAL.
 func checkEmpty(dir string) error {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -294,17 +293,17 @@ func decodeRecord(b []byte) (contents, error) {
 	return c, nil
 }
 
-// Identity returns who this host is.
+// Identity returns this host's identity.
 func (r *Record) Identity() Identity { return r.get().Identity }
 
-// level is that of the cluster, as far as this directory knows.
+// level returns the cluster feature level stored in this directory.
 func (r *Record) level() level.Level { return r.get().Level }
 
-// Boot is a number drawn at this start: with a counter it names statements
-// (R46).
+// Boot returns the random number of this start. With a counter, it forms statement IDs (R46).
 func (r *Record) Boot() uint64 { return r.boot }
 
-// change replaces the file. When it fails the contents are as they were.
+// change applies edit to a copy of the contents and replaces the file atomically. On error, the
+// contents are unchanged.
 func (r *Record) change(edit func(c *contents)) error {
 	r.writing.Lock()
 	defer r.writing.Unlock()
@@ -322,12 +321,12 @@ func (r *Record) change(edit func(c *contents)) error {
 	return nil
 }
 
-// replicas returns what this host holds, by group.
+// replicas returns the local replicas, sorted by group.
 func (r *Record) replicas() []replicaRecord {
 	return slices.Clone(r.get().Replicas)
 }
 
-// put notes replicas, in one write.
+// put adds or updates replicas in one write.
 func (r *Record) put(list ...replicaRecord) error {
 	if len(list) == 0 {
 		return nil
@@ -344,15 +343,15 @@ func (r *Record) put(list ...replicaRecord) error {
 	})
 }
 
-// forget strikes out a replica of which nothing is left.
+// forget removes the entry of a replica whose data has been deleted.
 func (r *Record) forget(g id.Group) error {
 	return r.change(func(c *contents) {
 		c.Replicas = slices.DeleteFunc(c.Replicas, func(x replicaRecord) bool { return x.Group == g })
 	})
 }
 
-// loadView reads the View that this host had last; an empty one if there is
-// none that can be read: it is only a copy.
+// loadView reads the cached View. It returns an empty View if the file is missing, and an empty
+// View with an error if it is unreadable. The file is only a cache.
 func loadView(dir string) (*mnode.View, error) {
 	b, err := checkfile.Read(filepath.Join(dir, viewName), viewMagic)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -384,28 +383,27 @@ func randomUint64() uint64 {
 	return binary.LittleEndian.Uint64(b[:])
 }
 
-// Recovery is what an operator has decided on this host: it goes on alone, and
-// the other data hosts are given up (R35). Their directories are never let in
-// again.
+// A Recovery records an operator's decision that this host continues alone and abandons the other
+// data hosts (R35). Their directories are never admitted again.
 type Recovery struct {
 	At       time.Time
 	On       string // this host's end point
 	Survivor id.Host
 	Replicas []mnode.Renumbered
 	GivenUp  []id.UUID
-	History  mnode.History `json:",omitzero"` // the one that begins
-	// Over: another host had gone on alone before, and an operator called it lost.
-	// It has given this one up, too; if it comes back, its word does not count.
+	History  mnode.History `json:",omitzero"` // the history that this recovery starts
+	// Over means that another host had been recovered earlier, and an operator declared it lost.
+	// That host has abandoned this one too, so its rejections are ignored if it returns.
 	Over bool `json:",omitempty"`
-	// Done is false while the log is being rewritten: nothing may start from a
-	// directory that is half one thing and half another.
+	// Done is false while the WAL is being rewritten. The host must not start from a partly
+	// recovered directory.
 	Done bool
 }
 
-// maxGivenUp bounds the directories that are remembered, the newest first.
+// maxGivenUp limits the number of abandoned directories that are stored. The newest are kept.
 const maxGivenUp = 64
 
-// Recovery returns the last one, if there was any.
+// Recovery returns the last recovery, and whether there was one.
 func (r *Record) Recovery() (Recovery, bool) {
 	last := r.get().Recovery
 	if last == nil {
@@ -414,8 +412,8 @@ func (r *Record) Recovery() (Recovery, bool) {
 	return *last, true
 }
 
-// BeginRecovery notes what is about to be done to the log. From here on the
-// directory starts only once EndRecovery has returned.
+// BeginRecovery saves the plan for rewriting the WAL. The host cannot start again until
+// EndRecovery has returned.
 func (r *Record) BeginRecovery(plan Recovery) error {
 	return r.change(func(c *contents) {
 		if c.Recovery != nil {
@@ -427,14 +425,14 @@ func (r *Record) BeginRecovery(plan Recovery) error {
 	})
 }
 
-// EndRecovery notes that the log is rewritten, and whether the host goes on over
-// another survivor.
+// EndRecovery records that the WAL has been rewritten, and renumbers the replicas. over sets
+// Recovery.Over.
 func (r *Record) EndRecovery(over bool) error {
 	return r.change(func(c *contents) {
 		done := *c.Recovery
 		done.Done, done.Over = true, over
 		c.Recovery, c.History = &done, c.History.Later(done.History)
-		c.OldCopy = "" // it was given up, or the recovery had not begun
+		c.OldCopy = "" // MayRecover allows this mark only on an abandoned directory
 		for i, x := range c.Replicas {
 			at := slices.IndexFunc(done.Replicas, func(n mnode.Renumbered) bool { return n.Group == x.Group && n.From == x.Replica })
 			if at >= 0 {
@@ -444,8 +442,8 @@ func (r *Record) EndRecovery(over bool) error {
 	})
 }
 
-// MayRecover refuses a directory that is an old copy. One that was only given up
-// may go on once the arbitrator gives leave.
+// MayRecover returns an error if the directory is stale. A directory that was only abandoned by
+// another recovery may be recovered with the arbitrator's permission.
 func (r *Record) MayRecover() error {
 	if why := r.OldCopy(); why != "" && peer.CauseOf(why) != peer.Abandoned {
 		return fmt.Errorf("this directory is an old copy (%s): it must not go on", why)
@@ -453,7 +451,7 @@ func (r *Record) MayRecover() error {
 	return nil
 }
 
-// Whole refuses a directory whose recovery was interrupted.
+// Whole returns an error if a recovery of this directory was interrupted.
 func (r *Record) Whole() error {
 	if plan, was := r.Recovery(); was && !plan.Done {
 		return fmt.Errorf("tnode recover was interrupted on %s: run it again, it ends what it began", plan.At.Format(time.RFC3339))
@@ -461,8 +459,8 @@ func (r *Record) Whole() error {
 	return nil
 }
 
-// Overrules reports whether this host goes on although that directory, which was
-// given up, may say the same of it, or an arbitrator that an operator does not believe.
+// Overrules reports whether this host ignores a rejection by u. It does if u is an arbitrator that
+// the operator has overridden, or a directory abandoned by a recovery with Over set.
 func (r *Record) Overrules(u id.UUID) bool {
 	if !u.IsZero() && u == r.get().Unheeded {
 		return true
@@ -471,7 +469,7 @@ func (r *Record) Overrules(u id.UUID) bool {
 	return plan.Over && r.GivenUp(u) != nil
 }
 
-// GivenUp refuses the directories that were given up on this host.
+// GivenUp returns an error if a recovery on this host abandoned directory u.
 func (r *Record) GivenUp(u id.UUID) error {
 	plan, was := r.Recovery()
 	if !was || !plan.Done || !slices.Contains(plan.GivenUp, u) {

@@ -16,58 +16,58 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// replicaState says how far the life of a replica has come on this host.
+// replicaState is the life cycle state of a local replica.
 //
 //	absent ── begun ──▶ creating ── opened ──▶ made ── noted ──▶ running
 //	   ▲                                        ▲                   ▲
 //	   │ gone                                   └────── opened ─────┤
 //	   │                                                            │
-//	removing ◀── dropped, from everywhere     faulty ◀── failed ── stored
+//	removing ◀── dropped, from any state      faulty ◀── failed ── stored
 //
-// A process begins with what its log holds as stored. Where else a step fails it is tried
-// again. A faulty replica waits for the next start, or for its removal; one that was never
-// noted is removed and made again.
+// At startup, the replicas in the WAL are in state stored. A failed step is retried in every other
+// state. A faulty replica stays faulty until the next start or its removal, except that one which
+// the Record never marked as created is removed and created again.
 type replicaState uint8
 
 const (
 	stateAbsent   replicaState = iota
-	stateCreating              // about to be made; nobody was told of it yet
-	stateMade                  // durable and open; this host's record does not say so yet
-	stateStored                // durable, and not opened since this process began
+	stateCreating              // being created; not reported yet
+	stateMade                  // durable and open, but not yet marked as created in the Record
+	stateStored                // durable, but not yet opened by this process
 	stateRunning
-	stateFaulty   // durable once, and not running
-	stateRemoving // to be removed, whatever is left of it
+	stateFaulty   // was durable, but failed to open or is lost
+	stateRemoving // being removed; parts may remain
 )
 
 func (s replicaState) String() string {
 	return [...]string{"absent", "creating", "made", "stored", "running", "faulty", "removing"}[s]
 }
 
-// replicaEvent is a step in the life of a replica that has succeeded.
+// replicaEvent is the successful completion of a life cycle step.
 type replicaEvent uint8
 
 const (
-	begun   replicaEvent = iota // this host's record says that it is about to be made
+	begun   replicaEvent = iota // the Record marks it as being created
 	opened                      // its state and its log are durable and open
-	noted                       // this host's record says that it is made
-	dropped                     // this host's record says that it is to be removed
-	gone                        // nothing is left of it
+	noted                       // the Record marks it as created
+	dropped                     // the Record marks it as being removed
+	gone                        // it is completely deleted
 )
 
 func (e replicaEvent) String() string {
 	return [...]string{"begun", "opened", "noted", "dropped", "gone"}[e]
 }
 
-// replica is what this host has of one group. It is a value: next says what is due, and
-// step what comes of it. Host.reconcile does the work.
+// replica is the local state of one group. It is a value with pure methods: next returns the
+// action that is due, and step applies its result. Host.reconcile performs the actions.
 type replica struct {
 	replicaRecord
 	state replicaState
-	fault string  // why it does not run, or why the last step failed
-	open  machine // from made to running
+	fault string  // why it is not running, or why the last step failed
+	open  machine // set in stateMade and stateRunning
 }
 
-// atStart is a replica of this host's record when a process begins.
+// atStart returns the initial state of a replica in the Record. inLog is whether the WAL has it.
 func atStart(x replicaRecord, inLog bool) replica {
 	r := replica{replicaRecord: x, state: stateCreating}
 	switch {
@@ -81,7 +81,7 @@ func atStart(x replicaRecord, inLog bool) replica {
 	return r
 }
 
-// as is the replica as the cluster's record wants it on the host self.
+// as returns r with the ID, epoch and options that v assigns to the replica on host self.
 func (r replica) as(v *mnode.View, self id.UUID) replica {
 	g, _ := v.Group(r.Group)
 	m, _ := g.On(self)
@@ -90,12 +90,12 @@ func (r replica) as(v *mnode.View, self id.UUID) replica {
 	return r
 }
 
-// step is the replica after an event. One that its state does not know is a bug.
+// step returns r after event e. It panics if e is invalid in r's state.
 func (r replica) step(e replicaEvent) replica {
 	switch {
 	case e == begun && (r.state == stateAbsent || r.state == stateCreating):
 		r.state, r.Phase = stateCreating, phaseCreating
-		return r // the fault of the last try stays until one succeeds
+		return r // keep the last fault until an attempt succeeds
 	case e == opened && (r.state == stateCreating || r.state == stateStored && r.Phase == phaseCreating):
 		r.state = stateMade
 	case e == opened && r.state == stateStored, e == noted && r.state == stateMade:
@@ -111,7 +111,7 @@ func (r replica) step(e replicaEvent) replica {
 	return r
 }
 
-// failed is the replica after a step that did not succeed.
+// failed returns r after a failed step.
 func (r replica) failed(reason string) replica {
 	if r.state == stateStored {
 		r.state = stateFaulty
@@ -120,28 +120,28 @@ func (r replica) failed(reason string) replica {
 	return r
 }
 
-// absent is what a host has of a group that it has nothing of.
+// absent returns the state of a group that has no local replica.
 func absent(g id.Group) replica { return replica{replicaRecord: replicaRecord{Group: g}} }
 
-// action is what has to be done with a replica next.
+// action is the next reconciliation step for a replica.
 type action uint8
 
 const (
 	doNothing action = iota
-	doRemove         // remove it for ever
+	doRemove         // delete it permanently
 	doForm           // let it vote
-	doWait           // until the mnode has replaced it: it was lost, and is never made again (R40)
-	doCreate         // make it
-	doNote           // note that it is made, and start it
+	doWait           // it is lost and is never recreated (R40); wait for the mnode to replace it
+	doCreate         // create it
+	doNote           // mark it as created in the Record, and start it
 )
 
-// next compares a replica of the host self with the cluster's record.
+// next compares r, a replica on host self, with v and returns the action that is due.
 func (r replica) next(v *mnode.View, self id.UUID) action {
 	g, known := v.Group(r.Group)
 	m, mine := g.On(self)
 	// A group that moved away while this host was down may have been removed without it.
 	dropping := known && g.State == mnode.Dropping || !known && r.Group < v.NextGroup && uint64(v.Index) > r.Epoch
-	// A View from before the replica was made says nothing about it.
+	// A View that predates the replica is no evidence that it was replaced.
 	replaced := known && uint64(v.Index) > r.Epoch && (!mine || m.Replica != r.Replica) && r.Replica < g.NextReplica
 	stays := mine && !m.Leaving
 	awaited := stays && (g.State == mnode.Creating && hasEveryUUID(g) || g.State == mnode.Formed && m.Joining)
@@ -166,7 +166,7 @@ func (r replica) next(v *mnode.View, self id.UUID) action {
 		case r.state == stateRunning && known && g.State == mnode.Formed:
 			return doForm
 		case r.state == stateFaulty && r.Phase == phaseCreating && awaited:
-			return doRemove // it was never reported, so it has never counted: make it again
+			return doRemove // it was never reported, so recreating it is safe
 		}
 	}
 	return doNothing
@@ -176,10 +176,10 @@ func hasEveryUUID(g mnode.Group) bool {
 	return !slices.ContainsFunc(g.Members, func(m mnode.Member) bool { return m.UUID.IsZero() })
 }
 
-// replicas is everything that this host has of groups. One goroutine at a time changes
-// it: the one that reconciles. Others look, and never wait.
+// replicas is the set of local replicas. Only the reconciling goroutine modifies it. Other
+// goroutines may read it without blocking.
 type replicas struct {
-	all atomic.Pointer[map[id.Group]*replica] // replaced, never changed; nil: none
+	all atomic.Pointer[map[id.Group]*replica] // copy-on-write; nil if empty
 }
 
 // get returns the replica of a group, absent if there is none.
@@ -192,7 +192,7 @@ func (r *replicas) get(g id.Group) replica {
 	return absent(g)
 }
 
-// list returns all replicas by group.
+// list returns all replicas, sorted by group.
 func (r *replicas) list() []replica {
 	all := r.all.Load()
 	if all == nil {
@@ -206,11 +206,11 @@ func (r *replicas) list() []replica {
 	return out
 }
 
-// due returns the replicas of the host self with which an action is next, by group.
+// due returns the replicas on host self whose next action is a, sorted by group.
 func (r *replicas) due(a action, v *mnode.View, self id.UUID) []replica {
 	all := r.list()
 	for _, g := range v.Groups {
-		if x := r.get(g.ID); x.state == stateAbsent && x.fault == "" { // else it is listed
+		if x := r.get(g.ID); x.state == stateAbsent && x.fault == "" { // otherwise list included it
 			all = append(all, x)
 		}
 	}
@@ -219,7 +219,7 @@ func (r *replicas) due(a action, v *mnode.View, self id.UUID) []replica {
 	return all
 }
 
-// put replaces the replica of a group. An absent one is kept only with its fault.
+// put replaces the replica of a group. An absent replica is stored only if it has a fault.
 func (r *replicas) put(x replica) {
 	next := map[id.Group]*replica{}
 	if all := r.all.Load(); all != nil {
@@ -235,17 +235,17 @@ func (r *replicas) put(x replica) {
 // machine is the open state machine of a replica.
 type machine struct {
 	consensus.StateMachine
-	shard Shard     // the same, of a vgroup
-	meta  *metadata // the same with its master, of the mnode
+	shard Shard     // the StateMachine, if it is a vgroup replica
+	meta  *metadata // the StateMachine and its Master, if it is the mnode replica
 }
 
-// metadata is this host's replica of the mnode. Whether its master leads, that says itself.
+// metadata is the local mnode replica. Its Master checks for itself whether this host leads.
 type metadata struct {
 	*mnode.Master
 	mnode *mnode.Mnode
 }
 
-// metadata returns this host's replica of the mnode; nil: it has none.
+// metadata returns the local mnode replica, or nil if none is running.
 func (h *Host) metadata() *metadata {
 	if r := h.replicas.get(id.Mnode); r.state == stateRunning {
 		return r.open.meta
@@ -263,9 +263,9 @@ func (h *Host) leadingMetadata() *metadata {
 	return nil
 }
 
-// reaches checks that a state machine holds what it made durable once. Without
-// that its directory was lost or is another one, and as the log goes on after
-// checkpoint, nobody would ever see what is missing.
+// reaches returns an error if sm has not applied the entries up to checkpoint, which means that
+// its directory was lost or replaced. Replay starts after checkpoint, so the loss would otherwise
+// go unnoticed.
 func reaches(sm consensus.StateMachine, checkpoint id.Index) error {
 	if at := max(sm.Applied(), 1); at < checkpoint { // entry 1 is the initial record
 		return fmt.Errorf("the data reaches entry %d and was durable up to %d: it was lost, the replica must be replaced", at, checkpoint)
@@ -273,8 +273,8 @@ func reaches(sm consensus.StateMachine, checkpoint id.Index) error {
 	return nil
 }
 
-// openMachine opens the state machine of a replica that is durable up to checkpoint, as the
-// log says.
+// openMachine opens the state machine of a replica. According to the WAL, its state is durable up
+// to checkpoint.
 func (h *Host) openMachine(x replicaRecord, checkpoint id.Index) (machine, error) {
 	if x.Group == id.Mnode {
 		m, err := mnode.Open(h.dirOf(x.Group), checkpoint)
@@ -303,7 +303,7 @@ func ReplicaDir(dataDir string, g id.Group) string {
 	return filepath.Join(dataDir, "vnode", fmt.Sprintf("vnode%d", g))
 }
 
-// createMachine makes a replica's state machine and its log.
+// createMachine creates a replica's state machine and its log.
 func (h *Host) createMachine(ctx context.Context, x replicaRecord, g mnode.Group) (machine, error) {
 	spec := consensus.GroupSpec{Group: g.ID, Replica: x.Replica, Formed: g.State == mnode.Formed}
 	for _, m := range g.Founders {
@@ -322,8 +322,8 @@ func (h *Host) createMachine(ctx context.Context, x replicaRecord, g mnode.Group
 	return sm, nil
 }
 
-// removeDir removes a directory so that a crash in the middle does not leave
-// half a store under its name.
+// removeDir renames dir before deleting it, so that a crash cannot leave a partial store under
+// the original name.
 func removeDir(dir string) error {
 	doomed := dir + ".removed"
 	if err := os.RemoveAll(doomed); err != nil {

@@ -16,16 +16,16 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// busyInterval is the interval of reports while something is being made or
-// changed: how far a learner is shows only in reports.
+// busyInterval is the report interval while groups or members are changing, because only reports
+// show a learner's progress.
 const busyInterval = 200 * time.Millisecond
 
-// gather is how long a report waits for further changes once one has happened:
-// the creation of many groups makes one report, not one for each.
+// gather is how long a report is delayed after a change, so that a burst of changes, such as the
+// creation of many groups, causes only one report.
 const gather = 5 * time.Millisecond
 
-// reportLoop tells the mnode master about this host every interval, and at once
-// when something about its replicas changes.
+// reportLoop sends a status report to the mnode leader every interval, and promptly after a local
+// replica changes.
 func (h *Host) reportLoop(ctx context.Context) error {
 	failing := false
 	for {
@@ -49,16 +49,15 @@ func (h *Host) reportLoop(ctx context.Context) error {
 			return nil
 		case <-time.After(interval):
 		case <-changed:
-			_ = loop.Pause(ctx, gather) // ctx is looked at above
+			_ = loop.Pause(ctx, gather) // the next iteration checks ctx
 		case <-h.wakeReport:
 			_ = loop.Pause(ctx, gather)
 		}
 	}
 }
 
-// noteRemoval keeps what the mnode master's answer to a report says of this
-// host's place in the cluster. A host that has none hears nothing new of users
-// and tables, so it may serve nobody.
+// noteRemoval updates the readiness from the result of a report. A host whose reports are
+// rejected gets no more updates of users and tables, so it must not serve clients.
 func (h *Host) noteRemoval(err error) {
 	var coded interface{ SQLCode() uint16 }
 	switch {
@@ -69,14 +68,14 @@ func (h *Host) noteRemoval(err error) {
 	}
 }
 
-// unfinished reports whether the mnode master waits for something to happen.
+// unfinished reports whether any group in v is being created, dropped or reconfigured.
 func unfinished(v *mnode.View) bool {
 	return slices.ContainsFunc(v.Groups, func(g mnode.Group) bool {
 		return g.State != mnode.Formed || slices.ContainsFunc(g.Members, func(m mnode.Member) bool { return m.Joining || m.Leaving })
 	})
 }
 
-// report sends one report and takes the answer.
+// report sends one status report and processes the response.
 func (h *Host) report(ctx context.Context) error {
 	if h.View().Cluster.ID == 0 {
 		return nil // the mnode is not known yet: see finishBootstrap and fetchView
@@ -107,7 +106,7 @@ func (h *Host) report(ctx context.Context) error {
 	return nil
 }
 
-// hear takes the master's answer.
+// hear processes the mnode leader's response to a report that was sent at the given time.
 func (h *Host) hear(a mnode.Answer, at time.Time) {
 	if err := h.adoptEncoded(a.View); err != nil {
 		h.log.Error("mnode master sent a view that can't be read", "err", err)
@@ -128,7 +127,7 @@ func (h *Host) hear(a mnode.Answer, at time.Time) {
 	}
 }
 
-// Report returns what this host says of itself.
+// Report returns this host's current status report.
 func (h *Host) Report() mnode.Report {
 	self := h.record.Identity()
 	r := mnode.Report{
@@ -149,10 +148,10 @@ func (h *Host) Report() mnode.Report {
 	}
 	for _, x := range h.replicas.list() {
 		if x.Phase == phaseCreating {
-			continue // nobody is told before it is sure to be found again
+			continue // not reported until it is sure to survive a restart
 		}
 		line := mnode.GroupReport{Status: statuses[x.Group], Epoch: x.Epoch, Fault: x.fault, Shipped: h.shippedOf(x.Group)}
-		line.Group, line.Self = x.Group, x.Replica // also of one that does not run
+		line.Group, line.Self = x.Group, x.Replica // the status is zero if the replica is not running
 		if line.Faulty != nil {
 			line.Fault = line.Faulty.Error()
 		}
@@ -169,7 +168,7 @@ func (h *Host) Report() mnode.Report {
 	return r
 }
 
-// master returns this host's replica of the mnode, or refuses if it has none.
+// master returns the local mnode replica, or a *consensus.NotLeaderError if there is none.
 func (h *Host) master() (*metadata, error) {
 	if m := h.metadata(); m != nil {
 		return m, nil
@@ -199,25 +198,25 @@ func (h *Host) serveReport(_ context.Context, from id.UUID, _ id.Group, body []b
 	return json.Marshal(answer)
 }
 
-// meter keeps the mean of what is written to one replica. It is a pure value.
+// meter is a moving average of one replica's write rate. It is an immutable value.
 //
-// Invariant: what a replica applies to catch up is not counted: that was written earlier.
+// Invariant: entries that are applied while catching up are not counted, as they were written earlier.
 type meter struct {
 	last reading
-	// Both sums fade alike, so their ratio is right from the first reading on.
+	// Both sums decay at the same rate, so their ratio is unbiased from the first reading.
 	bytes, seconds float64
 	watched        time.Duration
 }
 
-// reading is one look at a replica.
+// reading is one sample of a replica's size.
 type reading struct {
 	at              time.Time
 	stored, applied uint64 // as Shard.Size
 	upToDate        bool
 }
 
-// read takes the next reading. The mean is exponential, of what is as old on average as in
-// a plain mean over the window.
+// read returns m updated with r. The average is exponentially weighted, with the same mean sample
+// age as a simple average over window.
 func (m meter) read(r reading, window time.Duration) meter {
 	if span := r.at.Sub(m.last.at); m.last.upToDate && r.upToDate && r.applied >= m.last.applied && span > 0 {
 		kept := math.Exp(-2 * span.Seconds() / window.Seconds())
@@ -237,8 +236,8 @@ func (m meter) usage() mnode.Usage {
 	return u
 }
 
-// measure reads every replica once an interval. Reports take the last readings: a store
-// may wait for its disk, a report may not.
+// measure samples every replica once per interval. Reports use the latest samples, because
+// sampling a store may block on the disk and a report must not.
 func (h *Host) measure(ctx context.Context) error {
 	for {
 		was, meters := *h.meters.Load(), map[id.Group]meter{}
@@ -254,8 +253,8 @@ func (h *Host) measure(ctx context.Context) error {
 	}
 }
 
-// NoteShipped sets what reports say of the split of a vgroup. What clients may wait for is
-// reported at once.
+// NoteShipped sets the split progress of vgroup g for status reports. A change of round is
+// reported at once, because clients may be waiting for it.
 func (h *Host) NoteShipped(g id.Group, s mnode.Shipped) {
 	was := h.shippedOf(g)
 	if s == (mnode.Shipped{}) {
@@ -274,7 +273,7 @@ func (h *Host) shippedOf(g id.Group) mnode.Shipped {
 	return s
 }
 
-// Others is the other data hosts that this one is connected with.
+// Others returns the other data hosts that this host is connected to.
 func (h *Host) Others() (list []id.UUID) {
 	links := h.linked()
 	for _, d := range h.View().Live() {
@@ -285,7 +284,7 @@ func (h *Host) Others() (list []id.UUID) {
 	return list
 }
 
-// URLs is where each data host serves clients; empty for one that has not been heard of.
+// URLs returns the client URL of each data host. It is empty for a host without a report.
 func (h *Host) URLs() map[id.Host]string {
 	urls := map[id.Host]string{}
 	reports := h.reported(time.Now())

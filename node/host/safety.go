@@ -11,8 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// missing counts the data replicas that a group of a database lacks, and how
-// many of them are being made.
+// missing returns how many voting data replicas vgroup g lacks, and how many replicas are being added.
 func missing(g mnode.Group, v *mnode.View) (lacks, joining int) {
 	db, known := v.Database(g.Database)
 	if !known {
@@ -30,8 +29,8 @@ func missing(g mnode.Group, v *mnode.View) (lacks, joining int) {
 	return max(lacks, 0), joining
 }
 
-// Safety is how safe the data of a group is over all replicas that it is to have:
-// Raft counts those that it has.
+// Safety returns the group's replication mode relative to its configured number of replicas.
+// Mode, in contrast, considers only the current Raft voters.
 func (g GroupRow) Safety() consensus.Mode {
 	switch {
 	case g.Missing == 0:
@@ -42,8 +41,8 @@ func (g GroupRow) Safety() consensus.Mode {
 	return min(g.Mode, consensus.ModeAsync)
 }
 
-// Mode is how safe the least safe group is now. Without any database it is that
-// of the metadata.
+// Mode returns the replication mode of the least safe vgroup, or that of the metadata if there are
+// no vgroups.
 func (o Overview) Mode() consensus.Mode {
 	if len(o.Groups) == 0 {
 		return o.Metadata.Mode
@@ -57,13 +56,13 @@ func (o Overview) Mode() consensus.Mode {
 	return mode
 }
 
-// Loss is what would happen if one machine that is there now failed next.
+// A Loss describes the effect if one machine that is online now were to fail.
 type Loss struct {
-	Dnode id.Host  // zero: the arbitrator
-	Stops []string // what would have no master then; empty: service goes on
+	Dnode id.Host  // zero for the arbitrator
+	Stops []string // the databases, or the metadata, that would have no leader
 }
 
-// Name is the machine's name, as alarms use it.
+// Name returns the machine's name as used in alarms.
 func (l Loss) Name() string {
 	if l.Dnode == 0 {
 		return "arbitrator"
@@ -71,8 +70,7 @@ func (l Loss) Name() string {
 	return fmt.Sprintf("dnode %d", l.Dnode)
 }
 
-// Losses goes through all machines that are there: the data hosts in order, then
-// the arbitrator.
+// Losses returns a Loss for each online machine: the data hosts in order, then the arbitrator.
 func (o Overview) Losses() []Loss {
 	var out []Loss
 	for _, d := range o.Dnodes {
@@ -86,7 +84,7 @@ func (o Overview) Losses() []Loss {
 	return out
 }
 
-// votes reports whether an arbitrator is there, and answers.
+// votes reports whether the arbitrator is ready and responding.
 func (o Overview) votes() bool {
 	return o.Arbitrator != nil && o.Arbitrator.Status == DnodeReady && !o.mute()
 }
@@ -96,11 +94,10 @@ func (o Overview) loss(lost id.Host) Loss {
 	return Loss{Dnode: lost, Stops: o.objects(stops)}
 }
 
-// survives reports whether a group that is led now will have a master after the
-// loss of one machine: a majority of its voters, and among them a replica that
-// holds everything acknowledged. While the arbitrator is told of new entries a
-// follower may lack some, so only the master certainly holds them. The arbitrator's vote
-// counts if such a replica can ask for it.
+// survives reports whether a group that has a leader now would have one after losing a machine.
+// That needs a majority of voters, including a replica with all acknowledged entries. While the
+// arbitrator is engaged a follower may lack some, so only the leader is sure to have them. The
+// arbitrator's vote counts only if such a replica can reach it.
 func (o Overview) survives(g GroupRow, lost id.Host) bool {
 	record, _ := o.View.Group(g.Group)
 	voters, alive, whole, helped := 0, 0, false, false
@@ -129,8 +126,7 @@ func (o Overview) survives(g GroupRow, lost id.Host) bool {
 	return whole && alive > voters/2
 }
 
-// arbitrated reports whether a host can ask the arbitrator for its vote, and has the
-// answer in time.
+// arbitrated reports whether a host can get the arbitrator's vote in time.
 func (o Overview) arbitrated(host id.Host) bool {
 	far := func(f alarm.Finding) bool { return f.Code == alarm.ArbitratorFar }
 	return slices.ContainsFunc(o.Dnodes, func(d DnodeRow) bool {
@@ -138,7 +134,7 @@ func (o Overview) arbitrated(host id.Host) bool {
 	})
 }
 
-// learners are the hosts whose replica of a group does not vote yet.
+// learners maps each data host of g to whether its replica is still a learner.
 func learners(g mnode.Group) map[id.Host]bool {
 	out := map[id.Host]bool{}
 	for _, m := range g.Data() {
@@ -147,8 +143,9 @@ func learners(g mnode.Group) map[id.Host]bool {
 	return out
 }
 
-// Refusals lists, for each host whose disk is full or hangs, what takes no writes because of
-// that: what it leads, or while it refuses only rows, what is in sync there. Reads go on.
+// Refusals returns, for each host with a full or hung disk, the databases (or the metadata) that
+// reject writes as a result. Those are the ones with a group that the host leads or, if it rejects
+// only rows, the ones with an in-sync replica there. Reads are not affected.
 func (o Overview) Refusals() map[id.Host][]string {
 	out := map[id.Host][]string{}
 	for _, d := range o.Dnodes {
@@ -166,14 +163,14 @@ func (o Overview) Refusals() map[id.Host][]string {
 	return out
 }
 
-// alive is what SHOW CLUSTER ALIVE answers.
+// alive returns the result of SHOW CLUSTER ALIVE; see Overview.Alive.
 func alive(o Overview) int {
 	masters, full := 0, len(o.Refusals()) == 0
 	for _, g := range o.Groups {
 		if g.led() {
 			masters++
 		}
-		extra := max(g.Joining-g.Missing, 0) // being made for a move: nobody misses them
+		extra := max(g.Joining-g.Missing, 0) // replicas being added for a move are not required
 		if !g.led() || g.Onlines < len(g.Members)-extra {
 			full = false
 		}
@@ -192,11 +189,11 @@ func alive(o Overview) int {
 	return 2
 }
 
-// ReportSoon has this host report without waiting for its interval. It never waits.
+// ReportSoon triggers a status report before the next interval. It does not block.
 func (h *Host) ReportSoon() { h.wakeReport.Ring() }
 
-// FullMembers lists the vgroups that are in sync on another host which refuses rows, each
-// with such a host. It costs little while there is none.
+// FullMembers maps each vgroup that has an in-sync replica on another host that rejects rows to
+// such a host. It is cheap if no host rejects rows.
 func (h *Host) FullMembers() map[id.Group]id.Host {
 	if !h.heardOfFull() {
 		return nil
@@ -212,7 +209,7 @@ func (h *Host) FullMembers() map[id.Group]id.Host {
 	return full
 }
 
-// heardOfFull reports whether the last report of any host says that it refuses rows.
+// heardOfFull reports whether any host's last report has RefusesRows set.
 func (h *Host) heardOfFull() bool {
 	for _, k := range h.reported(time.Now()) {
 		if k.report.RefusesRows {
@@ -222,8 +219,8 @@ func (h *Host) heardOfFull() bool {
 	return false
 }
 
-// stopsRows reports whether a vgroup takes no rows because of this host's disk. A member
-// that is away, or behind already, holds nobody up.
+// stopsRows reports whether vgroup g rejects rows because of d's disk. A member that is offline
+// or already lagging does not block writes.
 func (d DnodeRow) stopsRows(g GroupRow) bool {
 	return d.RefusesRows && g.Group != id.Mnode && d.inSync(g)
 }

@@ -16,9 +16,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// Verdict says whether a machine may be switched off.
+// A Verdict is the result of checking whether a machine can be switched off safely.
 type Verdict struct {
-	Dnode    id.Host // zero: the arbitrator
+	Dnode    id.Host // zero for the arbitrator
 	EndPoint string
 	Reasons  []string      // why the machine must stay on, each with a remedy; empty if it is safe
 	Stall    time.Duration // the longest pause of writes after a power loss, if it is safe
@@ -35,8 +35,8 @@ func machines(v *mnode.View) []mnode.Dnode {
 	return all
 }
 
-// findMachine returns the one machine that has a number, an end point or a host name, with or
-// without its domain, or is the "arbitrator".
+// findMachine returns the machine that name identifies. name is a dnode ID, an endpoint, a host
+// name with or without its domain, or "arbitrator". It is an error unless exactly one matches.
 func findMachine(v *mnode.View, name string) (mnode.Dnode, error) {
 	var found []mnode.Dnode
 	var choices []string
@@ -68,8 +68,8 @@ func findMachine(v *mnode.View, name string) (mnode.Dnode, error) {
 	}
 }
 
-// judge applies R48 to every group that needs a machine, and adds what only the metadata
-// knows. It is a pure function.
+// judge applies R48 to every group of which machine is a member, and adds the obstacles that only
+// the metadata shows. current is whether the mnode leader has confirmed v. It is a pure function.
 func judge(v *mnode.View, current bool, rolls core.Rolls, machine mnode.Dnode) Verdict {
 	out := Verdict{Dnode: machine.ID, EndPoint: machine.EndPoint, Drained: v.Drained(machine.ID)}
 	because := func(reason string) {
@@ -90,7 +90,7 @@ func judge(v *mnode.View, current bool, rolls core.Rolls, machine mnode.Dnode) V
 	}
 	for _, g := range v.Groups {
 		member := slices.ContainsFunc(g.Members, func(m mnode.Member) bool { return m.UUID == machine.UUID && !m.Leaving })
-		if !member || g.State == mnode.Dropping || v.InTrash(g.ID) { // nobody waits for those, and their disks keep them
+		if !member || g.State == mnode.Dropping || v.InTrash(g.ID) { // no client waits for these, and their data stays on disk
 			continue
 		}
 		of := rolls.Without(machine.UUID, g.ID)
@@ -114,7 +114,7 @@ func judge(v *mnode.View, current bool, rolls core.Rolls, machine mnode.Dnode) V
 	return out
 }
 
-// changePlanned reports whether the metadata plans a change of g's voters. A roll call covers
+// changePlanned reports whether the metadata plans a change of g's voters. A health check covers
 // only the current voters, and the change may be proposed just after machine is switched off.
 func changePlanned(v *mnode.View, g mnode.Group, machine id.UUID) bool {
 	joins := g.Moves() || slices.ContainsFunc(g.Members, func(m mnode.Member) bool { return m.Joining })
@@ -127,7 +127,7 @@ func changePlanned(v *mnode.View, g mnode.Group, machine id.UUID) bool {
 	return g.State == mnode.Creating || joins || leaves || known && len(voters) > db.Options.Replica
 }
 
-// explain puts an obstacle into words, with the next step.
+// explain returns a description of an obstacle, with a remedy.
 func explain(v *mnode.View, g mnode.Group, rolls core.Rolls, of core.Verdict) string {
 	name := func(u id.UUID) string {
 		if m, data := g.On(u); data {
@@ -167,12 +167,13 @@ func explain(v *mnode.View, g mnode.Group, rolls core.Rolls, of core.Verdict) st
 
 const (
 	methodRollCall = "host.rollcall" // nothing -> core.Roll, to any host
-	// safeWait bounds each wait for another host: its roll call, and the way there.
+	// safeWait is the timeout of each call to another host: its health check plus network time.
 	safeWait = core.RollCallWithin + time.Second
 )
 
-// Safe says whether a machine may be switched off now. Nothing that this host has heard
-// before the question counts for a yes. The only error is a name that fits no machine.
+// Safe checks whether the named machine can be switched off now. A positive verdict relies only on
+// information gathered during the call. Safe returns an error only if name does not identify exactly
+// one machine.
 func (h *Host) Safe(ctx context.Context, name string) (Verdict, error) {
 	v, current := h.newest(ctx)
 	machine, err := findMachine(v, name)
@@ -182,7 +183,7 @@ func (h *Host) Safe(ctx context.Context, name string) (Verdict, error) {
 	var verdict Verdict
 	for range core.SafeRounds {
 		rolls := h.callRolls(ctx, v)
-		if current { // last, for another operator may have drained a machine meanwhile
+		if current { // refresh afterwards, as another operator may have drained a machine meanwhile
 			v, current = h.newest(ctx)
 		}
 		before := verdict.Stall
@@ -194,7 +195,7 @@ func (h *Host) Safe(ctx context.Context, name string) (Verdict, error) {
 	return verdict, nil
 }
 
-// newest returns the View, and whether the mnode master has confirmed it.
+// newest refreshes and returns the View, and reports whether the mnode leader has confirmed it.
 func (h *Host) newest(ctx context.Context) (*mnode.View, bool) {
 	ctx, cancel := context.WithTimeout(ctx, safeWait)
 	defer cancel()
@@ -202,7 +203,7 @@ func (h *Host) newest(ctx context.Context) (*mnode.View, bool) {
 	return h.View(), err == nil
 }
 
-// callRolls has all data hosts call the roll at once. Whoever fails to is left out.
+// callRolls runs a health check on all data hosts in parallel. Hosts that fail are omitted.
 func (h *Host) callRolls(ctx context.Context, v *mnode.View) core.Rolls {
 	ctx, cancel := context.WithTimeout(ctx, safeWait)
 	defer cancel()
@@ -223,7 +224,7 @@ func (h *Host) callRolls(ctx context.Context, v *mnode.View) core.Rolls {
 	return rolls
 }
 
-// serveRollCall adds to the roll what the groups can't know of this host.
+// serveRollCall runs the groups' health check, and adds this host's readiness and disk damage.
 func (h *Host) serveRollCall(ctx context.Context, _ id.UUID, _ id.Group, _ []byte) ([]byte, error) {
 	roll, err := h.groups.RollCall(ctx)
 	if err != nil {

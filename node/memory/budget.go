@@ -1,6 +1,7 @@
-// Package memory shares out the memory that all statements of a host may take together.
+// Package memory provides admission control for statements: a Budget divides a fixed amount of
+// memory among them, and a Gate limits concurrent work.
 //
-// It counts what they say that they take, and measures nothing.
+// It counts the amounts that callers declare, and does not measure actual memory use.
 package memory
 
 import (
@@ -15,20 +16,20 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 )
 
-// Budget is the memory that all statements of this host share. A statement takes some
-// when it begins, more as it grows, and gives all of it back at its end. When there is
-// none left it waits: one that has begun comes first, since only one that gets on
-// gives something back.
+// A Budget is the memory shared by all statements on a host. It is safe for concurrent use.
 //
-// The second half is for one large query at a time: those that have taken parts of the
-// first half would else wait for each other with nothing left for any. So what needs
-// less than half gets on, in turn.
+// A statement reserves memory when it begins, reserves more as it grows, and releases all of it when
+// it ends. If there is not enough, it waits. Running statements have priority over new ones, because
+// only a statement that makes progress releases memory.
 //
-// No wait is for ever. When nothing comes free for a while, one query is ended: of those
-// that wait for memory themselves, or for a client that is slow to read, the one that
-// holds most. So neither two that wait for each other nor one that nobody reads stop the
-// rest, and who gets on is left alone. An INSERT is never ended for this; it is small and
-// over soon.
+// Only one large query at a time, the holder of the turn, may use the second half of the budget.
+// Otherwise several queries could each hold a part and deadlock waiting for more. A query that needs
+// less than half therefore completes when its turn comes.
+//
+// Every wait is bounded. If no memory becomes available for a while, one query is aborted: the one
+// that holds the most among those that are blocked on memory or on a slow client. Neither a deadlock
+// nor an unread result can thus block other statements, and queries that make progress are never
+// aborted. An INSERT is never aborted either, as it is small and short-lived.
 //
 // A sixteenth of the total is headroom, which keeps one account from delaying the others.
 // An account with several statements must leave the headroom free; only a statement that is
@@ -40,48 +41,48 @@ type Budget struct {
 	mu     sync.Mutex
 	free   int64
 	held   map[string]int64    // by account
-	shares map[*Share]struct{} // of those that may be ended
-	ended  time.Time           // when a query was last ended
-	turn   *Share              // who may take of the second half; nil: whoever comes
-	// Who waits, the first come first.
+	shares map[*Share]struct{} // shares that may be aborted
+	ended  time.Time           // when a query was last aborted
+	turn   *Share              // the share that may use the second half; nil if unclaimed
+	// FIFO queues of waiting requests, from running and from new statements.
 	growing, beginning list.List // of *wish
 }
 
-// Share is what one statement holds.
+// A Share is the memory reserved by one statement.
 type Share struct {
 	budget  *Budget
 	account string
-	end     context.CancelCauseFunc // ends the statement; nil: it must not be
+	end     context.CancelCauseFunc // aborts the statement; nil if it must not be aborted
 
 	// ---- guarded by budget.mu ----
 	held  int64
 	ended bool
-	waits int       // for memory, in so many goroutines
-	ready bool      // all that is left is to write its answer
-	moved time.Time // when somebody last read of that
+	waits int       // number of its goroutines that are waiting for memory
+	ready bool      // the result is ready and only remains to be sent
+	moved time.Time // when the client last read part of the result
 }
 
-// wish is memory that a share waits for.
+// wish is a queued request for memory.
 type wish struct {
 	share   *Share
 	want    int64
-	granted chan struct{} // closed when it has it
+	granted chan struct{} // closed when the request is granted
 }
 
-// stall is how long nothing may come free before a query is ended. It is so many times as
-// long while others read their answers, and will give something back.
+// stall is how long a request waits before a query is aborted. The wait is patientRounds times as
+// long while clients are reading results, since those queries will release memory.
 const (
 	stall         = 2 * time.Second
 	patientRounds = 4
 )
 
-// New is a budget of so many bytes.
+// New returns a Budget of total bytes.
 func New(total int64) *Budget {
 	return &Budget{total: total, headroom: total / 16, free: total, held: map[string]int64{}, shares: map[*Share]struct{}{}}
 }
 
-// Begin gives a statement of an account its first share. end, if not nil, is how to end it
-// when it holds most and others wait.
+// Begin reserves the first want bytes for a statement of the given account, blocking like Grow.
+// If end is not nil, the Budget may call it to abort the statement when others are starved.
 func (b *Budget) Begin(ctx context.Context, account string, want int64, end context.CancelCauseFunc) (*Share, error) {
 	s := &Share{budget: b, account: account, end: end}
 	if err := s.Grow(ctx, want); err != nil {
@@ -90,13 +91,15 @@ func (b *Budget) Begin(ctx context.Context, account string, want int64, end cont
 	return s, nil
 }
 
-// FirstShare is the memory with which a query begins.
+// FirstShare is the number of bytes that a query reserves when it begins.
 const FirstShare = 256 << 10
 
-// step is the least by which a share grows, so that it seldom does.
+// step is the minimum number of bytes by which an Account grows, so that it rarely calls Grow.
 const step = 1 << 20
 
-// Grow takes more. Several goroutines of a statement may do so at once.
+// Grow reserves want more bytes, blocking until they are available or ctx ends. It returns an
+// *sql.Error if the share would exceed the whole budget or was aborted, or with CodeBusy if ctx ends
+// with outcome.ErrWaited. It is safe for concurrent use.
 func (s *Share) Grow(ctx context.Context, want int64) error {
 	b := s.budget
 	b.mu.Lock()
@@ -119,7 +122,7 @@ func (s *Share) Grow(ctx context.Context, want int64) error {
 	}
 	place := line.PushBack(w)
 	s.waits++
-	b.serveLocked() // those before it may all wait for their turn
+	b.serveLocked() // the requests ahead may all be waiting for the turn
 	b.mu.Unlock()
 	err := b.wait(ctx, w, line, place)
 	if errors.Is(err, outcome.ErrWaited) {
@@ -128,7 +131,7 @@ func (s *Share) Grow(ctx context.Context, want int64) error {
 	return err
 }
 
-// wait waits until a wish is granted, or can't be.
+// wait blocks until w is granted, ctx ends or the statement is aborted.
 func (b *Budget) wait(ctx context.Context, w *wish, line *list.List, place *list.Element) error {
 	timer := time.NewTimer(stall)
 	defer timer.Stop()
@@ -148,21 +151,20 @@ func (b *Budget) wait(ctx context.Context, w *wish, line *list.List, place *list
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		select {
-		case <-w.granted: // at the same moment
+		case <-w.granted: // granted concurrently
 			return nil
 		default:
 		}
 		line.Remove(place)
 		w.share.waits--
-		b.serveLocked() // it may have kept others waiting
+		b.serveLocked() // w may have been blocking later requests
 		return err
 	}
 }
 
-// relieve ends the query that holds most of those that stand still. It leaves all alone
-// if one has just been ended, which may still give its memory back, if the one whose
-// turn it is gets on, or, when patient, if somebody reads an answer. An error means that
-// the one that asks is to end.
+// relieve aborts the stalled query that holds the most memory. It does nothing if a query was
+// aborted recently and may still release memory, if the holder of the turn is not blocked, or if
+// patient is set and a client is reading a result. It returns an error if the victim is asks.
 func (b *Budget) relieve(asks *Share, patient bool) error {
 	b.mu.Lock()
 	most, read := b.standingLocked()
@@ -179,8 +181,8 @@ func (b *Budget) relieve(asks *Share, patient bool) error {
 	return nil
 }
 
-// standingLocked is the query that holds most of those that stand still, if one does,
-// and whether there is an answer that somebody reads.
+// standingLocked returns the stalled query that holds the most memory, or nil, and whether any
+// client is reading a result.
 func (b *Budget) standingLocked() (most *Share, read bool) {
 	for s := range b.shares {
 		slow := time.Since(s.moved) >= stall
@@ -197,7 +199,8 @@ func (b *Budget) lightLocked(s *Share, want int64) bool {
 	return b.held[s.account]+want <= b.headroom/2
 }
 
-// mayLocked reports whether a share can grow now. If that takes a turn it has it then.
+// mayLocked reports whether s can grow by want bytes now. If that requires the turn and the turn is
+// free, s acquires it.
 func (b *Budget) mayLocked(s *Share, want int64) bool {
 	switch {
 	case want > b.free:
@@ -224,7 +227,7 @@ func (b *Budget) grantLocked(s *Share, n int64) {
 	}
 }
 
-// serveLocked grants what can be granted, in turn.
+// serveLocked grants the queued requests that can be granted, in order.
 func (b *Budget) serveLocked() {
 	for _, line := range []*list.List{&b.growing, &b.beginning} {
 		for e := line.Front(); e != nil; {
@@ -236,14 +239,14 @@ func (b *Budget) serveLocked() {
 				b.grantLocked(w.share, w.want)
 				close(w.granted)
 			case w.want > b.free && (b.turn == nil || b.turn == w.share):
-				return // what comes free is for this one
+				return // keep released memory for this request
 			}
 			e = next
 		}
 	}
 }
 
-// Progress notes that the answer is there, and that somebody reads it.
+// Progress records that the result is ready and that the client is reading it. It releases the turn.
 func (s *Share) Progress() {
 	b := s.budget
 	b.mu.Lock()
@@ -252,7 +255,7 @@ func (s *Share) Progress() {
 	b.passLocked(s)
 }
 
-// passLocked gives the turn to the next.
+// passLocked releases the turn if s holds it.
 func (b *Budget) passLocked(s *Share) {
 	if b.turn == s {
 		b.turn = nil
@@ -260,14 +263,14 @@ func (b *Budget) passLocked(s *Share) {
 	}
 }
 
-// shrink gives some back.
+// shrink releases n bytes.
 func (s *Share) shrink(n int64) {
 	s.budget.mu.Lock()
 	defer s.budget.mu.Unlock()
 	s.shrinkLocked(n)
 }
 
-// Release gives everything back.
+// Release returns all of the share's memory to the Budget.
 func (s *Share) Release() {
 	s.budget.mu.Lock()
 	defer s.budget.mu.Unlock()
@@ -288,7 +291,7 @@ func (s *Share) shrinkLocked(n int64) {
 	b.serveLocked()
 }
 
-// GivenUp says why the statement was given up for the sake of others; nil: it was not.
+// GivenUp returns an error if the statement was aborted to free memory, and nil otherwise.
 func (s *Share) GivenUp() error {
 	s.budget.mu.Lock()
 	defer s.budget.mu.Unlock()
@@ -301,7 +304,7 @@ func (s *Share) GivenUp() error {
 // The error codes of refusals.
 const (
 	codeNoMemory = 0x070B
-	// CodeBusy means that a statement has waited in vain, was not run, and may be sent again.
+	// CodeBusy means that a statement timed out waiting for memory, was not run, and may be retried.
 	CodeBusy = 0x0917
 )
 
@@ -311,19 +314,19 @@ func (b *Budget) refusal(why string) error {
 
 func (b *Budget) tooMuch() error { return b.refusal("of those that waited this one held most") }
 
-// busy refuses a statement that has waited in vain: nothing of it is done, and it may
-// come again.
+// busy returns the retryable error for a statement that timed out waiting for memory.
 func (b *Budget) busy() error {
 	return &sql.Error{Code: CodeBusy, Text: fmt.Sprintf("Sync write stall: other statements have taken all memory that there is for them, %d MiB (statementMemory): try again", b.total>>20)}
 }
 
-// Account is what one goroutine of a query has taken of its share.
+// An Account tracks the part of a Share that one goroutine of a query has reserved. It is not safe
+// for concurrent use, and is unrelated to the user accounts that Begin takes.
 type Account struct {
-	Share *Share // nil: nobody counts
+	Share *Share // nil disables accounting
 	held  int64
 }
 
-// Need makes sure that the account has so many bytes.
+// Need grows the account to at least total bytes.
 func (a *Account) Need(ctx context.Context, total int64) error {
 	if a.Share == nil || total <= a.held {
 		return nil
@@ -336,8 +339,8 @@ func (a *Account) Need(ctx context.Context, total int64) error {
 	return nil
 }
 
-// More is Need for whoever counts only what comes on top. Several goroutines may call
-// the function at once.
+// More returns a function that is like Need, but takes increments instead of a total. The function
+// is safe for concurrent use.
 func (a *Account) More(ctx context.Context) func(bytes int64) error {
 	var mu sync.Mutex
 	var used int64
@@ -352,14 +355,14 @@ func (a *Account) More(ctx context.Context) func(bytes int64) error {
 // Held returns the bytes that the account has taken.
 func (a *Account) Held() int64 { return a.held }
 
-// Keep leaves up to so many bytes with the share, which then holds them until it is
-// released, and gives back the rest. The account is empty afterwards.
+// Keep transfers up to the given bytes to the Share, which holds them until it is released, and
+// releases the rest. The account is empty afterwards.
 func (a *Account) Keep(bytes int64) {
 	a.held -= min(a.held, bytes)
 	a.Release()
 }
 
-// Release gives everything back.
+// Release returns all of the account's memory to the Budget.
 func (a *Account) Release() {
 	if a.Share != nil && a.held > 0 {
 		a.Share.shrink(a.held)

@@ -1,9 +1,8 @@
-// Package outcome says what an error means: whether anything was done of the statement
-// or the call that ended with it, and whether another host should be asked. One table
-// (table.go) ties each error to that meaning, to its number between hosts and to the
-// code that clients see.
+// Package outcome classifies errors: whether the failed statement or call may have taken effect,
+// and whether to retry it on another host. One table (table.go) maps each error to its Outcome, to
+// its wire encoding between hosts, and to the error code for clients.
 //
-// It repeats nothing itself.
+// The package does not perform retries.
 package outcome
 
 import (
@@ -15,25 +14,26 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// Outcome is what an error says of the statement or the call that ended with it.
+// An Outcome describes the effect of a failed statement or call, and how it can be retried.
 //
-//	was it done?   who can do it now?
-//	nobody knows   -                         Unknown
-//	no             another host              Elsewhere
-//	no             nobody                    Later
-//	no             nobody, however often     Refused
+//	took effect?   can be retried
+//	maybe          with the same ID only     Unknown
+//	no             on another host           Elsewhere
+//	no             after a delay             Later
+//	no             never                     Refused
 type Outcome uint8
 
-// The outcomes, the most cautious first.
+// The outcomes. The zero value is the most conservative.
 const (
-	// Unknown: it may be done, or still be done. Repeat it under the same id only.
+	// Unknown means that the request may have taken effect, or may still do so. Retry it only
+	// with the same ID.
 	Unknown Outcome = iota
-	// Elsewhere: nothing was done. Another host can do it, or this one in a moment.
+	// Elsewhere means that the request had no effect. Another host can run it, or this one shortly.
 	Elsewhere
-	// Later: nothing was done, as there is no room or no time for it. No other host
-	// would do better.
+	// Later means that the request had no effect, for lack of resources or time. Another host
+	// would not do better.
 	Later
-	// Refused: the host that has to run it has rejected it. A repetition ends the same way.
+	// Refused means that the responsible host rejected the request. A retry fails the same way.
 	Refused
 )
 
@@ -51,27 +51,27 @@ func (o Outcome) String() string {
 	return fmt.Sprintf("outcome %d", uint8(o))
 }
 
-// Of is what an error means. One that is in no row of the table, such as that of a body
-// that can't be read, is a refusal.
+// Of returns the Outcome of err. An error that is not in the table, such as one for a malformed
+// request body, is Refused.
 func Of(err error) Outcome {
 	r, _ := find(err)
 	return r.outcome
 }
 
-// MayBeDone reports whether err leaves open that the statement was done.
+// MayBeDone reports whether a statement that failed with err may still have taken effect.
 func MayBeDone(err error) bool { return err != nil && Of(err) == Unknown }
 
 // Uncoded is the code of errors that have none.
 const Uncoded = 0xFFFF
 
-// CodedError is a refusal with the code that clients know. The errors of other hosts
-// arrive as one.
+// A CodedError is an error with a client-visible code. Coded errors from other hosts are decoded to
+// this type.
 type CodedError struct {
 	Code uint16
 	Text string
 }
 
-// Coded is err as clients, and other hosts, are told it.
+// Coded converts err to the form that is sent to clients and other hosts.
 func Coded(err error) *CodedError {
 	code, text := Describe(err)
 	return &CodedError{Code: code, Text: text}
@@ -79,7 +79,7 @@ func Coded(err error) *CodedError {
 
 func (e *CodedError) Error() string { return e.Text }
 
-// SQLCode is the code that clients know the refusal by.
+// SQLCode returns the client-visible error code.
 func (e *CodedError) SQLCode() uint16 { return e.Code }
 
 // Is makes errors.Is compare codes with any error that has one.
@@ -88,20 +88,19 @@ func (e *CodedError) Is(target error) bool {
 	return ok && t.SQLCode() == e.Code
 }
 
-// coded is implemented by the errors that know their own code.
+// coded is implemented by errors that carry their own code.
 type coded interface {
 	error
 	SQLCode() uint16
 }
 
-// NoMasterError says that no host took the request in time. It unwraps to
-// consensus.ErrUnknownOutcome if a try may have run all the same; otherwise
-// nothing was done.
+// A NoMasterError means that no leader accepted the request in time. It wraps
+// consensus.ErrUnknownOutcome if an attempt may have taken effect; otherwise none did.
 type NoMasterError struct {
 	Group  id.Group
-	CutOff bool   // this host reaches no other
-	Waits  string // whom the group waits for, as far as this host can tell
-	Err    error  // of the last try
+	CutOff bool   // this host cannot reach any other
+	Waits  string // the machines that the group appears to be waiting for
+	Err    error  // the error of the last attempt
 }
 
 func (e *NoMasterError) Error() string {
@@ -116,9 +115,9 @@ func (e *NoMasterError) Error() string {
 
 func (e *NoMasterError) Unwrap() error { return e.Err }
 
-// reply is the first byte of an answer between hosts (docs/format/host.md). Hosts of two
-// versions live together: a number keeps its meaning for ever, and one that this version
-// does not know means that nobody knows what was done.
+// reply is the first byte of a response between hosts (docs/format/host.md). A cluster may run two
+// versions at once, so a value never changes its meaning, and an unrecognized value is treated as an
+// unknown outcome.
 type reply uint8
 
 const (
@@ -133,7 +132,7 @@ const (
 	replyFull      reply = 8
 )
 
-// sentinels holds the error that the caller gets for a reply that is nothing but a text.
+// sentinels maps each reply that carries only a text to the error that Decode wraps.
 var sentinels = map[reply]error{
 	replyLost:    consensus.ErrLost,
 	replyUnknown: consensus.ErrUnknownOutcome,
@@ -142,7 +141,7 @@ var sentinels = map[reply]error{
 	replyFull:    consensus.ErrDiskFull,
 }
 
-// Encode makes the answer of a call out of what its handler returned.
+// Encode encodes a handler's result as the response to a call.
 func Encode(body []byte, err error) []byte {
 	if err == nil {
 		return append([]byte{byte(replyDone)}, body...)
@@ -161,7 +160,8 @@ func Encode(body []byte, err error) []byte {
 	return append(binary.LittleEndian.AppendUint16([]byte{byte(replyCoded)}, e.Code), e.Text...)
 }
 
-// Decode reads what Encode wrote about a call to a group.
+// Decode decodes a response that Encode produced for a call to group g. A malformed response yields
+// consensus.ErrUnknownOutcome.
 func Decode(g id.Group, answer []byte) ([]byte, error) {
 	if len(answer) == 0 {
 		return nil, fmt.Errorf("%w: empty reply", consensus.ErrUnknownOutcome)

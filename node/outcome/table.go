@@ -14,25 +14,25 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// The errors of this package that say nothing but what they mean.
+// Sentinel errors.
 var (
-	// ErrNotRun marks what a host refused before it began: another try may help.
+	// ErrNotRun means that a host rejected a request before starting it. A retry may succeed.
 	ErrNotRun = errors.New("not run, try again")
-	// ErrWaited ends a statement that has waited as long as it may. What it has sent to
-	// another host by then ends with consensus.ErrUnknownOutcome.
+	// ErrWaited means that a statement has reached its maximum wait time. A call to another host
+	// that is in flight at that time fails with consensus.ErrUnknownOutcome.
 	ErrWaited = fmt.Errorf("waited as long as maxRetryWaitTime allows: %w", context.DeadlineExceeded)
-	// ErrDropped means that a group was dropped: nobody will lead it again.
+	// ErrDropped means that a group was dropped and will never have a leader again.
 	ErrDropped = fmt.Errorf("it was dropped: %w", consensus.ErrNoGroup)
 )
 
-// row is what is known of an error.
+// row is the classification of one error.
 type row struct {
-	err     error             // the sentinel that it is or wraps
-	as      func(error) error // in place of err, for errors with fields: finds one in a chain
+	err     error             // the sentinel to match with errors.Is
+	as      func(error) error // replaces err for typed errors: returns the match in a chain
 	outcome Outcome
-	reply   reply  // by which another host is told; zero: by code and text
-	code    uint16 // for clients; zero: Uncoded
-	text    string // for clients, with "%v" for the error found; empty: the whole chain's
+	reply   reply  // encoding between hosts; zero sends code and text
+	code    uint16 // for clients; zero means Uncoded
+	text    string // for clients, with "%v" for the match; empty uses err.Error()
 }
 
 const (
@@ -40,13 +40,13 @@ const (
 	stopping    = unavailable + "this host is stopping"
 )
 
-// table holds every error by which a statement, or a call between hosts, can end. The
-// first row that matches counts: an unknown outcome comes before all that says why.
+// table lists every error with which a statement or a call between hosts can fail. The first
+// matching row wins, so an unknown outcome takes precedence over the errors that give its cause.
 var table = []row{
 	{err: consensus.ErrUnknownOutcome, outcome: Unknown, reply: replyUnknown, code: 0x0903, text: "outcome unknown: the statement may or may not be stored, repeat it"},
 	{as: cutOff, outcome: Elsewhere, reply: replyNotRun, code: 0x000B, text: "Unable to establish connection: %v"},
 	{as: typed[*NoMasterError], outcome: Elsewhere, reply: replyNotRun, code: 0x0020, text: unavailable + "%v"},
-	{as: typed[*sql.Error], text: "%v"}, // this and the next mean what their own code means
+	{as: typed[*sql.Error], text: "%v"}, // this row and the next take the outcome from the error's code
 	{as: typed[coded]},
 	{as: typed[*consensus.NotLeaderError], outcome: Elsewhere, reply: replyNotLeader, code: 0x0020, text: unavailable + "%v"},
 
@@ -108,13 +108,13 @@ var table = []row{
 	{err: peer.ErrBroken, outcome: Unknown, reply: replyUnknown, code: 0x0903},
 	{err: peer.ErrTooLarge, outcome: Refused},
 
-	// Time is up, or the client is gone. How far it was by then only ErrWaited says.
+	// Timeouts and client disconnects. Only ErrWaited implies that nothing was done.
 	{err: ErrWaited, outcome: Later, reply: replyUnknown, code: 0x0020, text: unavailable + "no answer in time"},
 	{err: context.DeadlineExceeded, outcome: Unknown, reply: replyUnknown, code: 0x0020, text: unavailable + "no answer in time"},
 	{err: context.Canceled, outcome: Unknown, reply: replyUnknown},
 }
 
-// find returns the row of an error, and the part of its chain that the row is about.
+// find returns the row that matches err, and the matching error in its chain.
 func find(err error) (row, error) {
 	for _, r := range table {
 		if r.as == nil {
@@ -136,7 +136,7 @@ func find(err error) (row, error) {
 	return row{outcome: Refused}, err
 }
 
-// ofCode is what a code means, whoever gave it: the first row that has it says so.
+// ofCode returns the Outcome of the first row with the given code, or Refused if there is none.
 func ofCode(code uint16) Outcome {
 	for _, r := range table {
 		if r.code == code && code != 0 {
@@ -146,7 +146,7 @@ func ofCode(code uint16) Outcome {
 	return Refused
 }
 
-// typed finds an error of a type.
+// typed returns the first error of type T in err's chain, or nil.
 func typed[T error](err error) error {
 	if found, ok := errors.AsType[T](err); ok {
 		return found
@@ -154,7 +154,7 @@ func typed[T error](err error) error {
 	return nil
 }
 
-// cutOff finds a NoMasterError of a host that reaches no other.
+// cutOff returns the NoMasterError in err's chain if it has CutOff set, or nil.
 func cutOff(err error) error {
 	if found, ok := errors.AsType[*NoMasterError](err); ok && found.CutOff {
 		return found
@@ -162,7 +162,7 @@ func cutOff(err error) error {
 	return nil
 }
 
-// Describe is the code and the text by which clients know an error.
+// Describe returns the client-visible code and text of err.
 func Describe(err error) (code uint16, text string) {
 	r, found := find(err)
 	if text = err.Error(); r.text != "" {

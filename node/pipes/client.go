@@ -26,7 +26,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// The paths of a sink: docs/format/pipe.md.
+// The HTTP paths of a sink. See docs/format/pipe.md.
 const (
 	PathGreet   = "/pipe/v1/greet"
 	PathDeliver = "/pipe/v1/deliver"
@@ -34,8 +34,9 @@ const (
 )
 
 const (
-	// A call may take callTime, and what its bytes take on the slowest link. After deliveries that took
-	// longer the next gets as much again, up to mostOverruns times: the sink may have much to do for it.
+	// The timeout of a delivery is callTime plus its transfer time at bytesPerSecond. The sink may
+	// need longer to apply it, so each slow failure adds another callTime, up to mostOverruns
+	// times. The extension ends after overrunsFor without such a failure.
 	callTime       = 5 * time.Second
 	bytesPerSecond = 32 << 10
 	mostOverruns   = 24
@@ -44,21 +45,22 @@ const (
 	maxAnswerBytes = 1 << 20
 )
 
-// Client is a replication.Sink at the other end of HTTP. It stays with one host of the sink until that
-// fails. It is safe for concurrent use.
+// A Client implements replication.Sink over HTTP. It uses one host of the sink until that host fails.
+// It is safe for concurrent use.
 type Client struct {
 	sink mnode.PipeSink
 	http *http.Client
-	// known and welcomed read and keep what was learned of the sink. By default nothing is.
+	// known returns the discovered hosts of the sink, and welcomed records them. By default both
+	// do nothing.
 	known    func() mnode.KnownSink
 	welcomed func(context.Context, replication.Welcome)
 
-	current  atomic.Pointer[string] // the host whose turn it is
+	current  atomic.Pointer[string] // URL of the host in use
 	overruns atomic.Int64
-	overran  atomic.Pointer[time.Time] // when the last one began
+	overran  atomic.Pointer[time.Time] // start time of the last overrun
 }
 
-// NewClient makes a Client, which the caller closes. The sink has one URL at least.
+// NewClient returns a Client for sink, which must have at least one URL. The caller must close it.
 func NewClient(sink mnode.PipeSink) *Client {
 	trust := &tls.Config{MinVersion: tls.VersionTLS12}
 	if sink.CA != "" {
@@ -109,7 +111,7 @@ func (c *Client) Deliver(ctx context.Context, r replication.Request) (vnode.Deli
 	return done, err
 }
 
-// call fails with a *replication.Failure.
+// call posts body to host and decodes the response. Any error is a *replication.Failure.
 func call[T any](ctx context.Context, c *Client, host, path string, body []byte, patience time.Duration) (result T, _ error) {
 	answer, err := c.post(ctx, host+path, body, patience)
 	if err != nil {
@@ -149,9 +151,9 @@ func (c *Client) post(ctx context.Context, url string, body []byte, patience tim
 	return answer, err
 }
 
-// A pipe is given some hosts of its sink, and learns of the others from each Welcome.
+// A pipe is configured with some hosts of its sink and discovers the others from each Welcome.
 
-// hosts is those that were given, then those that were learned.
+// hosts returns the configured URLs, followed by the discovered ones.
 func (c *Client) hosts() []string {
 	hosts, known := slices.Clone(c.sink.URLs), c.known().URLs
 	for _, n := range slices.Sorted(maps.Keys(known)) {
@@ -162,18 +164,18 @@ func (c *Client) hosts() []string {
 	return hosts
 }
 
-// host is the one whose turn it is.
+// host returns the URL of the host in use.
 func (c *Client) host() string { return *c.current.Load() }
 
-// passOver gives the turn to the host after one that has failed.
+// passOver switches to the next host if failed is still the one in use.
 func (c *Client) passOver(failed string) {
 	if at, hosts := c.current.Load(), c.hosts(); *at == failed {
 		c.current.CompareAndSwap(at, &hosts[(slices.Index(hosts, failed)+1)%len(hosts)])
 	}
 }
 
-// callAny tries one host after the other while they are silent. A learned address may have gone to
-// another cluster since, so a request to it says for whom it is.
+// callAny tries the hosts in turn until one responds. A discovered address may since have been
+// reassigned to another cluster, so a request to it names the expected cluster.
 func callAny[T any](ctx context.Context, c *Client, path string, request func(to id.Cluster) any) (result T, _ error) {
 	var reasons []string
 	for range c.hosts() {
@@ -194,9 +196,9 @@ func callAny[T any](ctx context.Context, c *Client, path string, request func(to
 	return result, &replication.Failure{Cause: replication.Silent, Text: strings.Join(slices.Compact(reasons), "; ")}
 }
 
-// learned is what a pipe knows of its sink after a Welcome. It takes no host with less encryption than it
-// was given, and none on the loopback of another machine. If it was given no port that the sink has, a
-// proxy or a tunnel is between them, which it does not go around.
+// learned returns the sink's hosts as discovered from w. It ignores hosts with weaker encryption than
+// configured, and loopback addresses of another machine. If no configured port matches a port of the
+// sink, it assumes a proxy or tunnel and returns no hosts, so that the pipe does not bypass it.
 func learned(p mnode.Pipe, w replication.Welcome) mnode.KnownSink {
 	next, direct, local := mnode.KnownSink{Cluster: w.Cluster, URLs: map[id.Host]string{}}, false, false
 	var ports []string
@@ -214,13 +216,13 @@ func learned(p mnode.Pipe, w replication.Welcome) mnode.KnownSink {
 			next.URLs[n], direct = u.Scheme+"://"+u.Host, direct || slices.Contains(ports, u.Port())
 		}
 	}
-	if !direct || len(w.Hosts) == 1 && len(before) == 0 { // that is the one that it was given
+	if !direct || len(w.Hosts) == 1 && len(before) == 0 { // a single host must be the configured one
 		next.URLs = nil
 	}
 	return next.Bounded()
 }
 
-// parseURL is empty for a text that is none.
+// parseURL parses text. It returns an empty URL if text is invalid.
 func parseURL(text string) *url.URL {
 	u, err := url.Parse(text)
 	if err != nil {
@@ -233,16 +235,16 @@ func isLoopback(u *url.URL) bool {
 	return u.Hostname() == "localhost" || net.ParseIP(u.Hostname()).IsLoopback()
 }
 
-// learnWithin is how long a stream waits for the mnode to take note. Then the next greeting tries again.
+// learnWithin is how long a stream waits for an mnode update. The next handshake retries it.
 const learnWithin = time.Second
 
-// clientOf makes a Client that keeps what it learns in the View. p is a pipe of view.
+// clientOf returns a Client for p that stores discovered hosts in the metadata. p must be from view.
 func (s *Streams) clientOf(view *mnode.View, p mnode.Pipe) *Client {
 	newest := func() mnode.Pipe {
 		if now, err := s.host.View().Pipe(p.Name); err == nil && slices.Equal(now.Sink.URLs, p.Sink.URLs) {
 			return now
 		}
-		return p // its streams are about to end
+		return p // the pipe has changed, so its streams are about to stop
 	}
 	c := NewClient(view.SinkOf(p))
 	c.known = func() mnode.KnownSink { return newest().Known }
@@ -288,10 +290,10 @@ func (s streamSink) Greet(ctx context.Context, h replication.Hello) (replication
 	return w, err
 }
 
-// Deliver blocks while the View does not have the stream, usually until Run cancels ctx. Run
-// only polls the View, and a DELETE that follows DROP PIPE at once must not reach the sink.
+// Deliver blocks while the stream is not in the View, usually until Run cancels ctx. Run only polls
+// the View, and a DELETE that immediately follows DROP PIPE must not reach the sink.
 //
-// Invariant: a parcel is sent only if the View had its stream after the parcel was built.
+// Invariant: a batch is sent only if its stream was in the View after the batch was built.
 func (s streamSink) Deliver(ctx context.Context, r replication.Request) (vnode.Delivered, error) {
 	for !s.streams.wants(s.duty, r.Database) {
 		if err := loop.Pause(ctx, lookEvery); err != nil {
@@ -309,8 +311,8 @@ func (s *Streams) wants(d duty, database string) bool {
 	})
 }
 
-// Announce implements query.Pipes. The vgroups learn of their pipes, too, because that decides
-// whether the client's next DELETE or DROP is shared.
+// Announce implements query.Pipes. It also updates each vgroup's set of pipes, which determines
+// whether the client's next DELETE or DROP is replicated.
 func (s *Streams) Announce(ctx context.Context) {
 	s.gather(ctx, question{View: s.host.View().Index, Update: true})
 }

@@ -1,6 +1,6 @@
-// Package pipes runs the streams of the vgroups that a host leads, as its View has them, and takes them
-// to their sinks over HTTP; it tells operators how they do. It decides nothing: package mnode says which
-// pipes there are, and package replication what a stream does.
+// Package pipes runs the replication streams of the vgroups that a host leads, connects them to
+// their sinks over HTTP, and reports their status to operators. It contains no replication logic:
+// package mnode defines the pipes, and package replication decides the actions of a stream.
 package pipes
 
 import (
@@ -22,68 +22,69 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// lookEvery is how soon a stream begins under a new master, or after a change of its pipe.
+// lookEvery is the polling interval. It bounds the delay until a stream starts after a leader change
+// or a change of its pipe.
 const lookEvery = 100 * time.Millisecond
 
-// Host is what Streams needs of its host.
+// Host is the interface to the host on which Streams runs.
 type Host interface {
 	replication.Host
-	// Refresh is the metadata as of now.
+	// Refresh returns up-to-date metadata.
 	Refresh(ctx context.Context) (*mnode.View, error)
 	Exec(ctx context.Context, c mnode.Command) error
 	LeadsMetadata() bool
 	// ObserveClock reports the time that a sink's clock shows now.
 	ObserveClock(time.Time)
-	// Committed and Pace are those of replication.Config.
+	// Committed and Pace implement the fields of the same name in replication.Config.
 	Committed(ctx context.Context, g id.Group, after id.Index, bytes int) ([]consensus.Entry, error)
 	Pace(ctx context.Context, bytes int) error
-	// Runway is that of a stream that needs the log of a group behind an entry.
+	// Runway returns the remaining retention budget of a stream that needs g's entries above after.
 	Runway(g id.Group, after id.Index) Runway
-	// Others is the other hosts of the cluster that are not known to be away. Ask runs a method on one.
+	// Others returns the other hosts that are not known to be offline. Ask calls a method on one.
 	Others() []id.UUID
 	Ask(ctx context.Context, host id.UUID, g id.Group, method string, body []byte) ([]byte, error)
 }
 
-// Key names a stream within its cluster.
+// A Key identifies a stream within its cluster.
 type Key struct {
-	Pipe  uint64 // its Number
+	Pipe  uint64 // mnode.Pipe.Number
 	Group id.Group
 }
 
-// Streams follows the View.
+// Streams starts and stops a host's streams to match the metadata View.
 type Streams struct {
 	host     Host
 	endPoint string
 	log      *slog.Logger
 	began    time.Time
 
-	senders  sync.Map // duty to *replication.Sender, of those that run
-	learning sync.Map // the pipes of which one stream is noting what it has learned
+	senders  sync.Map // duty to *replication.Sender, for running streams
+	learning sync.Map // numbers of the pipes with a LearnSink command in progress
 	outlook  atomic.Pointer[Outlook]
 	mu       struct {
 		sync.Mutex
-		ledgers   map[uint64]*ledger // by pipe, until it is dropped
+		ledgers   map[uint64]*ledger // by pipe number; removed when the pipe is dropped
 		greetings map[vnode.StreamID]greeting
 	}
 }
 
-// ledger is what this host remembers of a pipe.
+// ledger holds this host's statistics for a pipe.
 type ledger struct {
 	meter
-	users string // why they can't be copied; empty: they can, or it is not up to this host
+	users string // why copying users failed; empty if it succeeded or runs on another host
 }
 
-// duty is a stream as the View wants it; without a pipe it is to tell the vgroup which there are.
-// Without a vgroup it is to offer the users. The zero duty is to watch.
+// duty identifies a background job, normally a stream. Without a pipe, the job updates the vgroup's
+// set of pipes. Without a vgroup, it replicates users. The zero duty runs watch.
 type duty struct {
 	Key
 	v      *vnode.Vnode
 	term   id.Term
 	origin id.Cluster
-	wanted string // all else that it is begun again for
+	wanted string // other settings whose change restarts the job
 }
 
-// New makes Streams for the host at an end point.
+// New returns the Streams of the host at endPoint.
 func New(host Host, endPoint string, log *slog.Logger) *Streams {
 	s := &Streams{host: host, endPoint: endPoint, log: log, began: time.Now()}
 	s.mu.ledgers, s.mu.greetings = map[uint64]*ledger{}, map[vnode.StreamID]greeting{}
@@ -91,7 +92,7 @@ func New(host Host, endPoint string, log *slog.Logger) *Streams {
 	return s
 }
 
-// Run works until ctx ends.
+// Run starts and stops streams until ctx is done.
 func (s *Streams) Run(ctx context.Context) error {
 	var running jobs.Set[duty]
 	defer running.Follow(ctx, nil)
@@ -110,7 +111,7 @@ func (s *Streams) Run(ctx context.Context) error {
 	return nil
 }
 
-// led is the vgroups that this host leads, each with its database.
+// led iterates over the vgroups that this host leads, with their databases.
 func (s *Streams) led(view *mnode.View) iter.Seq2[mnode.Database, *vnode.Vnode] {
 	return func(yield func(mnode.Database, *vnode.Vnode) bool) {
 		for _, db := range view.Databases {
@@ -123,7 +124,7 @@ func (s *Streams) led(view *mnode.View) iter.Seq2[mnode.Database, *vnode.Vnode] 
 	}
 }
 
-// look adds the duties of a vgroup that this host leads.
+// look adds the jobs for a vgroup that this host leads to duties.
 func (s *Streams) look(view *mnode.View, db mnode.Database, v *vnode.Vnode, duties map[duty]func(context.Context)) {
 	pipes := view.PipesOf(db.Name)
 	if waits(view, db.Name) {
@@ -153,12 +154,14 @@ func numbers(pipes []mnode.Pipe) (list []uint64) {
 	return list
 }
 
-// waits reports whether the first pipe of a database, or the end of its last, waits for a definition.
+// waits reports whether the start of a database's first pipe, or the removal of its last, is waiting
+// for a schema change to finish.
 func waits(view *mnode.View, database string) bool {
 	return view.Piped(database) != (len(view.PipesOf(database)) > 0)
 }
 
-// knows reports whether a vgroup knows that it has pipes or none, and holds its log for no other.
+// knows reports whether v is up to date with pipes: its piped flag is correct, and it retains its log
+// for no other pipe.
 func knows(v *vnode.Vnode, pipes []mnode.Pipe) bool {
 	on, holders := v.Piped()
 	return on == (len(pipes) > 0) && !slices.ContainsFunc(holders, func(n uint64) bool { return !slices.Contains(numbers(pipes), n) })
@@ -171,14 +174,14 @@ func (s *Streams) tell(ctx context.Context, v *vnode.Vnode, database string) {
 	}
 }
 
-// updatePipes writes into a vgroup's log which pipes leave it, unless the log says so already.
-// A released hold cannot be taken back, so it uses the newest metadata.
+// updatePipes records a vgroup's outgoing pipes in its log, unless they are already up to date.
+// Releasing a retention pin is irreversible, so it uses the newest metadata.
 func (s *Streams) updatePipes(ctx context.Context, v *vnode.Vnode, database string) {
 	view, err := s.host.Refresh(ctx)
 	if err == nil && !view.InTrash(v.Group()) && !waits(view, database) && !knows(v, view.PipesOf(database)) {
 		err = v.SetPipes(ctx, numbers(view.PipesOf(database)))
 	}
-	if err != nil { // the group's alarms report why it takes no entries
+	if err != nil { // the group's alarms report why it accepts no entries
 		s.log.Debug("updating the pipes of a vgroup failed", "group", v.Group(), "err", err)
 	}
 }
@@ -217,16 +220,17 @@ func (s *Streams) ledgerLocked(pipe uint64) *ledger {
 	return s.mu.ledgers[pipe]
 }
 
-// usersEvery is how soon a sink gets a new user or grant.
+// usersEvery is the interval at which users and grants are sent to a sink.
 const usersEvery = 5 * time.Second
 
-// Offer is the body of PathUsers. The sink takes what it lacks, and answers for how many users it did.
+// Offer is the request body of PathUsers. The sink adds the users and grants that it lacks, and
+// responds with the number of affected users.
 type Offer struct {
-	To    id.Cluster `json:",omitzero"` // as that of replication.Hello
+	To    id.Cluster `json:",omitzero"` // see replication.Hello.To
 	Users []mnode.User
 }
 
-// offerUsers is a duty of the mnode's master, until ctx ends.
+// offerUsers periodically sends the users to the sink until ctx is done. It runs on the mnode leader.
 func (s *Streams) offerUsers(ctx context.Context, view *mnode.View, p mnode.Pipe) {
 	sink := s.clientOf(view, p)
 	defer sink.Close()
@@ -238,7 +242,7 @@ func (s *Streams) offerUsers(ctx context.Context, view *mnode.View, p mnode.Pipe
 	}
 }
 
-// noteUsers keeps what has come of an offer for the pipe's note, and its alarm.
+// noteUsers records the result of sending users, for the pipe's status note and alarm.
 func (s *Streams) noteUsers(p mnode.Pipe, err error) {
 	why := ""
 	if err != nil {

@@ -21,54 +21,56 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// MethodReport asks any host of the cluster: a question, answered by a report, both JSON.
+// MethodReport is the RPC method that returns a host's pipe status. The request is a question and the
+// response a report, both in JSON.
 const MethodReport = "pipe.report"
 
 const (
-	// A host has confirmWithin to learn that it still leads, and answerWithin to say so.
+	// A host has confirmWithin to confirm its leadership and answerWithin to respond.
 	confirmWithin = time.Second
 	answerWithin  = 2 * time.Second
 )
 
-// question says what a report is to hold.
+// question selects the content of a report.
 type question struct {
-	// View, unless it is zero, asks for the truth as of now: by that metadata at least, and by masters
-	// that have confirmed that they lead.
+	// View, if not zero, requests an up-to-date report: from metadata with at least this index, and
+	// only from leaders that have confirmed their leadership.
 	View   id.Index      `json:",omitzero"`
-	Window time.Duration `json:",omitzero"` // of the totals; zero: since the start
+	Window time.Duration `json:",omitzero"` // time window of the totals; zero: since the host started
 	Tasks  bool          `json:",omitzero"`
-	// Update first makes the vgroups follow the pipes of the metadata.
+	// Update first updates each vgroup's set of pipes from the metadata.
 	Update bool `json:",omitzero"`
 }
 
-// report is what one host knows of pipes.
+// report is one host's pipe status.
 type report struct {
-	Streams   []stream            // at the vgroups that it leads, whether they run or not
-	Pipes     map[uint64]progress // by Number
-	Arrivals  []arrival           // at the vgroups that it leads
+	Streams   []stream            // outgoing streams of the vgroups that it leads, running or not
+	Pipes     map[uint64]progress // by pipe number
+	Arrivals  []arrival           // incoming streams of the vgroups that it leads
 	Greetings []greeting
 }
 
-// stream is a pipe at one vgroup, as its master has it. Without a Term no master has answered.
+// stream is the status of a pipe at one vgroup, as reported by its leader. Term is zero if no leader
+// responded.
 type stream struct {
 	Key
 	Term id.Term
-	From string // the master's end point
+	From string // the leader's endpoint
 	replication.Status
 	Runway Runway
 }
 
-// Runway is how much more of a log can be held for a stream. Zero: not known.
+// Runway is the remaining log retention budget of a stream. The zero value means unknown.
 type Runway struct {
 	LeftBytes, BudgetBytes uint64
-	Time                   time.Duration // at the present rate; zero also while nothing is written
+	Time                   time.Duration // at the current write rate; zero if nothing is written
 }
 
-// progress is what one host has done for a pipe.
+// progress is one host's statistics for a pipe.
 type progress struct {
 	Totals Totals
 	Tasks  []client.PipeTask `json:",omitempty"`
-	Users  string            `json:",omitempty"` // why it can't copy them
+	Users  string            `json:",omitempty"` // why copying users failed
 }
 
 // Serve is the handler of MethodReport.
@@ -118,7 +120,7 @@ func (s *Streams) report(ctx context.Context, q question) report {
 	return r
 }
 
-// remembered is the part of a report that no vgroup has.
+// remembered returns the part of a report that is kept in this host's memory rather than in vgroups.
 func (s *Streams) remembered(q question) report {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -137,7 +139,7 @@ func (s *Streams) streamsAt(view *mnode.View, database string, v *vnode.Vnode) (
 	for _, p := range view.PipesOf(database) {
 		d := s.dutyOf(view, database, v, p)
 		x := stream{Key: d.Key, Term: d.term, From: s.endPoint}
-		// A sender from before the last change of its pipe does not speak for it.
+		// Ignore a sender that was started before the last change of its pipe.
 		if sender, runs := s.senders.Load(d); runs && p.Runs(database) {
 			x.Status = sender.(*replication.Sender).Status()
 		} else {
@@ -152,15 +154,16 @@ func (s *Streams) streamsAt(view *mnode.View, database string, v *vnode.Vnode) (
 	return list
 }
 
-// maxReason bounds what another cluster has to say, in characters.
+// maxReason limits the length of an error text from another cluster, in characters.
 const maxReason = 2000
 
-// brief makes a text of another cluster fit for one line of a terminal.
+// brief truncates text from another cluster to most characters and makes it safe to print on one line.
 func brief(text string, most int) string {
 	return strings.Join(strings.FieldsFunc(printable.Replace(fmt.Sprintf("%.*s", most, text), '\n'), unicode.IsControl), " ")
 }
 
-// gather asks all hosts at once. The first report is this host's; that of a silent one is empty.
+// gather queries all hosts concurrently. The first report is this host's. The report of a host that
+// does not respond is empty.
 func (s *Streams) gather(ctx context.Context, q question) []report {
 	ctx, cancel := context.WithTimeout(ctx, answerWithin)
 	defer cancel()
@@ -204,16 +207,17 @@ func (s *Streams) Refused(ctx context.Context, pipe uint64, g id.Group) mnode.Sk
 }
 
 const (
-	// Windows up to fineFor are exact to the second, longer ones to the minute. That is some 2,000 buckets.
+	// Windows up to fineFor have a resolution of one second, and longer ones of one minute. That
+	// takes about 2,000 buckets.
 	fineFor = 10 * time.Minute
 	// keptTasks is how many batches of a pipe are listed.
 	keptTasks = 100
 )
 
-// Totals adds up tasks.
+// Totals is the sum of the statistics of tasks.
 type Totals struct {
-	Tasks, Shipped int64 // all, and those that came from the log
-	// Seconds are those of all tasks, LagSeconds of the shipped ones.
+	Tasks, Shipped int64 // all tasks, and those shipped from the log
+	// Seconds is the total duration of all tasks. LagSeconds is the total lag of the shipped ones.
 	Seconds, LagSeconds float64
 	Mended              int64
 	replication.Counts
@@ -243,18 +247,18 @@ func (t *Totals) metrics() client.PipeMetrics {
 	}
 }
 
-// milliseconds has three decimals.
+// milliseconds converts seconds to milliseconds, rounded to three decimals.
 func milliseconds(seconds float64) float64 { return math.Round(seconds*1e6) / 1e3 }
 
-// meter is what the streams of one pipe have done on this host. It is a pure value; its times count from
-// the host's start.
+// meter accumulates the statistics of one pipe's streams on this host. It reads no clock; its times
+// are relative to the host's start.
 type meter struct {
 	all              Totals
 	seconds, minutes buckets
 	tasks            []client.PipeTask // oldest first
 }
 
-// buckets are the spans of time in which something was done, oldest first.
+// buckets holds the totals of the time intervals that had activity, oldest first.
 type buckets []bucket
 
 type bucket struct {
@@ -292,7 +296,7 @@ func (m *meter) count(now time.Duration, database string, g id.Group, task repli
 	m.tasks = append(m.tasks[max(0, len(m.tasks)+1-keptTasks):], row)
 }
 
-// last adds up a window that ends now; zero: all.
+// last returns the totals for the window that ends now, or for all time if window is zero.
 func (m *meter) last(now, window time.Duration) (sum Totals) {
 	from := m.seconds
 	if window == 0 {

@@ -17,14 +17,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// survey makes what operators see out of the View and the reports of hosts. It is a pure value.
+// survey derives the status shown to operators from the View and the hosts' reports. It is pure.
 //
-// Invariant: a stream is RUNNING only if its present master has heard from the sink, and nothing but
-// its diff is lacking there.
+// Invariant: a stream is RUNNING only if its current leader has had a response from the sink, and the
+// sink lacks only the entries counted in Diff.
 type survey struct {
 	view    *mnode.View
 	reports []report
-	streams map[Key]stream // of two masters the later counts
+	streams map[Key]stream // if two leaders report, the higher term wins
 }
 
 func surveyOf(view *mnode.View, reports []report) survey {
@@ -39,7 +39,7 @@ func surveyOf(view *mnode.View, reports []report) survey {
 	return s
 }
 
-// streamsOf is all streams that a pipe should have, each with its database.
+// streamsOf iterates over all streams that p should have, with their database names.
 func (s survey) streamsOf(p mnode.Pipe) iter.Seq2[string, stream] {
 	return func(yield func(string, stream) bool) {
 		for _, db := range s.view.Databases {
@@ -89,7 +89,7 @@ func (s survey) pipe(p mnode.Pipe) client.Pipe {
 	return row
 }
 
-// progress is that of all hosts, with the newest task first.
+// progress sums the statistics of all hosts for p. The newest task is first.
 func (s survey) progress(p mnode.Pipe) (all progress) {
 	for _, r := range s.reports {
 		part := r.Pipes[p.Number]
@@ -101,7 +101,7 @@ func (s survey) progress(p mnode.Pipe) (all progress) {
 	return all
 }
 
-// gravity orders states and statuses. A pipe is paused only if all its streams are.
+// gravity ranks states and statuses by severity. A pipe is paused only if all its streams are.
 var gravity = map[string]int{client.PipeRunning: 1, client.PipeRepairing: 2, client.PipeInterrupted: 3, client.PipeStopped: 1}
 
 func worstOf(p mnode.Pipe, streams []client.PipeStream) client.PipeHealth {
@@ -127,7 +127,7 @@ func worstOf(p mnode.Pipe, streams []client.PipeStream) client.PipeHealth {
 	return h
 }
 
-// note adds to that of a pipe's worst stream what else the sink does not get.
+// note returns the note of a pipe's worst stream, followed by any other data that is not replicated.
 func (s survey) note(p mnode.Pipe, row *client.Pipe, users string) string {
 	var notes, paused, missing []string
 	add := func(is bool, note string) {
@@ -153,7 +153,7 @@ func (s survey) note(p mnode.Pipe, row *client.Pipe, users string) string {
 	return strings.Join(notes, "; ")
 }
 
-// start is the statement that starts a pipe.
+// start returns the statement that starts a pipe.
 func start(p mnode.Pipe, databases ...string) string {
 	return (&sql.SwitchPipe{Name: p.Name, Databases: databases}).String()
 }
@@ -194,7 +194,7 @@ func (x *stream) judge(p mnode.Pipe, database string) (state, status, note strin
 	return client.PipeEnabled, client.PipeRunning, ""
 }
 
-// holding says what waits for a stream that stands still.
+// holding describes the log retention of a paused stream.
 func (x *stream) holding() string {
 	if x.Runway.over() || x.Term != 0 && !x.Joined {
 		return "It has no runway, so it may have to compare all rows"
@@ -202,7 +202,7 @@ func (x *stream) holding() string {
 	return "The log is held until its runway ends, then it has to compare all rows"
 }
 
-// advice is what gets a stream further.
+// advice returns the action that an operator should take for the stream.
 func (x *stream) advice(p mnode.Pipe, database string) string {
 	switch {
 	case !p.Runs(database) && p.Stopped:
@@ -243,10 +243,10 @@ func renewal(p mnode.Pipe, moved bool) string {
 	if sql.IsPipeAccount(user) || user == "root" {
 		return command + " --sink-user root --sink-password"
 	}
-	return command + " --sink-user USER --sink-password" // only super users may see the name
+	return command + " --sink-user USER --sink-password" // only super users may see the account name
 }
 
-// unfinished is the task that a stream is at, if it has one.
+// unfinished returns the stream's pending or failed task, if it has one.
 func (x *stream) unfinished(row client.PipeStream) []client.PipeTask {
 	t := client.PipeTask{
 		Task: row.Task, Database: row.Database, Vgroup: row.Vgroup, Kind: replication.Ship.String(), State: "PENDING", Last: row.Latest, Details: row.Note,
@@ -263,19 +263,21 @@ func (x *stream) unfinished(row client.PipeStream) []client.PipeTask {
 	return []client.PipeTask{t}
 }
 
-// Who ships to this cluster. Receipts know how far a stream is, and greetings what it is called.
+// The rest of this file tracks incoming streams. Checkpoints provide their progress, and handshakes
+// their names.
 
 const (
-	// maxGreetings bounds those that a host remembers. Then it forgets all: who is still there greets again.
+	// maxGreetings limits the handshakes that a host remembers. At the limit it discards all of
+	// them; active streams soon repeat theirs.
 	maxGreetings = 4096
-	// connectedFor is some greetings long.
+	// connectedFor is how long a stream counts as connected after a handshake: several intervals.
 	connectedFor = 20 * time.Second
 	// waitingFor is longer than the pause of a stream that the sink keeps refusing.
 	waitingFor  = 3 * time.Minute
 	maxEndPoint = 134
 )
 
-// arrival is the receipt of a stream at one vgroup.
+// arrival is the checkpoint of an incoming stream at one vgroup.
 type arrival struct {
 	Stream   vnode.StreamID
 	Database string
@@ -313,8 +315,8 @@ func arrivalsAt(origin id.Cluster, database string, v *vnode.Vnode) (list []arri
 	return list
 }
 
-// sources has a row for each stream. It is as far as its newest receipt: a vgroup for which the last
-// batches had nothing is told of them later.
+// sources returns one row per incoming stream. It uses the stream's newest checkpoint, because a
+// vgroup that received no rows in recent batches is updated later.
 func (s survey) sources(now time.Time) (list []client.PipeSource) {
 	arrivals, greetings := map[vnode.StreamID]arrival{}, map[vnode.StreamID]greeting{}
 	for _, r := range s.reports {
@@ -348,7 +350,7 @@ func (s survey) sources(now time.Time) (list []client.PipeSource) {
 	return list
 }
 
-// clusterName is the id of SHOW CLUSTER; empty for none.
+// clusterName formats a cluster ID as in SHOW CLUSTER. It returns "" for zero.
 func clusterName(c id.Cluster) string {
 	if c == 0 {
 		return ""

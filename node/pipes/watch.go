@@ -15,24 +15,25 @@ import (
 )
 
 const (
-	// A host that knows of no pipe, in or out, looks only every idleRounds times.
+	// watchEvery is the refresh interval of the Outlook. A host with no incoming or outgoing pipes
+	// refreshes it only every idleRounds intervals.
 	watchEvery = time.Second
 	idleRounds = 10
-	// clocksApart is how far the clocks of two clusters may differ: as far as those of two hosts.
+	// clocksApart is the tolerated clock skew between two clusters, the same as between two hosts.
 	clocksApart = 5 * time.Second
 )
 
-// Outlook is what a host knew at its last look, for those who must not wait. It is replaced, never changed.
+// An Outlook is a cached, immutable replication status for callers that must not block.
 type Outlook struct {
 	client.Replication                   // of the whole cluster
 	Totals             map[string]Totals // of this host, by pipe
 	Findings           []alarm.Finding   // about the streams of this host
 }
 
-// Outlook is about a second old.
+// Outlook returns the cached status, which is about a second old.
 func (s *Streams) Outlook() *Outlook { return s.outlook.Load() }
 
-// watch renews the Outlook until ctx ends.
+// watch refreshes the Outlook until ctx is done.
 func (s *Streams) watch(ctx context.Context) {
 	for round := 0; loop.Pause(ctx, watchEvery) == nil; round++ {
 		view, was := s.host.View(), s.Outlook()
@@ -52,7 +53,8 @@ func (s *Streams) watch(ctx context.Context) {
 	}
 }
 
-// findings has one of each code for a pipe at most. CLOCK_APART keeps the times at which it was first found.
+// findings returns at most one finding per pipe and alarm code. A CLOCK_APART finding keeps the times
+// from when it was first raised.
 func (s survey) findings(now time.Time, before []alarm.Finding) (found []alarm.Finding) {
 	for _, p := range s.view.Pipes {
 		add := func(code alarm.Code, what, next string) {

@@ -137,14 +137,15 @@ func (e *Engine) hashed(ctx context.Context, s Session, run func() error) error 
 	return run()
 }
 
-// endPoint is e with a port, as a host writes its own.
+// endPoint formats e as host:port, the form in which hosts record their own endpoints.
+// port is used if e has none.
 func endPoint(e sql.EndPoint, port uint16) string {
 	e.Port = cmp.Or(e.Port, port)
 	return e.String() // the brackets of an IPv6 address are part of Host
 }
 
 func (e *Engine) dropDnode(ctx context.Context, q *sql.DropDnode) error {
-	if q.Unsafe { // FORCE is for hosts that are offline: those are dropped anyway
+	if q.Unsafe { // FORCE needs no handling: offline hosts are dropped without it
 		return unsupported("DROP DNODE UNSAFE")
 	}
 	if q.ID != 0 {
@@ -162,8 +163,8 @@ func (e *Engine) dropDnode(ctx context.Context, q *sql.DropDnode) error {
 	return e.cluster.DropDnode(ctx, d.ID)
 }
 
-// createDatabase waits until the database can be used, also with IF NOT EXISTS
-// when another client has just created it.
+// createDatabase runs CREATE DATABASE and waits until the database is usable. With IF NOT
+// EXISTS it also waits if another client has just created it.
 func (e *Engine) createDatabase(ctx context.Context, s Session, q *sql.CreateDatabase) error {
 	if keep := q.Options.KeepMinutes[2]; keep < 24*60 && !q.Gives("duration") {
 		return &sql.Error{Code: sql.CodeDatabaseOpt, Text: fmt.Sprintf(
@@ -229,7 +230,7 @@ func (e *Engine) alterDatabase(ctx context.Context, q *sql.AlterDatabase) error 
 	return e.define(ctx, db, mnode.Define{Text: mnode.SQL(q.String()), KeepMinutes: keepMinutes(q), Grace: e.Grace()})
 }
 
-// keepMinutes is the KEEP that a statement gives, of several the longest; zero: none.
+// keepMinutes returns the longest KEEP value of q, or zero unless KEEP is its only option.
 func keepMinutes(q *sql.AlterDatabase) int64 {
 	if len(q.Given) != 1 || q.Given[0].Option != "keep" {
 		return 0
@@ -262,7 +263,8 @@ func (e *Engine) describe(ctx context.Context, s Session, q *sql.Describe) (*Res
 	return t.result(), nil
 }
 
-// execEverywhere runs a command that changes what is shipped or may be written. It returns once all reachable hosts follow it.
+// execEverywhere runs a command that changes replication or write access. It returns once
+// all reachable hosts have applied it.
 func (e *Engine) execEverywhere(ctx context.Context, c mnode.Command) error {
 	if err := e.cluster.Exec(ctx, c); err != nil {
 		return err
@@ -281,7 +283,8 @@ func pipeChange(source sql.PipeSource, sink sql.PipeSink) (mnode.PipeChange, err
 	}, nil
 }
 
-// skip passes only over what the sink refuses now: a task that is mistyped, or has got through, costs no row.
+// skip skips the entries of a task only if the sink currently rejects them. A mistyped or
+// already delivered task therefore loses no rows.
 func (e *Engine) skip(ctx context.Context, s Session, q *sql.SkipPipe) error {
 	view, err := e.cluster.Refresh(ctx)
 	if err != nil {
@@ -305,8 +308,8 @@ func (e *Engine) skip(ctx context.Context, s Session, q *sql.SkipPipe) error {
 		"Invalid parameters: task '%d-%d' of pipe %s has not failed, or skipping would not help: SHOW REPLICATION TASKS says what to type", q.Vgroup, q.Index, p.Name)}
 }
 
-// grant runs GRANT. A table must exist, so that a mistyped name is no grant that
-// waits for somebody to make that table.
+// grant runs GRANT. The table must exist; otherwise a mistyped name would grant access to
+// a table that is created later.
 func (e *Engine) grant(ctx context.Context, q *sql.Grant) error {
 	g, exists, err := e.grantOn(ctx, q.On, q.Privilege)
 	if err != nil {
@@ -318,7 +321,7 @@ func (e *Engine) grant(ctx context.Context, q *sql.Grant) error {
 	return e.cluster.Exec(ctx, mnode.GrantRights{User: q.User, Grant: g})
 }
 
-// revoke runs REVOKE. What is about a table that is gone can be revoked, too.
+// revoke runs REVOKE. The table need not exist.
 func (e *Engine) revoke(ctx context.Context, q *sql.Revoke) error {
 	g, _, err := e.grantOn(ctx, q.On, q.Privilege)
 	if err != nil {
@@ -327,7 +330,7 @@ func (e *Engine) revoke(ctx context.Context, q *sql.Revoke) error {
 	return e.cluster.Exec(ctx, mnode.RevokeRights{User: q.User, Grant: g})
 }
 
-// grantOn is what a statement says, with the super table of its table.
+// grantOn converts a scope and privilege to a Grant, and looks up the table's super table.
 func (e *Engine) grantOn(ctx context.Context, on sql.Scope, p sql.Privilege) (g mnode.Grant, exists bool, err error) {
 	g = mnode.Grant{Database: on.Database, Table: on.Table}.With(p)
 	if on.Table == "" {
@@ -337,9 +340,9 @@ func (e *Engine) grantOn(ctx context.Context, on sql.Scope, p sql.Privilege) (g 
 	return g, exists, err
 }
 
-// forget ends the grants on the tables of db that a DROP TABLE names, so that nobody has a right
-// on another table that gets the name. It runs before the drop: a crash between the two steps
-// then leaves rights missing, never extra. It runs again afterwards, for a concurrent GRANT.
+// forget removes the grants on the tables of db that a DROP TABLE names, so that they do not
+// apply to a later table with the same name. It runs before the drop: a crash between the two
+// steps then leaves rights missing, never extra. It runs again afterwards, for a concurrent GRANT.
 func (e *Engine) forget(ctx context.Context, db mnode.Database, q *sql.DropTable, grace mnode.Grace) error {
 	var granted []string
 	for _, t := range q.Tables {
@@ -391,8 +394,8 @@ func (e *Engine) releaseGrants(ctx context.Context, db mnode.Database, u sql.Unt
 	return e.cluster.Exec(ctx, c)
 }
 
-// showGrants lists what accounts are granted: all of them to a super user, its own
-// to anybody else. It is one row for each privilege.
+// showGrants returns one row per privilege. A super user sees all accounts, and any other
+// user only their own.
 func (e *Engine) showGrants(s Session) *Result {
 	t := newTable(varchar("user_name", 24), varchar("privilege", 10), varchar("db_name", 64), varchar("table_name", 192))
 	for _, u := range e.visibleUsers(s) {
@@ -413,7 +416,7 @@ func (e *Engine) showGrants(s Session) *Result {
 	return t.result()
 }
 
-// visibleUsers are all accounts to a super user, only itself to any other account.
+// visibleUsers returns all accounts for a super user, and otherwise the session's own account.
 func (e *Engine) visibleUsers(s Session) []mnode.User {
 	v := e.cluster.View()
 	u, ok := v.User(s.User)

@@ -11,15 +11,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// A query with aggregates runs in two steps. Each group answers with one row
-// for each window of each partition, holding everything that any aggregate
-// needs to know of a column; the host that was asked merges these rows and
-// evaluates the select list over them.
+// An aggregate query runs in two phases. Each vgroup returns one row of partial aggregates
+// per window and partition. The coordinator merges these rows and evaluates the select list.
 //
 //	columns of a part: partition keys | start end rows first last | per aggregated column:
 //	count sum sum_over min max first first_time last last_time
 
-// isAggregate reports whether a call is an aggregate of this version.
+// isAggregate reports whether c calls a supported aggregate function.
 func isAggregate(c *sql.Call) bool {
 	switch c.Name {
 	case "count", "sum", "avg", "min", "max", "first", "last", "spread":
@@ -28,7 +26,7 @@ func isAggregate(c *sql.Call) bool {
 	return false
 }
 
-// aggregates reports whether a query has to be run in two steps.
+// aggregates reports whether q is an aggregate query.
 func aggregates(q *sql.Select) bool {
 	found := q.Window != nil || len(q.GroupBy) > 0 || q.Having != nil
 	for _, item := range q.Items {
@@ -41,8 +39,7 @@ func aggregates(q *sql.Select) bool {
 	return found
 }
 
-// aggregateCalls are the aggregates of a query in the order in which they
-// stand, each once.
+// aggregateCalls returns the distinct aggregate calls of q in order of appearance.
 func aggregateCalls(q *sql.Select) []*sql.Call {
 	var calls []*sql.Call
 	seen := map[string]bool{}
@@ -69,8 +66,8 @@ func aggregateCalls(q *sql.Select) []*sql.Call {
 	return calls
 }
 
-// picksRow reports whether the value of an aggregate is that of one row, so that
-// other columns of this row may stand beside it.
+// picksRow reports whether c is a selector function: its value comes from a single row, whose
+// other columns could be selected with it.
 func picksRow(c *sql.Call) bool {
 	return c.Name == "min" || c.Name == "max" || c.Name == "first" || c.Name == "last"
 }
@@ -91,14 +88,12 @@ func aggregated(c *sql.Call) (*sql.Ref, error) {
 	return nil, unsupported(sql.Brief(c))
 }
 
-// partitionKeys are the expressions that rows are partitioned by. Both GROUP BY
-// and PARTITION BY name them.
+// partitionKeys returns the PARTITION BY expressions followed by the GROUP BY expressions.
 func partitionKeys(q *sql.Select) []sql.Expr {
 	return append(append([]sql.Expr(nil), q.PartitionBy...), q.GroupBy...)
 }
 
-// The columns of a part between its keys and its aggregates, and those of one
-// aggregated column.
+// Offsets of the fixed columns of a part, which follow the partition keys.
 const (
 	partStart = iota
 	partEnd
@@ -107,10 +102,12 @@ const (
 	partLast
 	partFixed
 )
+
+// Offsets of the partial aggregates of one column.
 const (
 	aggCount = iota
 	aggSum
-	aggOver // what the sum of integers lacks, in units of 2^64
+	aggOver // overflow of an integer sum, in units of 2^64
 	aggMin
 	aggMax
 	aggFirst
@@ -120,18 +117,18 @@ const (
 	aggWidth
 )
 
-// aggregatePlan is a query with aggregates, ready to run on one group.
+// aggregatePlan is a compiled aggregate query for one vgroup.
 type aggregatePlan struct {
 	src     *source
 	where   *where
 	scope   *rowScope
 	keys    []operand
-	perRow  bool         // a key differs from row to row of a table
-	columns []sql.Column // aggregated ones, in the order of aggregatedRefs
+	perRow  bool         // a key can vary between the rows of a table
+	columns []sql.Column // aggregated columns, in the order of aggregatedRefs
 	window  func(ts int64) (start, end int64)
 }
 
-// planAggregates prepares a query with aggregates.
+// planAggregates compiles an aggregate query.
 func (k *compiler) planAggregates(src *source, q *sql.Select) (*aggregatePlan, error) {
 	scope := newRowScope(src)
 	k.scope = scope
@@ -145,7 +142,7 @@ func (k *compiler) planAggregates(src *source, q *sql.Select) (*aggregatePlan, e
 	}
 	for _, r := range refs {
 		if src.isTime(r) {
-			continue // each window knows its times
+			continue // every window records its first and last timestamp
 		}
 		o, err := scope.ref(r)
 		if err != nil {
@@ -175,7 +172,7 @@ func (k *compiler) planAggregates(src *source, q *sql.Select) (*aggregatePlan, e
 	return p, err
 }
 
-// checkArguments refuses to compute with what is no number.
+// checkArguments rejects SUM, AVG and SPREAD of non-numeric columns. SPREAD accepts timestamps.
 func checkArguments(s *rowScope, q *sql.Select) error {
 	for _, c := range aggregateCalls(q) {
 		r, ok := c.Args[0].(*sql.Ref)
@@ -190,7 +187,7 @@ func checkArguments(s *rowScope, q *sql.Select) error {
 	return nil
 }
 
-// aggregatedRefs are the columns that the aggregates of q are about, each once.
+// aggregatedRefs returns the distinct columns that the aggregates of q read.
 func aggregatedRefs(q *sql.Select) ([]*sql.Ref, error) {
 	var refs []*sql.Ref
 	seen := map[string]bool{}
@@ -207,7 +204,7 @@ func aggregatedRefs(q *sql.Select) ([]*sql.Ref, error) {
 	return refs, nil
 }
 
-// partColumns are the empty columns of the part.
+// partColumns returns the empty columns of the partial result.
 func (p *aggregatePlan) partColumns() []sql.Values {
 	var columns []sql.Column
 	for _, k := range p.keys {
@@ -233,7 +230,7 @@ func sumType(t sql.Type) sql.Type {
 	return sql.TypeBigInt
 }
 
-// run aggregates the rows of one group.
+// run computes the partial aggregates of one slice of a vgroup.
 func (p *aggregatePlan) run(ctx context.Context, v *vnode.Vnode, of slice, taken *memory.Account) (*part, error) {
 	result := &part{super: p.src.table == nil, columns: p.partColumns()}
 	if _, err := rowWidth(result.columns); err != nil {
@@ -274,7 +271,7 @@ func (p *aggregatePlan) run(ctx context.Context, v *vnode.Vnode, of slice, taken
 	if err := inTime(ctx, err); err != nil {
 		return nil, err
 	}
-	const value = 16 // bytes, here and again in an answer
+	const value = 16 // bytes per value: once in the part and once encoded
 	bytes := 0
 	for _, g := range groups {
 		bytes += len(g.Windows) * (len(result.columns)*value + 2*len(g.Key))
@@ -291,7 +288,7 @@ func (p *aggregatePlan) run(ctx context.Context, v *vnode.Vnode, of slice, taken
 	return result, nil
 }
 
-// partitions remembers the values that each partition's name stands for.
+// partitions maps encoded partition keys to their values.
 type partitions struct {
 	keys    []operand
 	reserve func(bytes int64) error
@@ -311,8 +308,8 @@ func newPartitions(keys []operand, reserve func(int64) error, abort func(error))
 	return &partitions{keys: keys, reserve: reserve, abort: abort, values: map[string]partition{}}
 }
 
-// of names the partition of a table, or of a row. Equal names share their memory. Tables are
-// aggregated by several goroutines at once.
+// of returns the encoded partition key of a table or row. Keys are interned. It is safe for
+// concurrent use, because tables are aggregated in parallel.
 func (p *partitions) of(c *cursor) string {
 	values := make([]sql.Value, len(p.keys))
 	for i, key := range p.keys {
@@ -372,7 +369,7 @@ func (p *aggregatePlan) add(to *part, keys []sql.Value, w *vnode.Window) {
 	to.rows++
 }
 
-// keyOf is a text that is equal for equal values only.
+// keyOf encodes values as a map key. Different values have different keys.
 func keyOf(values []sql.Value) string {
 	var b []byte
 	for _, v := range values {

@@ -17,11 +17,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// ALTER TABLE and DELETE go to the vgroup that the table's name hashes to. That changes a
-// table. Of a super table it only says that it is one: then the mnode has all vgroups carry
-// the statement out (define.go).
+// ALTER TABLE and DELETE are sent to the vgroup that the table name hashes to. For an
+// ordinary table, that vgroup applies the change. For a super table it only sets part.super,
+// and the mnode then applies the statement in all vgroups (see define.go).
 
-// change runs a statement about one table or super table.
+// change runs a statement that modifies one table or super table.
 func (e *Engine) change(ctx context.Context, s Session, table sql.TableName, r *request) (*Result, error) {
 	db, err := e.database(ctx, inDatabase(s, table))
 	if err != nil {
@@ -46,7 +46,7 @@ func (e *Engine) change(ctx context.Context, s Session, table sql.TableName, r *
 	return &Result{}, e.defineWithin(ctx, db, mnode.Define{Table: table.Name, Alter: true, Text: mnode.SQL(r.parsed.String())}, bytes)
 }
 
-// changePart runs such a statement on this host's replica, which must lead its group.
+// changePart is the vgroup side of change. v must be the leader.
 func changePart(ctx context.Context, v *vnode.Vnode, table sql.TableName, r *request) (*part, error) {
 	err := v.Read(ctx)
 	if first, repeated := v.Outcome(r.id); repeated && (err == nil || superseded(err)) {
@@ -114,11 +114,11 @@ func tagSetting(src *source, q *sql.SetTags, m sql.Moment, p sql.Precision) (vno
 	return op, nil
 }
 
-// alterPause is the first of the pauses, each twice the last, in which a query waits for the
-// vgroups to agree on a super table: more than a second in all.
+// alterPause is the initial backoff while a query waits for all vgroups to have the same
+// schema. It doubles with each retry, for a total of more than a second.
 const alterPause = 10 * time.Millisecond
 
-// agreed runs a query, again while an ALTER has reached only some of its vgroups.
+// agreed runs a query, and retries it while an ALTER has reached only some vgroups.
 func agreed(ctx context.Context, run func() (*Result, error)) (*Result, error) {
 	for try := 0; ; try++ {
 		result, err := run()
@@ -128,7 +128,7 @@ func agreed(ctx context.Context, run func() (*Result, error)) (*Result, error) {
 	}
 }
 
-// replanned runs a vgroup's part, again if the table was altered between plan and execution.
+// replanned calls run, and retries if the table was altered between planning and execution.
 func replanned(run func() (*part, error)) (*part, error) {
 	for try := 1; ; try++ {
 		if p, err := run(); !errors.Is(err, vnode.ErrSchemaChanged) || try == maxReadings {
@@ -137,13 +137,13 @@ func replanned(run func() (*part, error)) (*part, error) {
 	}
 }
 
-// DELETE counts its rows first and erases them then, as Apply reads no rows. What is written
-// in between is erased, and not counted.
+// DELETE counts its rows before it deletes them, because Apply reads no rows. Rows written
+// between the two steps are deleted but not counted.
 
-// deleteInAll ends a DELETE on a super table, of which the first vgroup has counted its rows.
-// Nothing is deleted unless all the others answer, too.
+// deleteInAll completes a DELETE on a super table after the first vgroup has counted its rows.
+// Nothing is deleted unless all other vgroups also return a count.
 func (e *Engine) deleteInAll(ctx context.Context, db mnode.Database, name string, r request, rows int64) (*Result, error) {
-	r.id = vnode.StatementID{} // they only count
+	r.id = vnode.StatementID{} // counting needs no statement id
 	others, err := e.parts(ctx, &r, slices.DeleteFunc(slices.Clone(db.Groups), func(g id.Group) bool { return g == r.group }))
 	if err != nil {
 		return nil, err
@@ -155,7 +155,7 @@ func (e *Engine) deleteInAll(ctx context.Context, db mnode.Database, name string
 	return &Result{Affected: rows}, e.define(ctx, db, mnode.Define{Table: name, Delete: at, Text: mnode.SQL(r.text)})
 }
 
-// deletion is what a DELETE means in one vgroup.
+// deletion compiles a DELETE into the operation for one vgroup.
 func deletion(ctx context.Context, src *source, q *sql.Delete, r *request, p sql.Precision) (vnode.Delete, error) {
 	if err := checkMeant(q.Where); err != nil {
 		return vnode.Delete{}, err
@@ -219,7 +219,8 @@ func logicalOperands(e sql.Expr) []sql.Expr {
 	return nil
 }
 
-// checkMeant refuses conditions that would hold for every table although they do not read so.
+// checkMeant rejects DELETE conditions that could match every table by mistake: those that
+// use a string literal without any column or tag, and those that call CURRENT_USER().
 func checkMeant(e sql.Expr) error {
 	if b, ok := e.(*sql.Binary); ok && (b.Op == sql.OpAnd || b.Op == sql.OpOr) {
 		return cmp.Or(checkMeant(b.X), checkMeant(b.Y))
@@ -240,7 +241,7 @@ func checkMeant(e sql.Expr) error {
 		return true
 	})
 	switch {
-	case user: // the masters of vgroups do not know who asks
+	case user: // the request to a vgroup leader does not include the user
 		return &sql.Error{Code: sql.CodeDeleteWhere, Text: "DELETE does not take CURRENT_USER(): write the name"}
 	case text && !name:
 		return &sql.Error{Code: sql.CodeDeleteWhere, Text: sql.Brief(e) + " names no column or tag: double quotes make a text, write a name bare or in backticks"}
@@ -248,6 +249,7 @@ func checkMeant(e sql.Expr) error {
 	return nil
 }
 
+// countedDeletion compiles and validates a DELETE, and counts the rows that it matches.
 func countedDeletion(ctx context.Context, v *vnode.Vnode, src *source, q *sql.Delete, r *request) (vnode.Op, int64, error) {
 	op, err := deletion(ctx, src, q, r, v.Precision())
 	if err == nil {
@@ -288,7 +290,7 @@ func (p *plannedDeletions) get(step mnode.Step, floor uint64, plan func() (vnode
 	return op, err
 }
 
-// orderedDeletion is a vgroup's part of a DELETE on a super table.
+// orderedDeletion returns the operation for one vgroup of a DELETE on a super table.
 func (e *Engine) orderedDeletion(ctx context.Context, v *vnode.Vnode, o mnode.Order, q *sql.Delete) (vnode.Op, error) {
 	zone, err := time.LoadLocation(o.Moment.Zone)
 	if err != nil {

@@ -52,7 +52,7 @@ type auditLog struct {
 	log *slog.Logger
 
 	mu       sync.Mutex
-	began    time.Time                    // of the current window
+	began    time.Time                    // start of the current window
 	changes  map[string]lastChange        // by object
 	keys     int                          // added to changes; at most maxAuditKeys
 	refusals map[string]map[auditKey]bool // by account
@@ -230,8 +230,8 @@ func (e *Engine) auditRefusal(s Session, what fmt.Stringer, needs []sql.Need, er
 	}
 }
 
-// AuditChange logs that a client has changed some objects other than by a statement.
-// action names the endpoint and what it did.
+// AuditChange logs a change that a client made through an endpoint other than SQL.
+// action names the endpoint and the operation.
 func (e *Engine) AuditChange(s Session, action string, objects ...string) {
 	e.audit.changed(s, action, objects, false)
 }
@@ -252,7 +252,7 @@ func (e *Engine) auditStatement(s Session, q sql.Statement, err error) {
 	}
 }
 
-// mayHaveChanged reports whether a statement that has failed may have an effect all the same.
+// mayHaveChanged reports whether a failed statement may still have had an effect.
 func mayHaveChanged(q sql.Statement, err error) bool {
 	code := outcome.Coded(err).Code
 	if drop, ok := q.(*sql.DropTable); ok && len(drop.Tables) > 1 && code != CodeDenied {
@@ -308,7 +308,7 @@ func objectName(s Session, t sql.TableName) string {
 	return t.String()
 }
 
-// shorten cuts s between two characters.
+// shorten truncates s to most bytes at a character boundary, and appends "..." if it did.
 func shorten(s string, most int) string {
 	if len(s) <= most {
 		return s

@@ -22,17 +22,16 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// A backup is read group by group, each from this host's own replica and as of one index
-// of its log. So a host that leads nothing serves it as well, and its master has less to
-// do.
+// A backup is read one vgroup at a time, each as of one log index, from the local replica if
+// there is one. A follower can therefore serve a backup, which reduces the leader's load.
 
-// named is what a refusal says somebody wanted.
+// named describes a request in a permission error.
 type named string
 
 func (n named) String() string { return string(n) }
 
-// Shards is what a backup of databases has: one part for each of their groups. Without a
-// name it is of all that there are.
+// Shards returns one shard for each vgroup of the given databases, or of all databases if
+// the list is empty.
 func (e *Engine) Shards(ctx context.Context, s Session, databases []string) ([]backup.Shard, error) {
 	if len(databases) == 0 {
 		if err := e.Allow(ctx, s, named("backup of all databases"), sql.Need{Right: sql.RightReadAll}); err != nil {
@@ -95,7 +94,7 @@ func (e *Engine) shard(db mnode.Database, g id.Group) backup.Shard {
 	}
 }
 
-// optionsText is options as CREATE DATABASE takes them.
+// optionsText formats o in the syntax of CREATE DATABASE.
 func optionsText(o mnode.Options) string {
 	given := []sql.Setting{
 		{Option: "replica", Ints: []int64{int64(o.Replica)}}, {Option: "vgroups", Ints: []int64{int64(o.Vgroups)}},
@@ -133,9 +132,11 @@ func CheckOptions(o mnode.Options) error {
 	return &sql.Error{Code: sql.CodeDatabaseOpt, Text: "Invalid database option: CREATE DATABASE cannot give these options"}
 }
 
-// Backup writes one group with all that was acknowledged before the call, but for the days
-// that are known.
-// A replica that has to close waits for nobody who is slow to read: cut ends such a write.
+// Backup writes vgroup g to the writer, omitting the days in known. The backup includes all
+// writes that were acknowledged before the call.
+//
+// If the replica must close, Backup calls cut, which must interrupt a blocked write, so that
+// a slow reader cannot delay the close.
 func (e *Engine) Backup(ctx context.Context, s Session, g id.Group, known backup.Known, to io.Writer, cut func()) error {
 	db, err := e.databaseOf(g)
 	if err != nil {
@@ -158,13 +159,13 @@ func (e *Engine) Backup(ctx context.Context, s Session, g id.Group, known backup
 		x := &exporter{shard: e.shard(db, g), known: known, to: to, pace: e.config.Pace, cut: func(error) { cut() }}
 		err = replica.Export(ctx, x.write)
 	}
-	if err != nil { // once an answer has begun, its reader can't be told why it ends
+	if err != nil { // the client cannot receive the error once the response has begun
 		e.log.Warn("backup of a vgroup is given up", "group", g, "database", db.Name, "err", err)
 	}
 	return err
 }
 
-// databaseOf is the database that a group is of.
+// databaseOf returns the database of vgroup g.
 func (e *Engine) databaseOf(g id.Group) (mnode.Database, error) {
 	for _, db := range e.cluster.View().Databases {
 		if slices.Contains(db.Groups, g) {
@@ -174,14 +175,13 @@ func (e *Engine) databaseOf(g id.Group) (mnode.Database, error) {
 	return mnode.Database{}, noShard(fmt.Sprintf("vgroup %d is of no database: it was dropped, or the database has new vgroups", g))
 }
 
-// noShard refuses what another host may have.
+// noShard returns a "Vgroup does not exist" error. Another host may be able to serve the request.
 func noShard(why string) error {
 	const codeNoVgroup = 0x0332
 	return &sql.Error{Code: codeNoVgroup, Text: "Vgroup does not exist: " + why}
 }
 
-// catchUp returns once a replica of this host has everything that was acknowledged
-// before the call.
+// catchUp waits until v has applied all writes that were acknowledged before the call.
 func (e *Engine) catchUp(ctx context.Context, v *vnode.Vnode) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, e.config.MaxWait, errBehind)
 	defer cancel()
@@ -203,7 +203,7 @@ func (e *Engine) catchUp(ctx context.Context, v *vnode.Vnode) error {
 
 var errBehind = noShard("the replica of this host is behind, ask another one")
 
-// newestHere is the newest stamp of a group that this host leads.
+// newestHere returns the latest HLC timestamp of g in part.affected. This host must lead g.
 func (e *Engine) newestHere(ctx context.Context, g id.Group, _ []byte) (*part, error) {
 	v, ok := e.cluster.Vnode(g)
 	if !ok {
@@ -257,32 +257,34 @@ func (e *Engine) RestoreUser(ctx context.Context, s Session, saved backup.User) 
 	return nil
 }
 
-// The summary of a database is read in pages, one vgroup after the other, each page by the master of the
-// moment. No host keeps anything between them, so it is a snapshot only if nobody writes meanwhile.
+// A summary is a checksum of a database. It is read in pages, one vgroup after another, each
+// page from the current leader. No state is kept between pages, so the result is consistent
+// only if there are no concurrent writes.
 
-// summaryPageBytes is about how much one page reads.
+// summaryPageBytes is the approximate number of bytes read for one page.
 const summaryPageBytes = 1 << 20
 
-// SummaryPlace is where a page begins. Zero is before the first page, and after the last.
+// SummaryPlace is the position at which a page begins. The zero value requests the first
+// page, and in SummaryPage.Next it marks the last.
 type SummaryPlace struct {
 	Group  id.Group
 	Cursor vnode.Cursor
 }
 
-// SummaryRequest asks for a page of the rows in a range of time.
+// SummaryRequest requests one page of checksums for a time range of a database.
 type SummaryRequest struct {
 	Database string
 	Span     vnode.Range
 	From     SummaryPlace
 }
 
-// SummaryPage is a part of a summary. All pages add up to the whole.
+// SummaryPage is one page of a summary. The summary is the sum of all pages.
 type SummaryPage struct {
 	vnode.Summary
 	Next SummaryPlace
 }
 
-// Summary reads one page, with all that was acknowledged before the call.
+// Summary returns one page. It covers all writes that were acknowledged before the call.
 func (e *Engine) Summary(ctx context.Context, s Session, r SummaryRequest) (page SummaryPage, _ error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, e.config.MaxWait, outcome.ErrWaited)
 	defer cancel()

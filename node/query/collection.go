@@ -8,20 +8,19 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// collection is rows that can't be given to the client before all are there: they are
-// to be sorted, or to lose their repetitions. Behind the columns that the client wants
-// stand those to sort by.
+// collection buffers the rows of a query that cannot be streamed because it sorts,
+// deduplicates or limits by partition. Hidden sort key columns follow the selected columns.
 type collection struct {
 	query      *sql.Select
-	memory     memory.Account // given back with the share
+	memory     memory.Account // released with the share
 	all        *part
-	partitions *partitionLimits // nil: no limit counts by partition
-	next       int              // rows at which it has something to drop
-	seen       map[string]bool  // rows, if they are to be distinct
-	names      int64            // bytes of those
+	partitions *partitionLimits // nil if there are no per-partition limits
+	next       int              // row count above which the partition limits are applied again
+	seen       map[string]bool  // keys of the rows so far, for DISTINCT
+	names      int64            // size of seen in bytes
 }
 
-// newCollection is for pages of this shape.
+// newCollection returns a collection for pages with the columns of shape.
 func newCollection(q *sql.Select, shape *part, from *memory.Share) (*collection, error) {
 	c := &collection{query: q, memory: memory.Account{Share: from}}
 	if partitioned(q) {
@@ -34,7 +33,7 @@ func newCollection(q *sql.Select, shape *part, from *memory.Share) (*collection,
 	return c, nil
 }
 
-// add takes the rows of a page.
+// add appends a page, drops rows that the limits exclude, and reserves memory for the rest.
 func (c *collection) add(ctx context.Context, p *part) error {
 	if c.query.Distinct {
 		c.unseen(p)
@@ -56,11 +55,11 @@ func (c *collection) add(ctx context.Context, p *part) error {
 		c.sort()
 		cutPart(c.all, 0, most)
 	}
-	// Sorting copies a column at a time; slices have room to grow.
+	// The factor covers spare slice capacity and sorting, which copies one column at a time.
 	return c.memory.Need(ctx, int64(2*c.all.bytes()+16*c.all.rows)+c.names)
 }
 
-// unseen removes the rows of a page that came before.
+// unseen removes duplicate rows from p, including duplicates of rows on earlier pages.
 func (c *collection) unseen(p *part) {
 	if c.seen == nil {
 		c.seen = map[string]bool{}
@@ -68,7 +67,7 @@ func (c *collection) unseen(p *part) {
 	c.names += distinctFrom(p, c.seen)
 }
 
-// sort orders the rows by the columns at the end.
+// sort orders the rows by the hidden key columns.
 func (c *collection) sort() {
 	keys := make([]sortKey, c.all.keys)
 	for i := range keys {
@@ -77,7 +76,7 @@ func (c *collection) sort() {
 	sortPart(c.all, keys)
 }
 
-// finish is the rows as the client gets them.
+// finish sorts the rows, applies the limits and returns them without hidden columns.
 func (c *collection) finish() *part {
 	if c.partitions != nil {
 		c.partitions.finish(c.query, c.all)
@@ -86,7 +85,7 @@ func (c *collection) finish() *part {
 		c.sort()
 		c.all.columns = c.all.columns[:len(c.all.columns)-c.all.keys]
 	}
-	if c.query.Distinct && (c.partitions != nil || c.all.keys > 0) { // some differed by their keys only
+	if c.query.Distinct && (c.partitions != nil || c.all.keys > 0) { // rows may have differed only in hidden columns
 		distinct(c.all)
 	}
 	if !limitsEach(c.query) {
@@ -95,8 +94,8 @@ func (c *collection) finish() *part {
 	return c.all
 }
 
-// buffered is rows that are all there. They are given in pages all the same, so that it can
-// be seen whether somebody reads them.
+// buffered serves a fully materialized result in pages, so that the memory budget can observe
+// whether the client is making progress.
 type buffered struct {
 	all *part
 	at  int
@@ -116,40 +115,38 @@ func (b *buffered) next(context.Context) (*part, error) {
 	return p, nil
 }
 
-// paged is a result of which a handler sees a page at a time.
+// paged splits r into pages if it is larger than pageBytes.
 func (r *Result) paged(ctx context.Context) *Result {
 	all := &part{columns: r.Columns, rows: r.Rows}
 	if all.bytes() <= pageBytes {
 		return r
 	}
 	b := &buffered{all: all}
-	first, _ := b.next(ctx) // it can't fail
+	first, _ := b.next(ctx) // buffered.next never fails
 	r.Columns, r.Rows, r.rest = first.columns, first.rows, b
 	return r
 }
 
-// With PARTITION BY, SLIMIT picks among the partitions, in the order of their
-// keys, and LIMIT counts the rows of each; but with ORDER BY it counts those of
-// the whole answer. Rows of a query without aggregates carry the keys of their
-// partition behind what is visible, where one of these limits needs them.
+// With PARTITION BY, SLIMIT selects partitions in key order. LIMIT applies to each partition,
+// or to the whole result if there is an ORDER BY. If such a limit needs them, the rows of a
+// non-aggregate query carry their partition keys in hidden columns after the selected ones.
 
-// limitsEach reports whether LIMIT is one of each partition.
+// limitsEach reports whether LIMIT applies to each partition.
 func limitsEach(q *sql.Select) bool { return len(q.PartitionBy) > 0 && len(q.OrderBy) == 0 }
 
-// partitioned reports whether the rows of a query without aggregates carry keys.
+// partitioned reports whether the rows of a non-aggregate query carry partition keys.
 func partitioned(q *sql.Select) bool {
 	return len(q.PartitionBy) > 0 && (q.SLimit != nil || q.Limit != nil && limitsEach(q))
 }
 
-// partitionLimits drops rows that the limits of partitions leave out, whatever else
-// comes: each group does so, and who puts their rows together.
+// partitionLimits drops rows that LIMIT and SLIMIT exclude regardless of later rows. Both the
+// vgroups and the coordinator use it.
 type partitionLimits struct {
-	from, keys  int       // where the keys of partitions are
-	rows, count sql.Limit // that may be wanted: of each partition, and of partitions
+	from, keys  int       // index and number of the partition key columns
+	rows, count sql.Limit // upper bounds on rows per partition and on partitions
 }
 
-// newPartitionLimits is that of a query whose rows have the keys of their partition in
-// columns from on.
+// newPartitionLimits returns the limits of q for rows whose partition keys start at column from.
 func newPartitionLimits(q *sql.Select, from int) *partitionLimits {
 	c := &partitionLimits{from: from, keys: len(q.PartitionBy), rows: wantedOf(nil), count: wantedOf(q.SLimit)}
 	if limitsEach(q) && !q.Distinct {
@@ -158,8 +155,8 @@ func newPartitionLimits(q *sql.Select, from int) *partitionLimits {
 	return c
 }
 
-// wantedOf is what a limit may want of one group, as the others may have what it
-// leaves out.
+// wantedOf returns the limit to push down to a vgroup: count plus offset, because the rows
+// that the offset skips may be in any vgroup.
 func wantedOf(l *sql.Limit) sql.Limit {
 	const all = 1 << 62
 	if l == nil || l.Count > all || l.Offset > all {
@@ -179,7 +176,7 @@ func (k *compiler) limitPartitions(p *rowPlan, q *sql.Select) error {
 		}
 		p.out = append(p.out, output{operand: key, copied: copyNever})
 	}
-	if !p.scope.perRow && c.rows.Count < 1<<30 { // a table is in one partition
+	if !p.scope.perRow && c.rows.Count < 1<<30 { // each table belongs to a single partition
 		p.each = int(c.rows.Count)
 	}
 	p.partitions, p.limit = c, -1
@@ -189,11 +186,10 @@ func (k *compiler) limitPartitions(p *rowPlan, q *sql.Select) error {
 	return nil
 }
 
-// thin drops what nobody can want.
+// thin drops the rows that cannot be in the final result.
 func (l *partitionLimits) thin(p *part) { cutPartitions(p, l.from, l.keys, &l.rows, &l.count) }
 
-// finish applies the limits of q to all its rows, and takes the keys of the partitions
-// away.
+// finish applies the limits of q to the complete result and removes the partition keys.
 func (l *partitionLimits) finish(q *sql.Select, p *part) {
 	rows := q.Limit
 	if !limitsEach(q) {
@@ -203,8 +199,8 @@ func (l *partitionLimits) finish(q *sql.Select, p *part) {
 	p.columns = append(p.columns[:l.from:l.from], p.columns[l.from+l.keys:]...)
 }
 
-// cutPartitions orders rows by partition and leaves of each, and of the
-// partitions, what the limits say. The keys are in columns [from, from+keys).
+// cutPartitions sorts p by partition, then applies the limit partitions to the partitions and
+// the limit rows within each. The keys are in columns [from, from+keys).
 func cutPartitions(p *part, from, keys int, rows, partitions *sql.Limit) {
 	by := make([]sortKey, keys)
 	for i := range by {

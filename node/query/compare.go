@@ -11,19 +11,19 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// test compares v, the value of an operand at c, with another operand. A caller that has
-// evaluated an operand once can so compare it with several others.
+// test compares v, the value of an operand at c, with another operand. Taking a value lets
+// the caller evaluate an operand once for several comparisons.
 type test func(v sql.Value, c *cursor) (is, known bool)
 
-// comparisons say which order of two values satisfies an operator.
+// comparisons maps each operator to a predicate on the result of compareValues.
 var comparisons = map[sql.Op]func(order int) bool{
 	sql.OpEq: func(c int) bool { return c == 0 }, sql.OpNe: func(c int) bool { return c != 0 },
 	sql.OpLt: func(c int) bool { return c < 0 }, sql.OpLe: func(c int) bool { return c <= 0 },
 	sql.OpGt: func(c int) bool { return c > 0 }, sql.OpGe: func(c int) bool { return c >= 0 },
 }
 
-// against prepares the comparison of x with y, which are written as ex and ey.
-// Text that stands beside a time or a number is read as one.
+// against compiles the comparison of x with y, whose source expressions are ex and ey.
+// A string constant that is compared with a timestamp or number is converted to that type.
 func (k *compiler) against(op sql.Op, ex sql.Expr, x operand, ey sql.Expr, y operand) (test, error) {
 	as, err := k.alike(ex, x, y.column.Type)
 	if err != nil {
@@ -45,13 +45,13 @@ func (k *compiler) against(op sql.Op, ex sql.Expr, x operand, ey sql.Expr, y ope
 	}, nil
 }
 
-// comparison is x op y.
+// comparison compiles x op y.
 func (k *compiler) comparison(e *sql.Binary, x, y operand) (operand, error) {
 	compare, err := k.against(e.Op, e.X, x, e.Y, y)
 	return boolean(func(c *cursor) (bool, bool) { return compare(x.eval(c), c) }, x.fixed && y.fixed), err
 }
 
-// between evaluates X once, whatever it is: it may hold another BETWEEN.
+// between compiles BETWEEN. It evaluates X only once, because X may contain another BETWEEN.
 func (k *compiler) between(e *sql.Between) (operand, error) {
 	x, err := k.compile(e.X)
 	if err != nil {
@@ -74,7 +74,7 @@ func (k *compiler) between(e *sql.Between) (operand, error) {
 	return boolean(func(c *cursor) (is, known bool) {
 		v := x.eval(c)
 		is, known = above(v, c)
-		if is || !known { // otherwise the other end changes nothing
+		if is || !known { // otherwise the upper bound cannot change the result
 			under, sure := below(v, c)
 			is, known = is && under, sure && (known || !under)
 		}
@@ -124,9 +124,9 @@ func double(f float64) operand {
 	return constant(sql.Value{Type: sql.TypeDouble, Float: f}, column("", sql.TypeDouble))
 }
 
-// asFloat is the number that compares with the 32 bits of any FLOAT as f does
-// with the decimal that this FLOAT is written as: 2.4 is the FLOAT that an INSERT
-// made of 2.4, though that is a hair more.
+// asFloat adjusts f for comparison with FLOAT values. The result compares with any float32
+// as f compares with that float32's shortest decimal form. The literal 2.4 therefore equals
+// a FLOAT inserted as 2.4, although the stored value is slightly larger.
 func asFloat(f float64) float64 {
 	near := float32(f)
 	if math.IsInf(float64(near), 0) || near != near {
@@ -142,8 +142,8 @@ func asFloat(f float64) float64 {
 	return float64(near)
 }
 
-// compareValues orders two values of which both are text or both are not.
-// Integers compare as integers: a float does not hold a BIGINT.
+// compareValues orders two values, which must both be text or both be non-text. Integers are
+// compared exactly, because a float64 cannot represent every BIGINT.
 func compareValues(a, b sql.Value) int {
 	switch {
 	case a.Type == sql.TypeJSON && b.Type == sql.TypeJSON:
@@ -175,9 +175,8 @@ func compareInts(a, b sql.Value) int {
 	return -1
 }
 
-// in prepares X [NOT] IN (list). Constants, which is what lists are made of,
-// become a set: a list may have hundreds of thousands of items and is met once
-// for every row.
+// in compiles X [NOT] IN (list). Constant items go into a hash set, because a list may have
+// hundreds of thousands of items and is evaluated for every row.
 func (k *compiler) in(e *sql.In) (operand, error) {
 	x, err := k.compile(e.X)
 	if err != nil {
@@ -187,7 +186,7 @@ func (k *compiler) in(e *sql.In) (operand, error) {
 		return operand{}, unsupported("IN with a key of a JSON tag")
 	}
 	set := newValueSet()
-	var rest []test // X = item, for items that are no constants of X's kind
+	var rest []test // X = item, for the items that are not in the set
 	fixed := x.fixed
 	for _, item := range e.List {
 		y, err := k.compile(item)
@@ -221,27 +220,26 @@ func (k *compiler) in(e *sql.In) (operand, error) {
 	}, fixed), nil
 }
 
-// sameKind reports whether values of two types are compared as they are.
+// sameKind reports whether values of a and b can be compared without conversion.
 func sameKind(a, b sql.Type) bool {
 	return a == sql.TypeNull || b == sql.TypeNull || (a.Storage() == sql.StoreBytes) == (b.Storage() == sql.StoreBytes)
 }
 
-// valueSet holds constants and finds what compareValues takes for equal to one
-// of them.
+// valueSet is a set of constants with the equality of compareValues.
 type valueSet struct {
-	null    bool // NULL is among them: what is not found is not known
+	null    bool // the set contains NULL, so a miss yields NULL
 	texts   map[string]bool
 	ints    map[wholeNumber]bool
 	floats  map[float64]bool
-	rounded map[float64]bool // ints, as a float meets them
+	rounded map[float64]bool // ints converted to float64, for lookups of floats
 }
 
 func newValueSet() *valueSet {
 	return &valueSet{texts: map[string]bool{}, ints: map[wholeNumber]bool{}, floats: map[float64]bool{}, rounded: map[float64]bool{}}
 }
 
-// wholeNumber is any integer: bits of a BIGINT, or, if large, of a BIGINT
-// UNSIGNED that is not a BIGINT.
+// wholeNumber represents any signed or unsigned 64-bit integer. large is set for a BIGINT
+// UNSIGNED above the BIGINT range.
 type wholeNumber struct {
 	bits  int64
 	large bool
@@ -283,7 +281,7 @@ func (s *valueSet) has(v sql.Value) bool {
 // would be the square of the statement's length.
 const maxRereadBytes = 256
 
-// likeness is x LIKE y, or NOT LIKE.
+// likeness compiles x LIKE y and x NOT LIKE y.
 func likeness(e *sql.Binary, x, y operand) (operand, error) {
 	for _, o := range []operand{x, y} {
 		if t := o.column.Type; t != sql.TypeVarchar && t != sql.TypeNChar && t != sql.TypeNull {
@@ -299,17 +297,15 @@ func likeness(e *sql.Binary, x, y operand) (operand, error) {
 	}, x.fixed && y.fixed), nil
 }
 
-// stepsAtOnce is how far like goes without asking whether anybody waits: a tenth
-// of a millisecond.
+// stepsAtOnce is the number of steps between cancellation checks in like, about 0.1 ms.
 const stepsAtOnce = 1 << 15
 
-// like reports whether s matches a pattern of LIKE: % is any text, _ any
-// character, a backslash takes the next character as it is. It goes back at
-// most to the last %, so its time is the product of the two lengths at worst;
-// it gives up when gone says so.
+// like reports whether s matches a LIKE pattern: % matches any text, _ matches one character,
+// and a backslash escapes the next character. It backtracks only to the last %, so it takes
+// O(len(s) * len(pattern)) time at worst. It returns false early if gone returns true.
 func like(s, pattern string, gone func() bool) bool {
-	at, from := 0, 0             // how far s and pattern match
-	retryAt, retryFrom := -1, -1 // where to go on if they no longer do: after the last %
+	at, from := 0, 0             // positions in s and pattern
+	retryAt, retryFrom := -1, -1 // backtracking positions, after the last %
 	for steps := 1; at < len(s) || from < len(pattern); steps++ {
 		if steps%stepsAtOnce == 0 && gone() {
 			return false
@@ -330,7 +326,7 @@ func like(s, pattern string, gone func() bool) bool {
 		if retryAt < 0 || retryAt >= len(s) {
 			return false
 		}
-		retryAt++ // % takes one byte more, or all to the next that can begin a match
+		retryAt++ // % consumes one more byte, then skips to the next possible match
 		if b := pattern[retryFrom]; b != '_' && b != '\\' {
 			skip := strings.IndexByte(s[retryAt:], b)
 			if skip < 0 {
@@ -343,8 +339,8 @@ func like(s, pattern string, gone func() bool) bool {
 	return true
 }
 
-// matchOne matches the start of s with one element of a pattern that is no %:
-// how much of both it took, zero width if it does not match.
+// matchOne matches the start of s against one pattern element other than %. It returns the
+// bytes consumed from s and from pattern; width is zero if there is no match.
 func matchOne(s, pattern string) (size, width int) {
 	if s == "" || pattern == "" {
 		return 0, 0

@@ -17,9 +17,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// Super tables are in every group of their database. The mnode's master has all of
-// them carry out what changes one (mnode.Definition); here is what it is asked
-// for, and what a group does.
+// A super table exists in every vgroup of its database. The mnode leader coordinates changes
+// to it (see mnode.Definition). This file submits such changes and applies them in a vgroup.
 
 // createStable creates a super table.
 func (e *Engine) createStable(ctx context.Context, s Session, q *sql.CreateTable) error {
@@ -28,7 +27,7 @@ func (e *Engine) createStable(ctx context.Context, s Session, q *sql.CreateTable
 		return err
 	}
 	create := *q
-	create.IfNotExists = false // a repetition with IF NOT EXISTS means the same
+	create.IfNotExists = false // a retry with IF NOT EXISTS must have the same text
 	d := mnode.Define{Table: q.Table.Name, Lenient: q.IfNotExists, Text: mnode.SQL(create.String())}
 	err = e.defineWithin(ctx, db, d, vnode.DefinitionBytes(d.Table, q.Columns, q.Tags))
 	if q.IfNotExists && errors.Is(err, vnode.ErrCatalogFull) && e.stableExists(ctx, db, d.Table) {
@@ -59,7 +58,7 @@ func (e *Engine) defineWithin(ctx context.Context, db mnode.Database, d mnode.De
 	return e.define(ctx, db, d)
 }
 
-// dropStables runs DROP STABLE: each is dropped though another may have to wait.
+// dropStables runs DROP STABLE. It attempts every table even if an earlier drop fails or is pending.
 func (e *Engine) dropStables(ctx context.Context, s Session, q *sql.DropTable) error {
 	var errs []error
 	for _, t := range q.Tables {
@@ -77,13 +76,13 @@ func (e *Engine) dropStable(ctx context.Context, db mnode.Database, name string,
 	return e.define(ctx, db, mnode.Define{Table: name, Drop: true, Lenient: ifExists, Text: mnode.SQL(drop.String()), Grace: grace})
 }
 
+// define submits d to the mnode, starting with the vgroup that the table name hashes to.
 func (e *Engine) define(ctx context.Context, db mnode.Database, d mnode.Define) error {
 	d.Database, d.First = db.Name, slices.Index(db.Groups, shardOf(d.Table, db.Groups))
 	return e.cluster.Define(ctx, d)
 }
 
-// defineHere carries out on this host's replica, which must lead its group, what the
-// mnode's master orders.
+// defineHere applies an order from the mnode leader to vgroup g. This host must lead g.
 func (e *Engine) defineHere(ctx context.Context, g id.Group, body []byte) (*part, error) {
 	o, parsed, err := decodeOrder(body)
 	if err != nil {
@@ -109,7 +108,7 @@ func (e *Engine) defineHere(ctx context.Context, g id.Group, body []byte) (*part
 	return &part{}, err
 }
 
-// decodeOrder reads what a group is to do.
+// decodeOrder decodes an order and parses its statement, if it has one.
 func decodeOrder(body []byte) (o mnode.Order, parsed sql.Statement, err error) {
 	if err := json.Unmarshal(body, &o); err != nil {
 		return o, nil, fmt.Errorf("read order of the mnode: %w", err)
@@ -120,7 +119,7 @@ func decodeOrder(body []byte) (o mnode.Order, parsed sql.Statement, err error) {
 	return o, parsed, err
 }
 
-// ordered is the operation of an order that means the same in every group.
+// ordered returns the operation for an order that is identical in all vgroups.
 func ordered(o mnode.Order, parsed sql.Statement) (vnode.Op, error) {
 	n := vnode.Numbered{Number: o.Number, Floor: o.Floor}
 	switch q := parsed.(type) {

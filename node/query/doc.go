@@ -1,10 +1,14 @@
-// Package query runs parsed statements: it finds the groups that hold the
-// tables, sends each its part, waits for masters and puts the answers together.
+// Package query executes SQL statements. It routes a statement to the vgroups that hold its
+// tables, waits for their leaders, and merges the results.
 //
-// It keeps no state of a statement beyond its life and stores nothing: what is
-// replicated lives in mnode and vnode, and node/host knows the way to both.
+// The host that receives a statement from a client is its coordinator. It checks permissions,
+// reserves memory and sends a request to the leader of each vgroup involved. The leader returns
+// a partial result, called a part. Functions named xxxPart and xxxHere run on the leader.
 //
-// Half of a SELECT runs on the replica of each group (source, rows, aggregate), half where
-// the client is (collection, merge, pages). Both read the same plan and the same parts, so
-// they are one package.
+// The package stores nothing durably. Replicated state lives in mnode and vnode, and node/host
+// provides access to both.
+//
+// A SELECT scans, filters and pre-aggregates in each vgroup (select.go, rows.go, aggregate.go),
+// and is merged, sorted and paged on the coordinator (collection.go, merge.go, result.go). Both
+// sides share the compiler and the part format, so they are in one package.
 package query

@@ -21,36 +21,35 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// Version is what SERVER_VERSION() says. Clients of this dialect look at its
-// start to learn which generation they speak to.
+// Version is the result of SERVER_VERSION(). TDengine clients use its prefix to detect the
+// server generation.
 const Version = "3.3.6.0-tarbitrator"
 
-// Cluster is what the query layer asks of its host. *host.Host is one, but for
-// Vnode, which knows what kind of shard the host was given.
+// Cluster is the query layer's interface to its host. *host.Host implements all methods
+// except Vnode, which depends on the host's concrete shard type.
 type Cluster interface {
-	// View is the newest metadata that this host has. It costs nothing.
+	// View returns this host's latest metadata. It is cheap.
 	View() *mnode.View
-	// Refresh is the metadata as of now, asked of the mnode's master.
+	// Refresh returns up-to-date metadata, after contacting the mnode leader.
 	Refresh(ctx context.Context) (*mnode.View, error)
-	// Overview is what is known about the state of the cluster. It never waits.
+	// Overview returns the last known state of the cluster without blocking.
 	Overview() host.Overview
-	// Failovers are the changes of master, the newest first. It never waits.
+	// Failovers returns the leader changes, newest first, without blocking.
 	Failovers() []mnode.Failover
-	// BalancePlan is what the mnode's master is going to move.
+	// BalancePlan returns the moves that the mnode leader has planned.
 	BalancePlan(ctx context.Context) ([]mnode.PlanRow, error)
-	// Alarms are those that hold now, the most urgent first. It never waits.
+	// Alarms returns the active alarms, most urgent first, without blocking.
 	Alarms() []alarm.Alarm
-	// Vnode is this host's replica of a group, if it has one.
+	// Vnode returns this host's replica of g, if it has one.
 	Vnode(g id.Group) (*vnode.Vnode, bool)
-	// UpToDate reports whether that replica has what was committed until about a
-	// second ago. It never waits.
+	// UpToDate reports, without blocking, whether that replica has all entries that were
+	// committed until about a second ago.
 	UpToDate(g id.Group) bool
-	// Forward runs a method on the host that leads a group. It waits for a
-	// master until ctx ends. The body carries its own identity, so it may be
-	// sent again when nobody knows whether it has run.
+	// Forward calls a method on the leader of g. It waits for a leader until ctx is done.
+	// The body carries its own id, so it may be resent when the outcome is unknown.
 	Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error)
 
-	// What changes the metadata. Each waits until this host's own View holds
+	// The remaining methods change the metadata. Each waits until this host's View includes
 	// the change.
 	Exec(ctx context.Context, c mnode.Command) error
 	CreateDnode(ctx context.Context, endPoint, proof string) (id.Host, error)
@@ -59,18 +58,18 @@ type Cluster interface {
 	ChangeSecret(ctx context.Context) error
 	Define(ctx context.Context, d mnode.Define) error
 	CreateUser(ctx context.Context, name, password string, a mnode.Account) error
-	AlterUser(ctx context.Context, name, password string, a mnode.Account) error // without a password: it stays
+	AlterUser(ctx context.Context, name, password string, a mnode.Account) error // an empty password leaves it unchanged
 }
 
-// Config holds what the query layer needs to know. Fixed after New.
+// Config configures an Engine. It is immutable after New.
 type Config struct {
-	MaxWait time.Duration  // for a master (maxRetryWaitTime); default 20 s
-	Zone    *time.Location // of time literals without one (timezone); default the system's
-	Boot    uint64         // of this process: with a count it names a statement (R46)
-	Memory  int64          // bytes that all statements may take together (statementMemory); default 1 GiB
+	MaxWait time.Duration  // how long to wait for a leader (maxRetryWaitTime); default 20 s
+	Zone    *time.Location // for time literals without a zone (timezone); default time.Local
+	Boot    uint64         // id of this process; with a sequence number it forms a statement id (R46)
+	Memory  int64          // memory budget of all statements in bytes (statementMemory); default 1 GiB
 	// DatabaseDefaults apply to a CREATE DATABASE that does not give these options.
 	DatabaseDefaults []sql.Setting
-	// DropGrace is how long what is dropped can be undropped. Default: not at all.
+	// DropGrace is how long a dropped database or table can be undropped. Default: zero.
 	DropGrace time.Duration
 	// GraceStart returns the time at which a grace period begins. It must not follow one
 	// wrong clock. Default: time.Now.
@@ -78,20 +77,20 @@ type Config struct {
 	// ClockExcess returns how far the clock is ahead of GraceStart while a jump is unconfirmed.
 	// Default: zero.
 	ClockExcess func() time.Duration
-	// Pace waits until so many bytes of a backup may be read. Default: at once.
+	// Pace is the rate limiter for backups: it blocks until the given number of bytes may be
+	// read. Default: no limit.
 	Pace func(ctx context.Context, bytes int) error
 	// Reserve is vnode.Config.ReserveCatalog for any vgroup. Default: no limit.
 	Reserve func(g id.Group, bytes int64, allGroups bool) (release func(), err error)
-	// Pipes answers the statements about streams. No default: they need it.
+	// Pipes serves the statements about replication streams, which require it.
 	Pipes Pipes
-	// TrustClock carries out ALTER CLUSTER TRUST CLOCK. No default: that statement needs it.
+	// TrustClock implements ALTER CLUSTER TRUST CLOCK, which requires it.
 	TrustClock func()
-	// Variables are the configuration of this host, Shared those that must be
-	// equal on all.
+	// Variables are this host's settings. Shared are the settings that must be equal on all hosts.
 	Variables, Shared []conf.Variable
 }
 
-// Engine runs statements. It may be used by any number of goroutines.
+// Engine executes statements. It is safe for concurrent use.
 type Engine struct {
 	config  Config
 	cluster Cluster
@@ -99,7 +98,7 @@ type Engine struct {
 	seq     atomic.Uint64
 	inserts pool
 	audit   auditLog
-	asked   atomic.Int64 // when a refusal last asked for the newest rights
+	asked   atomic.Int64 // Unix nanoseconds of the last metadata refresh by checkAgain
 	memory  *memory.Budget
 	relays  sync.Map // exports that other hosts read: the reader's random key to *relayed
 	shapes  shapeCache
@@ -115,7 +114,7 @@ type Engine struct {
 	deletions  plannedDeletions
 }
 
-// New makes an engine.
+// New returns an Engine. It fills in the defaults of config.
 func New(config Config, cluster Cluster, log *slog.Logger) *Engine {
 	config.MaxWait = cmp.Or(config.MaxWait, 20*time.Second)
 	config.Zone = cmp.Or(config.Zone, time.Local)
@@ -134,8 +133,8 @@ func New(config Config, cluster Cluster, log *slog.Logger) *Engine {
 	}
 }
 
-// Run runs one statement of a client. It waits for masters as long as the
-// configuration allows, and drops the statement when ctx ends.
+// Run parses, authorizes and executes one statement. It waits for leaders for up to MaxWait,
+// and abandons the statement when ctx is done. The caller must close the result.
 func (e *Engine) Run(ctx context.Context, s Session, statement []byte) (*Result, error) {
 	if len(s.Database) > sql.MaxDatabaseName {
 		return nil, &sql.Error{Code: sql.CodeIdentifier, Text: fmt.Sprintf(
@@ -180,14 +179,14 @@ func (e *Engine) Run(ctx context.Context, s Session, statement []byte) (*Result,
 	e.auditStatement(s, parsed, err)
 	if err != nil {
 		if gone := ctx.Err(); gone != nil {
-			return nil, gone // nobody waits for the answer any more
+			return nil, gone // the caller has cancelled the statement
 		}
 		return nil, err
 	}
 	return result, nil
 }
 
-// fold gives a name from a path the form that it has in a statement.
+// fold lowercases the ASCII letters of a name from a URL path, as the parser does for identifiers.
 func fold(name string) string {
 	b := []byte(name)
 	for i, c := range b {
@@ -198,8 +197,8 @@ func fold(name string) string {
 	return string(b)
 }
 
-// createGrace is how much longer statements may take for which the mnode's master
-// itself waits, for new groups or for what all groups have to do: its answer says so.
+// createGrace extends the timeout of statements for which the mnode leader itself waits, for
+// new vgroups or for a change in all vgroups. The client then gets the mnode's own error.
 const createGrace = 5 * time.Second
 
 func (e *Engine) run(ctx context.Context, s Session, parsed sql.Statement, text string) (*Result, error) {
@@ -230,14 +229,14 @@ func (e *Engine) run(ctx context.Context, s Session, parsed sql.Statement, text 
 	return &Result{}, e.administer(ctx, s, parsed)
 }
 
-// next draws n numbers for statements and returns the first.
+// next allocates n consecutive statement ids and returns the first.
 func (e *Engine) next(n int) vnode.StatementID {
 	last := e.seq.Add(uint64(n))
 	return vnode.StatementID{Boot: e.config.Boot, Seq: last - uint64(n) + 1}
 }
 
-// database finds a database. A name that this host does not know is believed
-// to be wrong only after the mnode's master has been asked.
+// database looks up a database. If it is unknown or not ready in the local metadata, it
+// refreshes the metadata from the mnode leader before it reports an error.
 func (e *Engine) database(ctx context.Context, name string) (mnode.Database, error) {
 	if name == "" {
 		return mnode.Database{}, &sql.Error{Code: sql.CodeNoDatabase, Text: "Database not specified"}
@@ -260,13 +259,13 @@ func (e *Engine) database(ctx context.Context, name string) (mnode.Database, err
 	return db, nil
 }
 
-// inDatabase is the name of the database that a table is in.
+// inDatabase returns the database of t, or the session's default if t is unqualified.
 func inDatabase(s Session, t sql.TableName) string {
 	return cmp.Or(t.Database, s.Database)
 }
 
-// forwardable reports whether the host that leads should be asked, also because
-// it may know what became of the statement.
+// forwardable reports whether a request that failed locally with err should be sent to the
+// leader. That includes unknown outcomes, which the leader may be able to resolve.
 func forwardable(err error) bool {
 	o := outcome.Of(err)
 	return o == outcome.Elsewhere || o == outcome.Unknown
@@ -275,14 +274,13 @@ func forwardable(err error) bool {
 // SocketAddress is the Address of a client on the host's Unix socket.
 const SocketAddress = "socket"
 
-// Session is what a statement needs to know about who sent it. It lives as
-// long as the statement.
+// Session describes the client of one statement.
 type Session struct {
 	User     string
-	Address  string         // where the client is, for the log
-	Database string         // for tables named without one; may not exist
-	Zone     *time.Location // in which time literals without a zone are read; nil: the host's
-	Token    bool           // the client has sent a token, and need not know the password
+	Address  string         // client address, for logging
+	Database string         // default for unqualified table names; need not exist
+	Zone     *time.Location // for time literals without a zone; nil means the host's zone
+	Token    bool           // authenticated by a token, which does not prove knowledge of the password
 	Pipe     bool           // the sender is a pipe of another cluster, which may write into a read-only database
 }
 

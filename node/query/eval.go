@@ -12,39 +12,36 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// cursor is the place at which an expression is evaluated: one row of a batch
-// of one table, or one finished group of aggregates.
+// cursor is the input of an expression: either one row in a batch of a table, or one merged
+// group of an aggregate query.
 type cursor struct {
 	table *vnode.Table
 	rows  *sql.Rows
 	row   int
 	group *group
-	gone  func() bool // whoever asked waits no longer; nil: nobody can know
+	gone  func() bool // reports whether the query was cancelled; may be nil
 }
 
-// rowsAtOnce is how many rows are looked at without asking whether anybody still
-// waits for them.
+// rowsAtOnce is the number of rows evaluated between cancellation checks.
 const rowsAtOnce = 16
 
-// left reports whether nobody waits for the answer any more: what comes of it
-// does not matter then.
+// left reports whether the query was cancelled, in which case its result is discarded.
 func (c *cursor) left() bool { return c.gone != nil && c.gone() }
 
-// operand is an expression that is ready to be evaluated.
+// operand is a compiled expression.
 type operand struct {
 	eval   func(*cursor) sql.Value
 	column sql.Column // type and declared length of the result; its name is not used
-	// fixed says that the value is the same everywhere; time literals and
-	// numbers in quotes are then converted once.
+	// fixed is true if the value is constant. Time literals and quoted numbers are then
+	// converted only once.
 	fixed  bool
-	member bool // of a JSON tag: see beside
+	member bool // the value is a member of a JSON tag; see beside
 }
 
-// scope says what names and functions mean where an expression stands.
+// scope resolves the names and functions in an expression.
 type scope interface {
 	ref(*sql.Ref) (operand, error)
-	// call resolves a function that depends on the place; false leaves it to
-	// those that do not.
+	// call resolves a scope-specific function. It returns false for any other function.
 	call(*sql.Call) (operand, bool, error)
 }
 
@@ -54,13 +51,13 @@ type compiler struct {
 	moment    sql.Moment
 	precision sql.Precision
 	session   Session
-	gone      func() bool // of the cursors of its operands
+	gone      func() bool // cancellation check, passed on to cursors
 }
 
-// left is that of a cursor.
+// left reports whether the query was cancelled.
 func (k *compiler) left() bool { return k.gone != nil && k.gone() }
 
-// value is that of an operand that is the same everywhere.
+// value evaluates a constant operand.
 func (k *compiler) value(o operand) sql.Value { return o.eval(&cursor{gone: k.gone}) }
 
 func unsupported(what string) error {
@@ -85,8 +82,7 @@ func boolean(f func(*cursor) (is, known bool), fixed bool) operand {
 	}}
 }
 
-// compile prepares e, in the time that it is long. What is the same everywhere is
-// evaluated here, and never again.
+// compile compiles e in time linear in its length, and folds constants.
 func (k *compiler) compile(e sql.Expr) (operand, error) {
 	if l, ok := e.(*sql.Literal); ok {
 		return constant(l.Value, literalColumn(l.Value)), nil
@@ -127,8 +123,7 @@ func literalColumn(v sql.Value) sql.Column {
 	return c
 }
 
-// call resolves functions: those of the place first, then those that are the
-// same everywhere.
+// call resolves a function call, first in the scope and then among the global functions.
 func (k *compiler) call(e *sql.Call) (operand, error) {
 	if o, ok, err := k.scope.call(e); ok || err != nil {
 		return o, err
@@ -209,8 +204,8 @@ func (k *compiler) binary(e *sql.Binary) (operand, error) {
 	return operand{}, unsupported("operator in " + sql.Brief(e))
 }
 
-// shifted is a time plus or minus a duration. A number or a text that is moved is
-// a time.
+// shifted compiles a timestamp plus or minus a duration. A numeric or string literal on the
+// left is converted to a timestamp.
 func (k *compiler) shifted(e *sql.Binary, d sql.Duration) (operand, error) {
 	var x operand
 	var err error
@@ -241,7 +236,7 @@ func (k *compiler) shifted(e *sql.Binary, d sql.Duration) (operand, error) {
 	}}, err
 }
 
-// operators are the arithmetic ones; false is NULL.
+// operators maps arithmetic operators to their functions. A false result means NULL.
 var operators = map[sql.Op]func(a, b float64) (float64, bool){
 	sql.OpAdd: func(a, b float64) (float64, bool) { return a + b, true },
 	sql.OpSub: func(a, b float64) (float64, bool) { return a - b, true },
@@ -250,8 +245,8 @@ var operators = map[sql.Op]func(a, b float64) (float64, bool){
 	sql.OpMod: func(a, b float64) (float64, bool) { return math.Mod(a, b), b != 0 },
 }
 
-// arithmetic is DOUBLE, whatever it is made of: so clients of this dialect
-// expect it.
+// arithmetic returns an operand that applies f to x and y. The result is always DOUBLE, as
+// TDengine clients expect.
 func arithmetic(f func(a, b float64) (float64, bool), x, y operand) operand {
 	return operand{column: column("", sql.TypeDouble), fixed: x.fixed && y.fixed, eval: func(c *cursor) sql.Value {
 		a, okA := number(x.eval(c))
@@ -263,7 +258,7 @@ func arithmetic(f func(a, b float64) (float64, bool), x, y operand) operand {
 	}}
 }
 
-// number is a value as a float; false for NULL and text.
+// number converts v to a float64. It returns false for NULL and text.
 func number(v sql.Value) (float64, bool) {
 	switch {
 	case v.Type == sql.TypeUBigInt:
@@ -276,7 +271,7 @@ func number(v sql.Value) (float64, bool) {
 	return 0, false
 }
 
-// truth is a value as a condition; NULL is not known.
+// truth converts v to a boolean. known is false for NULL and text.
 func truth(v sql.Value) (is, known bool) {
 	n, ok := number(v)
 	return n != 0, ok
@@ -310,9 +305,9 @@ var laterFunctions = strings.Fields(`
 	bottom cols interp last_row mode sample tail top unique
 	csum derivative diff fill_forward forecast irate lag lead mavg statecount stateduration twa
 	st_astext st_contains st_containsproperly st_covers st_equals st_geomfromtext st_intersects st_makepoint st_touches
-	count sum avg min max first last spread`) // the last line: without FROM
+	count sum avg min max first last spread`) // the last line is for aggregates without FROM
 
-// noFunction says why a call can't be run.
+// noFunction returns the error for an unsupported or unknown function.
 func noFunction(name string) error {
 	if slices.Contains(laterFunctions, name) {
 		return unsupported("function " + name + "()")
@@ -320,14 +315,14 @@ func noFunction(name string) error {
 	return &sql.Error{Code: sql.CodeNoFunction, Text: "Function does not exist: " + name + "()"}
 }
 
-// jsonKey is x->y or x CONTAINS y. A key that is missing or null gives NULL.
+// jsonKey compiles x->y and x CONTAINS y. x->y is NULL if the key is missing or null.
 func jsonKey(e *sql.Binary, x, y operand) (operand, error) {
 	if x.column.Type != sql.TypeJSON || y.column.Type != sql.TypeVarchar {
 		return operand{}, wrongType(e, e.Op.String()+" takes a JSON tag and a text")
 	}
 	member := func(c *cursor) string {
 		var object map[string]json.RawMessage
-		_ = json.Unmarshal([]byte(x.eval(c).Text), &object) // what is no object has no keys
+		_ = json.Unmarshal([]byte(x.eval(c).Text), &object) // a non-object has no keys
 		return string(object[y.eval(c).Text])
 	}
 	if e.Op == sql.OpContains {
@@ -341,8 +336,8 @@ func jsonKey(e *sql.Binary, x, y operand) (operand, error) {
 	}}, nil
 }
 
-// beside is o, or for a member of a JSON tag its value as the kind of thing that stands beside
-// it: text, number or boolean. Where it is of another kind it is NULL.
+// beside coerces a member of a JSON tag to the kind of other: text, number or boolean. Values
+// of a different kind become NULL. Any other operand is returned unchanged.
 func (o operand) beside(other sql.Type) operand {
 	if !o.member || other == sql.TypeJSON {
 		return o
@@ -355,7 +350,7 @@ func (o operand) beside(other sql.Type) operand {
 	}}
 }
 
-// jsonKind stands for all types that JSON does not tell apart.
+// jsonKind maps t to one representative type for each JSON kind.
 func jsonKind(t sql.Type) sql.Type {
 	switch {
 	case t == sql.TypeNull, t == sql.TypeBool:
@@ -366,13 +361,13 @@ func jsonKind(t sql.Type) sql.Type {
 	return sql.TypeDouble
 }
 
-// jsonScalar is the value of a JSON text; NULL for lists and objects.
+// jsonScalar parses a JSON scalar. It returns NULL for arrays and objects.
 func jsonScalar(raw string) sql.Value {
 	if n, err := strconv.ParseInt(raw, 10, 64); err == nil {
 		return integer(n)
 	}
 	var v any
-	_ = json.Unmarshal([]byte(raw), &v) // else it stays nil
+	_ = json.Unmarshal([]byte(raw), &v) // on error v stays nil
 	switch v := v.(type) {
 	case string:
 		return text(v)

@@ -19,28 +19,29 @@ import (
 )
 
 const (
-	// packing is how many times as much as a byte of a copy a byte of a backup counts: it is
-	// unpacked, checked and packed again on a processor that writes need, too.
+	// packing is the weight of a backup byte in the rate limit, relative to a snapshot byte.
+	// Backup data is decoded, checked and encoded again, which competes with writes for CPU.
 	packing = 3
-	// paceBytes is how much work is done between two pauses: about a millisecond's worth.
+	// paceBytes is the work between two calls of the rate limiter, about a millisecond's worth.
 	paceBytes = 32 << 10
-	// exportBeat is how often a reader hears of an export that has nothing to send yet.
+	// exportBeat is the keepalive interval while an export has no data to send yet.
 	exportBeat = time.Second
 )
 
-// exporter writes what a replica exports: the part of its vgroup, then those of the days.
+// exporter writes a replica's export in the backup format: first the vgroup's part with the
+// table definitions, then one part for each day.
 type exporter struct {
 	shard backup.Shard
-	known backup.Known // days that are left out
+	known backup.Known // days to omit
 	to    io.Writer
 	pace  func(ctx context.Context, bytes int) error
-	cut   func(why error) // ends a write that waits
+	cut   func(why error) // interrupts a blocked write
 
 	w       *backup.Writer
-	unpaced int // bytes since the last pause
+	unpaced int // bytes since the last call of pace
 }
 
-// write is what Vnode.Export calls.
+// write is the callback for Vnode.Export.
 func (x *exporter) write(ctx context.Context, from *vnode.Export) error {
 	defer context.AfterFunc(ctx, func() { x.cut(context.Cause(ctx)) })()
 	if err := x.definitions(ctx, from); err != nil {
@@ -90,7 +91,8 @@ func (x *exporter) definitions(ctx context.Context, from *vnode.Export) (err err
 	return nil
 }
 
-// days finds the days that have rows. That takes longer than a reader waits for a silent host.
+// days returns the days that have rows. The scan can exceed the reader's idle timeout, so it
+// flushes the writer every exportBeat.
 func (x *exporter) days(ctx context.Context, from *vnode.Export) ([]backup.Day, error) {
 	heard := time.Now()
 	found, err := from.Days(ctx, func(bytes int) error {
@@ -119,7 +121,7 @@ func (x *exporter) table(ctx context.Context, t *vnode.Table, v *vnode.Versioned
 	return x.pause(ctx, packing*n)
 }
 
-// pause gives way to writes after so much work.
+// pause accounts for bytes of work and applies the rate limit, to leave capacity for writes.
 func (x *exporter) pause(ctx context.Context, bytes int) error {
 	if x.unpaced += bytes; x.pace == nil || x.unpaced < paceBytes {
 		return nil
@@ -128,39 +130,39 @@ func (x *exporter) pause(ctx context.Context, bytes int) error {
 	return x.pace(ctx, bytes)
 }
 
-// A host that has no replica of a group gets its part of a backup from the master, piece
-// by piece. The master keeps the export open from one piece to the next, since all of it
-// shows one moment: if another host leads meanwhile, the part begins anew.
+// A host without a replica of a vgroup relays its backup from the leader in chunks. The leader
+// keeps the export open between chunks, because it is a snapshot of one log index. If the
+// leader changes, the vgroup's backup must restart.
 
 const (
-	// A piece is so long, or what came in such a time: an export that gives way to
-	// writes may be slow, and a call must not be.
+	// A chunk ends after relayBytes or relayFor, whichever comes first. A throttled export
+	// may be slow, but each call must return promptly.
 	relayBytes = 1 << 20
 	relayFor   = time.Second
-	// relayIdle is how long an export waits for somebody to ask for its next piece.
+	// relayIdle is how long an export stays open without a request for its next chunk.
 	relayIdle = time.Minute
 )
 
-// relayed is one export that another host reads.
+// relayed is an open export that another host is reading.
 type relayed struct {
 	from *io.PipeReader
-	idle *time.Timer // ends it
+	idle *time.Timer // closes the export after relayIdle
 
-	mu   sync.Mutex // held while a piece is made
-	next uint64     // number of the next piece
-	last []byte     // the piece before, for who has not got it
+	mu   sync.Mutex // held while a chunk is read
+	next uint64     // number of the next chunk
+	last []byte     // previous chunk, kept for retries
 }
 
 var errRelay = &sql.Error{Code: outcome.Uncoded, Text: "the master of the group has changed, or has waited too long: this part of the backup begins anew"}
 
-// relay copies the part of a group from its master.
+// relay copies the backup of g from its leader to the writer.
 func (e *Engine) relay(ctx context.Context, g id.Group, known backup.Known, to io.Writer) error {
 	body := binary.LittleEndian.AppendUint64(nil, rand.Uint64())
 	for number := uint64(0); ; number++ {
 		waiting, cancel := context.WithTimeoutCause(ctx, e.config.MaxWait, outcome.ErrWaited)
 		piece, err := e.cluster.Forward(waiting, g, MethodRelay, known.Append(binary.LittleEndian.AppendUint64(body[:8:8], number)))
 		cancel()
-		known = nil // goes with the first piece only
+		known = nil // sent only with the first request
 		if err != nil {
 			return err
 		}
@@ -176,7 +178,7 @@ func (e *Engine) relay(ctx context.Context, g id.Group, known backup.Known, to i
 	}
 }
 
-// decodeRelay reads which piece of which relay is asked for.
+// decodeRelay decodes a chunk request: the relay's key, the chunk number and the days to omit.
 func decodeRelay(body []byte) (key, number uint64, known backup.Known, err error) {
 	r := &reader{unpack.From(body)}
 	key, number = r.Uint64(), r.Uint64()
@@ -184,7 +186,7 @@ func decodeRelay(body []byte) (key, number uint64, known backup.Known, err error
 	return key, number, known, errors.Join(r.end(), err)
 }
 
-// relayHere answers with a piece: a byte, which is 1 for the last one, and its bytes.
+// relayHere returns the requested chunk, preceded by a byte that is 1 for the last chunk.
 func (e *Engine) relayHere(ctx context.Context, _ id.UUID, g id.Group, body []byte) ([]byte, error) {
 	key, number, known, err := decodeRelay(body)
 	if err != nil {
@@ -207,10 +209,11 @@ func (e *Engine) relayHere(ctx context.Context, _ id.UUID, g id.Group, body []by
 	case outcome.Of(err) == outcome.Refused:
 		return nil, outcome.Coded(err)
 	}
-	return nil, errRelay // to ask again would not help
+	return nil, errRelay // retrying the request would not help
 }
 
-// noRelay answers for a relay that this host does not know: the master may.
+// noRelay returns the error for an unknown relay. If this host is not the leader, the error
+// redirects the caller to the leader, which may have the relay.
 func (e *Engine) noRelay(ctx context.Context, g id.Group) error {
 	v, ok := e.cluster.Vnode(g)
 	if !ok {
@@ -222,8 +225,8 @@ func (e *Engine) noRelay(ctx context.Context, g id.Group) error {
 	return errRelay
 }
 
-// openRelay begins an export for another host. It ends when it was read, when nobody
-// reads it, or with the replica.
+// openRelay starts an export for another host. The export ends when it has been read
+// completely, when it has been idle for relayIdle, or when the replica closes.
 func (e *Engine) openRelay(ctx context.Context, g id.Group, key uint64, known backup.Known) (*relayed, error) {
 	v, ok := e.cluster.Vnode(g)
 	if !ok {
@@ -240,7 +243,7 @@ func (e *Engine) openRelay(ctx context.Context, g id.Group, key uint64, known ba
 	x := &relayed{from: from}
 	x.idle = time.AfterFunc(relayIdle, func() {
 		from.CloseWithError(errRelay)
-		e.relays.CompareAndDelete(key, x) // a repeated request for the first piece may have replaced x
+		e.relays.CompareAndDelete(key, x) // a retry of the first request may have replaced x
 	})
 	e.relays.Store(key, x)
 	out := &exporter{shard: e.shard(db, g), known: known, to: to, pace: e.config.Pace, cut: func(why error) { to.CloseWithError(why) }}
@@ -248,7 +251,7 @@ func (e *Engine) openRelay(ctx context.Context, g id.Group, key uint64, known ba
 	return x, nil
 }
 
-// piece is the next piece, or the one before once more.
+// piece returns the chunk with the given number, which must be the next or the previous one.
 func (x *relayed) piece(number uint64) ([]byte, error) {
 	x.mu.Lock()
 	defer x.mu.Unlock()

@@ -20,32 +20,31 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// The methods that hosts call on each other.
+// The RPC methods between hosts.
 const (
 	MethodPart    = "query.part"    // a statement, restricted to one group
 	MethodInsert  = "query.insert"  // rows for one group
 	MethodMadeOf  = "query.madeof"  // the super table of a table
-	MethodNewest  = "query.newest"  // the newest stamp of a group
-	MethodRelay   = "query.relay"   // a piece of a backup of a group
+	MethodNewest  = "query.newest"  // the latest HLC timestamp of a group
+	MethodRelay   = "query.relay"   // a chunk of a group's backup
 	MethodRestore = "query.restore" // tables of a backup, for one group
 	MethodAlign   = "query.align"   // a step in aligning the super tables of a group
 	MethodSummary = "query.summary" // a page of the summary of a group
 )
 
-// request is a statement that is run on the master of one group, restricted to
-// what that group holds.
+// request is a statement to be run by the leader of one vgroup, on that vgroup's data only.
 type request struct {
 	group    id.Group
-	id       vnode.StatementID // of the first thing that it changes, the others follow
+	id       vnode.StatementID // id of the first operation; further operations use the following ids
 	database string
 	moment   sql.Moment
 	text     string
-	grace    mnode.Grace // of what it drops
-	piped    bool        // the database has an outgoing pipe, as far as the client's host knows
+	grace    mnode.Grace // grace period for dropped tables
+	piped    bool        // the database has an outgoing pipe in the coordinator's metadata
 
-	after *place        // where to go on; nil: at the start
-	slice slice         // of what it aggregates
-	share *memory.Share // of memory, here; nil: the statement needs little
+	after *place        // position to resume from; nil for the first page
+	slice slice         // subset of the data to aggregate
+	share *memory.Share // local memory reservation; nil if the statement needs little
 
 	// parsed is the statement, if it has been parsed on this host already.
 	parsed sql.Statement
@@ -53,7 +52,9 @@ type request struct {
 
 const requestVersion = 2
 
-// encode: version:1 boot:8 seq:8 database now:8 zone text dropped:8 until:8 slice flags:1 [place]
+// encode returns the wire format of r:
+//
+//	version:1 boot:8 seq:8 database now:8 zone text dropped:8 until:8 slice flags:1 [place]
 func (r *request) encode() []byte {
 	b := make([]byte, 0, 64+len(r.text)+len(r.database))
 	b = append(b, requestVersion)
@@ -116,8 +117,8 @@ func (e *Engine) senderZone(zone *time.Location) *time.Location {
 	return zone
 }
 
-// Handlers are what other hosts may call on this one, each for a group that
-// this host leads.
+// Handlers returns the handlers for RPCs from other hosts, by method name. Each call addresses
+// a vgroup that this host leads.
 func (e *Engine) Handlers() map[string]host.Handler {
 	return map[string]host.Handler{
 		MethodPart: answering(func(ctx context.Context, g id.Group, body []byte) (*part, error) {
@@ -139,14 +140,14 @@ func (e *Engine) Handlers() map[string]host.Handler {
 	}
 }
 
-// maxAnswer bounds the answer of a handler; the rest of a body is the
-// forwarder's own.
+// maxAnswer bounds a handler's response, leaving 1 KiB of the message for the forwarding layer.
 const maxAnswer = peer.MaxBody - 1<<10
 
 var errAnswerTooLarge = &sql.Error{Code: sql.CodeInvalid, Text: "Invalid parameters: the answer of one vgroup exceeds 32 MiB: " +
 	"narrow the statement with LIKE or WHERE, or split the database with ALTER DATABASE ... VGROUPS"}
 
-// answering gives the refusals of a handler the codes that clients know.
+// answering adapts run to a host.Handler. It encodes the part, replaces an oversized aggregate
+// with a request to split it, and gives rejections their client error codes.
 func answering(run func(context.Context, id.Group, []byte) (*part, error)) host.Handler {
 	return func(ctx context.Context, _ id.UUID, g id.Group, body []byte) ([]byte, error) {
 		p, err := run(ctx, g, body)
@@ -169,7 +170,7 @@ func answering(run func(context.Context, id.Group, []byte) (*part, error)) host.
 // does not name its user. No user's name has a colon.
 const forwardedAccount = ":forwarded"
 
-// partFor is runPart for another host, with memory of its own.
+// partFor calls runPart for another host, with a separate memory reservation.
 func (e *Engine) partFor(ctx context.Context, r *request) (*part, error) {
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
@@ -185,7 +186,7 @@ func (e *Engine) partFor(ctx context.Context, r *request) (*part, error) {
 	return p, err
 }
 
-// part runs a request on its group's master, here if that is this host.
+// part runs r on the leader of its vgroup. It tries the local replica first.
 func (e *Engine) part(ctx context.Context, r *request) (*part, error) {
 	p, err := e.runPart(ctx, r)
 	if err == nil || !forwardable(err) {
@@ -193,7 +194,7 @@ func (e *Engine) part(ctx context.Context, r *request) (*part, error) {
 	}
 	taken := memory.Account{Share: r.share}
 	defer taken.Release()
-	if err := taken.Need(ctx, 2*int64(pageBytes+len(r.text))); err != nil { // as it is sent, and as it is read
+	if err := taken.Need(ctx, 2*int64(pageBytes+len(r.text))); err != nil { // twice: encoded and decoded
 		return nil, err
 	}
 	if p, err = e.forward(ctx, r.group, MethodPart, r.encode(), err); err != nil {
@@ -202,7 +203,8 @@ func (e *Engine) part(ctx context.Context, r *request) (*part, error) {
 	return p, keep(ctx, &taken, p)
 }
 
-// keep leaves the memory of a part with the statement's share, and releases the rest of an account.
+// keep transfers the memory of p from taken to the statement's share, so that it stays
+// reserved after taken is released.
 func keep(ctx context.Context, taken *memory.Account, p *part) error {
 	bytes := int64(p.bytes())
 	if err := taken.Need(ctx, bytes); err != nil {
@@ -212,9 +214,9 @@ func keep(ctx context.Context, taken *memory.Account, p *part) error {
 	return nil
 }
 
-// forward runs on the master of a group what has ended with first on this host,
-// under the same id. What may have been done here may have been done whatever
-// the others say, unless they know what became of it.
+// forward sends a request to the leader of g under its original id. first is the error of the
+// local attempt, if any. If that attempt may have taken effect, a failure is reported as an
+// unknown outcome, unless the vgroup is superseded and has thus resolved the outcome.
 func (e *Engine) forward(ctx context.Context, g id.Group, method string, body []byte, first error) (*part, error) {
 	answer, err := e.cluster.Forward(ctx, g, method, body)
 	if err == nil {
@@ -226,7 +228,7 @@ func (e *Engine) forward(ctx context.Context, g id.Group, method string, body []
 	return nil, err
 }
 
-// maxFanOut bounds how many groups one statement talks to at a time.
+// maxFanOut bounds the concurrent vgroup requests of one statement.
 const maxFanOut = 16
 
 // fanOut calls run for 0 to n-1, at most maxFanOut at a time, and waits for all calls.
@@ -258,14 +260,13 @@ func (e *Engine) parts(ctx context.Context, r *request, groups []id.Group) ([]*p
 	return answers, nil
 }
 
-// partly is err, unless it promises that nothing was done of what some groups
-// have done.
+// partly applies inPart to err if r is a write that has succeeded in some vgroups.
 func partly(r *request, answers []*part, err error) error {
 	return inPart(!r.id.IsZero() && slices.ContainsFunc(answers, func(p *part) bool { return p != nil }), err)
 }
 
-// inPart is err, unless it promises that nothing was done of a statement though some of
-// it was.
+// inPart turns an error that means "not executed" into an unknown outcome if done is true,
+// that is, if part of the statement has taken effect. It returns other errors unchanged.
 func inPart(done bool, err error) error {
 	if o := outcome.Of(err); err != nil && done && (o == outcome.Elsewhere || o == outcome.Later) {
 		return fmt.Errorf("%w: done in part only: %w", consensus.ErrUnknownOutcome, err)
@@ -302,10 +303,9 @@ func (e *Engine) runPart(ctx context.Context, r *request) (*part, error) {
 	return nil, unsupported("forwarding of " + r.text)
 }
 
-// shardOf is the group that holds a plain or child table: the hash of the
-// table's name, as it is after folding, over the groups of its database in the
-// order in which the mnode lists them. It is part of the data format: a table
-// is found only as long as neither the hash nor that order changes.
+// shardOf returns the vgroup of a plain or child table. It hashes the case-folded name over
+// the database's vgroups, in the mnode's order. The hash and that order are part of the data
+// format: changing either makes existing tables unreachable.
 func shardOf(table string, groups []id.Group) id.Group {
 	return groups[mnode.Shard(table, len(groups))]
 }

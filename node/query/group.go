@@ -10,7 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// group is one window of one partition, merged from all shards.
+// group holds the aggregates of one window of one partition, merged from all vgroups.
 type group struct {
 	keys        []sql.Value
 	start, end  int64
@@ -19,14 +19,13 @@ type group struct {
 	columns     []merged
 }
 
-// times is what is known about the timestamps, as if they were a column. They have no
-// sum.
+// times returns the aggregates of the timestamp column. It has no sum.
 func (g *group) times() *merged {
 	first, last := instant(g.first), instant(g.last)
 	return &merged{count: g.rows, min: first, max: last, first: first, last: last, firstTime: g.first, lastTime: g.last}
 }
 
-// add merges what another shard knows. Both have rows.
+// add merges the aggregates of another vgroup into g. Both groups must have rows.
 func (g *group) add(o *group) {
 	g.rows += o.rows
 	g.first, g.last = min(g.first, o.first), max(g.last, o.last)
@@ -35,7 +34,7 @@ func (g *group) add(o *group) {
 	}
 }
 
-// merged is what is known about one column of a group.
+// merged holds the aggregates of one column of a group.
 type merged struct {
 	count               int64
 	sum                 sql.Value
@@ -45,7 +44,7 @@ type merged struct {
 	firstTime, lastTime int64
 }
 
-// add merges what another shard knows.
+// add merges the aggregates of another vgroup into m.
 func (m *merged) add(o *merged) {
 	if o.count == 0 {
 		return
@@ -72,21 +71,21 @@ func (m *merged) add(o *merged) {
 	}
 }
 
-// runsOver reports whether a sum is no BIGINT (UNSIGNED) any more.
+// runsOver reports whether a sum has overflowed BIGINT or BIGINT UNSIGNED.
 func runsOver(sum sql.Value, over int64) bool {
 	if sum.Type == sql.TypeUBigInt {
 		return over != 0
 	}
-	return over != sum.Int>>63 // the sign
+	return over != sum.Int>>63 // without overflow, over is the sign extension of the sum
 }
 
-// groupScope gives names their meaning in expressions over groups.
+// groupScope resolves names in expressions over merged groups.
 type groupScope struct {
 	keys     []sql.Expr
 	calls    []*sql.Call  // the aggregates of the query
-	columns  []sql.Values // of a part: for their names and types
+	columns  []sql.Values // columns of a part, for their names and types
 	windowed bool
-	err      error // of an evaluation: a value that its column can't hold
+	err      error // set during evaluation if a sum overflows
 }
 
 func (s *groupScope) base() int { return len(s.keys) + partFixed }
@@ -121,7 +120,7 @@ func isTbname(e sql.Expr) bool {
 	return ok && c.Name == "tbname" && len(c.Args) == 0
 }
 
-// noWindow refuses _wstart and the like.
+// noWindow returns the error for a pseudo column such as _wstart in a query without INTERVAL.
 func noWindow(r *sql.Ref) error {
 	return &sql.Error{Code: sql.CodeNoWindow, Text: "Invalid window pseudo column: " + r.Name + " needs INTERVAL"}
 }
@@ -164,7 +163,7 @@ func (s *groupScope) call(c *sql.Call) (operand, bool, error) {
 	if i < 0 && c.Name == "count" {
 		return operand{column: column("", sql.TypeBigInt), eval: func(c *cursor) sql.Value { return integer(c.group.rows) }}, true, nil
 	}
-	if i < 0 { // of the timestamp: whoever knows the table refused what else is no column of it
+	if i < 0 { // the timestamp column; the vgroups have already rejected other names
 		return s.aggregate(c.Name, column("", sql.TypeTimestamp), sql.Column{}, (*group).times), true, nil
 	}
 	at := s.base() + i*aggWidth
@@ -172,7 +171,7 @@ func (s *groupScope) call(c *sql.Call) (operand, bool, error) {
 	return s.aggregate(c.Name, own, sum, func(g *group) *merged { return &g.columns[i] }), true, nil
 }
 
-// column is the number of an aggregated column, or -1.
+// column returns the index of an aggregated column, or -1.
 func (s *groupScope) column(name string) int {
 	for i, at := 0, s.base(); at < len(s.columns); i, at = i+1, at+aggWidth {
 		if s.columns[at+aggMin].Name == name {
@@ -182,7 +181,8 @@ func (s *groupScope) column(name string) int {
 	return -1
 }
 
-// aggregate is a call about the column own, of which pick finds what is known.
+// aggregate compiles the function name over the column own. pick selects that column's
+// aggregates from a group, and sum gives the type of SUM.
 func (s *groupScope) aggregate(name string, own, sum sql.Column, pick func(*group) *merged) operand {
 	of := func(c sql.Column, f func(*merged) sql.Value) operand {
 		return operand{column: c, eval: func(c *cursor) sql.Value {
@@ -228,8 +228,8 @@ func (s *groupScope) aggregate(name string, own, sum sql.Column, pick func(*grou
 	})
 }
 
-// mergeGroups puts the parts of all shards together: ordered by partition and
-// window, or in one group if there is neither.
+// mergeGroups merges the parts of all vgroups and sorts the groups by partition and window.
+// If alone is true and there are no rows, it returns one empty group.
 func mergeGroups(parts []*part, keys int, alone bool) []*group {
 	byKey := map[string]*group{}
 	var all []*group
@@ -284,9 +284,9 @@ func groupAt(p *part, keys, row int) *group {
 	return g
 }
 
-// windows is the function that finds the window of a timestamp; nil without
-// INTERVAL. Windows start at multiples of their width from 1970 UTC, plus the
-// offset; those of whole days and more start at midnight of the session's zone.
+// windows returns a function that maps a timestamp to its window, or nil without INTERVAL.
+// Windows start at multiples of their width since the Unix epoch, plus the offset. Windows
+// in days or larger units start at midnight in the session's time zone.
 func (k *compiler) windows(w *sql.Window) (func(ts int64) (start, end int64), error) {
 	if w == nil {
 		return nil, nil
@@ -320,7 +320,7 @@ func (k *compiler) windows(w *sql.Window) (func(ts int64) (start, end int64), er
 	}, nil
 }
 
-// floor is the largest multiple of width that is not above n.
+// floor rounds n down to a multiple of width.
 func floor(n, width int64) int64 {
 	rest := n % width
 	if rest < 0 {
@@ -329,8 +329,7 @@ func floor(n, width int64) int64 {
 	return n - rest
 }
 
-// dayWindows follow the clocks of the zone: what is a multiple of days there
-// need not be one in UTC.
+// dayWindows aligns windows to local days, which need not be 24 hours long.
 func (k *compiler) dayWindows(width, offset int64) func(int64) (int64, int64) {
 	return func(ts int64) (int64, int64) {
 		return localWindow(ts, floor(ts-offset+k.zoneShift(ts), width), width, func(wall int64) int64 {
@@ -349,7 +348,7 @@ func localWindow(ts, n, step int64, boundary func(int64) int64) (start, end int6
 	return start, end
 }
 
-// zoneShift is how far the zone's clocks are ahead of UTC at ts.
+// zoneShift returns the zone's UTC offset at ts, in the database's precision.
 func (k *compiler) zoneShift(ts int64) int64 {
 	_, seconds := k.precision.Time(ts).In(k.moment.Zone).Zone()
 	return int64(time.Duration(seconds) * time.Second / k.precision.Unit())

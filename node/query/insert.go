@@ -13,10 +13,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// insert runs an INSERT: the whole statement is read before anything is written,
-// then every group gets its rows. What this host knows of a table may be old: if
-// the statement does not fit that, or a master refuses rows that were laid out by
-// it, the statement is read again by what the masters say.
+// insert runs an INSERT. It parses all rows before it writes any, then sends each vgroup its
+// batch. The locally known schema of a table may be stale. If the rows do not match it, or a
+// leader rejects them because of it, insert fetches the schema from the leader and parses the
+// statement again.
 func (e *Engine) insert(ctx context.Context, s Session, q *sql.Insert, m sql.Moment) (*Result, error) {
 	var reserve tableReserve
 	defer reserve.release()
@@ -50,10 +50,10 @@ func (e *Engine) insert(ctx context.Context, s Session, q *sql.Insert, m sql.Mom
 	}
 }
 
-// maxReadings bounds how often a table may be altered under one statement.
+// maxReadings bounds the attempts of a statement whose tables are altered concurrently.
 const maxReadings = 8
 
-// readAll reads the rows of all tables of a statement.
+// readAll parses the rows of all tables in the statement.
 func (e *Engine) readAll(ctx context.Context, s Session, q *sql.Insert, m sql.Moment, work *insertion, reserve *tableReserve) error {
 	for n := 0; q.Next(); n++ {
 		if n == len(work.mentions) {
@@ -69,7 +69,7 @@ func (e *Engine) readAll(ctx context.Context, s Session, q *sql.Insert, m sql.Mo
 	return q.Err()
 }
 
-// readTable reads the rows of the statement's current table, its nth.
+// readTable parses the rows of the statement's current table, which has index n.
 func (e *Engine) readTable(ctx context.Context, s Session, q *sql.Insert, m sql.Moment, work *insertion, n int) error {
 	p, target := &work.mentions[n], q.Target()
 	to, err := e.destinationOf(ctx, s, q, work)
@@ -79,14 +79,14 @@ func (e *Engine) readTable(ctx context.Context, s Session, q *sql.Insert, m sql.
 	r := e.routeOf(work, to, target.Table.Name)
 	if p.group = r.group; !p.asked && !p.shared && !p.stored {
 		p.shape, err = e.columnsOf(ctx, &to.db, r, target)
-		if err == nil && work.newer != nil { // this host was wrong about another table
+		if err == nil && work.newer != nil { // another table's schema was stale, so this one may be too
 			err = e.renew(ctx, s, work, p, none)
 		}
 		if err != nil {
 			return err
 		}
 	}
-	p.doubt = misfit // until it has been read
+	p.doubt = misfit // cleared once the rows are parsed
 	t := vnode.TableRows{Table: target.Table.Name, Shape: p.shape.id}
 	if t.Rows, t.From, err = q.Read(p.shape.columns, m, to.precision, &work.rows); err != nil {
 		return err
@@ -108,9 +108,8 @@ func (e *Engine) readTable(ctx context.Context, s Session, q *sql.Insert, m sql.
 	return nil
 }
 
-// write stores the rows of one group: here if this host leads it, else through
-// the host that does. It is repeated under the same id until its outcome is
-// known or ctx ends.
+// write stores one vgroup's batch, locally if this host is the leader and otherwise by
+// forwarding it. It retries under the same id until the outcome is known or ctx is done.
 func (e *Engine) write(ctx context.Context, b *batch) (int64, error) {
 	who := e.next(1)
 	var first error
@@ -128,8 +127,8 @@ func (e *Engine) write(ctx context.Context, b *batch) (int64, error) {
 	return p.affected, nil
 }
 
-// writeAll stores the rows of every group. The mentions of those that a master has
-// refused for their columns are in doubt, if nothing else went wrong.
+// writeAll stores all batches. If every failure is due to a stale schema or route, it marks
+// the tables of the failed batches as refused, so that learn refreshes their schemas.
 func (e *Engine) writeAll(ctx context.Context, work *insertion) error {
 	if len(work.batches) == 1 {
 		b := &work.batches[0]
@@ -160,7 +159,8 @@ func (e *Engine) writeAll(ctx context.Context, work *insertion) error {
 	return first
 }
 
-// firstError prefers an unknown outcome: it is what the client must know of.
+// firstError returns the first unknown outcome in errs, because the client must learn of it,
+// or else the first non-nil error.
 func firstError(errs []error) error {
 	var first error
 	for _, err := range errs {
@@ -176,20 +176,19 @@ func worse(first, next error) error {
 	return first
 }
 
-// PartialError says that an INSERT over several groups was stored in some of
-// them only.
+// PartialError reports that an INSERT was stored in only some of its vgroups.
 type PartialError struct {
-	Tables []string // whose rows are stored
+	Tables []string // tables whose rows were stored
 	Rows   int64
-	Err    error // of the others
+	Err    error // error for the other tables
 }
 
-// maxNamed bounds the tables that the text names.
+// maxNamed bounds the number of tables listed in the error text.
 const maxNamed = 20
 
 func (p *PartialError) Error() string { return p.Err.Error() + "; " + p.Stored() }
 
-// Stored says what is stored: part of every text that a client sees.
+// Stored describes the stored rows. Every error text sent to a client includes it.
 func (p *PartialError) Stored() string {
 	names, more := p.Tables, ""
 	if len(names) > maxNamed {
@@ -217,26 +216,26 @@ func (e *Engine) insertHere(ctx context.Context, g id.Group, body []byte) (*part
 	return &part{affected: result.Rows}, nil
 }
 
-// destination is a database of an INSERT, found once for a reading: a table that is named twice
-// goes to one group, also if the database gets new ones meanwhile.
+// destination is a database that an INSERT writes to. It is resolved once per attempt, so
+// that a table named twice goes to one vgroup even during a split.
 type destination struct {
 	db        mnode.Database
 	precision sql.Precision
 	allowed   bool // the session may write to all its tables
-	routes    int  // where those to its groups begin among the insertion's
+	routes    int  // index of its first entry in insertion.routes
 }
 
-// route is the way to one group. It is zero until a table takes it.
+// route caches the local replica and the batch of one vgroup. It is zero until first used.
 type route struct {
 	group   id.Group
-	replica *vnode.Vnode // nil: this host has none
-	batch   int          // among the insertion's
+	replica *vnode.Vnode // nil if this host has no replica
+	batch   int          // index in insertion.batches, or noBatch
 }
 
 const noBatch = -1
 
-// destinationOf is the database of the statement's current table, if the session may write to
-// that table. It is valid until the next call.
+// destinationOf checks that the session may write to the statement's current table, and
+// returns the table's database. The pointer is valid until the next call.
 func (e *Engine) destinationOf(ctx context.Context, s Session, q *sql.Insert, work *insertion) (*destination, error) {
 	name := inDatabase(s, q.Target().Table)
 	var to *destination
@@ -263,7 +262,7 @@ func (e *Engine) destinationOf(ctx context.Context, s Session, q *sql.Insert, wo
 	return &work.destinations[len(work.destinations)-1], nil
 }
 
-// routeOf is the way to the group of a table: that of shardOf.
+// routeOf returns the route to the vgroup that shardOf selects for the table.
 func (e *Engine) routeOf(work *insertion, to *destination, table string) *route {
 	shard := mnode.Shard(table, len(to.db.Groups))
 	r := &work.routes[to.routes+shard]

@@ -15,34 +15,35 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// insertion is the memory of one INSERT, used again by the next.
+// insertion holds the state and buffers of one INSERT. It is pooled.
 type insertion struct {
 	rows sql.Batches
 	usings
 	batches      []batch
 	mentions     []mention
-	destinations []destination // as this reading found them
-	routes       []route       // of all of them
-	stored       int64         // rows
-	needs        [1]sql.Need   // of the table that is read
-	// newer is what masters have said during this statement, by what was believed before. It is
-	// nil until something was in doubt.
+	destinations []destination // resolved in the current attempt
+	routes       []route       // of all destinations
+	stored       int64         // rows stored so far
+	needs        [1]sql.Need   // permission needed for the current table
+	// newer maps stale schemas to the replacements fetched from leaders during this statement.
+	// It is nil until a schema has been fetched.
 	newer map[belief]shape
 }
 
-// belief is a shape in a group. The children of a super table there share it.
+// belief identifies a cached schema version in one vgroup. All child tables of a super table
+// in that vgroup share it.
 type belief struct {
 	group id.Group
 	shape vnode.Shape
 }
 
-// usings is the memory for the USING clauses of all tables of a statement.
+// usings holds the buffers for the USING clauses of a statement.
 type usings struct {
 	clauses []vnode.Using
 	tags    []sql.Value
 }
 
-// using makes a clause of the tags from first on.
+// using appends and returns a clause with the tag values u.tags[first:].
 func (u *usings) using(stable string, first int) *vnode.Using {
 	u.clauses = append(u.clauses, vnode.Using{Stable: stable, Tags: slices.Clip(u.tags[first:])})
 	return &u.clauses[len(u.clauses)-1]
@@ -52,31 +53,31 @@ func (u *usings) using(stable string, first int) *vnode.Using {
 type batch struct {
 	group  id.Group
 	tables []vnode.TableRows
-	places []int // where the tables stand in the statement
+	places []int // indexes of the tables in insertion.mentions
 
-	// What became of them.
+	// The result of the write.
 	stored int64 // rows
 	err    error
 }
 
-// mention is one table of an INSERT, as the statement names it.
+// mention is one occurrence of a table in an INSERT.
 type mention struct {
 	target sql.Target
-	shape  shape // by which its values are read
-	asked  bool  // the shape is what the master said during this statement
+	shape  shape // schema used to parse the values
+	asked  bool  // shape was fetched from the leader during this statement
 	group  id.Group
-	shared bool // it has taken what the master said of another table
+	shared bool // shape was fetched for another table with the same stale schema
 	doubt  doubt
 	stored bool
 }
 
-// doubt is why the shape of a mention may be wrong.
+// doubt is the reason why the schema of a mention may be stale.
 type doubt uint8
 
 const (
 	none    doubt = iota
-	misfit        // the statement does not fit it, and may be wrong itself
-	refused       // the master has refused rows that were laid out by it
+	misfit        // the rows do not match the schema; the statement itself may be wrong
+	refused       // the leader rejected rows that were encoded with the schema
 )
 
 type pool struct{ p sync.Pool }
@@ -88,7 +89,7 @@ func (p *pool) get() *insertion {
 	return &insertion{}
 }
 
-// maxPooledTables bounds what an insertion keeps for the next.
+// maxPooledTables is the number of tables above which an insertion is not pooled.
 const maxPooledTables = 1 << 14
 
 func (p *pool) put(i *insertion) {
@@ -107,7 +108,7 @@ func (p *pool) put(i *insertion) {
 	p.p.Put(i)
 }
 
-// emptied is the memory of a list, which keeps nothing else alive.
+// emptied clears list, so that it retains no references, and returns it with length zero.
 func emptied[T any](list []T) []T {
 	clear(list)
 	return list[:0]
@@ -117,20 +118,20 @@ func emptied[T any](list []T) []T {
 func (i *insertion) add(r *route, t vnode.TableRows, n int) {
 	if r.batch == noBatch {
 		r.batch = len(i.batches)
-		i.batches = slices.Grow(i.batches, 1)[:r.batch+1] // with the memory of an earlier one
+		i.batches = slices.Grow(i.batches, 1)[:r.batch+1] // reuses the buffers of a pooled batch
 		i.batches[r.batch].group = r.group
 	}
 	b := &i.batches[r.batch]
 	b.tables, b.places = append(b.tables, t), append(b.places, n)
 }
 
-// again is an insertion that knows what this one has learnt. It has memory of its
-// own: after an error someone may still read the rows.
+// again returns an insertion for a retry, with the schemas and progress of i. It has new
+// buffers, because after an error another goroutine may still be reading the rows.
 func (i *insertion) again() *insertion {
 	return &insertion{mentions: i.mentions, stored: i.stored, newer: i.newer}
 }
 
-// forgetShapes forgets what groups have said that are superseded.
+// forgetShapes discards the schemas that were fetched from superseded vgroups.
 func (i *insertion) forgetShapes() {
 	i.newer = nil
 	for n := range i.mentions {
@@ -138,7 +139,7 @@ func (i *insertion) forgetShapes() {
 	}
 }
 
-// partly is err with what is stored all the same.
+// partly wraps err in a PartialError if the rows of any table were stored.
 func (i *insertion) partly(err error) error {
 	var tables []string
 	for _, p := range i.mentions {
@@ -152,13 +153,12 @@ func (i *insertion) partly(err error) error {
 	return &PartialError{Tables: tables, Rows: i.stored, Err: err}
 }
 
-// surely is how long a statement that does not fit what this host knows of a table
-// waits for the master before it is told to be wrong.
+// surely is the timeout for confirming a schema with the leader when rows do not match it.
+// After the timeout, the client gets the original parse error.
 const surely = 2 * time.Second
 
-// learn asks the masters for the columns of the tables in doubt. It returns what
-// the client is to be told, nil if the statement is to be read again. failed is how
-// the last reading has ended.
+// learn fetches the schemas that may be stale from the leaders. failed is the error of the
+// last attempt. It returns nil if the statement should be retried, or else the client's error.
 func (e *Engine) learn(ctx context.Context, s Session, work *insertion, failed error) error {
 	doubts := false
 	for i := range work.mentions {
@@ -186,8 +186,8 @@ func (e *Engine) learn(ctx context.Context, s Session, work *insertion, failed e
 	return nil
 }
 
-// renew replaces the shape of a mention. After an ALTER a statement may name thousands of tables
-// whose shape is old, so each first tries what the master has said of one that had the same.
+// renew replaces the schema of a mention. After an ALTER, a statement may name thousands of
+// tables with the same stale schema, so renew first tries one already fetched for another table.
 func (e *Engine) renew(ctx context.Context, s Session, work *insertion, p *mention, why doubt) error {
 	was := belief{p.group, p.shape.id}
 	if now, ok := work.newer[was]; ok && !p.shared && !p.asked && why != misfit {
@@ -206,7 +206,7 @@ func (e *Engine) renew(ctx context.Context, s Session, work *insertion, p *menti
 	return nil
 }
 
-// shapeNow is the columns of a mention as its group's master has them.
+// shapeNow evicts the cached schema of a mention and fetches it from the vgroup leader.
 func (e *Engine) shapeNow(ctx context.Context, s Session, p *mention, why doubt) (shape, error) {
 	if why == misfit {
 		var cancel context.CancelFunc
@@ -222,22 +222,23 @@ func (e *Engine) shapeNow(ctx context.Context, s Session, p *mention, why doubt)
 	return e.askColumns(ctx, db, g, &p.target)
 }
 
-// outdated reports whether a master has refused rows, all of them, because the
-// table, or its database, is not the one that they were laid out for.
+// outdated reports whether a leader rejected a whole batch because its table or database
+// differs from the one that the rows were encoded for.
 func outdated(err error) bool {
-	code, _ := outcome.Describe(err) // of a refusal by another host nothing else arrives
+	code, _ := outcome.Describe(err) // errors from other hosts can only be compared by code
 	return slices.ContainsFunc([]error{vnode.ErrSchemaChanged, vnode.ErrNoTable, vnode.ErrNoStable, vnode.ErrSuperseded, outcome.ErrDropped}, func(known error) bool {
 		of, _ := outcome.Describe(known)
 		return code == of
 	})
 }
 
-// How rows travel to the host that leads their group.
+// The wire format of forwarded INSERTs follows.
 
-// encodeInsert: version:1 boot:8 seq:8 tables:uvarint table*
+// encodeInsert encodes a batch for the leader of its vgroup:
 //
-//	table = name shape:uvarint stable tags rows:uvarint column*   (the timestamp first)
-//	tags  = a column of one row for each tag
+//	insert = version:1 boot:8 seq:8 tables:uvarint table*
+//	table  = name shape:uvarint stable tags rows:uvarint column*   (the timestamp first)
+//	tags   = a column of one row for each tag
 func encodeInsert(who vnode.StatementID, b *batch) []byte {
 	out := append(make([]byte, 0, 128*(1+len(b.tables))), requestVersion)
 	out = appendID(out, who)
@@ -290,14 +291,15 @@ const (
 	leastTableBytes = 11 // no names, tags, rows or columns
 )
 
-// insertReader reads forwarded rows. Neighbours with the same columns share their Rows again.
+// insertReader decodes a forwarded INSERT. Consecutive tables with the same columns share one
+// sql.Rows, as they did on the sender.
 type insertReader struct {
 	reader
 	usings
-	names  strings.Builder // of all tables
-	single sql.Values      // a tag, or timestamps
-	next   *sql.Rows       // memory for the table at hand; nil: none yet
-	last   *sql.Rows       // of the table before
+	names  strings.Builder // backing store for all table names
+	single sql.Values      // scratch column for a tag or the timestamps
+	next   *sql.Rows       // buffer for the current table; may be nil
+	last   *sql.Rows       // rows of the previous table
 }
 
 func decodeInsert(body []byte) (vnode.StatementID, *batch, error) {
@@ -348,7 +350,7 @@ func (r *insertReader) table() vnode.TableRows {
 	return t
 }
 
-// rowsInto reads the rows of one table, into the memory that rows has.
+// rowsInto decodes the rows of one table, reusing the buffers of rows.
 func (r *insertReader) rowsInto(rows *sql.Rows) {
 	n, columns := int(r.UpTo(maxRows)), int(r.UpTo(vnode.MaxColumns))
 	if r.columnInto(&r.single, n); r.single.Type != sql.TypeTimestamp {

@@ -12,9 +12,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// SELECT from information_schema, whose tables are lists without time.
+// This file implements SELECT from information_schema, whose tables have no time column.
 
-// shownAs are the lists that a SHOW has, too.
+// shownAs maps information_schema tables to the SHOW statements that produce their rows.
 var shownAs = map[string]sql.ShowKind{
 	"ins_databases": sql.ShowClusterDatabases, "ins_users": sql.ShowUsers, "ins_user_privileges": sql.ShowGrants,
 }
@@ -58,7 +58,7 @@ func (e *Engine) listCatalog(ctx context.Context, c catalog, r request, l *listi
 	var wanted *listRow
 	if err := e.compileInTurn(ctx, l.session, func() error {
 		err := l.plan(c.columns)
-		wanted = l.sieve(l.query, []sql.Column{databaseName}) // the others need no master
+		wanted = l.sieve(l.query, []sql.Column{databaseName}) // skip excluded databases without contacting their leaders
 		return err
 	}); err != nil {
 		return err
@@ -74,7 +74,7 @@ func (e *Engine) listCatalog(ctx context.Context, c catalog, r request, l *listi
 	return nil
 }
 
-// listRow is the scope of expressions over a list, and the row that they see.
+// listRow is the scope for expressions over an information_schema table. It holds the current row.
 type listRow struct {
 	columns    []sql.Column
 	values     []sql.Value
@@ -98,13 +98,14 @@ func (l *listRow) call(c *sql.Call) (operand, bool, error) {
 	return operand{}, false, nil
 }
 
-// passes makes a row the one at hand, and reports whether the conditions hold.
+// passes sets the current row and reports whether it satisfies all conditions.
 func (l *listRow) passes(values ...sql.Value) bool {
 	l.values = values
 	return holdsAll(l.conditions, &l.at)
 }
 
-// sieve has those conditions of a query that these columns decide, whatever the session is.
+// sieve returns a filter with the conjuncts of q's WHERE clause that use only the given
+// columns. It omits function calls, which may depend on the session.
 func (k *compiler) sieve(q *sql.Select, columns []sql.Column) *listRow {
 	row := &listRow{columns: columns, noCalls: true, at: cursor{gone: k.gone}}
 	k.scope = row
@@ -116,12 +117,12 @@ func (k *compiler) sieve(q *sql.Select, columns []sql.Column) *listRow {
 	return row
 }
 
-// listing carries one query of a list.
+// listing is the state of one information_schema query.
 type listing struct {
 	*compiler
 	query *sql.Select
 	row   listRow
-	out   []operand // the select list, then what is sorted by; nil: rows are only counted
+	out   []operand // select list, then sort keys; nil for COUNT(*)
 	found collection
 	count int64
 }
@@ -158,7 +159,7 @@ func (l *listing) plan(columns []sql.Column) error {
 	return err
 }
 
-// expanded is a select list with the columns in place of each *.
+// expanded returns items with each * replaced by the columns.
 func expanded(items []sql.Item, columns []sql.Column) (all []sql.Item) {
 	for _, item := range items {
 		if _, star := item.Expr.(*sql.Star); !star {
@@ -172,8 +173,8 @@ func expanded(items []sql.Item, columns []sql.Column) (all []sql.Item) {
 	return all
 }
 
-// add takes the visible rows of a page that the query wants: one by one, as a select list may
-// make much of each.
+// add collects the visible rows of p that match the query. It adds them one at a time,
+// because the select list can make a row much larger.
 func (l *listing) add(ctx context.Context, p *part, visible func([]sql.Value) bool) error {
 	for _, values := range p.values() {
 		if ctx.Err() != nil {
@@ -205,15 +206,15 @@ func (l *listing) finish() *part {
 	return l.found.finish()
 }
 
-// catalog is a table of information_schema whose rows the vgroups have. They pick by the
-// condition, page by page; the host that knows the client picks by its rights.
+// catalog is an information_schema table whose rows come from the vgroups. The vgroups filter
+// by the WHERE clause and return pages; the coordinator filters by the user's permissions.
 type catalog struct {
 	columns []sql.Column
-	right   sql.Right // on the table that a row is about
+	right   sql.Right // required on the table that a row describes
 	rows    func(of listed, add func(...sql.Value))
 }
 
-// listed is a table or super table, and where it is.
+// listed is a table or super table with its database and vgroup.
 type listed struct {
 	*source
 	database string
@@ -242,7 +243,7 @@ var catalogs = map[string]catalog{
 	}, sql.RightRead, listTags},
 }
 
-// kind is what a table is, and of which super table; NULL if of none.
+// kind returns the table type and the name of the super table, or NULL if there is none.
 func (t listed) kind() (kind, of sql.Value) {
 	switch {
 	case t.table == nil:
@@ -285,7 +286,7 @@ func listTags(t listed, add func(...sql.Value)) {
 	}
 }
 
-// sourcesAfter is the tables and super tables of a replica whose names follow one, by name.
+// sourcesAfter returns the tables and super tables of v that sort after name, in name order.
 func sourcesAfter(v *vnode.Vnode, name string) (list []source) {
 	for _, t := range v.Tables() {
 		list = append(list, source{name: t.Name, table: t, stable: t.Stable, schema: t.Schema()})
@@ -298,7 +299,8 @@ func sourcesAfter(v *vnode.Vnode, name string) (list []source) {
 	return list
 }
 
-// catalogPart is a page of a vgroup's rows. Each ends with the super table of its table.
+// catalogPart returns one page of a vgroup's catalog rows. An extra last column holds the name
+// of the super table, for the permission check.
 func catalogPart(ctx context.Context, v *vnode.Vnode, r *request, q *sql.Select) (*part, error) {
 	c, ok := catalogs[q.From.Table.Name]
 	if !ok {
@@ -321,7 +323,7 @@ func catalogPart(ctx context.Context, v *vnode.Vnode, r *request, q *sql.Select)
 	return found, inTime(ctx, nil)
 }
 
-// readCatalog adds the rows of one database that an account may see to a list.
+// readCatalog adds to a listing the catalog rows of db that the user may see.
 func (e *Engine) readCatalog(ctx context.Context, c catalog, db mnode.Database, r request, to *listing) error {
 	u := e.userOf(to.session)
 	r.database = db.Name

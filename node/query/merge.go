@@ -14,16 +14,16 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// errAltered is met when a super table is altered while a query runs.
+// errAltered reports that a super table was altered while a query was running.
 var errAltered = &sql.Error{Code: sql.CodeInvalid, Text: "the table was altered while the query ran, repeat it"}
 
-// distinct keeps the first of equal rows.
+// distinct removes duplicate rows, keeping the first of each.
 func distinct(p *part) { distinctFrom(p, make(map[string]bool, p.rows)) }
 
-// distinctFrom keeps the first of equal rows that were not seen before, and returns
-// about how many bytes it has added to those.
+// distinctFrom removes the rows that are in seen or are duplicates, and adds the rest to seen.
+// It returns the approximate number of bytes by which seen has grown.
 func distinctFrom(p *part, seen map[string]bool) (added int64) {
-	const entry = 48 // of a map, without its key
+	const entry = 48 // bytes per map entry, excluding the key
 	var kept []int
 	for i, row := range p.values() {
 		if key := keyOf(row); !seen[key] {
@@ -45,7 +45,7 @@ func limitPart(p *part, l *sql.Limit) {
 	}
 }
 
-// bounds are the rows that a limit leaves of n.
+// bounds returns the range of n rows that l selects.
 func bounds(l *sql.Limit, n int) (from, to int) {
 	if l == nil {
 		return 0, n
@@ -164,7 +164,7 @@ func tableFor(out []operand) *part {
 	return p
 }
 
-// fitting is v for a column of type t: evaluation knows wide types only.
+// fitting converts v to the storage class of column type t. Evaluation uses only wide types.
 func fitting(v sql.Value, t sql.Type) sql.Value {
 	if v.IsNull() || v.Type.Storage() == t.Storage() {
 		return v
@@ -182,8 +182,7 @@ func fitting(v sql.Value, t sql.Type) sql.Value {
 	return v
 }
 
-// limitGroups applies the limits that count by partition. The groups are ordered
-// by partition.
+// limitGroups applies SLIMIT and a per-partition LIMIT. groups must be sorted by partition.
 func limitGroups(groups []*group, q *sql.Select) []*group {
 	if q.SLimit == nil && !limitsEach(q) {
 		return groups
@@ -209,20 +208,20 @@ func limitGroups(groups []*group, q *sql.Select) []*group {
 	return kept
 }
 
-// slice is a part of what a query aggregates: a range of time, and of the tables those
-// whose names have this number in the last bits of their hash. The zero slice is
-// everything. What slices are aggregated to adds up to the whole, so an answer that is
-// too large for one message comes in several.
+// slice is a subset of the input of an aggregate query: a time range, and the tables whose
+// name hash has number in its low depth bits. The zero slice covers everything. The partial
+// aggregates of slices can be merged, so a result that is too large for one message is
+// fetched as several slices.
 type slice struct {
 	span   vnode.Range
-	depth  byte // how many bits
+	depth  byte // number of hash bits
 	number uint64
 }
 
-// maxDepth bounds how often tables are halved.
+// maxDepth bounds how often the set of tables is split in half.
 const maxDepth = 32
 
-// within is the range of time that is both in span and in the slice.
+// within returns the intersection of span and the slice's time range.
 func (s slice) within(span vnode.Range) vnode.Range {
 	if s.span == (vnode.Range{}) {
 		return span
@@ -235,11 +234,11 @@ func (s slice) has(table string) bool {
 	return s.depth == 0 || xxhash.Sum64String(table)&(1<<s.depth-1) == s.number
 }
 
-// noCut says that there is one window only.
+// noCut is the value of part.cut if there is only one window, so tables must be split instead.
 const noCut = math.MinInt64
 
-// tooWide is what is sent in place of a part that aggregates and is too large for one
-// answer: where to halve it.
+// tooWide returns the response that replaces an oversized aggregate part. It has no rows, only
+// the time at which to split the request.
 func (p *part) tooWide() *part {
 	starts := slices.Clone(p.columns[p.startAt].Ints)
 	slices.Sort(starts)
@@ -250,7 +249,7 @@ func (p *part) tooWide() *part {
 	return &part{super: p.super, precision: p.precision, cut: &cut}
 }
 
-// halves are two slices that make up this one.
+// halves splits s at the time cut, or by table hash for noCut. ok is false if s cannot be split.
 func (s slice) halves(cut int64) (a, b slice, ok bool) {
 	a, b = s, s
 	if cut != noCut {
@@ -282,7 +281,7 @@ func (e *Engine) aggregate(ctx context.Context, k *compiler, q *sql.Select, r *r
 	for _, p := range whole {
 		bytes += p.bytes()
 	}
-	const merged = 5 // times what a part takes, beside the part itself: values of any type, maps, and the result
+	const merged = 5 // merging takes five times the size of the parts: boxed values, maps and the result
 	if bytes *= merged; bytes > memory.FirstShare {
 		if err := r.share.Grow(ctx, int64(bytes)); err != nil {
 			return nil, err
@@ -293,8 +292,8 @@ func (e *Engine) aggregate(ctx context.Context, k *compiler, q *sql.Select, r *r
 	return result, inTime(ctx, err)
 }
 
-// sliced adds a part to those that are there, in several slices if it was too large for
-// one answer.
+// sliced appends p to a list of parts. If p was too large for one message, it fetches both
+// halves recursively and appends those instead.
 func (e *Engine) sliced(ctx context.Context, r *request, p *part, to []*part) ([]*part, error) {
 	if p.cut == nil {
 		return append(to, p), nil

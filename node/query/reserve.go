@@ -37,14 +37,14 @@ const (
 	planFactor = 16
 )
 
-// insertShare is the memory of an INSERT of so many bytes, without what tableReserve covers.
+// insertShare returns the memory for an INSERT of the given length, excluding tableReserve.
 func insertShare(text int) int64 { return memory.FirstShare/2 + insertFactor*int64(text) }
 
-// parseShare is the memory of any other statement of so many bytes.
+// parseShare returns the memory for any other statement of the given length.
 func parseShare(text int) int64 { return parseFactor * int64(text) }
 
-// firstShare is the memory with which a query of so many bytes begins. Its tree lives until the
-// answer is written, which is longer than Run.
+// firstShare returns the initial reservation for a query of the given length. It covers the
+// syntax tree, which outlives Run until the response has been written.
 func (e *Engine) firstShare(text int) int64 {
 	return max(memory.FirstShare, min(parseShare(text), e.config.Memory/4))
 }
@@ -149,14 +149,14 @@ func rowWidth(columns []sql.Values) (width int, err error) {
 	return max(width, 1), nil
 }
 
-// work is a query from its first look at the data until its answer is written: longer
-// than the call that began it.
+// work holds a query's memory and goroutines from its first read until its response has been
+// written. It outlives the call of Run.
 type work struct {
 	share *memory.Share
-	// life ends when the query is given up because others need its memory, or closed.
-	life context.Context //nolint:containedctx // the work is its life
+	// life is cancelled when the query is closed, or aborted to free memory for others.
+	life context.Context //nolint:containedctx // it defines the lifetime of the work
 	end  context.CancelCauseFunc
-	// running is what goes on beside the one who answers: the next page.
+	// running tracks the goroutine that prefetches the next page.
 	running sync.WaitGroup
 }
 
@@ -165,7 +165,7 @@ func (e *Engine) begin(ctx context.Context, s Session, textBytes int) (*work, er
 	return e.beginWith(ctx, s, e.firstShare(textBytes))
 }
 
-// beginWith starts work that holds so many bytes.
+// beginWith starts work with a reservation of the given size.
 func (e *Engine) beginWith(ctx context.Context, s Session, bytes int64) (*work, error) {
 	life, end := context.WithCancelCause(context.WithoutCancel(ctx))
 	share, err := e.memory.Begin(ctx, s.account(), bytes, end)
@@ -191,7 +191,8 @@ func (e *Engine) runReserved(ctx context.Context, s Session, parsed sql.Statemen
 	if err != nil || result.Changed() || result.work != nil {
 		return result, err
 	}
-	// The rows count twice: also as an answer. The columns and their names grow with the text.
+	// The rows count twice, to cover the encoded response. The columns and their names grow
+	// with the statement's length.
 	bytes := 2*int64((&part{columns: result.Columns}).bytes()) + parseShare(len(text))
 	if bytes <= smallResult {
 		return result, nil
@@ -215,7 +216,7 @@ func (w *work) close() {
 	w.share.Release()
 }
 
-// during is ctx for as long as the work lives.
+// during returns a child of ctx that is also cancelled when the work ends, and its cancel function.
 func (w *work) during(ctx context.Context) (context.Context, func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	stop := context.AfterFunc(w.life, func() { cancel(context.Cause(w.life)) })
@@ -225,7 +226,7 @@ func (w *work) during(ctx context.Context) (context.Context, func()) {
 	}
 }
 
-// why is err, or that the work was given up, which explains it.
+// why returns the reason for the abort in place of a non-nil err if the work was aborted.
 func (w *work) why(err error) error {
 	if given := w.share.GivenUp(); err != nil && given != nil {
 		return given

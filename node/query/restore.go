@@ -17,11 +17,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// Restored is some tables of a backup on their way into a database.
+// Restored is a request to restore one backup frame of tables into a database.
 type Restored struct {
 	Database  string
 	Overwrite bool   // write every cell and tag, not only the absent cells
-	Frame     []byte // as the backup has it
+	Frame     []byte // encoded as in the backup
 }
 
 // restoreFactor is the memory of a restore for each unpacked byte of a frame: a column without
@@ -79,7 +79,7 @@ func (e *Engine) restoreFrame(ctx context.Context, s Session, r Restored) (rows 
 		return 0, err
 	}
 	var groups []id.Group
-	var missing []string // plain tables that this host has no replica of
+	var missing []string // plain tables that no local replica has
 	for i := range tables {
 		t := &tables[i]
 		if err := sql.CheckTableName(t.Name); err != nil { // the audit log takes only valid names
@@ -106,7 +106,7 @@ func (e *Engine) restoreFrame(ctx context.Context, s Session, r Restored) (rows 
 	return rows, nil
 }
 
-// restoreGroup writes what belongs to one group, here or on the host that leads it.
+// restoreGroup restores the tables of r that belong to g, locally or on the leader of g.
 func (e *Engine) restoreGroup(ctx context.Context, g id.Group, r *Restored) (int64, error) {
 	body := r.encode()
 	p, err := e.restoreHere(ctx, g, body)
@@ -119,7 +119,9 @@ func (e *Engine) restoreGroup(ctx context.Context, g id.Group, r *Restored) (int
 	return p.affected, nil
 }
 
-// encode: version:1 database overwrite:1 frame
+// encode returns the wire format of r:
+//
+//	version:1 database overwrite:1 frame
 func (r *Restored) encode() []byte {
 	b := appendText([]byte{requestVersion}, r.Database)
 	b = append(b, flag(r.Overwrite, 1))
@@ -137,7 +139,7 @@ func decodeRestored(body []byte) (Restored, []backup.Table, error) {
 	return r, tables, err
 }
 
-// tablesOf unpacks a frame that must have tables.
+// tablesOf decodes a frame that must contain tables.
 func tablesOf(frame []byte) ([]backup.Table, error) {
 	f, err := backup.DecodeFrame(frame)
 	if err != nil {
@@ -146,7 +148,7 @@ func tablesOf(frame []byte) ([]backup.Table, error) {
 	return f.Tables()
 }
 
-// restoreHere writes what belongs to a group, which this host must lead.
+// restoreHere restores the tables that belong to g. This host must lead g.
 func (e *Engine) restoreHere(ctx context.Context, g id.Group, body []byte) (*part, error) {
 	r, tables, err := decodeRestored(body)
 	if err != nil {
@@ -156,7 +158,7 @@ func (e *Engine) restoreHere(ctx context.Context, g id.Group, body []byte) (*par
 	if !ok {
 		return nil, consensus.ErrNoGroup
 	}
-	// The barrier: tables that were created before are seen here.
+	// The read barrier makes all previously created tables visible.
 	if err := v.Read(ctx); err != nil {
 		return nil, err
 	}
@@ -224,7 +226,8 @@ func hasTags(t *vnode.Table, u *vnode.Using) bool {
 	return slices.Equal(t.Tags(), u.Tags) && slices.EqualFunc(t.Schema().Tags(), u.TagNames, named)
 }
 
-// alteredSince adds the next step to err, if it says that a table of a backup does not fit that of today.
+// alteredSince adds a remedy to err if it reports a mismatch between a table in the backup
+// and the current schema.
 func alteredSince(v *vnode.Vnode, database string, tables []backup.Table, err error) error {
 	misfits := []error{vnode.ErrNoColumn, vnode.ErrNoTag, vnode.ErrTooLong, vnode.ErrWrongType}
 	if !slices.ContainsFunc(misfits, func(misfit error) bool { return errors.Is(err, misfit) }) {
@@ -244,7 +247,7 @@ func alteredSince(v *vnode.Vnode, database string, tables []backup.Table, err er
 	return err
 }
 
-// createPlain creates a table that is made of no super table. It fails if a child table has the name.
+// createPlain creates a table without a super table. It fails if a child table has the name.
 func createPlain(ctx context.Context, v *vnode.Vnode, t *backup.Table) error {
 	_, err := v.Write(ctx, vnode.Statement{Op: vnode.CreateTable{Name: t.Name, Columns: t.Columns(), IfNotExists: true}})
 	if errors.Is(err, vnode.ErrTableExists) {
@@ -253,10 +256,10 @@ func createPlain(ctx context.Context, v *vnode.Vnode, t *backup.Table) error {
 	return err
 }
 
-// keptRows is the rows of a table that its database still keeps.
+// keptRows returns the rows of t that are within the database's KEEP.
 func keptRows(t *backup.Table, v *vnode.Vnode) vnode.TableRows {
 	rows := t.Rows
-	// A minute more: they would be too old before they are written.
+	// The margin of one minute excludes rows that would expire before they are written.
 	oldest := v.Oldest(time.Minute)
 	first, _ := slices.BinarySearch(rows.Timestamps, oldest)
 	if first > 0 {

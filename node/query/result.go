@@ -11,37 +11,36 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 )
 
-// Result is the answer to one statement, or the first rows of a long one. A handler
-// writes them out at its own speed, asks for Next until there is no more, and closes
-// the result.
+// Result is the result of a statement. A long result holds one page at a time: the caller
+// consumes the rows and calls Next until it returns false. The caller must call Close.
 type Result struct {
-	// Columns are the columns of the answer, all of Rows values. Nil for a
-	// statement that changes something.
+	// Columns holds the current page, with Rows values in each column. It is nil for a
+	// statement that returns no result set.
 	Columns []sql.Values
 	Rows    int
 	// Precision is the unit of every TIMESTAMP column.
 	Precision sql.Precision
-	// Affected counts the rows that an INSERT wrote; zero for other statements
-	// that change something.
+	// Affected is the number of rows that an INSERT wrote or a DELETE removed. It is zero for
+	// other statements.
 	Affected int64
 
-	work *work  // memory that the rows take; nil: little
-	rest supply // nil: there are no more rows
+	work *work  // memory reservation; nil for a small result
+	rest supply // remaining pages; nil if there are none
 }
 
-// supply is the rows of a result that follow.
+// supply produces the remaining pages of a result.
 type supply interface {
-	// next is some of them; nil: there are no more.
+	// next returns the next page, or nil after the last.
 	next(ctx context.Context) (*part, error)
 }
 
-// Next replaces the rows by those that follow. False: there are none. After an error
-// the answer is not whole, which whoever reads it must not take it for.
+// Next replaces the rows with the next page, and returns false if there is none. After an
+// error the result is incomplete, and the caller must not present it as complete.
 func (r *Result) Next(ctx context.Context) (bool, error) {
 	if r.rest == nil {
 		return false, nil
 	}
-	r.Columns, r.Rows = nil, 0 // before the next ones are made
+	r.Columns, r.Rows = nil, 0 // drop this page before building the next
 	r.work.share.Progress()
 	p, err := r.rest.next(ctx)
 	if err != nil || p == nil {
@@ -52,8 +51,8 @@ func (r *Result) Next(ctx context.Context) (bool, error) {
 	return true, nil
 }
 
-// OnEnd runs do if the answer is given up while it is written, because others need its
-// memory. The writer has to be woken then. stop ends that.
+// OnEnd arranges for do to run if the result is aborted to free memory for other statements.
+// do should interrupt a blocked write of the response. Calling stop cancels the arrangement.
 func (r *Result) OnEnd(do func()) (stop func() bool) {
 	if r.work == nil {
 		return func() bool { return true }
@@ -61,15 +60,14 @@ func (r *Result) OnEnd(do func()) (stop func() bool) {
 	return context.AfterFunc(r.work.life, do)
 }
 
-// Close gives back what the result holds.
+// Close stops prefetching and releases the result's memory.
 func (r *Result) Close() {
 	if r.work != nil {
 		r.work.close()
 	}
 }
 
-// Changed reports whether the statement was one that changes something and
-// answers with a count instead of rows.
+// Changed reports whether the statement returns an affected row count instead of a result set.
 func (r *Result) Changed() bool { return r.Columns == nil }
 
 // newTable returns a part with these columns and no rows.
@@ -123,7 +121,7 @@ func (p *part) result() *Result {
 	return &Result{Columns: p.columns, Rows: p.rows, Precision: p.precision}
 }
 
-// The values and columns that the answers of SHOW are made of.
+// text returns a VARCHAR value. It and the following helpers build results such as those of SHOW.
 func text(s string) sql.Value    { return sql.Value{Type: sql.TypeVarchar, Text: s} }
 func integer(n int64) sql.Value  { return sql.Value{Type: sql.TypeBigInt, Int: n} }
 func instant(ts int64) sql.Value { return sql.Value{Type: sql.TypeTimestamp, Int: ts} }
@@ -136,19 +134,19 @@ func column(name string, t sql.Type) sql.Column {
 	return sql.Column{Name: name, Type: t, Length: t.Width()}
 }
 
-// pages is the rows of a query as its groups give them, page by page: group after
-// group, the next page on its way while one is written. A page is asked for by where
-// the last one ended, so another master can go on with it.
+// pages streams the rows of a query, one vgroup after another. It prefetches the next page
+// while the current one is written. Each request carries the position at which the previous
+// page ended, so a new leader can resume the scan.
 type pages struct {
 	engine  *Engine
 	request *request
 	work    *work
-	shape   *part      // without rows: what all pages look like
-	groups  []id.Group // that are not through, the one at hand first
-	parts   []*part    // the next page of each; nil: it is on its way
-	coming  chan page  // the next page of the first group; nil: nobody has asked
-	skip    uint64     // rows that an OFFSET still passes over
-	left    uint64     // rows that a LIMIT still allows
+	shape   *part      // the columns of every page, without rows
+	groups  []id.Group // unfinished vgroups; the current one is first
+	parts   []*part    // next page of each vgroup; nil while it is being fetched
+	coming  chan page  // prefetched page of groups[0]; nil if no fetch is pending
+	skip    uint64     // remaining OFFSET
+	left    uint64     // remaining LIMIT
 }
 
 type page struct {
@@ -156,11 +154,11 @@ type page struct {
 	err  error
 }
 
-// pageShare is the memory of a query that gives more than one page: one is written,
-// one comes, each as it was sent and as it is read.
+// pageShare is the memory of a query with more than one page. It covers the current and the
+// prefetched page, each in encoded and decoded form.
 const pageShare = 4 * pageBytes
 
-// open asks all groups for their first page.
+// open fetches the first page from each vgroup that holds the table.
 func (e *Engine) open(ctx context.Context, w *work, q *sql.Select, r *request, groups []id.Group) (*pages, error) {
 	found, parts, err := e.first(ctx, r, groups)
 	if err != nil {
@@ -176,8 +174,8 @@ func (e *Engine) open(ctx context.Context, w *work, q *sql.Select, r *request, g
 	return s, err
 }
 
-// first runs a request on the group that a table of its name is in, and if that is a
-// super table on all others.
+// first runs r on r.group and, if it names a super table, on all other groups. It returns the
+// groups that it queried and their parts.
 func (e *Engine) first(ctx context.Context, r *request, groups []id.Group) ([]id.Group, []*part, error) {
 	p, err := e.part(ctx, r)
 	if err != nil {
@@ -200,7 +198,7 @@ func (e *Engine) first(ctx context.Context, r *request, groups []id.Group) ([]id
 	return append(asked, others...), append(parts, more...), nil
 }
 
-// shape is a part without its rows.
+// shape returns an empty part with the columns of p.
 func (p *part) shape() *part {
 	s := &part{columns: make([]sql.Values, len(p.columns)), keys: p.keys, precision: p.precision}
 	for i := range s.columns {
@@ -209,15 +207,15 @@ func (p *part) shape() *part {
 	return s
 }
 
-// alike reports whether two parts have the same columns. Their names count, too: a
-// group that was away may still have a super table that was made anew since, with its
-// columns in another order.
+// alike reports whether two parts have the same columns. It compares names as well as types:
+// a vgroup that was offline may still have an old super table that has since been recreated
+// with a different column order.
 func alike(a, b *part) bool {
 	return slices.EqualFunc(a.columns, b.columns, func(a, b sql.Values) bool { return a.Type == b.Type && a.Name == b.Name }) && a.keys == b.keys
 }
 
-// page is the next one, without regard to limits; nil: there are no more. ctx must
-// last until the page after it has come, too.
+// page returns the next page, ignoring limits, or nil after the last. ctx is also used to
+// prefetch the following page, and must stay valid until that has arrived.
 func (s *pages) page(ctx context.Context) (*part, error) {
 	if len(s.groups) == 0 {
 		return nil, nil
@@ -250,7 +248,7 @@ func (s *pages) page(ctx context.Context) (*part, error) {
 	return p, nil
 }
 
-// fetch asks for the page after another one.
+// fetch requests a page other than the first.
 func (s *pages) fetch(ctx context.Context, r *request) page {
 	ctx, cancel := context.WithTimeoutCause(ctx, s.engine.config.MaxWait, outcome.ErrWaited)
 	defer cancel()
@@ -263,7 +261,7 @@ func (s *pages) fetch(ctx context.Context, r *request) page {
 	return page{p, s.work.why(err)}
 }
 
-// next is the next rows that the limits leave; nil: there are no more.
+// next returns the next non-empty page after applying OFFSET and LIMIT, or nil after the last.
 func (s *pages) next(ctx context.Context) (*part, error) {
 	for s.left > 0 {
 		p, err := s.page(ctx)
@@ -284,9 +282,8 @@ func (s *pages) next(ctx context.Context) (*part, error) {
 	return nil, nil
 }
 
-// rows runs a query without aggregates. What comes in the order in which it is stored
-// goes to the client page by page; what has to be sorted, or lose its repetitions, is
-// collected before.
+// rows runs a non-aggregate query. Rows in storage order are streamed page by page. Rows that
+// need sorting, deduplication or per-partition limits are collected first.
 func (e *Engine) rows(ctx context.Context, w *work, q *sql.Select, r *request, groups []id.Group) (*Result, error) {
 	s, err := e.open(ctx, w, q, r, groups)
 	if err != nil {
@@ -295,7 +292,7 @@ func (e *Engine) rows(ctx context.Context, w *work, q *sql.Select, r *request, g
 	if q.Distinct || s.shape.keys > 0 || partitioned(q) {
 		return s.collect(ctx, q)
 	}
-	// The time of the pages that follow is not that of this call.
+	// Later pages must not be bound by the deadline of this call.
 	p, err := s.next(context.WithoutCancel(ctx))
 	if err != nil {
 		return nil, err
@@ -307,7 +304,7 @@ func (e *Engine) rows(ctx context.Context, w *work, q *sql.Select, r *request, g
 	return result, nil
 }
 
-// collect puts all pages together and in order.
+// collect reads all pages into a collection and returns its final result.
 func (s *pages) collect(ctx context.Context, q *sql.Select) (*Result, error) {
 	c, err := newCollection(q, s.shape, s.work.share)
 	if err != nil {

@@ -13,21 +13,24 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// CodeDenied is the number of a refusal for want of a right.
+// CodeDenied is the error code for a missing permission.
 const CodeDenied = 0x2644
 
-// Before it refuses, a host asks whether the right was granted a moment ago on another
-// one: for so long, and not more often than that, however many forbidden statements come.
+// Before a host denies a request, it refreshes its metadata in case the right was just granted
+// through another host. askFor is the timeout of the refresh, and askEvery is the minimum
+// interval between refreshes.
 const (
 	askFor   = 2 * time.Second
 	askEvery = 100 * time.Millisecond
 )
 
-// Allow returns nil if the user of a session may do what is needed. It is the only
-// place that decides that: every statement passes it before anything else is looked
-// at, an INSERT for each table (but see allowsAllTables), and so does every handler that shows
-// something without a statement. Hosts that work for each other ask no more: only the host
-// that has let a client in knows who it is. what is named in the refusal, which is logged.
+// Allow returns nil if the session's user has all needed rights. Otherwise it logs the denial
+// and returns an error that quotes the request, given by the parameter what.
+//
+// Allow is the only authorization point. Every statement passes it before execution, an INSERT
+// once per table (but see allowsAllTables), and so does every handler that returns data without
+// a statement. Forwarded requests are not checked again, because only the coordinator knows
+// the user.
 func (e *Engine) Allow(ctx context.Context, s Session, what fmt.Stringer, needs ...sql.Need) error {
 	err := e.check(ctx, s, what, needs)
 	if err != nil {
@@ -77,7 +80,8 @@ func (e *Engine) check(ctx context.Context, s Session, what fmt.Stringer, needs 
 	return e.checkDatabases(s, what, needs)
 }
 
-// checkDatabases refuses what the state of a database forbids to every account.
+// checkDatabases enforces the read-only mode and the schema ownership of databases, which
+// apply to every account.
 func (e *Engine) checkDatabases(s Session, what fmt.Stringer, needs []sql.Need) error {
 	if _, shows := what.(*sql.Show); shows || s.Pipe { // SHOW DROPPED TABLES needs WRITE, but only reads
 		return nil
@@ -99,18 +103,18 @@ func (e *Engine) checkDatabases(s Session, what fmt.Stringer, needs []sql.Need) 
 	return nil
 }
 
-// allowsAllTables reports whether Allow lets a session write to whichever table of a database.
+// allowsAllTables reports whether the session has WRITE on the whole database.
 func (e *Engine) allowsAllTables(s Session, database string) bool {
 	return e.userOf(s).MayWrite(database, "", "")
 }
 
-// userOf is the account of a session, one without any right if it is gone.
+// userOf returns the session's account, or one without rights if it has been dropped.
 func (e *Engine) userOf(s Session) mnode.User {
 	u, _ := e.cluster.View().User(s.User)
 	return u
 }
 
-// may reports whether an account that is no super user's has what is needed.
+// may reports whether u, which is not a super user, has the right n.
 func (e *Engine) may(ctx context.Context, s Session, u *mnode.User, n sql.Need) (bool, error) {
 	switch n.Right {
 	case sql.RightNone:
@@ -133,7 +137,7 @@ func (e *Engine) may(ctx context.Context, s Session, u *mnode.User, n sql.Need) 
 	return false, nil
 }
 
-// granted reports whether an account has a right on a table that is made of another.
+// granted reports whether u has right r on a table whose super table is named by of.
 func granted(u *mnode.User, r sql.Right, database, table, of string) bool {
 	switch r {
 	case sql.RightRead:
@@ -144,10 +148,10 @@ func granted(u *mnode.User, r sql.Right, database, table, of string) bool {
 	return u.MaySee(database, table, of)
 }
 
-// mayTouch judges a right on a database or a table. It looks for the super table of
-// the latter only if that can matter.
+// mayTouch checks a right on a database or table. It looks up the table's super table only if
+// that can affect the result.
 //
-// USING names a super table that the account may write, or the one that the table belongs
+// USING must name a super table that the account may write, or the one that the table belongs
 // to. Any other could reveal its columns in an error, or get a new child.
 func (e *Engine) mayTouch(ctx context.Context, s Session, u *mnode.User, n sql.Need) (bool, error) {
 	database, table := inDatabase(s, n.On), n.On.Name
@@ -168,7 +172,7 @@ func (e *Engine) mayTouch(ctx context.Context, s Session, u *mnode.User, n sql.N
 	return err == nil && (mayUse || of == n.Of) && granted(u, n.Right, database, table, of), err
 }
 
-// denied says who lacks what, and what gives it.
+// denied returns a permission error that names the user, the missing right and how to grant it.
 func denied(s Session, what fmt.Stringer, n sql.Need) error {
 	on := sql.Scope{Database: inDatabase(s, n.On), Table: n.On.Name}
 	lacks := "is no super user, and that takes one"
@@ -192,9 +196,9 @@ func denied(s Session, what fmt.Stringer, n sql.Need) error {
 // quoteRequest returns the end of a refusal's text.
 func quoteRequest(what fmt.Stringer) string { return ": " + shorten(what.String(), 100) }
 
-// madeOf finds out whether a table or super table exists, and of which super table
-// it is made, if any. This host's own replica will do if it knows the table and is up to
-// date: one that was away may know a table of that name that has been dropped.
+// madeOf reports whether a table or super table exists, and returns its super table, if any.
+// It uses the local replica only if that has the table and is up to date, because a lagging
+// replica may still have a dropped table of that name.
 func (e *Engine) madeOf(ctx context.Context, database, table string) (of string, exists bool, err error) {
 	db, err := e.database(ctx, database)
 	if errors.Is(err, &mnode.Error{Code: mnode.CodeNoDatabase}) {
@@ -212,7 +216,7 @@ func (e *Engine) madeOf(ctx context.Context, database, table string) (of string,
 	return e.askMadeOf(ctx, db, table)
 }
 
-// askMadeOf asks the master of the table's group.
+// askMadeOf is like madeOf, but always queries the leader of the table's vgroup.
 func (e *Engine) askMadeOf(ctx context.Context, db mnode.Database, table string) (of string, exists bool, err error) {
 	p, err := e.forward(ctx, shardOf(table, db.Groups), MethodMadeOf, []byte(table), nil)
 	if err != nil || p.rows == 0 || len(p.columns) == 0 {
@@ -233,8 +237,8 @@ func (e *Engine) currentMadeOf(ctx context.Context, database, table string) (of 
 	return of, exists, err
 }
 
-// madeOfHere answers with the name of the super table in a row, an empty one if the
-// table has none, and with no row if there is no such table.
+// madeOfHere returns one row with the name of the table's super table, which is empty if it
+// has none. It returns no row if the table does not exist.
 func (e *Engine) madeOfHere(ctx context.Context, g id.Group, table []byte) (*part, error) {
 	v, ok := e.cluster.Vnode(g)
 	if !ok {
@@ -257,7 +261,7 @@ func parentIn(v *vnode.Vnode, table string) (of string, exists bool) {
 	return "", v.Stable(table) != nil
 }
 
-// superOf is the name of the super table that a table is made of, empty for none.
+// superOf returns the name of t's super table, or "" if it has none.
 func superOf(t *vnode.Table) string {
 	if t.Stable == nil {
 		return ""

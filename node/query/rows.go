@@ -12,10 +12,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// pageBytes is about how many bytes of rows a group gives at a time.
+// pageBytes is the approximate size of one page of rows from a vgroup.
 const pageBytes = 1 << 20
 
-// rowPlan is a query without aggregates, ready to run on one group.
+// rowPlan is a compiled non-aggregate query for one vgroup.
 type rowPlan struct {
 	src        *source
 	where      *where
@@ -24,19 +24,18 @@ type rowPlan struct {
 	keys       []sortKey // positions in out
 	distinct   bool
 	tags       bool             // SELECT TAGS
-	byScan     bool             // the order of the scan is the one wanted
-	descending bool             // of the scan
-	limit      int              // rows that may be wanted of this group; negative: all
-	each       int              // rows that may be wanted of each table; zero: all
-	partitions *partitionLimits // nil: no limit counts by partition
+	byScan     bool             // the scan order is the requested order
+	descending bool             // scan direction
+	limit      int              // maximum rows needed from this vgroup; negative means all
+	each       int              // maximum rows needed from each table; zero means all
+	partitions *partitionLimits // nil if there are no per-partition limits
 	gone       func() bool
 }
 
-// output is one column of a result. It can be copied by the batch if it is a
-// column of the table.
+// output is one result column. Plain table columns are copied in bulk instead of evaluated.
 type output struct {
 	operand
-	copied int // place in the batch; -1 the timestamp, -2 to be evaluated
+	copied int // column index in the batch, or copyTime, or copyNever to evaluate it
 }
 
 const (
@@ -49,7 +48,7 @@ type sortKey struct {
 	order  sql.Order
 }
 
-// planRows prepares a query without aggregates.
+// planRows compiles a non-aggregate query.
 func (k *compiler) planRows(src *source, q *sql.Select) (*rowPlan, error) {
 	scope := newRowScope(src)
 	k.scope = scope
@@ -63,7 +62,7 @@ func (k *compiler) planRows(src *source, q *sql.Select) (*rowPlan, error) {
 		if err := k.output(p, item, &names); err != nil {
 			return nil, err
 		}
-		if len(p.out) > sql.MaxColumns+vnode.MaxTags { // those of SELECT * from a super table
+		if len(p.out) > sql.MaxColumns+vnode.MaxTags { // the most that SELECT * from a super table can yield
 			return nil, &sql.Error{Code: sql.CodeInvalid, Text: fmt.Sprintf("Invalid parameters: more than %d columns in a result", sql.MaxColumns)}
 		}
 	}
@@ -78,7 +77,7 @@ func (k *compiler) planRows(src *source, q *sql.Select) (*rowPlan, error) {
 	return p, p.checkTags()
 }
 
-// wantedRows is how many rows of each group can matter; negative: all.
+// wantedRows returns the maximum number of rows needed from each vgroup, or -1 for all.
 func wantedRows(q *sql.Select) int {
 	const most = 1 << 40
 	if q.Limit == nil || q.Distinct || q.Limit.Count > most || q.Limit.Offset > most {
@@ -87,7 +86,7 @@ func wantedRows(q *sql.Select) int {
 	return int(q.Limit.Count + q.Limit.Offset)
 }
 
-// output adds one item of the select list; * is several columns.
+// output compiles one item of the select list, expanding * to all columns.
 func (k *compiler) output(p *rowPlan, item sql.Item, names *[]string) error {
 	if star, ok := item.Expr.(*sql.Star); ok {
 		if !p.src.names(star.Table) {
@@ -127,14 +126,14 @@ func (k *compiler) output(p *rowPlan, item sql.Item, names *[]string) error {
 	return nil
 }
 
-// orderRows settles who sorts. One table that is wanted in order of time comes
-// so from the scan; otherwise the keys become hidden columns.
+// orderRows plans ORDER BY. A single table ordered by time needs no sort, because the scan
+// returns that order. Otherwise the sort keys become hidden columns.
 func (k *compiler) orderRows(p *rowPlan, q *sql.Select, names []string) error {
 	if len(q.OrderBy) > 0 {
 		r, ok := q.OrderBy[0].Expr.(*sql.Ref)
 		if ok && p.src.isTime(r) {
 			p.descending = q.OrderBy[0].Desc
-			p.byScan = len(q.OrderBy) == 1 || p.src.table != nil // within a table time is unique
+			p.byScan = len(q.OrderBy) == 1 || p.src.table != nil // timestamps are unique within a table
 		}
 	} else {
 		p.byScan = true
@@ -158,7 +157,7 @@ func (k *compiler) orderRows(p *rowPlan, q *sql.Select, names []string) error {
 	return nil
 }
 
-// sortsByOutput finds the output that a key names by alias, text or number.
+// sortsByOutput returns the index of the output that e names by alias, text or position, or -1.
 func (k *compiler) sortsByOutput(e sql.Expr, names []string) int {
 	if l, ok := e.(*sql.Literal); ok && l.Value.Type == sql.TypeBigInt && l.Value.Int >= 1 && l.Value.Int <= int64(len(names)) {
 		return int(l.Value.Int) - 1
@@ -174,7 +173,7 @@ func refName(e sql.Expr) string {
 	return noName
 }
 
-// noName is the name of no column.
+// noName is a name that matches no column.
 const noName = "\x00"
 
 // These end a scan early.
@@ -183,8 +182,8 @@ var (
 	errPage   = errors.New("a page is full")
 )
 
-// run reads the rows of one group, a page at a time: from the row on that follows
-// after. Every row that is there all the time comes once.
+// run returns one page of a vgroup's rows, starting behind the position after. Across pages,
+// every row that exists for the whole query is returned exactly once.
 func (p *rowPlan) run(ctx context.Context, v *vnode.Vnode, after *place, taken *memory.Account) (*part, error) {
 	result := &part{super: p.src.table == nil, columns: make([]sql.Values, len(p.out)), keys: len(p.keys)}
 	for i := range p.out {
@@ -212,7 +211,7 @@ func (p *rowPlan) run(ctx context.Context, v *vnode.Vnode, after *place, taken *
 	take := func(t *vnode.Table, rows *sql.Rows) error {
 		for from, step := 0, max(1, pageBytes/width); from < rows.Len(); from += step {
 			to := min(rows.Len(), from+step)
-			if err := taken.Need(ctx, scanBytes+2*int64(result.bytes()+(to-from)*width)); err != nil { // twice: also as an answer
+			if err := taken.Need(ctx, scanBytes+2*int64(result.bytes()+(to-from)*width)); err != nil { // twice, to cover the encoded response
 				return err
 			}
 			if p.collect(result, t, rows, from, to); left > 0 && len(p.keys) == 0 && result.rows >= left {
@@ -256,8 +255,8 @@ func (p *rowPlan) fillsPage(result *part) bool {
 	return result.bytes() >= pageBytes/2
 }
 
-// requests are the scans for what follows after: the rest of a table, and the tables
-// behind it.
+// requests returns the scans that resume behind the position after: one for the rest of that
+// table and, for a super table, one for the following tables.
 func (p *rowPlan) requests(after *place) []vnode.ScanRequest {
 	all := vnode.ScanRequest{Table: p.src.name, Shape: p.src.schema.Shape(), Range: p.where.span, Columns: p.scope.columns, Descending: p.descending}
 	if all.Columns == nil {
@@ -292,7 +291,7 @@ func (p *rowPlan) requests(after *place) []vnode.ScanRequest {
 	return wanted
 }
 
-// prune drops rows of which it is certain by now that they don't matter.
+// prune drops the rows that can no longer be in the final result.
 func (p *rowPlan) prune(r *part) {
 	if p.distinct {
 		distinct(r)
@@ -329,7 +328,7 @@ func (p *rowPlan) collect(result *part, t *vnode.Table, rows *sql.Rows, from, to
 	result.rows += to - from
 }
 
-// sortPart orders the rows of a part; equal ones keep their order.
+// sortPart sorts the rows of r. The sort is stable.
 func sortPart(r *part, keys []sortKey) {
 	order := make([]int, r.rows)
 	for i := range order {

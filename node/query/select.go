@@ -57,7 +57,8 @@ func (e *Engine) compileInTurn(ctx context.Context, s Session, compile func() er
 	return compile()
 }
 
-// inTime is err, unless ctx has ended: then expressions may have been given up.
+// inTime returns the cause of ctx if it is done, and otherwise err. After cancellation,
+// expressions may have stopped early and produced wrong values.
 func inTime(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
@@ -65,13 +66,13 @@ func inTime(ctx context.Context, err error) error {
 	return err
 }
 
-// goneOf tells expressions, which know no context, whether it has ended.
+// goneOf returns a cancellation check for expressions, which have no context.
 func goneOf(ctx context.Context) func() bool { return func() bool { return ctx.Err() != nil } }
 
 // selectPart runs a SELECT on this host's replica, which must lead its group.
 func (e *Engine) selectPart(ctx context.Context, v *vnode.Vnode, r *request, q *sql.Select) (*part, error) {
 	read := v.Read
-	if r.after != nil { // a query that has begun ends with the groups that it began with
+	if r.after != nil { // a running query finishes on its original vgroups, even after a split
 		read = v.ReadOn
 	}
 	if err := read(ctx); err != nil {
@@ -159,35 +160,33 @@ func (k *compiler) constants(q *sql.Select) (*Result, error) {
 	return p.result(), nil
 }
 
-// source is what a query reads, as one group knows it: a table, or its share
-// of a super table.
+// source is the table that a query reads in one vgroup, or that vgroup's share of a super table.
 type source struct {
 	name   string
 	alias  string
-	table  *vnode.Table  // nil: a super table
-	stable *vnode.Stable // of a super table, and of a child table
+	table  *vnode.Table  // nil for a super table
+	stable *vnode.Stable // set for a super table and for a child table
 	schema *vnode.Schema
 }
 
-// tags are the tags that the rows of the source have, if any.
+// tags returns the tag columns of the source, if any.
 func (s *source) tags() []sql.Column { return s.schema.Tags() }
 
-// names reports whether t in t.c means this source.
+// names reports whether the qualifier t in t.c refers to this source.
 func (s *source) names(t string) bool { return t == "" || t == s.name || t == s.alias }
 
-// isTime reports whether a name means the timestamp column.
+// isTime reports whether r refers to the timestamp column.
 func (s *source) isTime(r *sql.Ref) bool {
 	return s.names(r.Table) && (r.Name == s.schema.Time.Name || r.Name == "_rowts" || r.Name == "_c0")
 }
 
-// rowScope gives names their meaning in expressions over rows, and notes which
-// columns have to be read for them.
+// rowScope resolves names in expressions over rows, and records the columns to scan.
 type rowScope struct {
 	src     *source
-	columns []string // to be read, in the order of the batches
+	columns []string // columns to scan, in batch order
 	byName  map[string]int
 	live    map[string]sql.Column
-	perRow  bool // something so far differs from row to row of a table
+	perRow  bool // a resolved name can vary between the rows of a table
 }
 
 func newRowScope(src *source) *rowScope {
@@ -242,8 +241,8 @@ func (s *rowScope) ref(r *sql.Ref) (operand, error) {
 	return operand{}, noColumn(r)
 }
 
-// typeOf is the type of a name, false if it means nothing. Unlike ref it has no
-// column read.
+// typeOf returns the type of r, or false if the name is unknown. Unlike ref, it does not add
+// the column to the scan.
 func (s *rowScope) typeOf(r *sql.Ref) (sql.Type, bool) {
 	if s.src.isTime(r) {
 		return sql.TypeTimestamp, true
@@ -270,7 +269,7 @@ func (s *rowScope) call(c *sql.Call) (operand, bool, error) {
 	return operand{}, false, nil
 }
 
-// wanted is the place of a column in the batches.
+// wanted adds a column to the scan if necessary, and returns its index in the batches.
 func (s *rowScope) wanted(name string) int {
 	i, ok := s.byName[name]
 	if !ok {
@@ -281,8 +280,8 @@ func (s *rowScope) wanted(name string) int {
 	return i
 }
 
-// where is a condition taken apart into what can be used to read less: a range
-// of time, a choice of tables, and the rest for each row.
+// where is a WHERE clause split for pushdown into a time range, per-table conditions and
+// per-row conditions.
 type where struct {
 	span   vnode.Range
 	tables []operand
@@ -293,15 +292,15 @@ type where struct {
 // empty reports whether no timestamp can satisfy the condition.
 func (w *where) empty() bool { return w.span.From >= w.span.To }
 
-// anyTable reports whether the tables of a group are not chosen among.
+// anyTable reports whether there are no per-table conditions.
 func (w *where) anyTable() bool { return len(w.tables) == 0 }
 
-// table reports whether a table is wanted.
+// table reports whether t satisfies the per-table conditions.
 func (w *where) table(t *vnode.Table) bool {
 	return holdsAll(w.tables, &cursor{table: t, gone: w.gone})
 }
 
-// keep clears the rows that are not wanted.
+// keep clears keep[i] for each row that fails the per-row conditions.
 func (w *where) keep(t *vnode.Table, rows *sql.Rows, keep []bool) {
 	c := &cursor{table: t, rows: rows, gone: w.gone}
 	for c.row = range keep {
@@ -322,8 +321,7 @@ func holdsAll(conditions []operand, c *cursor) bool {
 	return true
 }
 
-// where takes a condition apart. What it looks at for each row is added to the
-// columns of the scope.
+// where compiles and splits a WHERE clause. It adds the columns of per-row conditions to s.
 func (k *compiler) where(s *rowScope, e sql.Expr) (*where, error) {
 	w := &where{span: vnode.Range{From: math.MinInt64, To: math.MaxInt64}, gone: k.gone}
 	for _, c := range conjuncts(e, nil) {
@@ -348,6 +346,7 @@ func (k *compiler) where(s *rowScope, e sql.Expr) (*where, error) {
 	return w, nil
 }
 
+// conjuncts appends the operands of the top-level ANDs of e to found.
 func conjuncts(e sql.Expr, found []sql.Expr) []sql.Expr {
 	if e == nil {
 		return found
@@ -355,13 +354,13 @@ func conjuncts(e sql.Expr, found []sql.Expr) []sql.Expr {
 	if b, ok := e.(*sql.Binary); ok && b.Op == sql.OpAnd {
 		return conjuncts(b.Y, conjuncts(b.X, found))
 	}
-	if b, ok := e.(*sql.Between); ok && !b.Not && refName(b.X) != noName { // perhaps of the time
+	if b, ok := e.(*sql.Between); ok && !b.Not && refName(b.X) != noName { // split, since it may bound the time range
 		return append(found, &sql.Binary{Op: sql.OpGe, X: b.X, Y: b.Low}, &sql.Binary{Op: sql.OpLe, X: b.X, Y: b.High})
 	}
 	return append(found, e)
 }
 
-// mirrored turns a comparison around.
+// mirrored maps a comparison operator to its equivalent with swapped operands.
 var mirrored = map[sql.Op]sql.Op{
 	sql.OpEq: sql.OpEq, sql.OpLt: sql.OpGt, sql.OpLe: sql.OpGe, sql.OpGt: sql.OpLt, sql.OpGe: sql.OpLe,
 }
@@ -383,7 +382,7 @@ func (k *compiler) bound(src *source, e sql.Expr, span *vnode.Range) (bool, erro
 	ts, err := k.moment.Time(limit, k.precision)
 	if err != nil {
 		if _, quoted := limit.(*sql.Literal); quoted {
-			return false, err // text that is no time
+			return false, err // the literal is not a valid time
 		}
 		return false, nil // not a constant: compared row by row
 	}
@@ -402,7 +401,7 @@ func (k *compiler) bound(src *source, e sql.Expr, span *vnode.Range) (bool, erro
 	return true, nil
 }
 
-// following is ts+1, or the end of time.
+// following returns ts+1, saturating at math.MaxInt64.
 func following(ts int64) int64 {
 	if ts == math.MaxInt64 {
 		return ts

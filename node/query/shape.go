@@ -12,17 +12,17 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// shape is the columns of a table, the timestamp first, and the tags of its
-// super table.
+// shape is a version of a table's schema: its columns, with the timestamp first, and the tags
+// of its super table.
 type shape struct {
 	id      vnode.Shape
 	columns []sql.Column
 	tags    []sql.Column
 }
 
-// columnsOf finds the columns of the table of an INSERT: in this host's replica
-// if there is one, else, or if the replica does not know the table, at the
-// master of the group. What a replica or the cache knows may be old.
+// columnsOf returns the schema for the target of an INSERT. It uses the local replica if that
+// has the table, or the cache if there is no usable replica, and otherwise queries the leader.
+// A schema from the replica or the cache may be stale.
 func (e *Engine) columnsOf(ctx context.Context, db *mnode.Database, r *route, target *sql.Target) (shape, error) {
 	if r.replica != nil {
 		if s, ok := knownShape(r.replica, target); ok {
@@ -69,7 +69,7 @@ func knownShape(v *vnode.Vnode, target *sql.Target) (shape, bool) {
 
 func shapeFrom(s *vnode.Schema) shape { return shape{id: s.Shape(), columns: s.All(), tags: s.Tags()} }
 
-// askShape asks the master of a group for the columns of a table.
+// askShape fetches a table's schema from the leader of g.
 func (e *Engine) askShape(ctx context.Context, db mnode.Database, g id.Group, table string) (shape, error) {
 	describe := &sql.Describe{Table: sql.TableName{Database: db.Name, Name: table}}
 	r := &request{group: g, database: db.Name, moment: sql.Moment{Zone: e.config.Zone}, text: describe.String(), parsed: describe}
@@ -80,7 +80,7 @@ func (e *Engine) askShape(ctx context.Context, db mnode.Database, g id.Group, ta
 	return shapeOf(p)
 }
 
-// shapeOf reads the answer of describePart: empty columns, the tags last.
+// shapeOf decodes the response of describePart.
 func shapeOf(p *part) (shape, error) {
 	if p.affected > int64(len(p.columns)) {
 		return shape{}, errPart
@@ -89,8 +89,8 @@ func shapeOf(p *part) (shape, error) {
 	return shape{id: p.made, columns: declarations(p.columns[:firstTag]), tags: declarations(p.columns[firstTag:])}, nil
 }
 
-// describePart answers with the columns of a table and no rows; affected is how
-// many of them, at the end, are tags.
+// describePart returns a table's schema as a part without rows. The last part.affected columns
+// are tags.
 func (e *Engine) describePart(ctx context.Context, v *vnode.Vnode, name string) (*part, error) {
 	if err := v.Read(ctx); err != nil {
 		return nil, err
@@ -103,19 +103,19 @@ func (e *Engine) describePart(ctx context.Context, v *vnode.Vnode, name string) 
 	return &part{made: src.schema.Shape(), columns: newTable(columns...).columns, affected: int64(len(src.tags()))}, nil
 }
 
-// shapeCache keeps the shapes of tables in groups of which this host has no replica: else an
-// INSERT would ask their masters once for each of its tables. Like a replica it may be behind:
-// rows name their shape, and a master refuses another.
+// shapeCache caches the schemas of tables in vgroups without a local replica. Without it, an
+// INSERT would need one request to a leader per table. Stale entries are safe: rows carry their
+// schema version, and the leader rejects a mismatch.
 type shapeCache struct {
 	mu      sync.Mutex
 	shapes  map[shapeKey]shape
-	columns int // of all shapes
+	columns int // total over all cached schemas
 }
 
-// maxCachedColumns bounds the cache to some 40 MB. When it is full any shape makes room.
+// maxCachedColumns bounds the cache to about 40 MB. A full cache evicts random entries.
 const maxCachedColumns = 1 << 19
 
-// shapeKey names a table, or with USING the super table whose shape its tables share.
+// shapeKey identifies a table or, with USING, the super table whose schema its children share.
 type shapeKey struct {
 	group id.Group
 	table string
@@ -137,7 +137,7 @@ func (c *shapeCache) get(k shapeKey) (shape, bool) {
 }
 
 func (c *shapeCache) put(k shapeKey, s shape) {
-	k.table = strings.Clone(k.table) // it is a part of the whole statement
+	k.table = strings.Clone(k.table) // a substring would keep the whole statement alive
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.shapes == nil {
@@ -154,7 +154,7 @@ func (c *shapeCache) put(k shapeKey, s shape) {
 	c.shapes[k] = s
 }
 
-// replace is put for a key that is there.
+// replace updates the entry for k only if it exists.
 func (c *shapeCache) replace(k shapeKey, s shape) {
 	if _, ok := c.get(k); ok {
 		c.put(k, s)
@@ -172,7 +172,7 @@ func (c *shapeCache) forgetLocked(k shapeKey) {
 	delete(c.shapes, k)
 }
 
-// cachedColumns is askColumns, once for a table.
+// cachedColumns is askColumns with caching.
 func (e *Engine) cachedColumns(ctx context.Context, db mnode.Database, g id.Group, target *sql.Target) (shape, error) {
 	if s, ok := e.shapes.get(shapeKeyOf(g, target)); ok {
 		return s, nil
@@ -184,7 +184,8 @@ func (e *Engine) cachedColumns(ctx context.Context, db mnode.Database, g id.Grou
 	return s, err
 }
 
-// filledReplica is this host's replica of a group, unless that may still wait for its first copy.
+// filledReplica returns this host's replica of a vgroup. It returns false if there is none, or
+// if it may still be waiting for its first snapshot.
 func (e *Engine) filledReplica(n id.Group) (*vnode.Vnode, bool) {
 	v, ok := e.cluster.Vnode(n)
 	g, _ := e.cluster.View().Group(n)

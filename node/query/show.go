@@ -16,8 +16,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// show answers SHOW. What is about the cluster comes from what this host knows,
-// without waiting for anyone; what is about tables comes from their masters.
+// show runs SHOW. Cluster information mostly comes from this host's own state, without
+// waiting for a leader. Table information comes from the vgroup leaders.
 func (e *Engine) show(ctx context.Context, s Session, q *sql.Show, text string) (*Result, error) {
 	switch q.Kind {
 	case sql.ShowDatabases:
@@ -76,13 +76,13 @@ func milliseconds(t time.Time) sql.Value {
 	return instant(sql.Millisecond.Of(t))
 }
 
-// databasesOf are those that the user may see.
+// databasesOf returns the databases that the user may see.
 func (e *Engine) databasesOf(s Session) []mnode.Database {
 	u := e.userOf(s)
 	return slices.DeleteFunc(slices.Clone(e.cluster.View().Databases), func(db mnode.Database) bool { return !u.MaySee(db.Name, "", "") })
 }
 
-// showDatabases has names only: Grafana makes one name of all that is in a row.
+// showDatabases returns only names, because Grafana joins all columns of a row into one name.
 func (e *Engine) showDatabases(s Session) *Result {
 	t := newTable(varchar("name", 64))
 	for _, db := range e.databasesOf(s) {
@@ -91,7 +91,7 @@ func (e *Engine) showDatabases(s Session) *Result {
 	return t.result()
 }
 
-// showClusterDatabases is for operators.
+// showClusterDatabases returns the detailed database list for operators.
 func (e *Engine) showClusterDatabases(s Session) *Result {
 	t := newTable(varchar("name", 64), column("create_time", sql.TypeTimestamp), column("vgroups", sql.TypeInt),
 		column("ntables", sql.TypeBigInt), column("replica", sql.TypeTinyInt), varchar("strict", 4), varchar("duration", 10),
@@ -197,7 +197,8 @@ func (e *Engine) showTables(ctx context.Context, s Session, q *sql.Show, stateme
 	return all.result(), nil
 }
 
-// showPart lists what one group has, and of which super table each table is made.
+// showPart is the vgroup side of SHOW. For SHOW TABLES and SHOW STABLES it returns each name
+// with that of its super table.
 func (e *Engine) showPart(ctx context.Context, v *vnode.Vnode, q *sql.Show, share *memory.Share) (*part, error) {
 	if err := v.Read(ctx); err != nil {
 		return nil, err
@@ -241,9 +242,9 @@ func (e *Engine) showPart(ctx context.Context, v *vnode.Vnode, q *sql.Show, shar
 	return t, inTime(ctx, keep(ctx, &taken, t))
 }
 
-// What tables are, without their rows: SHOW CREATE TABLE, SHOW TAGS and SELECT TAGS.
+// Table metadata statements follow: SHOW CREATE TABLE, SHOW TAGS and SELECT TAGS.
 
-// showTable asks the vgroup of one table about it.
+// showTable runs a SHOW about one table in that table's vgroup.
 func (e *Engine) showTable(ctx context.Context, s Session, q *sql.Show) (*Result, error) {
 	leave, err := enter(ctx, e.describing, s, 1, "descriptions of tables")
 	if err != nil {
@@ -283,7 +284,7 @@ func showTablePart(v *vnode.Vnode, q *sql.Show) (*part, error) {
 	return t, nil
 }
 
-// creation is the statement that makes a table, spelt as tools of this dialect expect it.
+// creation returns the CREATE statement for a table, formatted as TDengine tools expect.
 func creation(src *source) string {
 	declared := func(columns []sql.Column) string {
 		var list []string
@@ -310,7 +311,7 @@ func creation(src *source) string {
 	return fmt.Sprintf("CREATE TABLE `%s` USING `%s` (%s) TAGS (%s)", src.name, src.stable.Name, strings.Join(names, ", "), strings.Join(values, ", "))
 }
 
-// tagText is a value as a statement has it, without quotes.
+// tagText formats v as an SQL literal without quotes.
 func tagText(v sql.Value) string {
 	switch {
 	case v.Type == sql.TypeVarBinary:
@@ -321,7 +322,7 @@ func tagText(v sql.Value) string {
 	return v.SQL()
 }
 
-// checkTags refuses a SELECT TAGS that looks at rows.
+// checkTags rejects a SELECT TAGS that refers to columns or timestamps.
 func (p *rowPlan) checkTags() error {
 	if p.scope.perRow || len(p.scope.columns)+len(p.where.rows) > 0 || p.where.span != (vnode.Range{From: math.MinInt64, To: math.MaxInt64}) {
 		return wrongTable("SELECT TAGS takes tags and tbname only: for columns, leave TAGS out")
@@ -329,12 +330,12 @@ func (p *rowPlan) checkTags() error {
 	return nil
 }
 
-// scan is Vnode.Scan. For SELECT TAGS each table has one row, at time zero.
+// scan calls Vnode.Scan. For SELECT TAGS it instead yields one row per table, at time zero.
 func (p *rowPlan) scan(ctx context.Context, v *vnode.Vnode, r vnode.ScanRequest, take vnode.Yield) error {
 	if !p.tags {
 		return v.Scan(ctx, r, take)
 	}
-	if r.Range.From > 0 || r.Range.To <= 0 { // the rest of the last table of a page
+	if r.Range.From > 0 || r.Range.To <= 0 { // the previous page already returned this table's row
 		return nil
 	}
 	tables, row := []*vnode.Table{p.src.table}, &sql.Rows{Timestamps: []int64{0}}

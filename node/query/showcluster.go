@@ -16,10 +16,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host"
 )
 
-// The answers about the cluster have a column that says how old they are:
-// a host without a master shows what it knows.
+// Cluster listings have a "seen" column with the age of each row, because a host without a
+// leader shows its last known state.
 
-// seen is how old what a row says is.
+// seen formats the age of a row. A negative age means never.
 func seen(age time.Duration) sql.Value {
 	switch {
 	case age < 0:
@@ -103,7 +103,7 @@ func (e *Engine) showVgroups(ctx context.Context, s Session, q *sql.Show) (*Resu
 	return t.result(), nil
 }
 
-// copied says how far the copies are that replicas of a group are getting.
+// copied describes the progress of snapshot transfers to the replicas of g.
 func copied(g host.GroupRow) string {
 	var parts []string
 	for _, m := range g.Members {
@@ -121,8 +121,7 @@ func mode(m consensus.Mode) sql.Value {
 	return text(m.String())
 }
 
-// showTransactions lists the changes of the cluster that are under way, with
-// what each waits for. It is empty when there is none.
+// showTransactions lists the cluster changes in progress and the reason that each is waiting.
 func (e *Engine) showTransactions(s Session) *Result {
 	t := newTable(column("id", sql.TypeInt), column("create_time", sql.TypeTimestamp), varchar("stage", 12), varchar("oper", 20),
 		varchar("db", 64), varchar("stable", 192), column("failed_times", sql.TypeInt), column("last_exec_time", sql.TypeTimestamp),
@@ -152,7 +151,7 @@ func (e *Engine) showAlive() *Result {
 	return t.result()
 }
 
-// tableCounts is how many tables each group holds.
+// tableCounts returns the number of tables in each vgroup.
 func (e *Engine) tableCounts() map[id.Group]int64 {
 	counts := map[id.Group]int64{}
 	for _, g := range e.cluster.Overview().Groups {
@@ -161,7 +160,7 @@ func (e *Engine) tableCounts() map[id.Group]int64 {
 	return counts
 }
 
-// showAlarms is a statement of ours; others of this dialect have none like it.
+// showAlarms runs SHOW ALARMS, which TDengine does not have.
 func (e *Engine) showAlarms(s Session) *Result {
 	t := newTable(varchar("code", 32), varchar("level", 8), varchar("object", 96), column("since", sql.TypeTimestamp),
 		varchar("what", 512), varchar("next_step", 512))
@@ -187,7 +186,7 @@ func (e *Engine) showFailovers() *Result {
 	return t.result()
 }
 
-// firstWrite is NULL while nobody has written.
+// firstWrite returns d in milliseconds, or NULL if there has been no write yet.
 func firstWrite(d time.Duration) sql.Value {
 	if d == 0 {
 		return sql.Value{}
@@ -195,7 +194,7 @@ func firstWrite(d time.Duration) sql.Value {
 	return integer(max(1, d.Milliseconds()))
 }
 
-// showBalancePlan asks the mnode master: nobody else knows the plan.
+// showBalancePlan fetches the plan from the mnode leader, the only host that has it.
 func (e *Engine) showBalancePlan(ctx context.Context, s Session) (*Result, error) {
 	rows, err := e.cluster.BalancePlan(ctx)
 	if err != nil {
@@ -216,7 +215,7 @@ func (e *Engine) showBalancePlan(ctx context.Context, s Session) (*Result, error
 	return t.result(), nil
 }
 
-// numberOf is the number of something; NULL for zero, which names nothing.
+// numberOf returns an id as a value, or NULL for the zero id.
 func numberOf[N id.Group | id.Host | uint64](n N) sql.Value {
 	if n == 0 {
 		return sql.Value{}
@@ -224,7 +223,7 @@ func numberOf[N id.Group | id.Host | uint64](n N) sql.Value {
 	return integer(int64(n))
 }
 
-// inForce is the keys of this host with what ALTER CLUSTER BALANCE has said.
+// inForce returns the host's settings with the override from ALTER CLUSTER BALANCE applied.
 func inForce(list []conf.Variable, s mnode.Switch) []conf.Variable {
 	i := slices.IndexFunc(list, func(v conf.Variable) bool { return v.Name == "balance" })
 	if i < 0 || s == mnode.BalanceAsConfigured {

@@ -12,13 +12,15 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// Pipes asks all hosts about their streams, and goes without those that do not answer within moments.
+// Pipes queries all hosts about their streams. It skips hosts that do not respond promptly.
 type Pipes interface {
-	// Survey has the metrics of a window, with zero all; and finished tasks if they are asked for.
+	// Survey returns the replication status, with metrics for the given window, or for all time
+	// if window is zero. It includes finished tasks if tasks is true.
 	Survey(ctx context.Context, window time.Duration, tasks bool) client.Replication
-	// Announce returns once all hosts that answer ship by the metadata that this one has.
+	// Announce returns once all responsive hosts replicate according to this host's metadata.
 	Announce(ctx context.Context)
-	// Refused is what would get a stream past a refusal; zero: nothing would.
+	// Refused returns the Skip that would unblock a stream whose sink rejects entries, or the
+	// zero value if no Skip would help.
 	Refused(ctx context.Context, pipe uint64, g id.Group) mnode.Skip
 }
 
@@ -102,7 +104,7 @@ func listStreams(pipes []client.Pipe, sees func(string) bool) *part {
 			if !sees(x.Database) {
 				continue
 			}
-			var current, latest, diff sql.Value // only a master knows
+			var current, latest, diff sql.Value // NULL unless a leader has reported them
 			if x.Source != "" {
 				current, latest, diff = integer(int64(x.Current)), integer(int64(x.Latest)), integer(int64(x.Diff))
 			}
@@ -155,7 +157,8 @@ func listSources(sources []client.PipeSource, sees func(string) bool) *part {
 	return t
 }
 
-// listReplicated calls a database enabled if a pipe takes it. Its own switch is the column replicate.
+// listReplicated lists the replication settings of databases. The column enabled is 1 if a
+// pipe includes the database, and replicate shows the database's own REPLICATE option.
 func listReplicated(view *mnode.View, databases []mnode.Database) *part {
 	t := newTable(databaseName, column("enabled", sql.TypeTinyInt), varchar("pipes", 4096), replicateColumn, varchar("schema_owner", 300), column("readonly", sql.TypeTinyInt))
 	for _, db := range databases {
@@ -186,8 +189,8 @@ func listSkips(skips []mnode.Skip, sees func(string) bool) *part {
 	return t
 }
 
-// exportOf is a query whose answer holds the rows that were skipped. If they may be in any table of the
-// vgroup, it names those.
+// exportOf returns a query whose result includes the skipped rows. If they may be in any table
+// of the vgroup, the query lists those tables instead.
 func exportOf(k mnode.Skip) string {
 	if k.Table == "" {
 		return fmt.Sprintf("SELECT table_name FROM information_schema.ins_tables WHERE db_name = %s AND vgroup_id = %d", text(k.Database).SQL(), k.Group)

@@ -14,8 +14,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// tables runs what creates and drops tables. A table is in the group that its name
-// hashes to, a super table in every group of its database: see define.
+// tables runs CREATE TABLE and DROP TABLE. A table lives in the vgroup that its name hashes
+// to. A super table lives in every vgroup of its database; see define.
 func (e *Engine) tables(ctx context.Context, s Session, parsed sql.Statement, m sql.Moment, text string) (*Result, error) {
 	if q, ok := parsed.(*sql.CreateTable); ok && len(q.Tags) > 0 {
 		return &Result{}, e.createStable(ctx, s, q)
@@ -30,7 +30,7 @@ func (e *Engine) tables(ctx context.Context, s Session, parsed sql.Statement, m 
 	if len(byDatabase) > 1 {
 		text = qualify(s, parsed)
 	}
-	places := 0 // ids go by the place in the whole statement, in every database
+	places := 0 // ids are offsets in the whole statement, so each database needs the full range
 	for _, t := range byDatabase {
 		places += t.tables
 	}
@@ -57,8 +57,8 @@ func qualify(s Session, parsed sql.Statement) string {
 	return parsed.String()
 }
 
-// dropTables runs a DROP TABLE in one database. The groups drop the tables, and name the
-// super tables. All of those are dropped though one may have to wait.
+// dropTables runs DROP TABLE in one database. The vgroups drop the ordinary tables and report
+// which names are super tables. It then attempts to drop each of those, even if one is pending.
 func (e *Engine) dropTables(ctx context.Context, t ddlTarget, q *sql.DropTable, r *request) error {
 	r.grace, r.piped = e.Grace(), e.cluster.View().Piped(t.db.Name)
 	if err := e.forget(ctx, t.db, q, r.grace); err != nil {
@@ -87,14 +87,14 @@ func (e *Engine) dropTables(ctx context.Context, t ddlTarget, q *sql.DropTable, 
 	return allFound(q, t, found)
 }
 
-// ddlTarget is the groups of one database that a statement is about.
+// ddlTarget holds the vgroups of one database that a statement affects.
 type ddlTarget struct {
 	db     mnode.Database
 	groups []id.Group
-	tables int // that the statement names in it
+	tables int // number of tables named in this database
 }
 
-// targets finds the groups.
+// targets returns the vgroups that a statement affects, by database.
 func (e *Engine) targets(ctx context.Context, s Session, parsed sql.Statement) ([]ddlTarget, error) {
 	var found []ddlTarget
 	for _, t := range tableNames(parsed) {
@@ -133,8 +133,7 @@ func tableNames(parsed sql.Statement) (names []*sql.TableName) {
 	return names
 }
 
-// tablesPart carries out on this host's replica what a statement wants of its
-// group.
+// tablesPart runs this vgroup's share of a CREATE TABLE or DROP TABLE on the local replica.
 func (e *Engine) tablesPart(ctx context.Context, v *vnode.Vnode, r *request) (*part, error) {
 	db, err := e.database(ctx, r.database)
 	if err != nil {
@@ -152,7 +151,7 @@ func (e *Engine) tablesPart(ctx context.Context, v *vnode.Vnode, r *request) (*p
 }
 
 func (d *ddl) run(ctx context.Context) (*part, error) {
-	// The barrier: what was created before this statement is seen here.
+	// The read barrier makes all previously created tables visible.
 	err := d.v.Read(ctx)
 	if err != nil {
 		return nil, err
@@ -168,13 +167,13 @@ func (d *ddl) run(ctx context.Context) (*part, error) {
 	return &part{}, err
 }
 
-// ddl is one statement about tables at one group.
+// ddl is the state of a CREATE TABLE or DROP TABLE in one vgroup.
 type ddl struct {
 	v  *vnode.Vnode
-	db mnode.Database // its Groups are the siblings of this one
+	db mnode.Database // Groups holds the siblings of this vgroup
 	r  *request
 
-	done bool // some of it
+	done bool // at least one operation has succeeded
 }
 
 // write proposes one operation.
@@ -185,14 +184,15 @@ func (d *ddl) write(ctx context.Context, op vnode.Op, place int) error {
 	return err
 }
 
-// id is that of an operation by its place in the statement, so that a repetition
-// finds what the first try has done.
+// id derives an operation's id from its position in the statement, so that a retry is
+// deduplicated against the first attempt.
 func (d *ddl) id(place int) vnode.StatementID {
 	who := d.r.id
 	who.Seq += uint64(place)
 	return who
 }
 
+// mine reports whether t belongs to this vgroup.
 func (d *ddl) mine(t sql.TableName) bool {
 	return (t.Database == "" || t.Database == d.db.Name) && shardOf(t.Name, d.db.Groups) == d.r.group
 }
@@ -207,8 +207,8 @@ func (d *ddl) createTable(ctx context.Context, q *sql.CreateTable) error {
 	return d.write(ctx, vnode.CreateTable{Name: q.Table.Name, Columns: q.Columns, IfNotExists: q.IfNotExists}, 0)
 }
 
-// drop removes the named tables that are this group's. Its answer has a row for each
-// that it found, and says which of them are super tables: those stay.
+// drop drops the named tables that belong to this vgroup, except super tables. It returns one
+// row for each name that it found, with a flag for super tables.
 func (d *ddl) drop(ctx context.Context, q *sql.DropTable) (*part, error) {
 	if err := d.v.ShareRemovals(ctx, d.r.piped); err != nil {
 		return nil, err
@@ -227,7 +227,7 @@ func (d *ddl) drop(ctx context.Context, q *sql.DropTable) (*part, error) {
 			}
 			found.add(text(name), sql.Bool(false))
 		default:
-			// It may be a repetition of a drop whose answer was lost.
+			// This may be a retry of a drop whose response was lost.
 			if first, ok := d.v.Outcome(d.id(i)); ok && !first.Existed {
 				found.add(text(name), sql.Bool(false))
 			}
@@ -240,7 +240,7 @@ func foundTable() *part {
 	return newTable(varchar("name", vnode.MaxNameBytes), column("super", sql.TypeBool))
 }
 
-// foundIn is the tables that the groups have found, and which are super tables.
+// foundIn returns the tables that the vgroups found, and which of them are super tables.
 func foundIn(answers []*part) (found, super map[string]bool) {
 	found, super = map[string]bool{}, map[string]bool{}
 	for _, p := range answers {
@@ -252,7 +252,7 @@ func foundIn(answers []*part) (found, super map[string]bool) {
 	return found, super
 }
 
-// allFound reports the first table that no group had and that had to exist.
+// allFound returns an error for the first table without IF EXISTS that was not found.
 func allFound(q *sql.DropTable, t ddlTarget, found map[string]bool) error {
 	for _, d := range q.Tables {
 		here := d.Table.Database == "" || d.Table.Database == t.db.Name
@@ -263,13 +263,12 @@ func allFound(q *sql.DropTable, t ddlTarget, found map[string]bool) error {
 	return nil
 }
 
-// childrenAtOnce bounds the tables that are made together: rows of the group wait meanwhile.
+// childrenAtOnce bounds the tables created in one batch, which delays the vgroup's inserts.
 const childrenAtOnce = 1024
 
-// createChildren creates those of the tables that are this group's, many in one entry of the
-// log, and stops at the first that fails. So nothing is proposed behind one whose name is taken
-// before its outcome is known. Only if another client takes a name in the same moment, tables
-// behind the failure are made too.
+// createChildren creates the tables that belong to this vgroup, many per log entry, and stops
+// at the first failure. To ensure that, a batch ends at any table whose name is in use. Tables
+// after a failure are created only if another client takes a name concurrently.
 func (d *ddl) createChildren(ctx context.Context, tables []sql.ChildTable) error {
 	var pending []vnode.Statement
 	named := map[string]string{} // the super table of each earlier mention
@@ -316,16 +315,16 @@ func (d *ddl) childOp(t *sql.ChildTable) (vnode.Op, error) {
 	}, nil
 }
 
-// taken reports whether a table is going to be refused for its name. again: the statement has
-// named it before.
+// taken reports whether creating t will fail because its name is in use. again is true if the
+// statement has already named it.
 func (d *ddl) taken(t *sql.ChildTable, place int, again bool) bool {
-	if _, done := d.v.Outcome(d.id(place)); done { // by an earlier try
+	if _, done := d.v.Outcome(d.id(place)); done { // created by an earlier attempt
 		return false
 	}
 	return d.v.Stable(t.Table.Name) != nil || !t.IfNotExists && (again || d.v.Table(t.Table.Name) != nil)
 }
 
-// writeAll is write for many operations.
+// writeAll proposes statements in batches and stops after the first batch with an error.
 func (d *ddl) writeAll(ctx context.Context, statements []vnode.Statement) error {
 	for len(statements) > 0 {
 		errs := d.v.WriteMany(ctx, statements)
@@ -338,28 +337,28 @@ func (d *ddl) writeAll(ctx context.Context, statements []vnode.Statement) error 
 	return nil
 }
 
-// What statements do when their database gets new vgroups. While the old one is sealed,
-// Forward repeats them there under their ids. It ends with their first outcome, or with
-// vnode.ErrSuperseded: only then do they go to another group (R46).
+// The rest of this file handles statements that run during a split. While the old vgroup is
+// sealed, Forward retries them there under their ids. That ends with either their original
+// outcome or vnode.ErrSuperseded. Only in the second case are they sent to a new vgroup (R46).
 
-// superseded reports whether a group, here or on another host, has said vnode.ErrSuperseded.
+// superseded reports whether err is vnode.ErrSuperseded, from this host or another.
 func superseded(err error) bool {
 	return err != nil && outcome.Coded(err).Code == outcome.Coded(vnode.ErrSuperseded).Code
 }
 
-// rerouted reports whether what has ended with err is to be run again, as this host has a
-// newer View than the one that it went by.
+// rerouted reports whether an operation that was routed with the View by and failed with err
+// should be retried. That is so if its vgroup is superseded or dropped and a newer View exists.
 func (e *Engine) rerouted(ctx context.Context, by *mnode.View, err error) bool {
 	if !superseded(err) && (!errors.Is(err, outcome.ErrDropped) || outcome.MayBeDone(err)) {
 		return false
 	}
 	if superseded(err) && e.cluster.View().Index == by.Index {
-		_, _ = e.cluster.Refresh(ctx) // if it fails, err stands
+		_, _ = e.cluster.Refresh(ctx) // on failure the caller returns err
 	}
 	return e.cluster.View().Index > by.Index && ctx.Err() == nil
 }
 
-// routed runs something that may be repeated, again if it went to groups that are no more.
+// routed calls run, which must be safe to retry, until rerouted returns false.
 func (e *Engine) routed(ctx context.Context, run func() error) error {
 	for {
 		by := e.cluster.View()
@@ -369,10 +368,10 @@ func (e *Engine) routed(ctx context.Context, run func() error) error {
 	}
 }
 
-// runRouted is run for a statement that may meet new vgroups.
+// runRouted calls run, and retries if the statement's vgroups have been replaced.
 func (e *Engine) runRouted(ctx context.Context, s Session, parsed sql.Statement, text string) (result *Result, err error) {
 	switch parsed.(type) {
-	case *sql.Insert, *sql.CreateChildTables, *sql.DropTable: // may be done in part, and go on by themselves
+	case *sql.Insert, *sql.CreateChildTables, *sql.DropTable: // may succeed in part, so they reroute themselves
 		return e.run(ctx, s, parsed, text)
 	}
 	err = e.routed(ctx, func() (err error) {
@@ -382,8 +381,8 @@ func (e *Engine) runRouted(ctx context.Context, s Session, parsed sql.Statement,
 	return result, err
 }
 
-// siblings is the groups among which g has its place. The host that asks may know of a switch
-// that this one does not, or the other way round.
+// siblings returns the list of vgroups that contains g. During a split, the coordinator's
+// metadata may be newer or older than this host's.
 func siblings(db mnode.Database, g id.Group) ([]id.Group, error) {
 	if groups := db.Siblings(g); groups != nil {
 		return groups, nil
@@ -391,8 +390,8 @@ func siblings(db mnode.Database, g id.Group) ([]id.Group, error) {
 	return nil, fmt.Errorf("%w: vgroup %d is not known to be of database %s", outcome.ErrNotRun, g, db.Name)
 }
 
-// handOver has the successors of a superseded group do what that has not done of a statement
-// about tables. The rest is the same whenever it is asked for, so its ids tell a repetition.
+// handOver sends the operations that a superseded vgroup has not executed to its successors.
+// That remainder is the same for every retry, so its ids still identify duplicates.
 func (e *Engine) handOver(ctx context.Context, d *ddl) (*part, error) {
 	db, err := e.database(ctx, d.db.Name)
 	if err != nil {
@@ -429,7 +428,8 @@ func (e *Engine) handOver(ctx context.Context, d *ddl) (*part, error) {
 	return found, nil
 }
 
-// tablesWhere is a statement about tables with some of them only; nil if its only one goes.
+// tablesWhere returns a CREATE TABLE or DROP TABLE with only the tables that keep accepts. It
+// returns nil if keep rejects the table of a single-table CREATE TABLE.
 func tablesWhere(parsed sql.Statement, keep func(place int, t sql.TableName) bool) sql.Statement {
 	switch q := parsed.(type) {
 	case *sql.CreateChildTables:

@@ -17,8 +17,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// UNDROP, PURGE and SHOW DROPPED. The mnode keeps dropped databases, and each vgroup its
-// dropped tables. A super table leaves the trash as it came there: in all vgroups or in none.
+// This file implements UNDROP, PURGE and SHOW DROPPED. The mnode keeps dropped databases, and
+// each vgroup keeps its dropped tables. A super table is dropped, undropped or purged in all
+// vgroups or in none.
 
 // Grace returns the grace period of a drop that happens now, or zero if nothing is to be kept.
 func (e *Engine) Grace() mnode.Grace {
@@ -229,7 +230,7 @@ func droppedPart(v *vnode.Vnode) *part {
 	return list
 }
 
-// Purge removes something from the trash for good, as PURGE does, without a client.
+// Purge permanently removes a database or table from the trash, like PURGE but without a session.
 func (e *Engine) Purge(ctx context.Context, d sql.Dropped) error {
 	ctx, cancel := context.WithTimeout(ctx, e.config.MaxWait)
 	defer cancel()

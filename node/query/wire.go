@@ -12,12 +12,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// What one host answers another about its part of a statement. It lives only on
-// the wire between two hosts of one cluster; the version is for upgrades.
+// partVersion is the version of the wire format of a part. Parts are only exchanged between
+// hosts of one cluster and never stored; the version exists for upgrades.
 //
 //	part     = version:1 flags:1 affected:uvarint shape:uvarint precision:1 [place] [cut:8] keys:uvarint rows:uvarint columns:uvarint column*
 //	place    = name time:8 given:uvarint    (flag 2)
-//	cut      = where to halve the windows   (flag 4)
+//	cut      = time at which to split       (flag 4)
 //	column   = name type:1 length:uvarint scale:uvarint nulls values
 //	name     = length:uvarint bytes
 //	nulls    = words:uvarint word:8*
@@ -27,35 +27,35 @@ const partVersion = 3
 // The flags of a part.
 const (
 	flagSuper = 1
-	flagMore  = 2 // where the group goes on
-	flagCut   = 4 // nothing: there were too many windows for one answer
+	flagMore  = 2 // more pages follow; place is present
+	flagCut   = 4 // the result was too large for one message; cut is present
 )
 
 // maxPartColumns bounds the columns of a part: 4,096 of a table, and eight
 // numbers for each that is aggregated.
 const maxPartColumns = 8*4096 + 64
 
-// part is what one group contributes to a statement.
+// part is the partial result of a statement from one vgroup.
 type part struct {
-	super     bool // the table is a super table: the other groups hold some of it too
+	super     bool // the table is a super table, so the other vgroups also hold data
 	affected  int64
-	made      vnode.Shape // of the table that was asked for
+	made      vnode.Shape // schema version of the described table
 	precision sql.Precision
 	columns   []sql.Values
 	rows      int
-	keys      int    // how many columns at the end are only there to sort by
-	more      *place // where the group goes on; nil: these are the last rows of it
-	cut       *int64 // where to halve the windows, which were too many for one answer; noCut: by tables
-	// startAt is the column of the windows' starts, in a part that aggregates; not sent.
+	keys      int    // number of trailing columns that are only sort keys
+	more      *place // position of the next page; nil for the last page
+	cut       *int64 // set if the result was too large: the time at which to split, or noCut
+	// startAt is the index of the window start column in an aggregate part. It is not encoded.
 	startAt    int
-	aggregates bool // it has partial aggregates, so tooWide can halve it; not sent
+	aggregates bool // it holds partial aggregates, so tooWide can split it; not encoded
 }
 
-// place is how far a group has got in its rows.
+// place is the position at which a paged scan resumes.
 type place struct {
-	table string // whose row was the last
-	time  int64  // of that row
-	given uint64 // rows so far
+	table string // table of the last returned row
+	time  int64  // timestamp of that row
+	given uint64 // number of rows returned so far
 }
 
 var errPart = errors.New("answer of another host is damaged or from a newer version")
@@ -107,7 +107,7 @@ func (r *reader) span() vnode.Range {
 	return vnode.Range{From: int64(r.Uint64()), To: int64(r.Uint64())}
 }
 
-// bytes is about how much memory the values take.
+// bytes returns the approximate memory size of the values.
 func (p *part) bytes() int {
 	n := 0
 	for i := range p.columns {
@@ -138,7 +138,7 @@ func appendColumn(b []byte, v *sql.Values) []byte {
 	return append(b, v.Data...)
 }
 
-// reader takes apart what another host has sent.
+// reader decodes a message from another host.
 type reader struct{ unpack.Reader }
 
 // newReader returns a reader for a message whose first byte must be version.
@@ -152,7 +152,7 @@ func newReader(b []byte, version byte) reader {
 
 func (r *reader) fail(what string) { r.Fail(errors.New(what)) }
 
-// end returns the first error, which may be that something is left.
+// end returns the first decoding error, or an error if there are trailing bytes.
 func (r *reader) end() error {
 	if err := r.End(); err != nil {
 		return fmt.Errorf("%w: %w", errPart, err)
@@ -160,7 +160,7 @@ func (r *reader) end() error {
 	return nil
 }
 
-// The bounds of texts in messages between hosts.
+// Length limits for strings in messages between hosts.
 const (
 	maxNameBytes      = 1 << 10
 	maxStatementBytes = 2 << 20
@@ -184,7 +184,7 @@ func decodePart(b []byte) (*part, error) {
 		p.cut = &cut
 	}
 	p.keys = int(r.UpTo(maxPartColumns))
-	// A row of no column at all takes no byte: only columns make rows believable.
+	// Rows without columns take no bytes, so the message length would not bound their count.
 	p.rows = int(r.UpTo(math.MaxInt32))
 	columns := r.UpTo(maxPartColumns)
 	if columns == 0 && p.rows > 0 || columns < uint64(p.keys) {
@@ -201,7 +201,7 @@ func decodePart(b []byte) (*part, error) {
 	return p, r.end()
 }
 
-// columnInto reads a column into the memory that v has.
+// columnInto decodes a column, reusing the buffers of v.
 func (r *reader) columnInto(v *sql.Values, rows int) {
 	v.Reset()
 	if name := r.Bytes(r.UpTo(maxNameBytes)); string(name) != v.Name {
@@ -238,8 +238,8 @@ func (r *reader) columnInto(v *sql.Values, rows int) {
 	}
 }
 
-// texts reads the values of a column of varying length. NULL columns are of
-// this kind too, so that they have a length.
+// texts decodes the values of a variable-length column. Columns of type NULL use this encoding
+// too, so that they have a length.
 func (r *reader) texts(v *sql.Values, rows int) {
 	b := r.Bytes(4 * uint64(rows))
 	if r.Err() != nil {

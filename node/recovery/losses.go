@@ -13,22 +13,24 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// Loss is what is known about one group.
+// A Loss describes which entries of one group a recovery keeps and which it may lose.
 type Loss struct {
 	Group    id.Group
 	Database string
-	Dropped  bool     // the database is in the trash, as far as this host has heard
-	Kept     id.Index // entries that this host has
-	// Absent: this host has no replica of it. Unfinished: it was just getting one.
+	Dropped  bool     // the database is in the trash, according to this host's metadata
+	Kept     id.Index // index of this host's last entry
+	// Absent means that this host has no replica of the group, and Unfinished that its replica was
+	// still being added.
 	Absent, Unfinished bool
-	// Counted: the arbitrator has told how far it goes. Then Least and Most are
-	// the entries that are lost for certain and at worst.
+	// Counted means that the arbitrator has reported its log position. Least and Most are then the
+	// minimum and maximum number of lost entries.
 	Counted     bool
 	Least, Most id.Index
-	Why         string // why it could not be counted
+	Why         string // why the loss could not be counted
 }
 
-// witnesses lists the arbitrators that vote in groups here, with their replicas.
+// witnesses maps each arbitrator that is a member of a local group to one addressed message for
+// each of its replicas.
 func (r *StoppedHost) witnesses() map[id.UUID][]peer.Message {
 	list := map[id.UUID][]peer.Message{}
 	for _, g := range r.groups {
@@ -41,7 +43,7 @@ func (r *StoppedHost) witnesses() map[id.UUID][]peer.Message {
 	return list
 }
 
-// addressOf is where an arbitrator was last, empty if nobody knows.
+// addressOf returns the last known endpoint of arbitrator u, or "".
 func (r *StoppedHost) addressOf(u id.UUID) string {
 	for _, a := range append([]mnode.Arbitrator{r.view.Arbitrator}, r.view.Former...) {
 		if a.UUID == u {
@@ -51,14 +53,15 @@ func (r *StoppedHost) addressOf(u id.UUID) string {
 	return ""
 }
 
-// witness names a replica of an arbitrator.
+// witness identifies a replica on an arbitrator.
 type witness struct {
 	group   id.Group
 	replica id.Replica
 }
 
-// ask sends one message of a kind for every replica of an arbitrator, and
-// returns what it answers to each. An answer to an earlier question is none.
+// ask sends a message of the given kind to every arbitrator replica and returns the responses.
+// The answers function selects them, so that responses to earlier requests are ignored. On timeout,
+// ask returns the responses so far and ErrNoArbitrator.
 func (r *StoppedHost) ask(ctx context.Context, kind peer.Kind, answers func(peer.Message) bool) (map[witness]peer.Message, error) {
 	got := map[witness]peer.Message{}
 	want := 0
@@ -76,7 +79,7 @@ func (r *StoppedHost) ask(ctx context.Context, kind peer.Kind, answers func(peer
 					open = append(open, m)
 				}
 			}
-			r.net.Send(u, peer.Beats, open) // repeated below until it is answered
+			r.net.Send(u, peer.Beats, open) // resent until it is answered
 			select {
 			case <-again.C:
 			case f := <-r.frames:
@@ -94,8 +97,8 @@ func (r *StoppedHost) ask(ctx context.Context, kind peer.Kind, answers func(peer
 	return got, nil
 }
 
-// Losses tells of every group what is kept and what may be lost. The error says
-// why the arbitrator could not be asked.
+// Losses returns a Loss for every group. If an arbitrator does not respond, it returns the list
+// together with an error.
 func (r *StoppedHost) Losses(ctx context.Context) ([]Loss, error) {
 	positions, err := r.ask(ctx, peer.KindPosition, func(m peer.Message) bool {
 		return m.Kind == peer.KindPosition || m.Kind == peer.KindRefusal
@@ -110,7 +113,8 @@ func (r *StoppedHost) Losses(ctx context.Context) ([]Loss, error) {
 	return withElsewhere(list, r.view, r.record.Identity().UUID), err
 }
 
-// withElsewhere adds what a cluster of more than two hosts has kept on the others.
+// withElsewhere adds and marks the groups that have no complete replica on this host, as happens
+// with more than two hosts. It also marks the loss of a database that was being split as unknown.
 func withElsewhere(list []Loss, v *mnode.View, self id.UUID) []Loss {
 	for _, g := range v.Groups {
 		m, mine := g.On(self)
@@ -131,8 +135,8 @@ func withElsewhere(list []Loss, v *mnode.View, self id.UUID) []Loss {
 	return list
 }
 
-// count fills in what the arbitrator has told. While its replica is being
-// replaced there are two, and both know the truth or less.
+// count computes the loss from the arbitrator's log positions. While the arbitrator's replica is
+// being replaced there are two. Neither is ahead of the real log, so count takes the maximum.
 func (l *Loss) count(g consensus.Remains, positions map[witness]peer.Message) {
 	l.Why = "the arbitrator has no part in it"
 	for _, w := range g.Members {

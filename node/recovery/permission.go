@@ -13,25 +13,25 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// ErrOutlived means that others may have gone on without this host: if it went
-// on alone as well there would be two masters.
+// ErrOutlived means that other hosts may have continued without this one. Recovering this host
+// too would create two leaders.
 var ErrOutlived = errors.New("others went on without this host")
 
-// arbitrator is an arbitrator that is asked for permission to go on alone.
+// arbitrator is an arbitrator whose permission the recovery needs.
 type arbitrator struct {
 	uuid  id.UUID
-	addr  string      // where it was last, empty if nobody knows
-	seats []peer.Seat // its replicas, as far as this host's log knows
-	rank  int         // in which order they are asked: 1 for one that answers where another one was
+	addr  string      // last known endpoint; may be empty
+	seats []peer.Seat // its replicas, according to this host's WAL
+	rank  int         // request order; 1 if it was found at another arbitrator's address
 }
 
-// findArbitrators lists whom to ask for permission: everyone who votes in a group here;
-// the cluster's arbitrator, also where no group needs its vote; and whoever
-// answers at their addresses now, for one that was emptied can keep two hosts
-// apart as well as the one before.
+// findArbitrators returns the arbitrators to ask for permission: those that vote in a local group,
+// the cluster's arbitrator even if no group needs its vote, and any that now answer at their
+// addresses. An arbitrator with a new, empty directory can prevent two recoveries as well as its
+// predecessor.
 //
-// All hosts ask in the same order, so that two of them never get half of the
-// arbitrators each.
+// All hosts ask in the same order, so that two hosts never each get permission from half of the
+// arbitrators.
 func (r *StoppedHost) findArbitrators(ctx context.Context) []arbitrator {
 	var list []arbitrator
 	add := func(a arbitrator) {
@@ -52,14 +52,14 @@ func (r *StoppedHost) findArbitrators(ctx context.Context) []arbitrator {
 	return list
 }
 
-// whoAnswers asks an arbitrator for its directory; zero: nobody answers.
+// whoAnswers returns the directory UUID of the arbitrator at addr, or zero if none answers.
 func (r *StoppedHost) whoAnswers(ctx context.Context, addr string) id.UUID {
 	if addr == "" {
 		return id.UUID{}
 	}
 	ctx, cancel := context.WithTimeout(ctx, farWithin)
 	defer cancel()
-	body, _ := json.Marshal(map[string]string{"end_point": r.config.EndPoint()}) // a map of strings always can be
+	body, _ := json.Marshal(map[string]string{"end_point": r.config.EndPoint()}) // cannot fail for a map of strings
 	reply, err := r.net.CallAddr(ctx, addr, r.enrol, "cluster.lookup", body)
 	var said struct{ Witness string }
 	if err != nil || json.Unmarshal(reply, &said) != nil {
@@ -69,11 +69,11 @@ func (r *StoppedHost) whoAnswers(ctx context.Context, addr string) id.UUID {
 	if err != nil {
 		return id.UUID{} // a data host
 	}
-	r.heard[u] = true // whatever an operator says: it lives
+	r.heard[u] = true // it is alive, even if the operator declares it lost
 	return u
 }
 
-// seats lists the replicas of an arbitrator in groups that ever served.
+// seats returns an arbitrator's replicas in the groups that have been formed.
 func (r *StoppedHost) seats(witness id.UUID) (list []peer.Seat) {
 	for _, g := range r.groups {
 		for _, m := range g.Members {
@@ -85,16 +85,17 @@ func (r *StoppedHost) seats(witness id.UUID) (list []peer.Seat) {
 	return list
 }
 
-// Vouched is what an operator vouches for.
+// Vouched holds the operator's assertions, which relax the checks of Fence.
 type Vouched struct {
-	ArbitratorLost bool // whoever does not answer never will
-	OthersLost     bool // whoever went on without this host is lost, too
+	ArbitratorLost bool // an arbitrator that does not answer is permanently lost
+	OthersLost     bool // any host that continued without this one is also lost
 }
 
-// Fence gets permission from every arbitrator. It takes some seconds: others may be
-// about to connect.
+// Fence obtains permission for the recovery from every arbitrator. It takes a few seconds, because
+// other hosts may be about to connect. The error wraps ErrOutlived or ErrNoArbitrator if an
+// assertion in w could override it. Call Connect first.
 func (r *StoppedHost) Fence(ctx context.Context, w Vouched) error {
-	if why := r.record.OldCopy(); why != "" && !w.OthersLost { // it was told so while it ran
+	if why := r.record.OldCopy(); why != "" && !w.OthersLost { // a peer rejected it while it was running
 		return fmt.Errorf("%w: this directory was %s", ErrOutlived, why)
 	}
 	r.over = r.over || w.OthersLost
@@ -110,7 +111,7 @@ func (r *StoppedHost) Fence(ctx context.Context, w Vouched) error {
 	return nil
 }
 
-// askPermission asks one arbitrator until it decides.
+// askPermission polls one arbitrator until it grants or denies permission, or times out.
 func (r *StoppedHost) askPermission(ctx context.Context, a arbitrator, othersLost bool) error {
 	who := r.record.Identity()
 	ask := peer.Message{Kind: peer.KindSurvive, Survive: &peer.Survive{
@@ -122,8 +123,8 @@ func (r *StoppedHost) askPermission(ctx context.Context, a arbitrator, othersLos
 	for {
 		select {
 		case <-again.C:
-			// One that is older than this question hangs up at it. So that it is
-			// known to live, it is greeted first.
+			// An arbitrator that predates this request closes the connection on receiving it.
+			// Ping first, to distinguish such an arbitrator from a dead one.
 			m := peer.Message{Kind: peer.KindPing}
 			if r.heard[a.uuid] {
 				m = ask
@@ -138,7 +139,7 @@ func (r *StoppedHost) askPermission(ctx context.Context, a arbitrator, othersLos
 			switch err := r.verdict(a, f.messages[i]); {
 			case f.messages[i].Survivor.Permission == peer.AskAgain:
 				patience.Reset(farWithin)
-			case othersLost && errors.Is(err, ErrOutlived): // it answers the question before
+			case othersLost && errors.Is(err, ErrOutlived): // a late response to an earlier request
 			default:
 				return err
 			}
@@ -153,7 +154,7 @@ func (r *StoppedHost) askPermission(ctx context.Context, a arbitrator, othersLos
 	}
 }
 
-// fault says why there is no connection to a directory, if that is known.
+// fault returns the connection error for u as a parenthesized suffix, or "" if there is none.
 func (r *StoppedHost) fault(u id.UUID) string {
 	for _, l := range r.net.Links() {
 		if l.Remote.UUID == u && l.Err != "" {
@@ -163,7 +164,7 @@ func (r *StoppedHost) fault(u id.UUID) string {
 	return ""
 }
 
-// verdict turns an arbitrator's answer into words.
+// verdict converts an arbitrator's response to an error. It returns nil if permission is granted.
 func (r *StoppedHost) verdict(a arbitrator, m peer.Message) error {
 	s := m.Survivor
 	other := fmt.Sprintf("dnode %d", s.Dnode)

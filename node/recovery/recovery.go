@@ -1,8 +1,7 @@
-// Package recovery works on the data directory of a stopped host: it makes that host the
-// only one of its cluster when the others are lost for good (tnode recover).
+// Package recovery implements tnode recover. It modifies the data directory of a stopped host to
+// make it the only member of its cluster, after the other hosts are permanently lost.
 //
-// It never runs beside a host that serves, and decides nothing that an operator has not
-// said.
+// It never runs while the host is serving, and acts only on an operator's explicit decisions.
 package recovery
 
 import (
@@ -28,22 +27,19 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host"
 )
 
-// StoppedHost is a data host that can be made the only one of its cluster (R35), when
-// the others are lost for good and it lacks what was written without it. It holds
-// the data directory from Open to Close.
+// A StoppedHost is a data host that can be made the only member of its cluster (R35). Writes that
+// the lost hosts accepted without it are lost. It locks the data directory from Open to Close.
 //
-// What is done, in this order, so that there are never two masters:
+// The following steps, in this order, ensure that there are never two leaders:
 //
-//  1. no other data host answers;
-//  2. the arbitrator gives permission, to one host only, and retires its replicas of
-//     every group: whoever comes back gets no vote;
-//  3. the log is rewritten in one write: every group has this host as its only
-//     member, under a new replica id, so that nothing which is said to the old
-//     one is heard;
-//  4. the record of this host says so, and refuses the directories that were
-//     given up.
+//  1. Connect checks that no other data host answers.
+//  2. Fence gets the arbitrator's permission. The arbitrator grants it to one host only and retires
+//     its replicas of every group, so a host that returns gets no vote.
+//  3. Rewrite updates the WAL in one write. Every group gets this host as its only member, under a
+//     new replica ID, so messages to the old replica are ignored.
+//  4. Rewrite saves the recovery in the host's Record, which then rejects the abandoned directories.
 //
-// A death after 2 leaves a cluster without a master; the tool is run again.
+// A crash after step 2 leaves the cluster without a leader; the operator must run the tool again.
 type StoppedHost struct {
 	config conf.Config
 	record *host.Record
@@ -53,24 +49,24 @@ type StoppedHost struct {
 	net    *peer.Net
 	frames chan frame
 	slog   *slog.Logger
-	enrol  peer.Secret // what is in the file enrolKey; zero: none is configured
+	enrol  peer.Secret // contents of the enrolKey file; zero if none is configured
 
 	arbitrators []arbitrator
-	heard       map[id.UUID]bool // the directories that have said anything in this run
-	over        bool             // permission was given over another survivor, who is lost
+	heard       map[id.UUID]bool // directories that have responded during this run
+	over        bool             // permission overrides an earlier survivor, which is lost
 }
 
-// frame is what an arbitrator has said.
+// frame is a batch of messages from an arbitrator.
 type frame struct {
 	from     id.UUID
 	messages []peer.Message
 }
 
-// ErrNoArbitrator means that an arbitrator did not answer: it can still vote for
-// a host that was given up.
+// ErrNoArbitrator means that an arbitrator did not answer, so it could still vote for an
+// abandoned host.
 var ErrNoArbitrator = errors.New("the arbitrator does not answer")
 
-// Open opens the data directory of a stopped host. enrol is what enrolKey names.
+// Open locks and reads the data directory of a stopped host. enrol is the key in the enrolKey file.
 func Open(config conf.Config, enrol peer.Secret, log *slog.Logger) (r *StoppedHost, err error) {
 	r = &StoppedHost{config: config, enrol: enrol, slog: log, frames: make(chan frame, 16), heard: map[id.UUID]bool{}}
 	defer func() {
@@ -78,7 +74,7 @@ func Open(config conf.Config, enrol peer.Secret, log *slog.Logger) (r *StoppedHo
 			err = errors.Join(err, r.Close())
 		}
 	}()
-	if _, err = os.Stat(config.DataDir); errors.Is(err, fs.ErrNotExist) { // and is not made, least of all by root
+	if _, err = os.Stat(config.DataDir); errors.Is(err, fs.ErrNotExist) { // do not create it, especially as root
 		return r, fmt.Errorf("there is no data directory %s: this host has never been in a cluster", config.DataDir)
 	}
 	if r.record, err = host.OpenRecord(config.DataDir); err != nil {
@@ -107,7 +103,7 @@ func Open(config conf.Config, enrol peer.Secret, log *slog.Logger) (r *StoppedHo
 	return r, err
 }
 
-// Close gives the directory back.
+// Close closes the WAL and unlocks the data directory.
 func (r *StoppedHost) Close() error {
 	var errs []error
 	if r.log != nil {
@@ -119,7 +115,7 @@ func (r *StoppedHost) Close() error {
 	return errors.Join(errs...)
 }
 
-// readView returns the metadata with everything that the log holds of it.
+// readView returns the metadata after applying all mnode entries in the WAL.
 func (r *StoppedHost) readView() (*mnode.View, error) {
 	g, ok := r.remains(id.Mnode)
 	if !ok {
@@ -155,23 +151,22 @@ func (r *StoppedHost) remains(g id.Group) (consensus.Remains, bool) {
 	return r.groups[i], true
 }
 
-// Lost lists the data hosts that are to be given up.
+// Lost returns the data hosts that the recovery abandons.
 func (r *StoppedHost) Lost() []mnode.Dnode {
 	return slices.DeleteFunc(r.view.Live(), func(d mnode.Dnode) bool { return d.UUID == r.record.Identity().UUID })
 }
 
-// Dnode is this host's number.
+// Dnode returns this host's dnode ID.
 func (r *StoppedHost) Dnode() id.Host { return r.record.Identity().Dnode }
 
-// Connect makes connections to the arbitrators that vote here, until ctx ends,
-// and refuses if one of the other data hosts answers. The caller waits for
-// done.
+// Connect connects to the arbitrators and stays connected until ctx ends. It returns an error if
+// another data host answers. If done is not nil, the caller must wait for it after ctx ends.
 func (r *StoppedHost) Connect(ctx context.Context) (done <-chan struct{}, err error) {
 	who := r.record.Identity()
 	seen := host.OpenLineages(r.config.DataDir, r.slog)
 	r.net = peer.NewNet(peer.Config{
 		Key: who.Key, Addr: r.config.EndPoint(), Lineage: r.record.Lineage(),
-		// An old copy of an arbitrator may have forgotten whom it gave permission (R30).
+		// An arbitrator with a stale directory may have forgotten an earlier permission (R30).
 		Verify: seen.Verify, OnSequence: seen.Heard,
 		OnFrame: func(from peer.Remote, _ peer.Class, msgs []peer.Message) {
 			select {
@@ -208,24 +203,24 @@ func (r *StoppedHost) Connect(ctx context.Context) (done <-chan struct{}, err er
 	return ended, nil
 }
 
-// answerWithin is how long a host may take to answer here, farWithin an arbitrator: it
-// may be a second away, and a connection takes several ways.
+// answerWithin and farWithin are the timeouts for a data host and for an arbitrator. The arbitrator
+// may have a latency of a second, and connecting takes several trips.
 const answerWithin, farWithin = 3 * time.Second, 8 * time.Second
 
-// askAgain is how often an arbitrator is asked that does not answer.
+// askAgain is the retry interval for requests to an arbitrator.
 const askAgain = 300 * time.Millisecond
 
-// answers reports whether a data host's process is there.
+// answers reports whether a process responds at d's endpoint.
 func (r *StoppedHost) answers(ctx context.Context, d mnode.Dnode) bool {
 	ctx, cancel := context.WithTimeout(ctx, answerWithin)
 	defer cancel()
-	body, _ := json.Marshal(map[string]string{"end_point": r.config.EndPoint()}) // a map of strings always can be
+	body, _ := json.Marshal(map[string]string{"end_point": r.config.EndPoint()}) // cannot fail for a map of strings
 	_, err := r.net.CallAddr(ctx, d.EndPoint, peer.Secret{}, "cluster.lookup", body)
 	return err == nil || errors.As(err, new(*peer.CallError))
 }
 
-// Rewrite makes this host the only member of its groups. What an interrupted run
-// has begun is ended as it was begun.
+// Rewrite makes this host the only member of its groups. If an earlier run was interrupted, it
+// completes that run's plan.
 func (r *StoppedHost) Rewrite(now time.Time) error {
 	plan, begun := r.record.Recovery()
 	if !begun || plan.Done {
@@ -249,8 +244,7 @@ func (r *StoppedHost) Rewrite(now time.Time) error {
 	return r.record.EndRecovery(r.over)
 }
 
-// rewriteLog does to the log what the plan says, in one write, unless that is
-// done.
+// rewriteLog applies plan to the WAL in one write. It is idempotent.
 func (r *StoppedHost) rewriteLog(plan host.Recovery) error {
 	last, err := mnode.Envelope{
 		At: plan.At, Command: mnode.Recover{Survivor: plan.Survivor, Replicas: plan.Replicas, History: plan.History},
@@ -265,7 +259,7 @@ func (r *StoppedHost) rewriteLog(plan host.Recovery) error {
 		case !ok:
 			return fmt.Errorf("the log has lost the replica of group %d: it can't go on", n.Group)
 		case g.Replica == n.To:
-			continue // by the run that was interrupted
+			continue // the interrupted run has already rewritten it
 		case n.Group == id.Mnode:
 			ops = append(ops, g.Only(n.To, r.record.Identity().UUID, last))
 		default:

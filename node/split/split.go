@@ -1,7 +1,8 @@
-// Package split does a host's share when a database gets more vgroups: it fills the successors
-// of the vgroups that the host leads, and makes their seals equal to the View.
+// Package split does a host's work when a database is split into more vgroups. For each vgroup that
+// the host leads, it copies the data to the successor vgroups, and seals or unseals the vgroup as
+// the View requires.
 //
-// It decides nothing: package mnode says when, and package vnode what is shipped.
+// Package mnode decides when each phase begins, and package vnode selects the data to send.
 package split
 
 import (
@@ -18,40 +19,40 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// Method is how the master of a new vgroup is given a shipment.
+// Method is the call that delivers a batch of data to the leader of a new vgroup.
 const Method = "vgroup.adopt"
 
-// How often the View is looked at: during a split clients may wait for that.
+// Intervals for polling the View. Polling is fast during a split, when clients may be waiting.
 const (
 	idleLook = 250 * time.Millisecond
 	busyLook = 10 * time.Millisecond
 )
 
-// Cluster is what a Splitter asks of its host.
+// Cluster is the interface that a Splitter needs from its host.
 type Cluster interface {
 	View() *mnode.View
 	Vnode(g id.Group) (*vnode.Vnode, bool)
 	Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error)
-	// NoteShipped sets what the host's reports say of a vgroup.
+	// NoteShipped sets the split progress of vgroup g in the host's status reports.
 	NoteShipped(g id.Group, s mnode.Shipped)
 }
 
-// Splitter follows the View.
+// A Splitter runs the split jobs that the View requires on this host.
 type Splitter struct {
 	cluster Cluster
 	pace    func(ctx context.Context, bytes int) error
 	log     *slog.Logger
 }
 
-// duty is something that the View wants of a replica that leads.
+// duty identifies a job that the View requires of a leader replica. Either ship or unseal is set.
 type duty struct {
 	v      *vnode.Vnode
 	term   id.Term
-	ship   uint64 // the epoch of a split, or
-	unseal uint64 // a round
+	ship   uint64 // the epoch of the split to send data for
+	unseal uint64 // the round whose seal to remove
 }
 
-// New makes a Splitter. pace waits until so many bytes may be read.
+// New returns a Splitter. pace is a rate limiter: it blocks until the given bytes may be read.
 func New(cluster Cluster, pace func(ctx context.Context, bytes int) error, log *slog.Logger) *Splitter {
 	return &Splitter{cluster: cluster, pace: pace, log: log}
 }
@@ -65,9 +66,9 @@ func (s *Splitter) Adopt(ctx context.Context, _ id.UUID, g id.Group, body []byte
 	return v.Adopt(ctx, body)
 }
 
-// Run works until ctx ends.
+// Run starts and stops jobs to match the View until ctx ends.
 func (s *Splitter) Run(ctx context.Context) error {
-	var running jobs.Set[duty] // so a replica has one shipper at a time
+	var running jobs.Set[duty] // ensures one shipper per replica at a time
 	defer running.Follow(ctx, nil)
 	for pause := time.Duration(0); loop.Pause(ctx, pause) == nil; {
 		pause = idleLook
@@ -82,12 +83,13 @@ func (s *Splitter) Run(ctx context.Context) error {
 	return nil
 }
 
-// look adds the duties that this host has for a database.
+// look adds this host's jobs for db to duties. After the switch, it marks the replaced vgroups as
+// superseded.
 func (s *Splitter) look(view *mnode.View, db mnode.Database, duties map[duty]func(context.Context)) {
 	fills := db.Split.Filling()
 	for _, n := range db.Split.Groups {
 		g, _ := view.Group(n)
-		fills = fills && g.State == mnode.Formed // until then it may give way to another
+		fills = fills && g.State == mnode.Formed // until it is formed, it may be replaced
 		if v, ok := s.cluster.Vnode(n); ok && db.Split.Phase == mnode.Switched {
 			v.Supersede()
 		}
@@ -107,7 +109,8 @@ func (s *Splitter) look(view *mnode.View, db mnode.Database, duties map[duty]fun
 	}
 }
 
-// unseal tries until it is done. Why a group takes no entries is told by its alarms.
+// unseal retries Unseal until it succeeds or ctx ends. It does not log errors, because alarms
+// already report why a group cannot commit.
 func unseal(ctx context.Context, v *vnode.Vnode, round uint64) {
 	for v.Unseal(ctx, round) != nil {
 		if loop.Pause(ctx, busyLook) != nil {
@@ -117,19 +120,19 @@ func unseal(ctx context.Context, v *vnode.Vnode, round uint64) {
 }
 
 const (
-	betweenPasses = 200 * time.Millisecond // also how often progress is noted
+	betweenPasses = 200 * time.Millisecond // also the interval between progress updates
 	afterFault    = time.Second
 )
 
-// shipping fills the successors of one vgroup while this host leads it.
+// shipping copies one vgroup's data to its successors while this host leads it.
 type shipping struct {
 	*Splitter
 	v     *vnode.Vnode
-	db    mnode.Database // as it was when this began
-	place int            // of the vgroup among those of db
+	db    mnode.Database // as of the start of the job
+	place int            // index of the vgroup in db.Groups
 
 	shipped mnode.Shipped
-	unpaced time.Time // until when the pass at hand gives way to nobody
+	unpaced time.Time // the current pass is not rate limited until this time
 }
 
 func (s *shipping) run(ctx context.Context) {
@@ -148,7 +151,8 @@ func (s *shipping) run(ctx context.Context) {
 	}
 }
 
-// route: of n old vgroups that at place p has the successors at p, p+n, p+2n and so on.
+// route returns the mapping from tables to successors. With n old vgroups, the one at index p has
+// the successors at p, p+n, p+2n and so on.
 func (s *shipping) route() vnode.Route {
 	n, next := len(s.db.Groups), s.db.Split.Groups
 	return vnode.Route{
@@ -166,7 +170,7 @@ func (s *shipping) route() vnode.Route {
 	}
 }
 
-// split is the split as it is now; zero if it is over.
+// split returns the current state of the split, or zero if it has ended.
 func (s *shipping) split() mnode.Split {
 	if db, _ := s.cluster.View().Database(s.db.Name); db.Split.Epoch == s.db.Split.Epoch {
 		return db.Split
@@ -174,7 +178,7 @@ func (s *shipping) split() mnode.Split {
 	return mnode.Split{}
 }
 
-// passes ships until there is an error.
+// passes runs copy passes until one fails or ctx ends. It always returns an error.
 func (s *shipping) passes(ctx context.Context) error {
 	shipper := s.v.NewShipper(s.route())
 	defer shipper.Close()
@@ -200,9 +204,10 @@ func (s *shipping) passes(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// rushAfter is for how long a pass is not paced, after two that took so long and the rush of the
-// second. Once passes stop getting shorter clients write as fast as the pace allows to ship,
-// and at that pace the split would never end.
+// rushAfter returns how long the next pass runs without a rate limit. before and last are the
+// durations of the previous two passes, and rush is the value used for the last one. If passes stop
+// getting shorter, clients are writing as fast as the rate limit allows copying, and the split would
+// never finish.
 func rushAfter(before, last, rush time.Duration) time.Duration {
 	if rush == 0 && (before == 0 || last < before*3/4) {
 		return 0
@@ -210,7 +215,7 @@ func rushAfter(before, last, rush time.Duration) time.Duration {
 	return last + mnode.ShortPass
 }
 
-// pass runs one, and notes how far it is.
+// pass runs one copy pass and reports its progress.
 func (s *shipping) pass(ctx context.Context, shipper *vnode.Shipper, round uint64) error {
 	note := func() {
 		s.shipped.Done, s.shipped.Tables, s.shipped.Bytes = shipper.Progress()
@@ -227,7 +232,7 @@ func (s *shipping) pass(ctx context.Context, shipper *vnode.Shipper, round uint6
 	for {
 		select {
 		case <-time.After(betweenPasses):
-			s.shipped.Took = max(s.shipped.Took, time.Since(began)) // no seal in the middle of a long one
+			s.shipped.Took = max(s.shipped.Took, time.Since(began)) // prevents sealing during a long pass
 			note()
 		case <-done:
 			if err == nil {

@@ -1,5 +1,6 @@
-// Package pipe is the paths by which other clusters ship to this one. It lets them in, bounds what they
-// take, and creates databases and users that are missing. The rest is replication.Receiver's.
+// Package pipe serves the endpoints through which other clusters replicate into this one.
+// It authenticates and authorizes requests, limits their resources, and creates missing
+// databases and users. replication.Receiver does the rest.
 package pipe
 
 import (
@@ -23,13 +24,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/replication"
 )
 
-// Host is what the paths need of their host.
+// Host is the interface to the local host.
 type Host interface {
 	replication.Host
 	Refresh(ctx context.Context) (*mnode.View, error)
 	CreateDatabase(ctx context.Context, name string, o mnode.Options, owner string) error
 	Exec(ctx context.Context, c mnode.Command) error
-	// URLs is the Hosts of a Welcome. Greeted records each stream that gets one, or that waits for a dropped database.
+	// URLs returns the value for Welcome.Hosts. Greeted records a stream that has completed
+	// the handshake or is waiting for a dropped database.
 	URLs() map[id.Host]string
 	Greeted(replication.Hello)
 }
@@ -50,7 +52,7 @@ type handler struct {
 	log    *slog.Logger
 }
 
-// Serve hangs the paths on a server.
+// Serve registers the pipe endpoints on server.
 func Serve(server *api.Server, auth *api.Authenticator, rights Rights, host Host, log *slog.Logger) {
 	h := &handler{server, auth, rights, host, log}
 	server.Handle(pipes.PathGreet, h.answering(h.greet))
@@ -58,6 +60,7 @@ func Serve(server *api.Server, auth *api.Authenticator, rights Rights, host Host
 	server.Handle(pipes.PathUsers, h.answering(h.users))
 }
 
+// method handles an authenticated, decompressed request and returns the response value.
 type method func(ctx context.Context, s query.Session, body []byte) (any, error)
 
 func (h *handler) answering(run method) http.Handler {
@@ -73,10 +76,11 @@ func (h *handler) answering(run method) http.Handler {
 			return
 		}
 		w.Header().Set("Content-Type", "application/json; charset=utf-8")
-		_, _ = w.Write(answer) // else the source has gone, and asks again
+		_, _ = w.Write(answer) // on failure the source retries
 	})
 }
 
+// admit authenticates r, reads its body within the host's limits, and calls run.
 func (h *handler) admit(r *http.Request, run method) (any, error) {
 	ctx := r.Context()
 	s, err := h.auth.Authenticate(r)
@@ -104,7 +108,7 @@ func (h *handler) admit(r *http.Request, run method) (any, error) {
 	return run(ctx, s, body)
 }
 
-// into is what a refusal says somebody wanted.
+// into is a database name that describes a pipe's request in a permission error.
 type into string
 
 func (database into) String() string { return "a pipe into " + string(database) }
@@ -119,9 +123,11 @@ func (h *handler) mayReplicate(ctx context.Context, s query.Session, database st
 	return nil
 }
 
-// greetWithin is shorter than the patience of a source, so that it is told which vgroup has no master.
+// greetWithin is the handshake timeout. It is shorter than the source's timeout, so that the
+// source receives an error that names the vgroup without a leader.
 const greetWithin = 4 * time.Second
 
+// greet handles the handshake of a stream. It creates the database if it is missing.
 func (h *handler) greet(ctx context.Context, s query.Session, body []byte) (any, error) {
 	hello, err := replication.DecodeHello(body)
 	if err != nil {
@@ -182,8 +188,8 @@ func (h *handler) checkRestored(ctx context.Context, s query.Session, hello repl
 	return fmt.Errorf(restoredAdvice, hello.Database, "both the source and the sink")
 }
 
-// noteSchemaOwner records a newer owner. Shipping must go on while the mnode has no
-// master, so a failure is left to the next greeting.
+// noteSchemaOwner records a newer schema owner. Replication must continue while the mnode has
+// no leader, so a failure is only logged, and the next handshake retries.
 func (h *handler) noteSchemaOwner(ctx context.Context, s query.Session, database string, owner mnode.SchemaOwner) {
 	if !owner.Supersedes(h.host.View().SchemaOwner(database)) {
 		return
@@ -197,7 +203,8 @@ func (h *handler) noteSchemaOwner(ctx context.Context, s query.Session, database
 	h.rights.AuditChange(s, fmt.Sprint("pipe: set schema owner to ", owner), database)
 }
 
-// isMeant refuses a request for the cluster that had this address before. To its sender that host is silent.
+// isMeant rejects a request for another cluster, which previously had this address. The
+// sender treats the error like an unreachable host.
 func (h *handler) isMeant(to id.Cluster) error {
 	if to != 0 && to != h.host.View().Cluster.ID {
 		return &replication.Failure{Cause: replication.Silent, Text: "another cluster answers where a host of the sink was"}
@@ -205,8 +212,8 @@ func (h *handler) isMeant(to id.Cluster) error {
 	return nil
 }
 
-// create creates the database of a source, with as many replicas as make sense here.
-// An account without REPLICATE and CREATEDB gets the same refusal as for a database that exists.
+// create creates the source's database, with the replica count adapted to this cluster.
+// An account without REPLICATE and CREATEDB gets the same error as for an existing database.
 func (h *handler) create(ctx context.Context, s query.Session, hello *replication.Hello) error {
 	name, o := hello.Database, hello.Options
 	view := h.host.View()
@@ -240,7 +247,7 @@ func (h *handler) create(ctx context.Context, s query.Session, hello *replicatio
 	o.Replica, o.FirstKeepMinutes = min(o.Replica, view.DataHosts()), 0
 	o.ImplicitReplica = o.Replica == 1 && (o.ImplicitReplica || hello.Options.Replica > 1)
 	owner := s.User
-	if account.MayReplicate(name) { // it gets no right that it does not need
+	if account.MayReplicate(name) { // ownership would grant more rights than the account needs
 		owner = ""
 	}
 	switch err = h.host.CreateDatabase(ctx, name, o, owner); {

@@ -1,5 +1,5 @@
-// Package rest is the REST handler: one SQL statement in the body of a request,
-// one JSON answer, as existing clients of TDengine expect them.
+// Package rest implements TDengine's REST protocol: each request carries one SQL statement
+// in its body and receives one JSON response.
 //
-// It runs nothing itself and keeps nothing between two requests.
+// The package delegates execution to a Runner and keeps no session state between requests.
 package rest

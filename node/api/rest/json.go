@@ -12,21 +12,21 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/query"
 )
 
-// The order of the keys is part of the contract: streaming clients need
-// column_meta before data. So the answer is written by hand, which is also
-// several times faster than reflection.
+// Key order is part of the protocol: streaming clients need column_meta before data.
+// Responses are therefore encoded by hand, which is also several times faster than reflection.
 
-// answer is what the writer needs to know about a request.
+// answer holds the formatting options for one response.
 type answer struct {
-	zone   timeZone // of the text of timestamps
+	zone   timeZone // for formatting timestamps
 	asMaps bool     // row_with_meta: rows are objects
-	rowCap int      // restfulRowLimit; negative: none
+	rowCap int      // restfulRowLimit; negative means unlimited
 }
 
-// chunkBytes is how much JSON is collected before it goes to the connection.
+// chunkBytes is how much JSON is buffered before it is written to the connection.
 const chunkBytes = 64 << 10
 
-// appendChanged is the whole answer to a statement that changed something.
+// appendChanged appends the response to a statement that returns only an affected row count.
+// appendTail must follow.
 func (a *answer) appendChanged(b []byte, affected int64) []byte {
 	b = append(b, `{"code":0,"column_meta":[["affected_rows","INT",4]],"data":[`...)
 	if a.asMaps {
@@ -41,7 +41,7 @@ func (a *answer) appendChanged(b []byte, affected int64) []byte {
 	return append(b, `],"rows":1`...)
 }
 
-// appendHead is everything before the rows.
+// appendHead appends the part of a response that precedes the rows.
 func appendHead(b []byte, columns []sql.Values) []byte {
 	b = append(b, `{"code":0,"column_meta":[`...)
 	for i := range columns {
@@ -67,8 +67,8 @@ func typeName(c *sql.Column) string {
 	return c.Type.String()
 }
 
-// appendAll writes all rows, and counts them; flush takes what has been collected
-// whenever it is a chunk, and returns the emptied buffer.
+// appendAll appends the rows of all pages of r and returns their number. Whenever b reaches
+// chunkBytes it calls flush, which writes the buffer and returns it emptied.
 func (a *answer) appendAll(ctx context.Context, b []byte, r *query.Result, flush func([]byte) ([]byte, error)) (_ []byte, rows int, err error) {
 	keys := a.keys(r.Columns)
 	times := timeText{zone: a.zone, precision: r.Precision}
@@ -93,7 +93,7 @@ func (a *answer) appendAll(ctx context.Context, b []byte, r *query.Result, flush
 	}
 }
 
-// appendRows writes the first rows of those that are there.
+// appendRows appends the first count rows of the current page.
 func (a *answer) appendRows(b []byte, r *query.Result, first bool, count int, keys [][]byte, times *timeText, flush func([]byte) ([]byte, error)) ([]byte, error) {
 	opening, closing := byte('['), byte(']')
 	if a.asMaps {
@@ -123,7 +123,7 @@ func (a *answer) appendRows(b []byte, r *query.Result, first bool, count int, ke
 	return b, nil
 }
 
-// keys are the column names as they open the cells of a row that is an object.
+// keys returns the encoded object key of each column, or nil if rows are arrays.
 func (a *answer) keys(columns []sql.Values) [][]byte {
 	if !a.asMaps {
 		return nil
@@ -161,9 +161,8 @@ func appendCell(b []byte, v *sql.Values, row int, times *timeText) []byte {
 	return appendString(b, v.Bytes(row))
 }
 
-// appendFloat writes the shortest text that reads back to the same number:
-// plain for 1e-6 <= |x| < 1e21, with an exponent outside, null for what JSON
-// can't say.
+// appendFloat appends the shortest text that parses back to f. It uses an exponent unless
+// f is 0 or 1e-6 <= |f| < 1e21. NaN and infinities become null.
 func appendFloat(b []byte, f float64, bits int) []byte {
 	if math.IsNaN(f) || math.IsInf(f, 0) {
 		return append(b, "null"...)
@@ -176,7 +175,7 @@ func appendFloat(b []byte, f float64, bits int) []byte {
 		return strconv.AppendFloat(b, f, 'f', -1, bits)
 	}
 	b = strconv.AppendFloat(b, f, 'e', -1, bits)
-	// Go writes e-07 where JSON's other writers say e-7.
+	// Shorten e-07 to e-7, as other JSON encoders do.
 	if n := len(b); n >= 4 && b[n-4] == 'e' && b[n-2] == '0' {
 		b[n-2] = b[n-1]
 		b = b[:n-1]
@@ -192,8 +191,7 @@ func appendHex(b, raw []byte) []byte {
 	return append(b, '"')
 }
 
-// appendString writes a JSON string. Bytes that are no UTF-8 become the
-// replacement character, as JSON has no way to say them.
+// appendString appends s as a JSON string. Invalid UTF-8 is replaced by U+FFFD.
 func appendString[T ~string | ~[]byte](b []byte, s T) []byte {
 	b = append(b, '"')
 	start := 0
@@ -241,25 +239,25 @@ func appendEscaped(b []byte, c byte) []byte {
 	return append(b, '\\', 'u', '0', '0', hexDigits[c>>4], hexDigits[c&15])
 }
 
-// timeZone is the zone of the text of timestamps; nil is UTC.
+// timeZone is the zone in which timestamps are formatted; nil means UTC.
 type timeZone = *time.Location
 
-// timeText writes timestamps as RFC 3339 with as many decimals as the precision
-// has, always. Rows of a result are close to each other in time, so everything
-// but the decimals is kept from one to the next.
+// timeText formats timestamps as RFC 3339, always with all fractional digits of the
+// precision. Consecutive rows tend to be close in time, so it caches the text before and
+// after the fraction.
 type timeText struct {
 	zone      timeZone
 	precision sql.Precision
 
-	second int64  // that head and tail stand for
-	head   []byte // "2024-05-01T08:00:00. with the opening quote; nil: none yet
+	second int64  // Unix time of the cached head and tail
+	head   []byte // "2024-05-01T08:00:00. with the opening quote; nil initially
 	tail   []byte // Z" or +08:00" with the closing quote
 }
 
 func (t *timeText) append(b []byte, ts int64) []byte {
 	perSecond := int64(time.Second / t.precision.Unit())
 	second, rest := ts/perSecond, ts%perSecond
-	if rest < 0 { // before 1970 decimals still count forwards
+	if rest < 0 { // before 1970 the fraction must still be positive
 		second--
 		rest += perSecond
 	}
@@ -273,6 +271,7 @@ func (t *timeText) append(b []byte, ts int64) []byte {
 	return append(b, t.tail...)
 }
 
+// turn recomputes head and tail for a new second.
 func (t *timeText) turn(second int64) {
 	at := time.Unix(second, 0).UTC()
 	if t.zone != nil {

@@ -18,16 +18,16 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/query"
 )
 
-// Runner runs one statement. Of a long result it returns the first rows; the others come
-// while those are written, and may fail to.
+// Runner executes statements. For a long result, Run returns the first page. Later pages are
+// fetched while the response is written, and fetching them can fail.
 type Runner interface {
 	Run(ctx context.Context, s query.Session, statement []byte) (*query.Result, error)
 }
 
-// Config holds the handler's options. Fixed after New.
+// Config holds the handler's options. It is immutable after New.
 type Config struct {
-	RowLimit     int  // rows of one answer (restfulRowLimit); default -1: no limit
-	StrictStatus bool // errors of the SQL layer have HTTP codes of their own (httpCodeServerError); default false
+	RowLimit     int  // maximum rows per response (restfulRowLimit); default -1, unlimited
+	StrictStatus bool // map SQL errors to HTTP error statuses (httpCodeServerError); default false
 }
 
 // Handler serves /rest/sql and /rest/login.
@@ -89,8 +89,8 @@ func (h *Handler) sql(w http.ResponseWriter, r *http.Request) {
 	result, err := h.runner.Run(r.Context(), session, statement)
 	if err != nil {
 		if r.Context().Err() != nil {
-			// The client has gone, or the host stops: to return would send an
-			// empty answer with status 200.
+			// The client has disconnected or the host is stopping. Returning would send an
+			// empty response with status 200.
 			panic(http.ErrAbortHandler)
 		}
 		h.fail(w, err, start)
@@ -101,7 +101,7 @@ func (h *Handler) sql(w http.ResponseWriter, r *http.Request) {
 	a.write(w, r, result, p.timing, start)
 }
 
-// login serves GET /rest/login/{user}/{password}, both escaped.
+// login serves GET /rest/login/{user}/{password}. Both segments are URL-escaped.
 func (h *Handler) login(w http.ResponseWriter, r *http.Request) {
 	if r.Method != http.MethodGet {
 		w.Header().Set("Allow", http.MethodGet)
@@ -141,7 +141,7 @@ func loginPath(escaped string) (user, password string, err error) {
 	return user, password, nil
 }
 
-// fail answers with an error of the table in node/api.
+// fail sends err with the code and status from api.Describe.
 func (h *Handler) fail(w http.ResponseWriter, err error, start time.Time) {
 	e := api.Describe(err)
 	status := e.Status
@@ -154,7 +154,8 @@ func (h *Handler) fail(w http.ResponseWriter, err error, start time.Time) {
 	send(w, status, append(b, '}'))
 }
 
-// refuse answers a request that never got past its parameters, and login.
+// refuse sends a response with only a code and a description. It is used for invalid
+// requests and for login responses.
 func (h *Handler) refuse(w http.ResponseWriter, status int, code uint16, desc string) {
 	send(w, status, append(appendError(nil, code, desc), '}'))
 }
@@ -174,10 +175,11 @@ func send(w http.ResponseWriter, status int, b []byte) {
 		w.Header().Set("WWW-Authenticate", api.Challenge)
 	}
 	w.WriteHeader(status)
-	w.Write(b) //nolint:errcheck // the client has gone: there is no one to tell
+	w.Write(b) //nolint:errcheck // the client has disconnected
 }
 
-// appendTail closes an answer. Rows is negative if the count was written.
+// appendTail appends the end of a response. A negative rows means that the row count has
+// already been written.
 func appendTail(b []byte, rows int, timing bool, took time.Duration) []byte {
 	if rows >= 0 {
 		b = append(b, `],"rows":`...)
@@ -190,13 +192,13 @@ func appendTail(b []byte, rows int, timing bool, took time.Duration) []byte {
 	return append(b, '}')
 }
 
-// buffers holds the memory of answers; maxKept bounds what one keeps.
+// buffers pools response buffers with a capacity of up to maxKept.
 var buffers = sync.Pool{New: func() any { b := make([]byte, 0, 4<<10); return &b }}
 
 const maxKept = 2 * chunkBytes
 
-// write sends a result. An error of the connection ends it quietly: there is no
-// one to tell.
+// write sends a result. It stops silently if a write to the connection fails. If a later
+// page cannot be fetched, it appends the error and aborts the connection.
 func (a *answer) write(w http.ResponseWriter, r *http.Request, result *query.Result, timing bool, start time.Time) {
 	w.Header()["Content-Type"] = jsonType
 	kept := buffers.Get().(*[]byte)
@@ -210,11 +212,11 @@ func (a *answer) write(w http.ResponseWriter, r *http.Request, result *query.Res
 	if result.Changed() {
 		b = a.appendChanged(b, result.Affected)
 		b = appendTail(b, -1, timing, time.Since(start))
-		w.Write(b) //nolint:errcheck // as above
+		w.Write(b) //nolint:errcheck // the client has disconnected
 		return
 	}
 	control := http.NewResponseController(w)
-	// A connection that knows no deadline, as in tests, has no slow client.
+	// Ignore the error: connections without deadlines, as in tests, have no slow clients.
 	written := result.OnEnd(func() { _ = control.SetWriteDeadline(time.Unix(1, 0)) })
 	defer written()
 	to, finish, release := compressed(w, r, result)
@@ -231,7 +233,7 @@ func (a *answer) write(w http.ResponseWriter, r *http.Request, result *query.Res
 		b = appendBroken(b, broken.err)
 		if _, err := flush(b); err == nil {
 			finish()
-			_ = control.Flush() // it is cut off in any case
+			_ = control.Flush() // the connection is aborted anyway
 		}
 		panic(http.ErrAbortHandler)
 	}
@@ -244,25 +246,24 @@ func (a *answer) write(w http.ResponseWriter, r *http.Request, result *query.Res
 	}
 }
 
-// brokenError means that the rest of a result can't be had.
+// brokenError reports that a later page of a result could not be fetched.
 type brokenError struct{ err error }
 
 func (b *brokenError) Error() string { return "the answer is not whole: " + b.err.Error() }
 
-// appendBroken ends an answer of which a part is sent already. The status was 200, so
-// that it must be no JSON, and the connection is cut before its end: nobody takes it
-// for a whole one. The last line says why, for people and for our own client.
+// appendBroken terminates a response that has been partly sent with status 200. To keep
+// clients from treating it as complete, the body is left as invalid JSON and the caller aborts
+// the connection. The last line holds the error, for users and for the Go client.
 func appendBroken(b []byte, err error) []byte {
 	e := api.Describe(err)
 	return append(appendError(append(b, '\n'), e.Code, e.Text), '}')
 }
 
-// worthCompressing is the number of cells below which an answer is sent as it
-// is.
+// worthCompressing is the number of cells below which a response is sent uncompressed.
 const worthCompressing = 100
 
 var zippers = sync.Pool{New: func() any {
-	z, _ := gzip.NewWriterLevel(nil, gzip.BestSpeed) // the level is a valid one
+	z, _ := gzip.NewWriterLevel(nil, gzip.BestSpeed) // the level is valid
 	return z
 }}
 
@@ -285,7 +286,7 @@ func compressed(w http.ResponseWriter, r *http.Request, result *query.Result) (t
 	w.Header().Add("Vary", "Accept-Encoding")
 	z := zippers.Get().(*gzip.Writer)
 	z.Reset(w)
-	finish = func() { z.Close() } //nolint:errcheck // as above
+	finish = func() { z.Close() } //nolint:errcheck // the client has disconnected
 	return z, finish, func() {
 		zippers.Put(z)
 		<-compressing
@@ -294,8 +295,8 @@ func compressed(w http.ResponseWriter, r *http.Request, result *query.Result) (t
 
 // params are the query parameters of a request. Unknown ones are ignored.
 type params struct {
-	text     timeZone // of returned timestamps: conn_tz, else tz, else UTC
-	literals timeZone // of time literals without one: conn_tz, else the host's (nil)
+	text     timeZone // for returned timestamps: conn_tz, else tz, else UTC
+	literals timeZone // for time literals without a zone: conn_tz, else nil for the host's zone
 	asMaps   bool
 	timing   bool
 }
@@ -331,13 +332,13 @@ func parseParams(r *http.Request) (p params, err error) {
 	return p, nil
 }
 
-// zones keeps the few zones that clients name: loading one reads a file.
+// zones caches time zones by name, because loading one reads a file.
 var zones struct {
 	sync.Mutex
 	byName map[string]*time.Location
 }
 
-// maxZones bounds what is kept; there are some 600 names.
+// maxZones bounds the cache. There are about 600 zone names.
 const maxZones = 1024
 
 func zoneOf(name string) (timeZone, error) {
