@@ -1,6 +1,10 @@
-// Package backup is the byte format of backups: definitions, and rows with their
-// versions. docs/format/backup.md describes the bytes.
+// Package backup implements the backup format, which holds table definitions and rows with their
+// versions. docs/format/backup.md specifies the encoding.
 //
-// It opens no file and speaks to no host, and it knows nothing of the store that the
-// rows come from: every later version reads what this one has written.
+// A backup is a sequence of parts. Each part is a magic string followed by checksummed frames. The
+// part of a vgroup is followed by one part for each day of rows that it lists. A final part, Whole,
+// lists all vgroups.
+//
+// The package opens no files or connections. It is independent of the storage engine, so that every
+// later version can read the backups that this version writes.
 package backup

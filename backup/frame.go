@@ -11,13 +11,13 @@ import (
 	"time"
 )
 
-// magic begins every part: the kind of file, and the version of the format.
+// magic is the first bytes of every part. It identifies the file type and the format version.
 const (
 	magic  = "TARBKUP2"
-	magic1 = "TARBKUP1" // without days: all rows are in the part of their vgroup
+	magic1 = "TARBKUP1" // version 1 has no day parts: all rows are in the part of their vgroup
 )
 
-// checkMagic refuses what does not begin like a part.
+// checkMagic returns an error unless b begins with the magic of a supported version.
 func checkMagic(b []byte) error {
 	if word := string(b[:min(len(b), len(magic))]); word != magic && word != magic1 {
 		return fmt.Errorf("this is no backup, or one of a newer version: it starts with %q, want %q", word, magic)
@@ -25,7 +25,7 @@ func checkMagic(b []byte) error {
 	return nil
 }
 
-// Kind says what a frame holds.
+// Kind identifies the contents of a frame.
 type Kind byte
 
 // The kinds of frame.
@@ -34,33 +34,33 @@ const (
 	KindStable Kind = 2 // one super table
 	KindTables Kind = 3 // tables with rows
 	KindEnd    Kind = 4 // ends the part of a vgroup or a day
-	KindWhole  Kind = 5 // ends the backup: all parts that it has
-	KindDay    Kind = 6 // lists a day in the part of its vgroup, and begins its own part
+	KindWhole  Kind = 5 // ends the backup and lists its parts
+	KindDay    Kind = 6 // lists a day in the part of its vgroup; also begins the day's own part
 )
 
-// Frame is a piece of a backup with a checksum of its own.
+// Frame is the unit of a backup that has its own checksum.
 type Frame struct {
 	Kind    Kind
 	Payload []byte
 }
 
-// ErrDamaged means that bytes are not those that were written.
+// ErrDamaged means that a backup is corrupt.
 var ErrDamaged = errors.New("the backup is damaged")
 
 const (
 	headBytes = 1 + 4 + 4
-	// maxPayload bounds what is believed of a length. Who writes stays far below.
+	// maxPayload is the largest payload length that a reader accepts. Writers stay far below it.
 	maxPayload = 16 << 20
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Append appends the bytes of a frame.
+// Append appends the encoded frame to dst.
 func (f Frame) Append(dst []byte) []byte {
 	return append(append(dst, f.head()...), f.Payload...)
 }
 
-// head is kind, length and checksum.
+// head returns the frame header: kind, payload length and checksum.
 func (f Frame) head() []byte {
 	b := append(make([]byte, 0, headBytes), byte(f.Kind))
 	b = binary.LittleEndian.AppendUint32(b, uint32(len(f.Payload)))
@@ -71,7 +71,8 @@ func sumOf(head, payload []byte) uint32 {
 	return crc32.Update(crc32.Checksum(head, castagnoli), castagnoli, payload)
 }
 
-// ReadFrame reads one frame. io.EOF means that there is not a byte of one.
+// ReadFrame reads one frame and verifies its checksum. It returns io.EOF only if the input ends
+// before the first byte of the frame.
 func ReadFrame(from io.Reader) (Frame, error) {
 	var head [headBytes]byte
 	if _, err := io.ReadFull(from, head[:]); err != nil {
@@ -91,7 +92,7 @@ func ReadFrame(from io.Reader) (Frame, error) {
 	return f, nil
 }
 
-// cut is err, but for the end of what should go on.
+// cut converts io.EOF to io.ErrUnexpectedEOF and returns other errors unchanged.
 func cut(err error) error {
 	if errors.Is(err, io.EOF) {
 		return io.ErrUnexpectedEOF
@@ -99,9 +100,9 @@ func cut(err error) error {
 	return err
 }
 
-// DecodeFrame reads the one frame that b is.
+// DecodeFrame decodes b, which must contain exactly one frame. All its errors wrap ErrDamaged.
 func DecodeFrame(b []byte) (Frame, error) {
-	if len(b) >= headBytes && int(binary.LittleEndian.Uint32(b[1:])) > len(b)-headBytes { // ReadFrame would allocate that
+	if len(b) >= headBytes && int(binary.LittleEndian.Uint32(b[1:])) > len(b)-headBytes { // check before ReadFrame allocates the payload
 		return Frame{}, fmt.Errorf("%w: %w", ErrDamaged, io.ErrUnexpectedEOF)
 	}
 	from := bytes.NewReader(b)
@@ -117,14 +118,14 @@ func DecodeFrame(b []byte) (Frame, error) {
 	return f, nil
 }
 
-// Digest stands for the rows that one vgroup has in one day: equal digests, equal rows. How it
-// is made is up to the host, and no part of the format: it is only compared.
+// Digest is a hash of one vgroup's rows in one day. Equal digests imply equal rows. The host chooses
+// the algorithm, which is not part of the format, because digests are only compared.
 type Digest [16]byte
 
-// Day names the part with the rows of one vgroup whose timestamps lie in one day. Nothing in
-// that part says when it was taken, so every backup that lists the same Day may share it.
+// Day identifies the part that holds one vgroup's rows with timestamps in one day. That part does not
+// record when it was taken, so all backups that list the same Day can share it.
 type Day struct {
-	Number int64 // counts days of UTC from 1970
+	Number int64 // days since 1970-01-01, in UTC
 	Rows   uint64
 	Digest Digest
 }
@@ -132,7 +133,7 @@ type Day struct {
 // Start returns the first instant of the day.
 func (d Day) Start() time.Time { return time.Unix(d.Number*24*60*60, 0).UTC() }
 
-// String is the date.
+// String returns the date as YYYY-MM-DD.
 func (d Day) String() string { return d.Start().Format(time.DateOnly) }
 
 func (d Day) frame() Frame {
@@ -146,13 +147,13 @@ func (f Frame) day() (Day, error) {
 	return d, r.end()
 }
 
-// Known is the days that somebody has already, and need not be sent.
+// Known is the set of days, by digest, that the receiver already has and that need not be sent.
 type Known map[Digest]bool
 
-// MaxKnown is how many of them fit into a request: 179 years.
+// MaxKnown is the maximum number of digests in a request. It corresponds to 179 years.
 const MaxKnown = 1 << 16
 
-// Append appends the digests, in any order.
+// Append appends the digests to dst, in unspecified order.
 func (k Known) Append(dst []byte) []byte {
 	for d := range k {
 		dst = append(dst, d[:]...)
@@ -160,7 +161,7 @@ func (k Known) Append(dst []byte) []byte {
 	return dst
 }
 
-// DecodeKnown reads what Append has written.
+// DecodeKnown decodes the output of Known.Append.
 func DecodeKnown(b []byte) (Known, error) {
 	const each = len(Digest{})
 	if len(b)%each != 0 || len(b) > MaxKnown*each {
@@ -173,7 +174,7 @@ func DecodeKnown(b []byte) (Known, error) {
 	return k, nil
 }
 
-// User is an account with its grants. Super users are never saved.
+// User is an account with its grants. Super users are never backed up.
 type User struct {
 	Name     string  `json:"name"`
 	Hash     string  `json:"password_hash"`              // argon2id in PHC form
@@ -188,8 +189,8 @@ type User struct {
 
 // Grant is a right on one table, one database or all databases.
 type Grant struct {
-	Database string `json:"database,omitempty"` // empty: all
-	Table    string `json:"table,omitempty"`    // empty: all
+	Database string `json:"database,omitempty"` // empty means all databases
+	Table    string `json:"table,omitempty"`    // empty means all tables
 	Of       string `json:"stable,omitempty"`   // the super table of Table, if any
 	Read     bool   `json:"read,omitempty"`
 	Write    bool   `json:"write,omitempty"`

@@ -23,7 +23,7 @@ type Joiner struct {
 // NewJoiner returns a Joiner that passes frames on to emit.
 func NewJoiner(emit func(Frame) error) *Joiner { return &Joiner{emit, newPacker()} }
 
-// Add takes the next frame, of any kind.
+// Add buffers or emits the next frame, which may be of any kind.
 func (j *Joiner) Add(f Frame) error {
 	packed := read(f.Payload)
 	tables, rows := packed.UpTo(maxRaw), packed.UpTo(maxRaw)
@@ -43,7 +43,7 @@ func (j *Joiner) Add(f Frame) error {
 	return err
 }
 
-// Flush emits the rows that are held back, if there are any.
+// Flush emits the buffered rows, if there are any.
 func (j *Joiner) Flush() error {
 	if j.pending.rawBytes == 0 {
 		return nil
@@ -64,8 +64,9 @@ func inflate(packed []byte) ([]byte, error) {
 	return raw, nil
 }
 
-// Unite gives s the columns and tags of o that it lacks, and their lengths where those are
-// greater. It returns the alterations that do the same to a table.
+// Unite merges the schema of o into s. It adds the columns and tags that s lacks, and widens those
+// that have the same type and a greater length in o. It returns the alterations that make the same
+// changes to a table.
 func (s *Stable) Unite(o Stable) (steps []sql.Alteration) {
 	unite := func(has, wanted []sql.Column, tag bool) []sql.Column {
 		has = slices.Clone(has)
@@ -79,7 +80,7 @@ func (s *Stable) Unite(o Stable) (steps []sql.Alteration) {
 		}
 		return has
 	}
-	s.Columns = unite(s.Columns, o.Columns[min(1, len(o.Columns)):], false) // the timestamp goes by its place
+	s.Columns = unite(s.Columns, o.Columns[min(1, len(o.Columns)):], false) // the timestamp column is matched by position
 	s.Tags = unite(s.Tags, o.Tags, true)
 	return steps
 }

@@ -14,55 +14,55 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// Shard says what a part is a backup of: one vgroup of a database at one index of its
-// log.
+// Shard identifies the source of a part: one vgroup of a database at one log index.
 type Shard struct {
 	Database string     `json:"database"`
-	Options  string     `json:"options"` // as CREATE DATABASE takes them
+	Options  string     `json:"options"` // in CREATE DATABASE syntax
 	Group    id.Group   `json:"vgroup"`
 	Cluster  id.Cluster `json:"cluster"`
 	Index    id.Index   `json:"index"`
-	// Stamp is that of the last entry up to Index: no row of the part is newer.
+	// Stamp is the HLC timestamp of the last entry up to Index. No row version in the part is newer.
 	Stamp   hlc.Stamp `json:"stamp"`
 	Taken   time.Time `json:"taken"`
-	Version string    `json:"version"` // of the program, for people
+	Version string    `json:"version"` // program version, for information only
 }
 
-// Plan is a host's answer to the request for a backup.
+// Plan is a host's response to a backup request.
 type Plan struct {
 	Shards []Shard `json:"shards"`
 	Disk   Disk    `json:"disk"`
 	Users  []User  `json:"users,omitempty"`
 }
 
-// Disk tells a backup how much room to leave on the file system of a host's data.
+// Disk specifies how much space a backup must leave free on the file system of a host's data
+// directory.
 type Disk struct {
-	DataDir      string `json:"data_dir"` // absolute
+	DataDir      string `json:"data_dir"` // absolute path
 	ReserveBytes uint64 `json:"reserve_bytes"`
 }
 
-// Part is what a part was found to hold.
+// Part summarizes the contents of a part that has been read.
 type Part struct {
 	Shard  Shard  `json:"shard"`
 	Tables uint64 `json:"tables"`
 	Rows   uint64 `json:"rows"`
 	Bytes  uint64 `json:"bytes"`
-	Sum    []byte `json:"sha256"` // of all its bytes before the frame that ends it
+	Sum    []byte `json:"sha256"` // SHA-256 of all bytes before the part's KindEnd frame
 
-	Days []Day `json:"-"` // of a vgroup: those that follow it
-	Day  Day   `json:"-"` // of a day, which has no Shard: which one it is
+	Days []Day `json:"-"` // for a vgroup part: the days that follow it
+	Day  Day   `json:"-"` // for a day part, which has no Shard: its day
 }
 
-// With is the part of a vgroup with the rows and bytes of one more of its days.
+// With returns the vgroup part p with the row and byte counts of one of its days added.
 func (p Part) With(day Part) Part {
 	p.Rows, p.Bytes = p.Rows+day.Rows, p.Bytes+day.Bytes
 	return p
 }
 
-// Whole is the last frame of a backup: nothing without it is one.
+// Whole is the last frame of a backup. A backup without it is invalid.
 type Whole struct {
 	Parts []Part    `json:"parts"`
-	Taken time.Time `json:"taken"` // when the last part was there
+	Taken time.Time `json:"taken"` // when the last part was finished
 	// Missing lists the vgroups that could not be read. A backup is complete if there are none.
 	Missing []Gap `json:"missing,omitempty"`
 	// Users is set only in a super user's backup of all databases.
@@ -81,10 +81,10 @@ func (g Gap) String() string {
 	return fmt.Sprintf("%s, vgroup %d: not backed up: %s", g.Database, g.Group, g.Reason)
 }
 
-// Shard is what the frame that begins a part says.
+// Shard decodes a KindShard frame.
 func (f Frame) Shard() (s Shard, err error) { return s, f.json(KindShard, &s) }
 
-// Whole is what the last frame of a backup says.
+// Whole decodes a KindWhole frame.
 func (f Frame) Whole() (w Whole, err error) { return w, f.json(KindWhole, &w) }
 
 func (f Frame) json(want Kind, to any) error {
@@ -97,7 +97,7 @@ func (f Frame) json(want Kind, to any) error {
 	return nil
 }
 
-// Append appends the part that ends a backup.
+// Append appends the final part of a backup, which holds w, to dst.
 func (w Whole) Append(dst []byte) ([]byte, error) {
 	payload, err := json.Marshal(w)
 	if err != nil {
@@ -106,7 +106,7 @@ func (w Whole) Append(dst []byte) ([]byte, error) {
 	return Frame{KindWhole, payload}.Append(append(dst, magic...)), nil
 }
 
-// DecodeWhole reads the part that ends a backup.
+// DecodeWhole decodes the final part of a backup.
 func DecodeWhole(b []byte) (Whole, error) {
 	if err := checkMagic(b); err != nil {
 		return Whole{}, err
@@ -118,8 +118,8 @@ func DecodeWhole(b []byte) (Whole, error) {
 	return f.Whole()
 }
 
-// ReadPart reads and checks one part, of a vgroup or of a day, and not a byte more. It calls
-// visit with each frame and the part so far, and stops if visit returns an error.
+// ReadPart reads and verifies one vgroup or day part, and does not read past its end. It calls visit
+// with each frame and the totals so far, and stops if visit returns an error.
 func ReadPart(from io.Reader, visit func(Frame, Part) error) (Part, error) {
 	r, err := beginPart(from)
 	if err != nil {
@@ -148,15 +148,15 @@ func SkipToPart(from *bufio.Reader) (skipped int64, found bool) {
 	}
 }
 
-// partReader reads one part, and checks all that can be checked without the others.
+// partReader reads one part and performs all checks that do not depend on other parts.
 type partReader struct {
 	from        io.Reader
 	sum         hash.Hash
 	part        Part
-	first, last Kind // of its frames; zero: none yet
+	first, last Kind // kinds of the first and the latest frame; zero before the first
 }
 
-// beginPart reads the magic. io.EOF means that there is not a byte of it.
+// beginPart reads and checks the magic. It returns io.EOF only if the input is already at its end.
 func beginPart(from io.Reader) (*partReader, error) {
 	word := make([]byte, len(magic))
 	if n, err := io.ReadFull(from, word); n == 0 {
@@ -203,7 +203,7 @@ func (r *partReader) takes(k Kind) bool {
 	return false
 }
 
-// note adds what a frame says to the part.
+// note adds the contents of f to r.part. For a KindEnd frame, it verifies the counts and checksum.
 func (r *partReader) note(f Frame) (err error) {
 	p := &r.part
 	switch f.Kind {

@@ -9,10 +9,10 @@ import (
 	"slices"
 )
 
-// ErrNotWhole means that a backup, or a part of one, lacks its end.
+// ErrNotWhole means that a backup, or one of its parts, is truncated.
 var ErrNotWhole = errors.New("the backup is not whole")
 
-// notWhole is err, but for the end of what should go on.
+// notWhole converts an end-of-file error to ErrNotWhole and returns other errors unchanged.
 func notWhole(err error) error {
 	if errors.Is(cut(err), io.ErrUnexpectedEOF) {
 		return fmt.Errorf("%w: it is cut off", ErrNotWhole)
@@ -20,21 +20,23 @@ func notWhole(err error) error {
 	return err
 }
 
-// Reader reads a backup frame by frame, and checks everything on the way. It gives a vgroup
-// and its days as one part: no KindDay, and one KindEnd behind the last of its rows.
+// Reader reads a backup frame by frame and verifies its checksums and structure. It presents a vgroup
+// and its days as a single part: it omits KindDay frames and returns one KindEnd frame after the
+// vgroup's last rows.
 type Reader struct {
 	from  *bufio.Reader
-	at    *partReader // nil: between two
-	group Part        // the vgroup at hand, with the days that are through
-	due   []Day       // its other days
+	at    *partReader // the part being read; nil between parts
+	group Part        // the current vgroup, including the days already read
+	due   []Day       // its remaining days
 	parts []Part
 	ended bool
 }
 
-// NewReader reads a backup, or a single vgroup of one.
+// NewReader returns a Reader for a backup, or for a single vgroup of one.
 func NewReader(from io.Reader) *Reader { return &Reader{from: bufio.NewReaderSize(from, 64<<10)} }
 
-// Part is the vgroup at hand, as far as it was read; after its end the last one.
+// Part returns the totals read so far for the current vgroup. Between vgroups and at the end of the
+// backup, it returns those of the last vgroup read.
 func (r *Reader) Part() Part {
 	switch {
 	case r.at == nil:
@@ -45,8 +47,8 @@ func (r *Reader) Part() Part {
 	return r.at.part
 }
 
-// Next is the next frame. io.EOF comes behind the end of a whole backup, or of a vgroup if
-// nothing follows it: then KindWhole has not been seen.
+// Next returns the next frame. It returns io.EOF after the end of a complete backup, and also if the
+// input ends after a complete vgroup. In the latter case, it has not returned a KindWhole frame.
 func (r *Reader) Next() (Frame, error) {
 	for {
 		f, err := r.next()
@@ -61,7 +63,7 @@ func (r *Reader) Next() (Frame, error) {
 	}
 }
 
-// where is the place of an error, for people.
+// where describes the current position for an error message.
 func (r *Reader) where() string {
 	switch s := r.Part().Shard; {
 	case len(r.due) > 0:

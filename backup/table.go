@@ -20,19 +20,19 @@ type Stable struct {
 	Tags    []sql.Column
 }
 
-// Table is a table with some of its rows, or all.
+// Table is a table's definition with some or all of its rows.
 type Table struct {
 	Name   string
-	Stable string       // the super table that it is made of; empty: none
-	Tags   []sql.Column // those of its super table
-	Values []sql.Value  // of the tags
-	Time   sql.Column   // the column of the timestamps
+	Stable string       // name of the super table; empty for a normal table
+	Tags   []sql.Column // tag columns of the super table
+	Values []sql.Value  // one value per tag
+	Time   sql.Column   // the timestamp column
 	Rows   *sql.Rows
-	// Stamps and Origins are the versions of the rows: when they were written, and in
-	// which cluster.
+	// Stamps and Origins hold the version of each row: the HLC timestamp of the write and the
+	// cluster in which it was made.
 	Stamps  []hlc.Stamp
 	Origins []id.Cluster
-	More    bool // the table stood in the backup before
+	More    bool // continues a table that appeared earlier in the backup
 }
 
 // Frame returns the frame that defines the super table.
@@ -58,12 +58,12 @@ func (t *Table) Clip(from, to int64) {
 	t.Rows, t.Stamps, t.Origins = rows, t.Stamps[lo:lo+n], t.Origins[lo:lo+n]
 }
 
-// The bounds of what is read. A value takes a byte at least, so that the bytes of a
-// frame bound its rows, too.
+// Limits for decoding. The row count needs no limit of its own: each value takes at least one byte,
+// so the frame size bounds it.
 const (
 	maxName    = 1 << 10
 	maxColumns = 4096 + 128
-	maxRaw     = 4 << 20 // of a frame that is unpacked
+	maxRaw     = 4 << 20 // decompressed size of a frame
 )
 
 func appendText(dst []byte, s string) []byte {
@@ -99,7 +99,7 @@ func (s *Stable) append(dst []byte) []byte {
 	return appendColumns(appendColumns(appendText(dst, s.Name), s.Columns), s.Tags)
 }
 
-// Stable is the super table that a frame holds.
+// Stable decodes a KindStable frame.
 func (f Frame) Stable() (Stable, error) {
 	r := read(f.Payload)
 	if f.Kind != KindStable {
@@ -112,7 +112,7 @@ func (f Frame) Stable() (Stable, error) {
 	return s, r.end()
 }
 
-// append appends rows [lo, hi) of a table.
+// append appends the encoding of t, with rows [lo, hi), to dst.
 func (t *Table) append(dst []byte, lo, hi int, more bool) []byte {
 	dst = append(dst, 0)
 	if more {
@@ -164,7 +164,7 @@ func (r *reader) table() (t Table) {
 	return t
 }
 
-// Counts is how many tables begin in a frame with tables, and how many rows it has.
+// Counts returns the number of tables that begin in a KindTables frame, and its number of rows.
 func (f Frame) Counts() (tables, rows uint64, err error) {
 	r := read(f.Payload)
 	tables, rows = r.UpTo(maxRaw), r.UpTo(maxRaw)
@@ -181,7 +181,7 @@ func (f Frame) UnpackedBytes() int {
 	return int(n)
 }
 
-// Tables unpacks a frame with tables.
+// Tables decompresses and decodes a KindTables frame.
 func (f Frame) Tables() ([]Table, error) {
 	packed := read(f.Payload)
 	if f.Kind != KindTables {

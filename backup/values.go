@@ -11,8 +11,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
-// appendSteps appends numbers as the differences between neighbours: what rises evenly
-// packs well.
+// appendSteps appends list to dst as delta-encoded varints. Evenly increasing values compress well in
+// this form.
 func appendSteps[T ~int64 | ~uint64](dst []byte, list []T) []byte {
 	last := T(0)
 	for _, n := range list {
@@ -22,6 +22,7 @@ func appendSteps[T ~int64 | ~uint64](dst []byte, list []T) []byte {
 	return dst
 }
 
+// steps decodes n values that appendSteps encoded.
 func steps[T ~int64 | ~uint64](r *reader, n int) []T {
 	if n > len(r.Rest()) {
 		r.Fail(unpack.ErrShort)
@@ -36,10 +37,11 @@ func steps[T ~int64 | ~uint64](r *reader, n int) []T {
 	return list
 }
 
-// Floating-point values that are all decimals of a few digits are written as integers.
+// If all floating-point values of a column have at most maxDigits decimal places, they are encoded as
+// scaled integers.
 const (
 	maxDigits = 9
-	noDecimal = 0xff // 64 bits each
+	noDecimal = 0xff // in place of the digit count: each value is stored as 64 bits
 )
 
 // appendValues appends values [lo, hi) of a column.
@@ -60,7 +62,8 @@ func appendValues(dst []byte, v *sql.Values, lo, hi int) []byte {
 	return dst
 }
 
-// appendNulls appends a byte 1 and a bit for each value, or a byte 0: none is NULL.
+// appendNulls appends the byte 0 if no value in [lo, hi) is NULL. Otherwise it appends the byte 1 and
+// a bitmap with one bit per value.
 func appendNulls(dst []byte, nulls sql.Bitmap, lo, hi int) []byte {
 	at := len(dst)
 	dst = append(dst, 0)
@@ -133,7 +136,7 @@ func appendFloats(dst []byte, list []float64, single bool) []byte {
 
 var powers = [maxDigits + 1]float64{1, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9}
 
-// decimal is n with so many digits behind the point, in the precision of its column.
+// decimal returns n divided by p, a power of ten. The result is rounded to 32 bits if single is set.
 func decimal(n int64, p float64, single bool) float64 {
 	x := float64(n) / p
 	if single {
@@ -142,7 +145,8 @@ func decimal(n int64, p float64, single bool) float64 {
 	return x
 }
 
-// digitsOf is the fewest digits with which every value comes back bit for bit.
+// digitsOf returns the smallest number of decimal places at which every value round-trips bit for
+// bit, or noDecimal if there is none.
 func digitsOf(list []float64, single bool) byte {
 	for digits, p := range powers {
 		comesBack := func(x float64) bool {
@@ -177,14 +181,14 @@ func (r *reader) floats(rows int, single bool) []float64 {
 	return list
 }
 
-// reader takes the bytes of a frame apart.
+// reader decodes the payload of a frame.
 type reader struct{ unpack.Reader }
 
 func read(b []byte) *reader { return &reader{unpack.From(b)} }
 
 func (r *reader) fail(what string) { r.Fail(errors.New(what)) }
 
-// wrong is what was wrong so far.
+// wrong returns the first decoding error, wrapped in ErrDamaged, or nil.
 func (r *reader) wrong() error {
 	if err := r.Err(); err != nil {
 		return fmt.Errorf("%w: %w", ErrDamaged, err)
@@ -192,8 +196,8 @@ func (r *reader) wrong() error {
 	return nil
 }
 
-// end is wrong, or that something is left.
+// end is like wrong but also returns an error if unread bytes remain.
 func (r *reader) end() error {
-	_ = r.End() // wrong says it
+	_ = r.End() // wrong returns the error
 	return r.wrong()
 }

@@ -11,24 +11,25 @@ import (
 	"io"
 )
 
-// frameBytes is about how much goes into a frame with tables before it is packed, unless
-// a row is longer. A host takes one of them as the body of a request.
+// frameBytes is the approximate uncompressed size of a KindTables frame. A single long row can exceed
+// it. During a restore, a host receives each frame as the body of one request.
 const frameBytes = 256 << 10
 
-// frameTables bounds the tables that begin in a frame: one request has to create them.
+// frameTables limits the number of tables that begin in a frame, because one request must create them
+// all.
 const frameTables = 512
 
-// Writer writes the part of one vgroup (its head, its super tables, its tables, its end), and then
-// those of its days.
+// Writer writes the part of one vgroup (header, super tables, tables, end frame), followed by the
+// parts of its days. It is not safe for concurrent use.
 type Writer struct {
 	to   io.Writer
 	sum  hash.Hash
 	next *packer
 
-	tables, rows uint64 // in the frames of the part so far
+	tables, rows uint64 // totals of the frames written in the current part
 }
 
-// NewWriter begins a part.
+// NewWriter writes the header of the part for s and returns a Writer for the rest.
 func NewWriter(to io.Writer, s Shard) (*Writer, error) {
 	payload, err := json.Marshal(s)
 	if err != nil {
@@ -46,13 +47,13 @@ func (w *Writer) write(b []byte) error {
 	return nil
 }
 
-// Stable writes the definition of a super table. It comes before the tables.
+// Stable writes the definition of a super table. All super tables must precede the tables.
 func (w *Writer) Stable(s *Stable) error {
 	return w.write(s.Frame().Append(nil))
 }
 
-// Table writes a table with some of its rows, or without any, and returns how many
-// bytes that was before it was packed. More rows of it may follow at once.
+// Table writes a table with zero or more of its rows, and returns the uncompressed size in bytes.
+// Further rows of the same table may follow in the next call, with t.More set.
 func (w *Writer) Table(t *Table) (int, error) {
 	written, more := 0, t.More
 	for lo := 0; lo == 0 || lo < t.Rows.Len(); {
@@ -70,8 +71,8 @@ func (w *Writer) Table(t *Table) (int, error) {
 	return written, nil
 }
 
-// portion is the end of the rows from lo on that go into one frame, and about how many
-// bytes they are.
+// portion returns the end of the range of rows, starting at lo, that fits in one frame, and an
+// estimate of its size in bytes.
 func (t *Table) portion(lo int) (hi, size int) {
 	fixed := 10 * (3 + len(t.Rows.Columns))
 	for hi = lo; hi < t.Rows.Len(); hi++ {
@@ -89,7 +90,7 @@ func (t *Table) portion(lo int) (hi, size int) {
 	return hi, size
 }
 
-// Flush writes the tables at hand as a frame, also if there are none.
+// Flush writes the buffered tables as one frame. It writes a frame even if no tables are buffered.
 func (w *Writer) Flush() error {
 	w.tables, w.rows = w.tables+w.next.tables, w.rows+w.next.rows
 	f, err := w.next.frame()
@@ -99,23 +100,23 @@ func (w *Writer) Flush() error {
 	return w.write(f.Append(nil))
 }
 
-// packer makes frames with tables. It packs them as they come: a whole frame at once would
-// keep a processor from writes for milliseconds.
+// packer builds KindTables frames. It compresses each table as it is added, because compressing a
+// whole frame at once would take a CPU away from writes for milliseconds.
 type packer struct {
 	flate        *flate.Writer
 	packed       bytes.Buffer
-	raw          []byte // memory of the last table
+	raw          []byte // reusable buffer for encoding one table
 	rawBytes     int
 	tables, rows uint64
 }
 
 func newPacker() *packer {
 	p := &packer{}
-	p.flate, _ = flate.NewWriter(&p.packed, flate.BestSpeed) // fails for a wrong level only
+	p.flate, _ = flate.NewWriter(&p.packed, flate.BestSpeed) // fails only for an invalid level
 	return p
 }
 
-// add adds rows [lo, hi) of a table, and returns their bytes before they are packed.
+// add adds rows [lo, hi) of a table and returns their uncompressed size.
 func (p *packer) add(t *Table, lo, hi int, more bool) int {
 	p.raw = t.append(p.raw[:0], lo, hi, more)
 	p.write(p.raw, uint64(hi-lo))
@@ -125,13 +126,13 @@ func (p *packer) add(t *Table, lo, hi int, more bool) int {
 	return len(p.raw)
 }
 
-// write adds encoded tables that hold so many rows.
+// write adds already encoded tables that contain the given number of rows.
 func (p *packer) write(raw []byte, rows uint64) {
-	_, _ = p.flate.Write(raw) // an error sticks, and Close says it
+	_, _ = p.flate.Write(raw) // errors are sticky, and Close returns them
 	p.rawBytes, p.rows = p.rawBytes+len(raw), p.rows+rows
 }
 
-// frame is what was added since the last one.
+// frame returns a frame with everything added since the previous call, and resets p.
 func (p *packer) frame() (Frame, error) {
 	if err := p.flate.Close(); err != nil {
 		return Frame{}, fmt.Errorf("pack a backup: %w", err)
@@ -143,7 +144,7 @@ func (p *packer) frame() (Frame, error) {
 	return Frame{KindTables, payload}, nil
 }
 
-// Pack makes a frame of tables, as they were read from one or from several.
+// Pack encodes tables, typically decoded from one or more frames, as a single KindTables frame.
 func Pack(list []Table) (Frame, error) {
 	p := newPacker()
 	for i := range list {
@@ -152,15 +153,15 @@ func Pack(list []Table) (Frame, error) {
 	return p.frame()
 }
 
-// BeginDay begins the part of a day, after End.
+// BeginDay begins the part of a day. The previous part must have been finished with End.
 func (w *Writer) BeginDay(d Day) error {
 	w.sum.Reset()
 	w.tables, w.rows = 0, 0
 	return w.write(d.frame().Append([]byte(magic)))
 }
 
-// End ends a part, that of a vgroup with the days that follow it. Without it nobody takes it
-// for one.
+// End finishes the current part. For the part of a vgroup, days lists the day parts that follow it.
+// Readers treat a part that was not ended as truncated.
 func (w *Writer) End(days ...Day) error {
 	if w.next.rawBytes > 0 {
 		if err := w.Flush(); err != nil {

@@ -11,36 +11,36 @@ import (
 	"net/http"
 )
 
-// answer reads a host's answer to a statement as it arrives. It has one of two forms:
+// answer is a streaming decoder for the response to a statement. The response has one of two forms:
 //
 //	{"code":0,"column_meta":[...],"data":[row,row,...],"rows":2}
 //	{"code":9728,"desc":"..."}
 //
-// If the host fails after some rows, it writes the second form in place of the next row
-// and closes the connection, so that the rows cannot be taken for a whole answer.
+// If the host fails after some rows, it writes the second form in place of the next row and closes
+// the connection, so that a partial result cannot be mistaken for a complete one.
 //
-// encoding/json reads everything but the rows. They are most of a long answer, so
-// splitRows and appendCells take them apart without reflection.
+// encoding/json decodes everything except the rows. Rows make up most of a long response, so
+// splitRows and appendCells parse them without reflection.
 type answer struct {
 	from  io.Reader
 	start bytes.Buffer // the bytes that open has read, for error messages
 
-	rows    *bufio.Scanner // nil: no more rows follow
+	rows    *bufio.Scanner // nil if no more rows follow
 	partial scanner        // the state within a row that has not fully arrived
 	scanned int            // how many bytes of that row partial has seen
 
 	columns []Column
 	row     []any
-	count   int // rows so far
+	count   int // number of rows read so far
 }
 
-// outcome is the part of an answer that tells success (code 0) from failure.
+// outcome holds the status fields of a response. Code 0 means success.
 type outcome struct {
 	Code int    `json:"code"`
 	Desc string `json:"desc"`
 }
 
-// maxValue bounds one row in memory, and everything before the first row.
+// maxValue limits the size of one row, and of the text before the first row, in bytes.
 const maxValue = 64 << 20
 
 // maxQuoted bounds how much of a response that is not JSON appears in an error.
@@ -48,12 +48,12 @@ const maxQuoted = 1 << 10
 
 var errAnswer = errors.New("it is no answer to a statement")
 
-// open reads everything before the first row. A refusal is an *Error.
+// open reads everything before the first row. It returns an error from the server as an *Error.
 func (a *answer) open(status int) error {
 	o, err := a.readHead()
 	if a.rows == nil {
 		// Reach the end of a short response, so that its connection is reused.
-		_, _ = io.CopyN(&a.start, a.from, maxQuoted) // the outcome is known already
+		_, _ = io.CopyN(&a.start, a.from, maxQuoted) // the outcome is already known
 	}
 	switch {
 	case err != nil && status != http.StatusOK:
@@ -127,7 +127,7 @@ func readColumns(d *json.Decoder) ([]Column, error) {
 	return columns, nil
 }
 
-// beginRows hands the rest of the input over from d to a.rows.
+// beginRows consumes the bracket that opens the rows and passes the remaining input from d to a.rows.
 func (a *answer) beginRows(d *json.Decoder) error {
 	if err := expect(d, '['); err != nil {
 		return err
@@ -138,15 +138,15 @@ func (a *answer) beginRows(d *json.Decoder) error {
 	return nil
 }
 
-// splitRows is a bufio.SplitFunc. A token is a row, a failure in place of a row, or the
-// rest of the input from the bracket that ends the rows.
+// splitRows is a bufio.SplitFunc. A token is a row, an error object in place of a row, or the rest
+// of the input, starting at the bracket that closes the rows.
 func (a *answer) splitRows(data []byte, atEOF bool) (advance int, token []byte, err error) {
 	rest, hasComma := bytes.CutPrefix(bytes.TrimLeft(data, space), []byte(","))
 	rest = bytes.TrimLeft(rest, space)
 	switch {
 	case len(rest) == 0, rest[0] == ']' && !atEOF:
 		return 0, nil, nil
-	case hasComma != (rest[0] == '[' && a.count > 0): // commas stand only between rows
+	case hasComma != (rest[0] == '[' && a.count > 0): // commas are valid only between rows
 		return 0, nil, errAnswer
 	case rest[0] == ']':
 		return len(data), rest, nil
@@ -161,7 +161,7 @@ func (a *answer) splitRows(data []byte, atEOF bool) (advance int, token []byte, 
 	return len(data) - len(rest) + len(token), token, nil
 }
 
-// next reads one row into a.row. It returns false and nil at the end of a whole answer.
+// next reads one row into a.row. It returns false and a nil error at the end of a complete result.
 func (a *answer) next() (bool, error) {
 	if a.rows == nil {
 		return false, nil
@@ -185,7 +185,7 @@ func (a *answer) nextRow() (ok bool, err error) {
 	}
 	token := a.rows.Bytes()
 	switch {
-	case bytes.HasPrefix(token, []byte("]")): // the answer is whole only if this completes the object
+	case bytes.HasPrefix(token, []byte("]")): // the result is complete only if this closes the JSON object
 		object := append([]byte(`{"data":[`), token...)
 		if err := strict(object, new(struct{})); err != nil {
 			return false, cmp.Or(a.rows.Err(), err)
@@ -206,15 +206,15 @@ func (a *answer) nextRow() (ok bool, err error) {
 // space is the white space of JSON.
 const space = " \n\r\t"
 
-// scanner finds the end of a JSON value of which the bytes come in pieces.
+// scanner finds the end of a JSON value that arrives in chunks.
 type scanner struct {
 	depth   int
 	quoted  bool
 	escaped bool
 }
 
-// scan looks at more bytes. It returns how many belong to the value, and whether that
-// was all of it.
+// scan consumes the next chunk. It returns the number of bytes of b that belong to the value, and
+// whether the value is complete.
 func (s *scanner) scan(b []byte) (int, bool) {
 	for i := 0; i < len(b); i++ {
 		c := b[i]
@@ -236,7 +236,7 @@ func (s *scanner) scan(b []byte) (int, bool) {
 			s.depth++
 		case c == ']' || c == '}':
 			if s.depth == 0 {
-				return i, true // it ends what a number or a word stands in
+				return i, true // the end of the enclosing array or object ends a number or keyword
 			}
 			if s.depth--; s.depth == 0 {
 				return i + 1, true
@@ -249,8 +249,8 @@ func (s *scanner) scan(b []byte) (int, bool) {
 	return len(b), false
 }
 
-// appendCells appends the cells of a row, which is an array: nil (NULL), bool,
-// json.Number, string, or what else JSON knows.
+// appendCells parses row, a JSON array, and appends its elements to cells. An element is nil (NULL),
+// a bool, a json.Number, a string or any other decoded JSON value.
 func appendCells(cells []any, row []byte) ([]any, error) {
 	if len(row) < 2 || row[0] != '[' {
 		return cells, errAnswer

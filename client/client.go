@@ -1,8 +1,9 @@
-// Package client speaks to a cluster over HTTP, or to two that are joined by pipes. It
-// knows several hosts, tries the next one when one does not answer, and repeats only
-// what is safe to repeat.
+// Package client is an HTTP client for one cluster, or for two clusters connected by pipes. It fails
+// over to the next host when one does not respond, and retries only statements that are safe to
+// repeat.
 //
-// It needs nothing but the standard library. Only a ping may outlast the call that has caused it.
+// The package depends only on the standard library. No background work outlives the call that
+// started it, except for a ping.
 package client
 
 import (
@@ -18,25 +19,27 @@ import (
 	"unicode"
 )
 
-// Config says where the cluster is and how long to wait for it. Fixed after
-// New.
+// Config holds the addresses of the cluster, the credentials and the timeouts. It must not be
+// modified after New. The defaults named below are those of DefaultConfig.
 type Config struct {
-	EndPoints   []string      // HTTP addresses, host:port; the first is tried first
-	User        string        // default root; none: no credentials are sent, as over a socket that needs none
-	Password    string        // default taosdata
-	Database    string        // for tables named without one; default none
-	TryTimeout  time.Duration // for one host to answer what is Repeatable, at first; default 2 s
-	Timeout     time.Duration // for a statement, all tries together; of a Stream, until its first row, and from one piece to the next; default 30 s
-	Unreachable time.Duration // to go on while no host can be connected to; default 30 s
-	Connections int           // kept open to each host; default 64
-	TLS         *tls.Config   // how to encrypt, as the function TLS makes it; default nil: not at all
-	Reconnect   Reconnect     // a second cluster; default none
-	// Dial connects to a host in another way than over TCP, as through a socket on
-	// this machine. Default none.
+	EndPoints  []string      // HTTP addresses, host:port; the first is tried first
+	User       string        // default root; if empty, no credentials are sent, as for a socket that needs none
+	Password   string        // default taosdata
+	Database   string        // database for unqualified table names; default none
+	TryTimeout time.Duration // initial timeout of one attempt, if it can be retried on another host; default 2 s
+	// Timeout limits a statement, including all retries. For a Stream, it limits the wait for the
+	// first row and then each read. The default is 30 s.
+	Timeout     time.Duration
+	Unreachable time.Duration // how long to retry while no host accepts a connection; default 30 s
+	Connections int           // idle connections kept per host; default 64
+	TLS         *tls.Config   // see the function TLS; default nil, which disables encryption
+	Reconnect   Reconnect     // failover to a second cluster; default none
+	// Dial, if not nil, is used instead of TCP to connect to a host, for example through a local
+	// socket.
 	Dial func(ctx context.Context, endPoint string) (net.Conn, error)
 }
 
-// DefaultConfig holds the defaults that Config's comments give.
+// DefaultConfig returns a Config with the default values.
 func DefaultConfig() Config {
 	return Config{
 		EndPoints: []string{"127.0.0.1:6041"}, User: "root", Password: "taosdata",
@@ -45,7 +48,7 @@ func DefaultConfig() Config {
 	}
 }
 
-// Check reports everything that is wrong with c.
+// Check returns an error that joins all problems in c, or nil if c is valid.
 func (c Config) Check() error {
 	wrong := []error{c.Reconnect.check()}
 	if len(c.EndPoints) == 0 {
@@ -62,15 +65,16 @@ func (c Config) Check() error {
 	return errors.Join(wrong...)
 }
 
-// Client runs statements. It may be used by any number of goroutines.
+// Client runs statements. It is safe for concurrent use.
 type Client struct {
 	config Config
 	http   *http.Client
-	// first leads to EndPoints, either to the second cluster as well. Without one they are the same.
+	// first routes to EndPoints only; either also includes the secondary cluster. Without a
+	// secondary cluster they are the same route.
 	first, either *route
 }
 
-// New makes a client. It dials nobody yet.
+// New returns a client, or an error if config is invalid. It does not connect to any host.
 func New(config Config) (*Client, error) {
 	if err := config.Check(); err != nil {
 		return nil, err
@@ -94,18 +98,18 @@ func New(config Config) (*Client, error) {
 	}}}, nil
 }
 
-// EndPoint returns the one of Config.EndPoints that the client currently uses. After a
+// EndPoint returns the element of Config.EndPoints that the client currently uses. After a
 // statement has succeeded, it is the host that answered, unless a secondary cluster did.
 func (c *Client) EndPoint() string {
 	endPoint, _ := c.first.next()
 	return endPoint
 }
 
-// Close closes the connections that are idle.
+// Close closes idle connections.
 func (c *Client) Close() { c.http.CloseIdleConnections() }
 
-// Exec runs a statement that changes something and returns the number of rows
-// that it wrote.
+// Exec runs a statement like Query and returns the number of affected rows. It returns zero for a
+// query.
 func (c *Client) Exec(ctx context.Context, statement string) (int64, error) {
 	rows, err := c.Query(ctx, statement)
 	if err != nil {
@@ -114,12 +118,12 @@ func (c *Client) Exec(ctx context.Context, statement string) (int64, error) {
 	return rows.affected()
 }
 
-// Query runs any statement and returns its whole answer.
+// Query runs any statement and returns its complete result.
 //
-// It goes to the next host when one does not answer in time, refuses the
-// connection or says that it has no master. What is Repeatable is also repeated
-// when it may have run already; anything else ends with ErrUnknownOutcome then. What
-// was running when a host went away is repeated once and not again.
+// It fails over to the next host if a host times out, refuses the connection or reports that it has
+// no master. A Repeatable statement is retried even if it may already have run; any other statement
+// fails with ErrUnknownOutcome in that case. If a host goes down while running the statement, the
+// statement is retried only once.
 func (c *Client) Query(ctx context.Context, statement string) (*Rows, error) {
 	limited, cancel := context.WithTimeout(ctx, c.config.statementTime())
 	defer cancel()
@@ -132,8 +136,9 @@ func (c *Client) Query(ctx context.Context, statement string) (*Rows, error) {
 	return rows, err
 }
 
-// run tries hosts until take has what it wants of an answer. take closes the exchange,
-// unless it returns nil. ctx is caller, limited to the time of a statement.
+// run sends the statement to one host after another until take succeeds on a response or the retry
+// policy ends the attempts. If take returns an error, it must close the exchange. ctx is caller
+// with the statement timeout applied.
 func (c *Client) run(ctx, caller context.Context, statement string, take func(*exchange) error) error {
 	r := c.first
 	if forEitherCluster(statement) {
@@ -153,7 +158,7 @@ func (c *Client) run(ctx, caller context.Context, statement string, take func(*e
 		if final(err) {
 			r.answered(at)
 		} else if !errors.Is(context.Cause(ctx), context.Canceled) {
-			t.patient = c.failed(caller, r, at, err) // also if this statement ends here: the next one is to fare better
+			t.patient = c.failed(caller, r, at, err) // even after the last attempt, so that the next statement avoids this host
 		}
 		if err, over := t.note(ctx, host, err); over {
 			return err
@@ -188,44 +193,45 @@ func (c *Client) get(ctx context.Context, host, path string, timeout time.Durati
 	return body, r.status, err
 }
 
-// outsideFor is how long to go on while all hosts say that they are in no
-// cluster: one that is being let in needs a second.
+// outsideFor is how long to retry while all hosts report that they belong to no cluster. A host that
+// is being admitted needs about a second.
 const outsideFor = 2 * time.Second
 
-// tries is what one statement has met.
+// tries is the retry state of one statement.
 type tries struct {
 	config    Config
-	hosts     int // that it may go to
+	hosts     int // number of hosts that the statement may be sent to
 	statement string
 	began     time.Time
-	failed    int             // tries
-	unsure    bool            // one of them may have run
-	reached   bool            // some host took a connection
-	patient   bool            // the next host was late, but answers pings
-	lost      int             // how many hosts went away while they ran it
-	silent    map[string]bool // hosts that had it and did not answer in time
-	outside   int             // how many said in a row that they are in no cluster
-	last      error           // what tells most
+	failed    int             // number of failed attempts
+	unsure    bool            // a failed attempt may have run the statement
+	reached   bool            // at least one host accepted a connection
+	patient   bool            // the next host timed out earlier but responds to pings
+	lost      int             // number of hosts that went down while running the statement
+	silent    map[string]bool // hosts that received the statement and timed out
+	outside   int             // consecutive responses with CodeNoDnode
+	last      error           // the most informative error so far
 }
 
-// time is how long the next try may take; zero: no time of its own.
+// time returns the timeout for the next attempt, or zero if only the statement timeout applies.
 //
-// A host that has taken a statement may wait for a master, so a try ends early
-// only if another host can be asked the same. The longer nobody has answered, the
-// more likely is that the statement itself takes long.
+// A host that has accepted a statement may be waiting for a master, so an attempt is cut short only
+// if the statement can be sent to another host. The timeout grows with the elapsed time, because it
+// becomes more likely that the statement itself is slow.
 func (t *tries) time() time.Duration {
 	if t.hosts == 1 || t.patient {
 		return 0
 	}
 	if first := firstWord(t.statement); first != "INSERT" && !slices.Contains(harmless, first) {
-		return 0 // nobody else could be asked
+		return 0 // the statement cannot be retried on another host
 	}
 	return max(t.config.TryTimeout, time.Since(t.began)/3)
 }
 
-// note takes the failure of a try at a host and says whether it is the last.
+// note records a failed attempt on host. If the statement must not be retried, it returns the final
+// error and true.
 func (t *tries) note(ctx context.Context, host string, err error) (_ error, over bool) {
-	if !t.patient { // else that try is made again
+	if !t.patient { // otherwise the attempt is repeated and does not count
 		t.failed++
 	}
 	var refused *Error
@@ -250,7 +256,7 @@ func (t *tries) note(ctx context.Context, host string, err error) (_ error, over
 		return fmt.Errorf("not repeated again: %d hosts went away while they ran this statement. It may be what ends them: see their logs before you run it once more: %w", t.lost, err), true
 	}
 	if t.last == nil || ctx.Err() == nil {
-		t.last = err // what a host has said tells more than that our time is up
+		t.last = err // prefer an earlier error to the expiry of ctx
 	}
 	t.reached, t.unsure = t.reached || !dialFailed(err), t.unsure || mayHaveRun(err)
 	if t.exhausted() {
@@ -259,13 +265,13 @@ func (t *tries) note(ctx context.Context, host string, err error) (_ error, over
 	return nil, false
 }
 
-// final reports whether a host has refused what any other would refuse, too.
+// final reports whether err is a rejection that every other host would also return.
 func final(err error) bool {
 	var refused *Error
 	return errors.As(err, &refused) && !refused.Temporary() && refused.Code != CodeNoDnode
 }
 
-// exhausted reports whether it is no use to go on. Each host gets one try at least.
+// exhausted reports whether the retry budget is used up. Every host gets at least one attempt.
 func (t *tries) exhausted() bool {
 	rounds := t.failed / t.hosts
 	if r := t.config.Reconnect; r.Enabled {
@@ -274,7 +280,8 @@ func (t *tries) exhausted() bool {
 	return rounds > 0 && !t.reached && time.Since(t.began) > t.config.Unreachable
 }
 
-// pause comes before the next try: when all hosts have failed, they are given a moment.
+// pause returns the delay before the next attempt. It is zero except after a round in which all hosts
+// failed.
 func (t *tries) pause() time.Duration {
 	switch {
 	case t.patient || t.failed%t.hosts != 0:
@@ -285,13 +292,13 @@ func (t *tries) pause() time.Duration {
 	return min(firstPause<<min(t.failed/t.hosts-1, 10), longestPause)
 }
 
-// mostLost is how many hosts may go away under one statement before it is suspected:
-// once it is repeated, as a host may die of anything.
+// mostLost is the number of hosts that may go down during a statement before the statement is
+// suspected of crashing them. One retry is allowed because a host can fail for unrelated reasons.
 const mostLost = 1
 
-// ended counts the hosts that went away while they ran the statement, and reports
-// whether this one did: it broke the connection, or it said nothing in time and is
-// gone by now.
+// ended reports whether host went down while running the statement, and if so increments t.lost.
+// A host counts as down if it broke the connection, or if it timed out earlier and now cannot be
+// dialed.
 func (t *tries) ended(host string, err error) bool {
 	var late net.Error
 	switch {
@@ -311,7 +318,7 @@ func (t *tries) ended(host string, err error) bool {
 	return true
 }
 
-// giveUp is the error when time is up.
+// giveUp returns the error for a statement that has run out of time or retries.
 func (t *tries) giveUp() error {
 	if errors.Is(t.last, ErrTLS) { // the host did answer
 		return t.last
@@ -322,8 +329,7 @@ func (t *tries) giveUp() error {
 	return fmt.Errorf("no host answered in time: %w", t.last)
 }
 
-// mayHaveRun reports whether a host may have begun to run the statement of a
-// try that ended with err.
+// mayHaveRun reports whether an attempt that failed with err may have started to run the statement.
 func mayHaveRun(err error) bool {
 	if refused, ok := errors.AsType[*Error](err); ok {
 		return refused.Code == CodeUnknownOutcome
@@ -331,22 +337,22 @@ func mayHaveRun(err error) bool {
 	return !dialFailed(err) && !errors.Is(err, errUnsent)
 }
 
-// errUnsent marks a try that ended while it waited for a connection.
+// errUnsent marks an attempt that ended before it obtained a connection.
 var errUnsent = errors.New("not sent")
 
-// severalTables reports whether a statement may have rows for several vgroups. If one of them
-// refuses, the others have stored theirs.
+// severalTables reports whether a statement may contain rows for several vgroups. If one vgroup
+// rejects its rows, the others may still have stored theirs.
 func severalTables(statement string) bool { return count(statement, "values") > 1 }
 
-// dialFailed reports whether a try never got a connection.
+// dialFailed reports whether err is a failure to establish a connection, including ErrTLS.
 func dialFailed(err error) bool {
 	var dial *net.OpError
 	return errors.As(err, &dial) && dial.Op == "dial" || errors.Is(err, ErrTLS)
 }
 
-// Repeatable reports whether running a statement twice does no harm. Writing a
-// row again replaces it by itself, unless its timestamp is the time at which the
-// statement runs.
+// Repeatable reports whether a statement is idempotent and therefore safe to retry. Read-only
+// statements are. An INSERT is too, because it overwrites its rows with the same values, unless it
+// contains the word NOW or TODAY.
 func Repeatable(statement string) bool {
 	first := firstWord(statement)
 	if first == "INSERT" {
@@ -355,7 +361,7 @@ func Repeatable(statement string) bool {
 	return slices.Contains(harmless, first)
 }
 
-// firstWord is what kind of statement this is, in capitals.
+// firstWord returns the leading keyword of a statement, in upper case.
 func firstWord(statement string) string {
 	rest := strings.TrimSpace(statement)
 	if end := strings.IndexFunc(rest, func(r rune) bool { return !unicode.IsLetter(r) }); end >= 0 {
@@ -369,8 +375,8 @@ var (
 	clocks   = []string{"now", "today"}
 )
 
-// count is how often a word stands in a text, in whatever case; one in
-// quotes counts, too.
+// count returns the number of occurrences of word, which must be in lower case, as a whole word in
+// text. It ignores case and includes occurrences inside quotes.
 func count(text, word string) (n int) {
 	for at := 0; at+len(word) <= len(text); at++ {
 		end := at + len(word)

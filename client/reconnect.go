@@ -16,14 +16,15 @@ import (
 	"time"
 )
 
-// Reconnect is about a second cluster, joined to the first by pipes: docs/operate/clients.md.
+// Reconnect configures retries and failover to a secondary cluster that is connected to the primary
+// by pipes. See docs/operate/clients.md.
 type Reconnect struct {
-	// Enabled puts the other fields into force. Without it EndPoints are tried until Timeout, with
-	// pauses of up to 200 ms. Default false.
+	// Enabled activates the other fields. If it is false, the default, EndPoints are retried until
+	// Timeout with a backoff of up to 200 ms.
 	Enabled   bool
-	Secondary []string      // HTTP addresses of the second cluster, host:port; default none
-	Interval  time.Duration // the pause when all hosts have failed; default 2 s
-	Retries   int           // how often a statement tries each host again; default 3
+	Secondary []string      // HTTP addresses of the secondary cluster, host:port; default none
+	Interval  time.Duration // delay after all hosts have failed; default 2 s
+	Retries   int           // retries per host for each statement; default 3
 }
 
 func (r Reconnect) check() error {
@@ -36,10 +37,10 @@ func (r Reconnect) check() error {
 	return nil
 }
 
-// forever is longer than any program runs, and far from overflowing.
+// forever is a duration longer than any program runs, yet small enough not to overflow in a sum.
 const forever = math.MaxInt64 / 2
 
-// statementTime is Timeout, and the pauses that were asked for.
+// statementTime returns the time limit of a statement: Timeout plus the delays set in Reconnect.
 func (c *Config) statementTime() time.Duration {
 	if r := c.Reconnect; r.Enabled {
 		return time.Duration(min(float64(c.Timeout)+float64(r.Interval)*float64(r.Retries), forever))
@@ -47,11 +48,11 @@ func (c *Config) statementTime() time.Duration {
 	return c.Timeout
 }
 
-// ParseURL is DefaultConfig with what a connection string of TDengine's Java driver says:
+// ParseURL returns DefaultConfig with the settings of a TDengine JDBC connection string applied:
 //
 //	jdbc:TAOS-RS://a1:6041,a2:6041/plant?user=app&password=...&slaveClusterHost=b1,b2&enableAutoReconnect=true
 //
-// It may begin with http:// as well.
+// The string may also begin with jdbc:TAOS-WS:// or http://.
 func ParseURL(text string) (Config, error) {
 	c := DefaultConfig()
 	scheme, rest, _ := strings.Cut(text, "://")
@@ -76,7 +77,8 @@ func ParseURL(text string) (Config, error) {
 
 const defaultPort = "6041"
 
-// Set takes keys of TDengine's Java driver, as they stand in a connection string.
+// Set applies options of TDengine's JDBC driver, given as in a connection string:
+// key=value&key=value.
 func (r *Reconnect) Set(text string) error {
 	keys, err := url.ParseQuery(text)
 	if err != nil {
@@ -102,7 +104,7 @@ func (r *Reconnect) set(keys url.Values) error {
 		case "reconnectRetryCount":
 			n, err = strconv.ParseUint(value, 10, 64)
 			r.Retries = int(min(n, math.MaxInt))
-		case "batchfetch": // rows always come as they are read
+		case "batchfetch": // ignored: rows are always streamed
 			_, err = strconv.ParseBool(value)
 		default:
 			return fmt.Errorf("unknown key %q: use slaveClusterHost, slaveClusterPort, enableAutoReconnect, reconnectIntervalMs, reconnectRetryCount or batchfetch", key)
@@ -114,7 +116,7 @@ func (r *Reconnect) set(keys url.Values) error {
 	return nil
 }
 
-// EndPoints reads hosts with commas between them. Those that name no port get this one.
+// EndPoints splits a list of hosts at commas and spaces, and adds port to each host that has none.
 func EndPoints(hosts, port string) (list []string) {
 	for host := range strings.FieldsFuncSeq(hosts, func(r rune) bool { return r == ',' || r == ' ' }) {
 		if _, _, err := net.SplitHostPort(host); err != nil {
@@ -125,19 +127,20 @@ func EndPoints(hosts, port string) (list []string) {
 	return list
 }
 
-// route is which host to ask. It stays with a host until that fails, and with a cluster until all its
-// hosts have failed in a row: the other cluster may not have the newest rows yet.
+// route selects the host for the next request. It stays on a host until that host fails. It stays on
+// a cluster until all of its hosts have failed in a row, because the other cluster may not have the
+// newest rows yet.
 type route struct {
 	clusters [][]string
 	hosts    int // of all clusters
 	at       atomic.Pointer[place]
 }
 
-// place is a host of a route. It never changes.
+// place is a position in a route. It is immutable.
 type place struct {
 	cluster, host int
-	failed        int    // hosts of this cluster since the last answer
-	late          string // the last of them that only ran out of time, which may be the statement's fault
+	failed        int    // hosts of this cluster that have failed since the last response
+	late          string // the last of those that only timed out, possibly because the statement is slow
 }
 
 func newRoute(clusters ...[]string) *route {
@@ -146,12 +149,14 @@ func newRoute(clusters ...[]string) *route {
 	return r
 }
 
+// next returns the current host and its position. It does not advance the route.
 func (r *route) next() (endPoint string, at *place) {
 	at = r.at.Load()
 	return r.clusters[at.cluster][at.host], at
 }
 
-// after is the place that follows a failure, and the host to ping first if that leaves the cluster.
+// after returns the position that follows a failure at at. If that position is in the other cluster
+// and a host of this one only timed out, it also returns that host, to be pinged before the switch.
 func (r *route) after(at *place, late bool) (_ *place, doubted string) {
 	hosts := r.clusters[at.cluster]
 	to := &place{at.cluster, (at.host + 1) % len(hosts), at.failed + 1, at.late}
@@ -164,8 +169,8 @@ func (r *route) after(at *place, late bool) (_ *place, doubted string) {
 	return to, ""
 }
 
-// failed moves a route on, unless another statement has done so already. It reports whether the route
-// stays with a host that is only slow.
+// failed advances r after a failure at at, unless another statement has already done so. It reports
+// whether r stays on a host that timed out but responds to a ping.
 func (c *Client) failed(ctx context.Context, r *route, at *place, err error) (slow bool) {
 	late := ctx.Err() != nil || errors.Is(err, context.DeadlineExceeded) && mayHaveRun(err)
 	to, doubted := r.after(at, late)
@@ -174,7 +179,9 @@ func (c *Client) failed(ctx context.Context, r *route, at *place, err error) (sl
 		return false
 	}
 	alive := make(chan bool, 1)
-	go func() { // it outlasts ctx by TryTimeout at most: else callers with short deadlines would never leave a frozen cluster
+	// The ping outlives ctx by at most TryTimeout. Otherwise, callers with short deadlines would
+	// never fail over from a frozen cluster.
+	go func() {
 		silent := c.Ping(context.WithoutCancel(ctx), doubted) != nil
 		if stay := (place{at.cluster, slices.Index(r.clusters[at.cluster], doubted), at.failed, ""}); silent {
 			r.at.CompareAndSwap(at, to)
@@ -190,14 +197,16 @@ func (c *Client) failed(ctx context.Context, r *route, at *place, err error) (sl
 	return slow
 }
 
+// answered resets the failure count after a response from the host at at.
 func (r *route) answered(at *place) {
 	if at.failed > 0 {
 		r.at.CompareAndSwap(at, &place{cluster: at.cluster, host: at.host})
 	}
 }
 
-// forEitherCluster reports whether a statement only reads, or changes what pipes carry. Anything else
-// is about one cluster: the other has a dnode 2 as well.
+// forEitherCluster reports whether a statement may be sent to either cluster: it is read-only, or
+// pipes replicate its changes. Other statements are specific to one cluster; dnode 2, for example,
+// is a different host in each.
 func forEitherCluster(statement string) bool {
 	switch first := firstWord(statement); first {
 	case "INSERT", "IMPORT", "DELETE":

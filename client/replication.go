@@ -10,49 +10,49 @@ import (
 	"time"
 )
 
-// Replication is what a cluster ships to others, and what others ship to it.
+// Replication is the status of a cluster's outgoing pipes and incoming streams.
 type Replication struct {
-	Pipes   []Pipe       `json:"pipes,omitempty"` // by name
+	Pipes   []Pipe       `json:"pipes,omitempty"` // sorted by name
 	Sources []PipeSource `json:"sources,omitempty"`
 }
 
-// The states of a pipe or stream say whether it is meant to run.
+// Values of PipeHealth.State, which indicates whether a pipe or stream is meant to run.
 const (
 	PipeEnabled  = "ENABLED"
-	PipeDisabled = "DISABLED" // by an operator
-	PipeStopped  = "STOPPED"  // after too many refusals; it tries once a minute
+	PipeDisabled = "DISABLED" // disabled by an operator
+	PipeStopped  = "STOPPED"  // stopped after too many rejections; retries once a minute
 )
 
-// The statuses say what it does.
+// Values of PipeHealth.Status, which describes the current activity of a pipe or stream.
 const (
-	PipeRunning     = "RUNNING" // the sink lacks nothing but Diff
+	PipeRunning     = "RUNNING" // the sink is up to date except for Diff
 	PipeRepairing   = "REPAIRING"
 	PipeInterrupted = "INTERRUPTED"
 	PipePaused      = "PAUSED"
 )
 
-// PipeHealth is how a stream does; of a pipe, how its worst stream does.
+// PipeHealth is the health of a stream. For a pipe, it is the health of the worst stream.
 type PipeHealth struct {
 	State       string `json:"state"`
 	Status      string `json:"status"`
-	Refusals    int    `json:"refusals"` // in a row
+	Refusals    int    `json:"refusals"` // consecutive rejections by the sink
 	MaxRefusals int    `json:"max_refusals"`
-	Diff        uint64 `json:"diff"` // entries of the log that the sink lacks; of a pipe the sum
-	// RunwaySeconds is for how long the log can be held at the present rate of writes; nil: not known.
+	Diff        uint64 `json:"diff"` // log entries that the sink lacks; for a pipe, the sum over its streams
+	// RunwaySeconds is how long the WAL can be retained at the current write rate, or nil if unknown.
 	RunwaySeconds *int64 `json:"runway_seconds,omitempty"`
-	Note          string `json:"note,omitempty"` // the reason, and what to type
+	Note          string `json:"note,omitempty"` // the cause and the command that resolves it
 }
 
-// Refused is the refusals as people read them, such as 3/30.
+// Refused formats Refusals and MaxRefusals for display, such as 3/30.
 func (h PipeHealth) Refused() string { return fmt.Sprintf("%d/%d", h.Refusals, h.MaxRefusals) }
 
-// Pipe is a row of SHOW PIPES, with all that belongs to it.
+// Pipe is a row of SHOW PIPES, together with the pipe's streams, tasks and metrics.
 type Pipe struct {
 	Name string `json:"name"`
 	PipeHealth
 	Sink        []string     `json:"sink"`
-	SinkCluster string       `json:"sink_cluster,omitempty"` // empty: it has never answered
-	Databases   []string     `json:"databases"`              // "*" stands for all
+	SinkCluster string       `json:"sink_cluster,omitempty"` // empty if the sink has never responded
+	Databases   []string     `json:"databases"`              // "*" means all databases
 	Created     time.Time    `json:"created"`
 	Skips       int          `json:"skips"`
 	Streams     []PipeStream `json:"streams,omitempty"`
@@ -60,17 +60,17 @@ type Pipe struct {
 	Metrics     PipeMetrics  `json:"metrics"`
 }
 
-// PipeStream is a pipe at one vgroup.
+// PipeStream is the part of a pipe that replicates one vgroup.
 type PipeStream struct {
 	Database string `json:"database"`
 	Vgroup   uint32 `json:"vgroup"`
-	Task     string `json:"task"` // the next one
+	Task     string `json:"task"` // the next task
 	PipeHealth
-	Source        string `json:"source"` // the host that leads the vgroup; empty: none has answered
+	Source        string `json:"source"` // the host that leads the vgroup; empty if none has responded
 	Current       uint64 `json:"current"`
 	Latest        uint64 `json:"latest"`
-	RepairPercent *int64 `json:"repair_percent,omitempty"` // nil: none is under way
-	MendedRows    int64  `json:"mended_rows"`              // by the last repair
+	RepairPercent *int64 `json:"repair_percent,omitempty"` // nil unless a resync is running
+	MendedRows    int64  `json:"mended_rows"`              // rows repaired by the last resync
 }
 
 // PipeTask is one batch of a stream.
@@ -87,53 +87,56 @@ type PipeTask struct {
 	Details      string    `json:"details,omitempty"`
 }
 
-// PipeMetrics counts what a pipe has done. Each host counts its part, from its start on.
+// PipeMetrics holds the counters of a pipe. Each host counts its own share since it started.
 type PipeMetrics struct {
 	Tasks    int64   `json:"tasks"`
-	MeanMs   float64 `json:"mean_ms"` // of a task
-	LagMs    float64 `json:"lag_ms"`  // the mean, from the first write of a task until the sink had it
+	MeanMs   float64 `json:"mean_ms"` // mean duration of a task
+	LagMs    float64 `json:"lag_ms"`  // mean time from a task's first write until the sink had it
 	Bytes    int64   `json:"bytes"`
 	Sent     int64   `json:"sent_rows"`
 	Stored   int64   `json:"stored_rows"`
-	Filtered int64   `json:"filtered_rows"` // not sent: the sink has them, or gets them from their origin
-	Mended   int64   `json:"mended_rows"`   // those of the stored ones that a repair has brought
-	TooOld   int64   `json:"too_old_rows"`  // for the sink's KEEP
-	Dropped  int64   `json:"dropped_rows"`  // their table was, or one of their columns
+	Filtered int64   `json:"filtered_rows"` // not sent: the sink has them or gets them from their origin
+	Mended   int64   `json:"mended_rows"`   // the stored rows that came from a resync
+	TooOld   int64   `json:"too_old_rows"`  // older than the sink's KEEP
+	Dropped  int64   `json:"dropped_rows"`  // their table or one of their columns was dropped
 	Skipped  int64   `json:"skipped_rows"`
-	// Overruled ones have found a newer value or DELETE of another cluster at the sink.
+	// Overruled counts the rows that lost a conflict at the sink to a newer value or DELETE from
+	// another cluster.
 	Overruled int64 `json:"overruled_rows"`
 }
 
-// PipeSource is a stream of another cluster that reaches this one. Pipe, Cluster and From are empty
-// until it has greeted a host that still runs.
+// PipeSource is an incoming stream from another cluster. Pipe, Cluster and From are empty until the
+// stream has completed a handshake with a host that is still running.
 type PipeSource struct {
 	Pipe      string    `json:"pipe"`
 	Cluster   string    `json:"cluster"`
 	From      string    `json:"from"`
 	Database  string    `json:"database"`
-	Vgroup    uint32    `json:"vgroup"`  // there
-	Current   uint64    `json:"current"` // the last entry of its log that has arrived
+	Vgroup    uint32    `json:"vgroup"`  // the vgroup in the source cluster
+	Current   uint64    `json:"current"` // index of the last source log entry received
 	Delivered time.Time `json:"delivered"`
-	Connected bool      `json:"connected"` // it has greeted lately
+	Connected bool      `json:"connected"` // the stream has completed a handshake recently
 }
 
-// Summary says what a database holds. Clusters that have the same writes have equal ones, whatever their
-// numbers of vgroups. The same values, written to each cluster apart, are not the same writes.
+// Summary holds counts and checksums of a database's contents. Clusters that hold the same writes
+// have equal summaries, regardless of their numbers of vgroups. Equal values that were written to
+// each cluster separately count as different writes.
 type Summary struct {
-	Tables      uint64 `json:"tables"`      // and super tables
-	Definitions uint64 `json:"definitions"` // a checksum of their columns, in any order, and tags
+	Tables      uint64 `json:"tables"`      // includes super tables
+	Definitions uint64 `json:"definitions"` // checksum of their columns, in any order, and tags
 	Rows        uint64 `json:"rows"`
-	Sum         uint64 `json:"sum"` // a checksum of the rows
+	Sum         uint64 `json:"sum"` // checksum of the rows
 }
 
-// Summary has all rows of a database read whose timestamp is oldest or later, in the database's precision.
-// It takes READ on the database. Rows that are written meanwhile may or may not count. The client's hosts
-// must be of one cluster.
+// Summary computes the summary of a database. The server reads all rows with timestamps at or after
+// oldest, in the database's precision. Rows written concurrently may or may not be included.
+// Summary requires READ on the database. All of the client's hosts must belong to one cluster.
 func (c *Client) Summary(ctx context.Context, database string, oldest int64) (Summary, error) {
 	return c.SummaryBetween(ctx, database, oldest, math.MaxInt64)
 }
 
-// SummaryBetween is Summary without the rows from the timestamp before on, where writers may be at work.
+// SummaryBetween is like Summary but covers only timestamps in [oldest, before). Use it to exclude
+// recent rows that may still be changing.
 func (c *Client) SummaryBetween(ctx context.Context, database string, oldest, before int64) (Summary, error) {
 	var sum Summary
 	params := url.Values{"database": {database}, "oldest": {strconv.FormatInt(oldest, 10)}, "before": {strconv.FormatInt(before, 10)}}

@@ -22,7 +22,7 @@ type response struct {
 	status   int
 	header   http.Header
 	body     io.ReadCloser
-	patience time.Duration // zero: only the context limits the wait
+	patience time.Duration // if zero, only the context limits the wait
 	watchdog *time.Timer
 	timedOut atomic.Bool // the watchdog has fired
 	cancel   context.CancelFunc
@@ -45,7 +45,7 @@ func (c *Client) ask(ctx context.Context, method, host, path string, body io.Rea
 		cancel()
 	})
 	r.resetWatchdog()
-	resp, err := c.http.Do(req) //nolint:bodyclose // r.close does it
+	resp, err := c.http.Do(req) //nolint:bodyclose // closed by r.close
 	if err != nil {
 		r.close()
 		if untrusted(err) {
@@ -69,7 +69,7 @@ func (r *response) Read(b []byte) (int, error) {
 	return r.body.Read(b)
 }
 
-// Close implements io.Closer. It returns nil: the response was only read.
+// Close implements io.Closer. It always returns nil, because the body is only read.
 func (r *response) Close() error {
 	r.close()
 	return nil
@@ -90,7 +90,7 @@ func (r *response) why(err error) error {
 	return fmt.Errorf("%s does not answer: %w", r.host, context.DeadlineExceeded)
 }
 
-// maxAnswer bounds an answer in memory.
+// maxAnswer is the maximum size of a response body that readAll buffers, in bytes.
 const maxAnswer = 1 << 30
 
 // readAll returns the whole body and closes the response.
@@ -106,13 +106,13 @@ func (r *response) readAll() ([]byte, error) {
 	return b, r.checkTLS(b)
 }
 
-// ErrTLS means that a host and the client do not agree on how to encrypt, or do not
-// trust each other: nothing was run.
+// ErrTLS means that the client and a host disagree about using TLS, or that one does not trust the
+// other's certificate. The statement was not run.
 var ErrTLS = errors.New("no trusted connection")
 
-// TLS is a configuration for encrypted connections. ca is a file with the authorities
-// that hosts are believed by, or the certificate of a host itself; empty: those of the
-// system. cert and key are what the client proves itself with; empty: with nothing.
+// TLS returns a configuration for Config.TLS. ca names a PEM file with the trusted CA certificates or
+// a host's own certificate; if it is empty, the system CA certificates are used. cert and key name
+// the files of the client certificate; if both are empty, the client presents none.
 func TLS(ca, cert, key string) (*tls.Config, error) {
 	config := &tls.Config{MinVersion: tls.VersionTLS12}
 	if ca != "" {
@@ -135,7 +135,7 @@ func TLS(ca, cert, key string) (*tls.Config, error) {
 	return config, nil
 }
 
-// url is a page of a host.
+// url returns the URL of path on host.
 func (c *Client) url(host, path string) string {
 	if c.config.TLS != nil {
 		return "https://" + host + path
@@ -143,14 +143,14 @@ func (c *Client) url(host, path string) string {
 	return "http://" + host + path
 }
 
-// untrusted reports whether a request failed because of ErrTLS.
+// untrusted reports whether err is a TLS failure that should be reported as ErrTLS.
 func untrusted(err error) bool {
-	var refused *net.OpError // by the other side, in a TLS alert
+	var refused *net.OpError // a TLS alert from the peer
 	return errors.As(err, new(*tls.CertificateVerificationError)) || errors.As(err, new(tls.RecordHeaderError)) ||
 		errors.Is(err, http.ErrSchemeMismatch) || errors.As(err, &refused) && refused.Op == "remote error"
 }
 
-// checkTLS returns ErrTLS if body is how Go's HTTPS server answers a plain HTTP request.
+// checkTLS returns ErrTLS if body is the response of Go's HTTPS server to a plain HTTP request.
 func (r *response) checkTLS(body []byte) error {
 	if r.status == http.StatusBadRequest && strings.Contains(string(body[:min(len(body), 100)]), "HTTP request to an HTTPS server") {
 		return fmt.Errorf("ask %s: %w: that host takes encrypted connections only", r.host, ErrTLS)

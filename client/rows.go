@@ -8,21 +8,21 @@ import (
 	"slices"
 )
 
-// Column is one column of an answer.
+// Column describes one column of a result.
 type Column struct {
 	Name   string
-	Type   string // as the server names it: BIGINT, VARCHAR, TIMESTAMP, ...
+	Type   string // the server's type name: BIGINT, VARCHAR, TIMESTAMP, ...
 	Length int
 }
 
-// Rows is a whole answer. A cell is nil (NULL), bool, json.Number or string;
-// timestamps are strings in RFC 3339.
+// Rows is a complete result. A cell is nil (NULL), a bool, a json.Number or a string. Timestamps are
+// strings in RFC 3339 format.
 type Rows struct {
 	Columns []Column
 	Data    [][]any
 }
 
-// Codes of the server that a client acts on.
+// Server error codes that clients act on.
 const (
 	CodeNoConnection   = 0x000B
 	CodeOutOfService   = 0x0020
@@ -33,16 +33,16 @@ const (
 	CodeRestoring      = 0x0914
 	CodeBufferFull     = 0x0916
 	CodeWriteStall     = 0x0917
-	CodeNoDnode        = 0x0331 // the host is in no cluster
+	CodeNoDnode        = 0x0331 // the host belongs to no cluster
 	CodeAuthFailure    = 0x0357
-	CodeDenied         = 0x2644 // the account lacks a right
+	CodeDenied         = 0x2644 // the account lacks a permission
 )
 
-// ErrUnknownOutcome means that a statement which must not run twice may or may
-// not have run: look before you repeat it.
+// ErrUnknownOutcome means that a statement may or may not have run, and the client cannot safely
+// retry it. Check its effect before running it again.
 var ErrUnknownOutcome = errors.New("outcome unknown")
 
-// Error is a refusal by the server.
+// Error is an error returned by the server.
 type Error struct {
 	Code int
 	Text string
@@ -61,7 +61,7 @@ func (e *Error) Temporary() bool {
 	return false
 }
 
-// decode reads a short answer.
+// decode parses a response body that is already in memory.
 func decode(body []byte, status int) (*Rows, error) {
 	a := &answer{from: bytes.NewReader(body)}
 	if err := a.open(status); err != nil {
@@ -70,7 +70,7 @@ func decode(body []byte, status int) (*Rows, error) {
 	return a.all()
 }
 
-// all collects the rows.
+// all reads and returns the remaining rows.
 func (a *answer) all() (*Rows, error) {
 	rows := &Rows{Columns: a.columns, Data: [][]any{}}
 	for {
@@ -85,24 +85,23 @@ func (a *answer) all() (*Rows, error) {
 	}
 }
 
-// strict decodes JSON and keeps numbers as they were written: a BIGINT does not
-// fit a float.
+// strict decodes JSON with numbers as json.Number, because a float64 cannot hold every BIGINT.
 func strict(b []byte, to any) error {
 	d := json.NewDecoder(bytes.NewReader(b))
 	d.UseNumber()
 	return d.Decode(to)
 }
 
-// affected is the count that a statement answers with which changes something.
+// affected returns the affected_rows count of a result, or zero if the result has another form.
 func (r *Rows) affected() (int64, error) {
 	if len(r.Columns) != 1 || r.Columns[0].Name != "affected_rows" || len(r.Data) != 1 || len(r.Data[0]) != 1 {
-		return 0, nil // a query: it changed nothing
+		return 0, nil // a query affects no rows
 	}
 	n, _ := r.Data[0][0].(json.Number)
 	return n.Int64()
 }
 
-// Int is the cell as an integer; false if it is NULL or no integer.
+// Int returns a cell as an integer. It returns false if the cell is NULL or not an integer.
 func (r *Rows) Int(row, column int) (int64, bool) {
 	n, ok := r.Data[row][column].(json.Number)
 	if !ok {
@@ -112,10 +111,10 @@ func (r *Rows) Int(row, column int) (int64, bool) {
 	return i, err == nil
 }
 
-// Text is the cell as text; empty for NULL.
+// Text returns a cell as a string. NULL becomes the empty string.
 func (r *Rows) Text(row, column int) string { return Text(r.Data[row][column]) }
 
-// Text is a cell as text; empty for NULL.
+// Text formats a cell as a string. NULL becomes the empty string.
 func Text(cell any) string {
 	switch v := cell.(type) {
 	case nil:
@@ -129,7 +128,7 @@ func Text(cell any) string {
 	}
 }
 
-// Index is the number of the column of this name, or -1.
+// Index returns the index of the named column, or -1 if there is none.
 func (r *Rows) Index(name string) int {
 	return slices.IndexFunc(r.Columns, func(c Column) bool { return c.Name == name })
 }

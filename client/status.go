@@ -9,26 +9,26 @@ import (
 	"time"
 )
 
-// Status is a cluster as one of its hosts knows it. That host asks nobody for
-// it: it answers also when no master exists.
+// Status is one host's view of the cluster. The host builds it from local state, so it is available
+// even when there is no master.
 type Status struct {
-	Dnode    uint32    `json:"dnode"` // the host that answers
+	Dnode    uint32    `json:"dnode"` // the responding host
 	EndPoint string    `json:"end_point"`
 	Version  string    `json:"version"`
-	At       time.Time `json:"at"`      // by its clock
-	Started  time.Time `json:"started"` // likewise
+	At       time.Time `json:"at"`      // by the responding host's clock
+	Started  time.Time `json:"started"` // by the same clock
 	Cluster  string    `json:"cluster"` // the cluster's id
-	Level    int       `json:"level"`   // what all its hosts can read; it rises at the end of an upgrade
+	Level    int       `json:"level"`   // feature level that all hosts support; rises at the end of an upgrade
 	Service  string    `json:"service"` // full, partly, none
-	// Mode is how safe what is acknowledged now is: sync, async, sync-recover;
-	// unknown without a master. The host knows it back to its own start.
+	// Mode is the durability of the writes being acknowledged now: sync, async or sync-recover, or
+	// unknown if there is no master. The host tracks it only since its own start.
 	Mode        string     `json:"mode"`
 	ModeSince   time.Time  `json:"mode_since"`
 	Machines    []Machine  `json:"machines"`  // data hosts, then the arbitrator
 	Databases   []Database `json:"databases"` // the metadata first
 	Alarms      []Alarm    `json:"alarms"`    // the most urgent first
-	Tasks       []Task     `json:"tasks"`     // changes of the cluster that are under way
-	Failovers   []Failover `json:"failovers"` // the newest of SHOW FAILOVERS, the newest first
+	Tasks       []Task     `json:"tasks"`     // cluster changes in progress
+	Failovers   []Failover `json:"failovers"` // the latest rows of SHOW FAILOVERS, newest first
 	Replication            // about a second old
 }
 
@@ -37,48 +37,49 @@ type Machine struct {
 	Name     string `json:"name"` // "dnode 1", "arbitrator"
 	EndPoint string `json:"end_point"`
 	State    string `json:"state"`            // ready, offline, dropping
-	Reason   string `json:"reason,omitempty"` // why it is not well
+	Reason   string `json:"reason,omitempty"` // why the machine is unhealthy
 	Version  string `json:"version,omitempty"`
-	Leads    int    `json:"leads"`  // groups that have their master there
-	Groups   int    `json:"groups"` // that have a replica there
-	// Stops names what would have no master if this machine failed next; only
-	// for machines that are there.
+	Leads    int    `json:"leads"`  // number of groups with their master on this machine
+	Groups   int    `json:"groups"` // number of groups with a replica on this machine
+	// Stops lists the data that would have no master if this machine failed next. It is set only
+	// for machines that are online.
 	Stops []string `json:"stops,omitempty"`
-	// Refuses names what it leads and takes no writes to: its disk is full or
-	// hangs, as Reason says.
+	// Refuses lists the data that this machine leads but rejects writes to, because its disk is
+	// full or stalled. Reason gives the cause.
 	Refuses []string `json:"refuses,omitempty"`
-	// DrainedSince is when it was taken out for maintenance; zero: it is not.
+	// DrainedSince is when the machine was drained for maintenance, or zero if it is not drained.
 	DrainedSince time.Time `json:"drained_since,omitzero"`
-	// SeenSeconds is the age of what is said here; negative: never heard of.
+	// SeenSeconds is the age of this information. It is negative if the machine has never been seen.
 	SeenSeconds float64 `json:"seen_seconds"`
 	Scrub       Scrub   `json:"scrub,omitzero"`
 }
 
-// Scrub is how far a host has checked its files since it started.
+// Scrub is a host's progress in verifying its files since it started.
 type Scrub struct {
 	Off      bool      `json:"off,omitzero"` // scrubInterval is 0
 	Done     uint64    `json:"done_bytes,omitzero"`
-	Bytes    uint64    `json:"bytes,omitzero"`          // about, of the scrub under way; zero: none is
-	Ended    time.Time `json:"ended,omitzero"`          // the last one that read everything
-	Repaired uint64    `json:"repaired_files,omitzero"` // whoever found them damaged
+	Bytes    uint64    `json:"bytes,omitzero"`          // approximate total of the running scrub; zero if none is running
+	Ended    time.Time `json:"ended,omitzero"`          // end of the last complete scrub
+	Repaired uint64    `json:"repaired_files,omitzero"` // includes damage found outside a scrub
 }
 
-// Database is a database, or the metadata, over all its groups.
+// Database is the status of a database, or of the metadata, aggregated over its groups.
 type Database struct {
 	Name     string   `json:"name"` // empty for the metadata
 	Replicas int      `json:"replicas"`
 	Vgroups  int      `json:"vgroups"`
-	Led      int      `json:"led"`     // groups that have a master
-	Masters  []string `json:"masters"` // machines that lead some of it
-	Mode     string   `json:"mode"`    // of the least safe group
-	// Feed is what the arbitrator is told of the group that it is told most of:
-	// shut, closing, open; empty without a master, or if no group has one.
+	Led      int      `json:"led"`     // number of groups that have a master
+	Masters  []string `json:"masters"` // machines that lead at least one group
+	Mode     string   `json:"mode"`    // mode of the least durable group
+	// Feed is the arbitrator's state in the group where it is most involved: "shut" (idle),
+	// "closing" (releasing) or "open" (engaged). It is empty if there is no master or if no group
+	// has an arbitrator.
 	Feed string `json:"feed,omitempty"`
 	// BackedUp is when its last complete backup finished; zero if there was none.
 	BackedUp time.Time `json:"backed_up,omitzero"`
 }
 
-// Alarm is something wrong that lasts, with what to do about it.
+// Alarm is an ongoing problem. What describes it, and Next is the recommended action.
 type Alarm struct {
 	Code   string    `json:"code"`
 	Level  string    `json:"level"` // critical, warning, notice
@@ -88,27 +89,27 @@ type Alarm struct {
 	Next   string    `json:"next"`
 }
 
-// Task is a change that the cluster works on.
+// Task is a cluster change in progress.
 type Task struct {
 	Object  string    `json:"object"` // "vgroup 3", "dnode 2"
 	What    string    `json:"what"`
-	Waiting string    `json:"waiting,omitempty"` // for what; empty: for nothing
-	Since   time.Time `json:"since,omitzero"`    // zero: it has just begun
+	Waiting string    `json:"waiting,omitempty"` // the condition that blocks the task; empty if none
+	Since   time.Time `json:"since,omitzero"`    // zero if the task has just started
 }
 
 // Failover is a change of master.
 type Failover struct {
-	At    time.Time `json:"at"`   // when the new one led, by its clock
-	From  string    `json:"from"` // empty: nobody led before, as far as the new one knows
+	At    time.Time `json:"at"`   // when the new master took over, by its clock
+	From  string    `json:"from"` // empty if the new master has no record of a previous one
 	To    string    `json:"to"`
 	Cause string    `json:"cause"`
 	Info  string    `json:"info"`
-	// Milliseconds from the last word of the former master to the new one.
+	// Milliseconds is the time from the previous master's last message to the takeover.
 	Milliseconds int64 `json:"ms"`
 }
 
-// Status asks one host. A host that is in no cluster, or is starting, refuses
-// with an Error that says so; it is not waited for.
+// Status returns the cluster status from one host. If the host is starting or belongs to no cluster,
+// Status returns an *Error with that reason and does not wait.
 func (c *Client) Status(ctx context.Context, host string) (*Status, error) {
 	var s Status
 	if err := c.getJSON(ctx, host, "/api/v1/status", c.config.TryTimeout, "status", &s); err != nil {
@@ -117,7 +118,8 @@ func (c *Client) Status(ctx context.Context, host string) (*Status, error) {
 	return &s, nil
 }
 
-// getJSON decodes the response of one host into to. Errors call the response name.
+// getJSON requests path from one host and decodes the JSON response into to. name describes the
+// response in error messages.
 func (c *Client) getJSON(ctx context.Context, host, path string, timeout time.Duration, name string, to any) error {
 	body, code, err := c.get(ctx, host, path, timeout)
 	if err != nil {
@@ -141,7 +143,7 @@ func (c *Client) getJSON(ctx context.Context, host, path string, timeout time.Du
 	return nil
 }
 
-// Vnode is one replica as its own host sees it.
+// Vnode is the state of one replica, as reported by its host.
 type Vnode struct {
 	Group    uint32 `json:"vgroup"`
 	Database string `json:"database"`
@@ -153,11 +155,11 @@ type Vnode struct {
 	Applied  uint64 `json:"applied"`
 	Tables   int    `json:"tables"`
 	Rows     uint64 `json:"rows"`
-	Digest   string `json:"digest,omitempty"` // over all rows, the same on all replicas at the same applied index
+	Digest   string `json:"digest,omitempty"` // checksum of all rows; equal on all replicas at the same applied index
 	Fault    string `json:"fault,omitempty"`
 }
 
-// Vnodes asks one host for its own replicas; the question is never forwarded.
+// Vnodes returns the replicas on one host. The request is never forwarded to another host.
 func (c *Client) Vnodes(ctx context.Context, host string) ([]Vnode, error) {
 	var answer struct {
 		Vnodes []Vnode `json:"vnodes"`
@@ -168,7 +170,7 @@ func (c *Client) Vnodes(ctx context.Context, host string) ([]Vnode, error) {
 	return answer.Vnodes, nil
 }
 
-// Ping reports whether a host serves HTTP.
+// Ping returns nil if host responds to an HTTP health check within TryTimeout.
 func (c *Client) Ping(ctx context.Context, host string) error {
 	_, status, err := c.get(ctx, host, "/-/ping", c.config.TryTimeout)
 	if err == nil && status != http.StatusOK {
@@ -177,23 +179,25 @@ func (c *Client) Ping(ctx context.Context, host string) error {
 	return err
 }
 
-// CodeNoMachine refuses a name that fits no machine of the cluster, or several.
+// CodeNoMachine is the error code for a name that matches no machine of the cluster, or several.
 const CodeNoMachine = 0x0118
 
-// Verdict says whether a machine may be switched off now.
+// Verdict is the result of checking whether a machine can safely be shut down now.
 type Verdict struct {
-	Dnode    uint32   `json:"dnode"` // zero: the arbitrator
+	Dnode    uint32   `json:"dnode"` // zero for the arbitrator
 	EndPoint string   `json:"end_point"`
 	Safe     bool     `json:"safe"`
-	Reasons  []string `json:"reasons"` // why not, each with the next step
-	// StallMilliseconds is how long writes wait at most if it loses its power; zero unless Safe.
+	Reasons  []string `json:"reasons"` // why a shutdown is unsafe, each with the recommended action
+	// StallMilliseconds is the longest time that writes stall if the machine loses power. It is zero
+	// unless Safe is true.
 	StallMilliseconds int64 `json:"stall_ms"`
-	Leads             int   `json:"leads"` // groups that have their master there, the metadata included
+	Leads             int   `json:"leads"` // number of groups with their master on the machine, including the metadata
 	Drained           bool  `json:"drained"`
 }
 
-// Safe asks one host about a machine: the number of a dnode, an end point, a host name or
-// "arbitrator". That host asks all others, which takes some seconds if one is silent.
+// Safe asks host whether machine can safely be shut down. machine is a dnode ID, an endpoint, a host
+// name or "arbitrator". The host queries all other machines, which takes several seconds if one is
+// unresponsive.
 func (c *Client) Safe(ctx context.Context, host, machine string) (*Verdict, error) {
 	var v Verdict
 	if err := c.getJSON(ctx, host, "/api/v1/safe?host="+url.QueryEscape(machine), c.config.Timeout, "verdict", &v); err != nil {

@@ -15,22 +15,22 @@ import (
 	"time"
 )
 
-// Stream is an answer as it comes, row by row, however long it is:
+// Stream iterates over the rows of a result as they arrive, so the result can be of any size:
 //
 //	for s.Next() {
 //		use(s.Row())
 //	}
 //	err := s.Err()
 //
-// Only if Err is nil then were these all rows.
+// The result is complete only if Err returns nil after the loop.
 type Stream struct {
 	exchange *exchange
-	first    bool // a row that was read ahead is still to be given
+	first    bool // the first row was read ahead and has not been returned yet
 	err      error
 }
 
-// Stream runs any statement. Until its first row is here it goes from host to host as
-// Query does; what goes wrong later ends the stream. It must be closed.
+// Stream runs any statement and returns an iterator over its result. Until the first row arrives, it
+// fails over like Query. A later error ends the stream. The caller must close the stream.
 func (c *Client) Stream(ctx context.Context, statement string) (*Stream, error) {
 	limited, cancel := context.WithCancelCause(ctx)
 	tooLate := time.AfterFunc(c.config.statementTime(), func() { cancel(context.DeadlineExceeded) })
@@ -44,7 +44,7 @@ func (c *Client) Stream(ctx context.Context, statement string) (*Stream, error) 
 		s.exchange = x
 		return nil
 	})
-	if !tooLate.Stop() && err == nil { // it was late by a moment
+	if !tooLate.Stop() && err == nil { // the timeout fired just as the attempt succeeded
 		s.Close()
 		err = fmt.Errorf("no host answered in time: %w", context.DeadlineExceeded)
 	}
@@ -61,10 +61,10 @@ func (c *Client) Stream(ctx context.Context, statement string) (*Stream, error) 
 	return s, nil
 }
 
-// Columns are those of the answer.
+// Columns returns the columns of the result.
 func (s *Stream) Columns() []Column { return s.exchange.columns }
 
-// Next moves to the next row. False: there is none, or Err is set.
+// Next advances to the next row. It returns false at the end of the result or on an error; see Err.
 func (s *Stream) Next() bool {
 	if s.first {
 		s.first = false
@@ -78,17 +78,17 @@ func (s *Stream) Next() bool {
 	return ok
 }
 
-// Row is the row that Next has found, with cells as in Rows. It is valid until the next
-// call of Next.
+// Row returns the current row, with the cell types described at Rows. The slice is valid until the
+// next call to Next.
 func (s *Stream) Row() []any { return s.exchange.row }
 
-// Err is what ended the stream before its end.
+// Err returns the error that ended the stream early, or nil.
 func (s *Stream) Err() error { return s.err }
 
-// Close lets go of the connection.
+// Close releases the connection.
 func (s *Stream) Close() { s.exchange.close() }
 
-// exchange is the answer of one host to a statement, and the response that carries it.
+// exchange pairs one host's HTTP response to a statement with the decoder that reads it.
 type exchange struct {
 	answer
 	*response
@@ -117,27 +117,29 @@ func (c *Client) exchange(ctx context.Context, host, statement string, patience 
 	return x, nil
 }
 
-// codeNoVgroup is the refusal of a host that lacks a replica, which another may have.
+// codeNoVgroup is the error code of a host that lacks a replica, which another host may have.
 const codeNoVgroup = 0x0332
 
-// Get asks for a page that is no answer to a statement, of whichever host has it. It
-// may be read for as long as some of it comes in time, and must be closed.
+// Get requests an API path other than the SQL endpoint, failing over between hosts, and returns the
+// response body. Timeout applies to each read, not to the whole body. The caller must close the body.
 func (c *Client) Get(ctx context.Context, path string) (io.ReadCloser, error) {
 	return c.transfer(ctx, http.MethodGet, path, nil, true)
 }
 
-// Post is Get with a body, which may be sent twice.
+// Post is like Get but sends a POST with body. The request may be sent more than once.
 func (c *Client) Post(ctx context.Context, path string, body []byte) (io.ReadCloser, error) {
 	return c.transfer(ctx, http.MethodPost, path, body, true)
 }
 
-// PostOnce is like Post, but gives up as soon as every host has been asked and one has refused.
+// PostOnce is like Post, but stops retrying once every host has been tried and at least one has
+// rejected the request.
 func (c *Client) PostOnce(ctx context.Context, path string, body []byte) (io.ReadCloser, error) {
 	return c.transfer(ctx, http.MethodPost, path, body, false)
 }
 
-// transfer asks one host after the other, of the first cluster only: a page names its vgroups and entries.
-// When it gives up, it prefers a host's refusal to the error of a host that is down.
+// transfer sends a request to one host after another until one succeeds. It uses only the primary
+// cluster, because the requests refer to that cluster's vgroups and log entries. When it runs out of
+// retries, it prefers a host's rejection to the error of a host that is down.
 func (c *Client) transfer(ctx context.Context, method, path string, body []byte, patient bool) (io.ReadCloser, error) {
 	began, pause := time.Now(), firstPause
 	var refusal error

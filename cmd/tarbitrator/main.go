@@ -1,8 +1,7 @@
-// Command tarbitrator is the third vote of clusters with two data hosts: it
-// remembers votes and positions, and never data.
+// Command tarbitrator provides the third vote for clusters with two data hosts. It stores votes
+// and log positions, never data.
 //
-// It turns flags and signals into calls of package arbitrator; it holds no
-// rule.
+// The command handles only flags and signals. The voting rules are in package arbitrator.
 package main
 
 import (
@@ -29,7 +28,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/version"
 )
 
-// The exit codes of DESIGN: what a script can tell apart.
+// Exit codes, as specified in DESIGN. Scripts use them to distinguish failures.
 const (
 	exitFailed      = 1
 	exitUsage       = 2
@@ -42,14 +41,14 @@ func main() {
 	os.Exit(run(ctx, os.Args))
 }
 
-// run is main without the process: it returns the exit code.
+// run executes the command line args and returns the exit code.
 func run(ctx context.Context, args []string) int {
 	err := app().RunContext(ctx, args)
 	if err == nil {
 		return 0
 	}
-	if err.Error() != "" { // else the exit code says all
-		logqueue.Say(os.Stderr, fmt.Sprintf("tarbitrator: %v", err)) // a full pipe does not hold the end up
+	if err.Error() != "" { // an empty message reports only the exit code
+		logqueue.Say(os.Stderr, fmt.Sprintf("tarbitrator: %v", err)) // a full pipe must not block the exit
 	}
 	if code, ok := errors.AsType[cli.ExitCoder](err); ok {
 		return code.ExitCode()
@@ -81,7 +80,7 @@ func app() *cli.App {
 		},
 		HideHelpCommand: true,
 		OnUsageError:    usage,
-		ExitErrHandler:  func(*cli.Context, error) {}, // run prints
+		ExitErrHandler:  func(*cli.Context, error) {}, // run prints the error
 		Action: func(c *cli.Context) error {
 			if c.Args().Present() {
 				return usageError("unknown command %q (see tarbitrator --help)", c.Args().First())
@@ -90,7 +89,7 @@ func app() *cli.App {
 			if err != nil {
 				return err
 			}
-			if file := c.String("enrol-key"); file != "" { // while this is still the user who started it
+			if file := c.String("enrol-key"); file != "" { // read before privileges are dropped
 				if conf.enrolKey, err = keyfile.Read(file); err != nil {
 					return usageError("enrol-key: %w", err)
 				}
@@ -111,19 +110,20 @@ func app() *cli.App {
 	}
 }
 
-// env is the variable that sets a flag: what a service is told in /etc/default/tarbitrator.
+// env returns the environment variable for a flag. The service reads these variables from
+// /etc/default/tarbitrator.
 func env(name string) []string { return []string{"TARBITRATOR_" + name} }
 
 func usageError(format string, args ...any) error {
 	return cli.Exit(fmt.Errorf(format, args...), exitUsage)
 }
 
-// config is what the flags say.
+// config holds the parsed flags.
 type config struct {
 	listen   string
 	dataDir  string
 	http     string
-	httpGive bool // --http was given: failing to listen there is an error
+	httpGive bool // --http was set, so a failure to listen on it is fatal
 	enrolKey peer.Secret
 }
 
@@ -156,9 +156,8 @@ func parse(c *cli.Context) (config, error) {
 	return conf, nil
 }
 
-// openLog is where messages go: to the journal of systemd or standard error, which can't
-// hold the arbitrator up. The death of whoever reads it does not end the arbitrator.
-// Whoever ends the process calls flush before.
+// openLog returns a non-blocking logger that writes to the systemd journal or to standard error.
+// The process keeps running if the reader of the log exits. Call flush before exiting.
 func openLog(details bool) (log *slog.Logger, flush func()) {
 	level := slog.LevelInfo
 	if details {
@@ -172,7 +171,7 @@ func openLog(details bool) (log *slog.Logger, flush func()) {
 	return slog.New(slog.NewTextHandler(stderr, &slog.HandlerOptions{Level: level})), func() { logqueue.Close(stderr) }
 }
 
-// keyCommand makes a key and says what to do with it.
+// keyCommand returns the command that generates a key and prints how to install it.
 func keyCommand(usage cli.OnUsageErrorFunc) *cli.Command {
 	return &cli.Command{
 		Name: "key", Usage: "make a key, with which clusters enrol or hosts join, and say what to do with it", ArgsUsage: "[FILE]",

@@ -30,12 +30,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
-// memoryLimit is where garbage is collected more eagerly: a thousand clusters fit below.
+// memoryLimit is the soft memory limit of the Go runtime. A thousand clusters fit within it.
 const memoryLimit = 96 << 20
 
 // serve runs an arbitrator until ctx ends.
 func serve(ctx context.Context, flags config, log *slog.Logger) error {
-	debug.SetGCPercent(50) // memory is dearer here than time
+	debug.SetGCPercent(50) // trade CPU time for memory
 	debug.SetMemoryLimit(memoryLimit)
 	for {
 		err := serveDirectory(ctx, flags, log)
@@ -46,7 +46,7 @@ func serve(ctx context.Context, flags config, log *slog.Logger) error {
 	}
 }
 
-// serveDirectory runs an arbitrator for as long as its directory has one identity.
+// serveDirectory runs an arbitrator until life ends or the data directory gets a new identity.
 func serveDirectory(life context.Context, flags config, log *slog.Logger) error {
 	l, err := listen(flags.listen)
 	if err != nil {
@@ -97,7 +97,7 @@ func openStore(dir string) (*arbitrator.Store, error) {
 			return nil, fmt.Errorf("data directory %s is that of a data host: give the arbitrator its own with --data-dir", dir)
 		}
 	}
-	entries, _ := os.ReadDir(dir) // what is wrong with it shows below
+	entries, _ := os.ReadDir(dir) // opening the store below reports any error
 	if !slices.ContainsFunc(entries, func(e os.DirEntry) bool { return filepath.Ext(e.Name()) == wal.SegmentSuffix }) {
 		if err := mounts.Check(dir); err != nil {
 			return nil, err
@@ -121,12 +121,12 @@ func openStore(dir string) (*arbitrator.Store, error) {
 
 // ---- HTTP ----
 
-// listenHTTP returns nil without an error when the default address is taken:
-// votes matter more than metrics.
+// listenHTTP opens the HTTP listener. If the default address is unavailable, it returns nil and no
+// error, because voting matters more than metrics.
 func listenHTTP(flags config, main net.Listener, log *slog.Logger) (net.Listener, error) {
 	addr := flags.http
 	if tcp, ok := main.Addr().(*net.TCPAddr); ok && !flags.httpGive {
-		addr = fmt.Sprintf("127.0.0.1:%d", tcp.Port+1) // the port may have been drawn by the kernel
+		addr = fmt.Sprintf("127.0.0.1:%d", tcp.Port+1) // the kernel may have chosen the port
 	}
 	l, err := net.Listen("tcp", addr)
 	if err == nil {
@@ -154,12 +154,13 @@ func serveHTTP(ctx context.Context, l net.Listener, h http.Handler, log *slog.Lo
 
 // ---- systemd ----
 
-// pulseEvery is how often systemd hears what this program does. Its watchdog waits for
-// several times as long.
+// pulseEvery is the interval between notifications to systemd. The watchdog timeout is several
+// times as long.
 const pulseEvery = 3 * time.Second
 
-// watch tells systemd, if it has started this program, that the arbitrator is ready, alive
-// and, when life has ended, stopping. Alive means that the machine's loop answers.
+// watch sends readiness and watchdog notifications to systemd, if systemd started this process.
+// It notifies the watchdog only while the server's event loop responds. It sends the stopping
+// notification once life has ended.
 func watch(ctx, life context.Context, server *arbitrator.Server, log *slog.Logger) {
 	notify := func(state string) {
 		if _, err := daemon.SdNotify(false, state); err != nil {
@@ -182,7 +183,7 @@ func watch(ctx, life context.Context, server *arbitrator.Server, log *slog.Logge
 	}
 }
 
-// activity is a line for whoever asks systemd.
+// activity returns the one-line status that systemd displays.
 func activity(s arbitrator.Status) string {
 	line := fmt.Sprintf("votes for %d clusters", len(s.Clusters))
 	if len(s.Clusters) == 1 {
@@ -197,14 +198,14 @@ func activity(s arbitrator.Status) string {
 	return line
 }
 
-// activated are the sockets that systemd has opened. They are kept for the life of the process:
-// the garbage collector closes a file that nobody holds.
+// activated returns the sockets passed by systemd. It keeps them for the life of the process,
+// because the garbage collector closes unreferenced files.
 var activated = sync.OnceValue(func() []*os.File { return activation.Files(false) })
 
 // listen opens the port, or takes the one that systemd has opened (tarbitratord.socket).
 func listen(addr string) (net.Listener, error) {
 	if given := activated(); len(given) > 0 {
-		return net.FileListener(given[0]) // a copy: the directory may begin anew
+		return net.FileListener(given[0]) // duplicates the socket, so a renewed directory can reuse it
 	}
 	l, err := net.Listen("tcp", addr)
 	if err != nil {
@@ -216,9 +217,10 @@ func listen(addr string) (net.Listener, error) {
 // serviceFile has the flags of the service, as environment variables.
 const serviceFile = "/etc/default/tarbitrator"
 
-// placeFlags tell one arbitrator of a machine from another.
+// placeFlags are the flags that distinguish arbitrators on the same machine.
 var placeFlags = []string{"port", "http", "bind", "data-dir"}
 
+// namesPlace reports whether c sets any of placeFlags.
 func namesPlace(c *cli.Context) bool {
 	return slices.ContainsFunc(c.LocalFlagNames(), func(name string) bool { return slices.Contains(placeFlags, name) })
 }
@@ -237,7 +239,8 @@ func withTarget(action func(*cli.Context, config) error) cli.ActionFunc {
 	}
 }
 
-// target is the arbitrator that a tool is to look at: the service, unless flags name another.
+// target returns the configuration of the arbitrator to examine. It uses the settings of the
+// service unless one of placeFlags is set.
 func target(c *cli.Context) (config, error) {
 	text, err := os.ReadFile(serviceFile)
 	if err != nil || slices.ContainsFunc(c.Lineage(), namesPlace) {

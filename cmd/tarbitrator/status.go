@@ -19,7 +19,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/cli/screen"
 )
 
-// status prints what the arbitrator whose HTTP address is addr serves.
+// status prints the status of the arbitrator whose HTTP address is addr.
 func status(ctx context.Context, w io.Writer, addr string) error {
 	st, err := fetch(ctx, addr)
 	if err != nil {
@@ -29,7 +29,7 @@ func status(ctx context.Context, w io.Writer, addr string) error {
 	return err
 }
 
-// fetch asks the arbitrator whose HTTP address is addr.
+// fetch requests the status of the arbitrator whose HTTP address is addr.
 func fetch(ctx context.Context, addr string) (st arbitrator.Status, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
@@ -51,7 +51,7 @@ func fetch(ctx context.Context, addr string) (st arbitrator.Status, err error) {
 	return st, nil
 }
 
-// shownClusters bounds the list; those that something is wrong with come first.
+// shownClusters is the maximum number of clusters listed. Clusters with problems come first.
 const shownClusters = 20
 
 // statusScreen draws the status on one screen. It is a pure function.
@@ -88,7 +88,7 @@ func statusScreen(st arbitrator.Status, now time.Time, paint screen.Paint) strin
 	return p.String()
 }
 
-// wrong counts what is wrong with a cluster.
+// wrong returns the number of problems of a cluster.
 func wrong(c arbitrator.ClusterStatus) int {
 	alone := arbitrator.Status{Disk: arbitrator.Disk{State: arbitrator.DiskOK}, Clusters: []arbitrator.ClusterStatus{c}}
 	return len(alone.Findings()) + c.Data.Async + c.Data.Leaderless
@@ -136,7 +136,7 @@ func printCluster(p *screen.Page, c arbitrator.ClusterStatus, now time.Time) {
 	p.Wrapped("  details  ", "tnode status -h "+informant(c.Hosts))
 }
 
-// dataText says how safe data is where not everything is in sync.
+// dataText describes the replication state of a cluster whose groups are not all in sync.
 func dataText(c arbitrator.ClusterStatus) string {
 	d, unknown := c.Data, "not known, no leader has spoken to this arbitrator lately"
 	if !slices.ContainsFunc(c.Hosts, func(h arbitrator.HostStatus) bool { return !h.Connected }) {
@@ -163,7 +163,8 @@ func dataText(c arbitrator.ClusterStatus) string {
 	return strings.Join(parts, "; ")
 }
 
-// informant names the host that knows most of those that can be asked.
+// informant returns the name of the best host to query for details. It prefers hosts that are
+// connected and lead more groups.
 func informant(hosts []arbitrator.HostStatus) string {
 	if len(hosts) == 0 {
 		return "HOST"
@@ -180,8 +181,8 @@ func informant(hosts []arbitrator.HostStatus) string {
 	return best.EndPoint
 }
 
-// shownFindings bounds what to do at once: when more than these are wrong the
-// cause is nearer than any of them.
+// shownFindings is the maximum number of alarms printed. A larger number of alarms probably has a
+// common cause.
 const shownFindings = 8
 
 func printFindings(p *screen.Page, found []alarm.Finding) {
@@ -200,13 +201,13 @@ func printFindings(p *screen.Page, found []alarm.Finding) {
 	}
 }
 
-// leastRoom is what the votes of many clusters take.
+// leastRoom is the free disk space, in bytes, needed for the votes of many clusters.
 const leastRoom = 64 << 20
 
-// resolveWithin bounds the questions to the name server, for all hosts together.
+// resolveWithin is the total timeout for the DNS lookups of all hosts.
 const resolveWithin = 5 * time.Second
 
-// doctorCommand looks at this machine before, or while, it is an arbitrator.
+// doctorCommand returns the command that checks this machine, whether or not an arbitrator runs.
 func doctorCommand(onUsageError cli.OnUsageErrorFunc, flags ...cli.Flag) *cli.Command {
 	return &cli.Command{
 		Name:         "doctor",
@@ -224,12 +225,12 @@ func doctorCommand(onUsageError cli.OnUsageErrorFunc, flags ...cli.Flag) *cli.Co
 	}
 }
 
-// examine looks for what is wrong with this machine as an arbitrator, and returns the exit
-// code of a monitoring plugin.
+// examine checks whether this machine is fit to run an arbitrator and prints the findings. It
+// returns a monitoring plugin exit code.
 func examine(ctx context.Context, w io.Writer, conf config, json bool) (int, error) {
 	var list []doctor.Finding
 	switch st, err := fetch(ctx, conf.http); {
-	case err != nil: // it does not run, or is another program
+	case err != nil: // not running, or another program has the port
 		list = append(list, doctor.Listen(conf.listen, "--port or --bind"), doctor.Finding{Check: "service", Level: doctor.Warning, What: "tarbitrator does not run here", Next: "systemctl enable --now tarbitratord"})
 	default:
 		list = append(list, doctor.Finding{Check: "service", What: activity(st)})
@@ -242,7 +243,8 @@ func examine(ctx context.Context, w io.Writer, conf config, json bool) (int, err
 	return int(doctor.Worst(list)), doctor.Print(w, list, json)
 }
 
-// troubles are the alarms of an arbitrator that runs, and the data hosts on its own machine.
+// troubles returns a finding for each alarm of a running arbitrator, and for each connected data
+// host that shares its machine.
 func troubles(ctx context.Context, st arbitrator.Status) (list []doctor.Finding) {
 	for _, f := range st.Findings() {
 		level := doctor.Warning

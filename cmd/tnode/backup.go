@@ -143,7 +143,7 @@ func timeRange(c *cli.Context) (from, to time.Time, err error) {
 	return from, to, err
 }
 
-// onlyArgument is the one argument that a command takes.
+// onlyArgument returns the command's single argument, or a usage error.
 func onlyArgument(c *cli.Context) (string, error) {
 	if c.NArg() != 1 {
 		return "", usage(c, errors.New("name one directory, or -; options stand before it"), false)
@@ -151,10 +151,11 @@ func onlyArgument(c *cli.Context) (string, error) {
 	return c.Args().First(), nil
 }
 
-// patience is how long a backup or a restore that has begun waits for a host to come back.
+// patience is how long a running backup or restore waits for an unreachable host.
 const patience = time.Minute
 
-// dial makes a client by the flags of hostFlags, once a host has answered.
+// dial returns a client configured by hostFlags. It first checks that a host responds, so that a
+// wrong address fails quickly.
 func dial(c *cli.Context) (*client.Client, error) {
 	config, err := connection(c)
 	if err != nil {

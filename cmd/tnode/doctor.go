@@ -17,7 +17,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host"
 )
 
-// doctorCommand looks at this machine before, or while, it is a data host.
+// doctorCommand returns the command that checks this machine, whether or not a data host runs.
 func doctorCommand() *cli.Command {
 	return &cli.Command{
 		Name: "doctor", Usage: "look for what is wrong with this host and the way to the others, and say how to mend it",
@@ -55,14 +55,14 @@ func doctorCommand() *cli.Command {
 	}
 }
 
-// running is the process that serves a data directory; zero: there is none.
+// running returns the PID of the process that serves dataDir, or 0 if there is none.
 func running(ctx context.Context, dataDir string) (pid int, err error) {
 	conn, err := api.DialSocket(ctx, dataDir)
 	if errors.Is(err, unix.EACCES) {
 		return 0, fmt.Errorf("%w: run this as root or as the user of tnode; try sudo", err)
 	}
 	if err != nil {
-		return 0, nil // whatever it is, nothing serves
+		return 0, nil // any other error means that no host is serving
 	}
 	defer conn.Close()
 	socket, ok := conn.(*net.UnixConn)
@@ -82,7 +82,7 @@ func running(ctx context.Context, dataDir string) (pid int, err error) {
 	return int(peer.Pid), nil
 }
 
-// ownStatus asks the host on this machine over its socket, where nobody needs a password.
+// ownStatus requests the status of the local host over its Unix socket, which needs no password.
 func ownStatus(ctx context.Context, own conf.Config) (*client.Status, error) {
 	config := client.DefaultConfig()
 	config.User, config.EndPoints = "", []string{own.EndPoint()}

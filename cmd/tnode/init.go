@@ -28,7 +28,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/api"
 )
 
-// initCommand writes what makes this machine a host of a cluster into its configuration.
+// initCommand returns the command that writes the cluster settings to the configuration file.
 func initCommand() *cli.Command {
 	return &cli.Command{
 		Name: "init", Usage: "write the configuration of this host", ArgsUsage: "HOST [HOST]",
@@ -85,7 +85,7 @@ func initCommand() *cli.Command {
 	}
 }
 
-// askHosts asks what the command line did not say.
+// askHosts prompts for the data hosts and the arbitrator.
 func askHosts(c *cli.Context) (hosts []string, arbitrator string, err error) {
 	in := bufio.NewReader(os.Stdin)
 	ask := func(question string) string {
@@ -105,10 +105,11 @@ func askHosts(c *cli.Context) (hosts []string, arbitrator string, err error) {
 	return hosts, arbitrator, err
 }
 
-// resolveWithin bounds the questions to the name server.
+// resolveWithin is the total timeout for DNS lookups.
 const resolveWithin = 5 * time.Second
 
-// ownName is which of the hosts this machine is, by its name or its addresses.
+// ownName returns the name of the one element of hosts that matches this machine's host name or
+// addresses.
 func ownName(ctx context.Context, hosts []string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, resolveWithin)
 	defer cancel()
@@ -136,6 +137,7 @@ func ownName(ctx context.Context, hosts []string) (string, error) {
 	return own[0], nil
 }
 
+// leadsTo reports whether host resolves to one of addresses.
 func leadsTo(ctx context.Context, host string, addresses []net.Addr) bool {
 	found, err := net.DefaultResolver.LookupIPAddr(ctx, host)
 	if err != nil {
@@ -151,8 +153,8 @@ func leadsTo(ctx context.Context, host string, addresses []net.Addr) bool {
 	return false
 }
 
-// writeConfig changes the settings in the configuration file, if the whole of it is right
-// then, and says what comes next. The file is replaced, never half written.
+// writeConfig applies settings to the configuration file and prints the next steps. It writes
+// nothing if the result is invalid, and it replaces the file atomically.
 func writeConfig(c *cli.Context, settings []conf.Setting) error {
 	path := configFile(c.String("config"))
 	old, err := os.ReadFile(path)
@@ -161,7 +163,7 @@ func writeConfig(c *cli.Context, settings []conf.Setting) error {
 	}
 	text := conf.Edit(cmp.Or(string(old), conf.File()), settings...)
 	if conf.IsSet(text, "secondEp") && !conf.IsSet(text, "replica") {
-		// Applications rarely say REPLICA, and a pair exists to survive the loss of a host.
+		// Applications rarely specify REPLICA, and a pair exists to survive the loss of a host.
 		replica := conf.Setting{Key: "replica", Value: "2"}
 		text, settings = conf.Edit(text, replica), append(settings, replica)
 	}
@@ -232,7 +234,7 @@ func serviceGID() (gid int, ok bool) {
 	return gid, err == nil
 }
 
-// passwordCommand is for who has lost the password of root.
+// passwordCommand returns the command that resets a lost password.
 func passwordCommand() *cli.Command {
 	return &cli.Command{
 		Name: "password", Usage: "give root, or another user, a new password when the old one is lost",
@@ -242,7 +244,7 @@ func passwordCommand() *cli.Command {
 			&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "`USER` who gets it", Value: "root"},
 		},
 		Action: func(c *cli.Context) error {
-			if c.Args().Present() { // not repeated here: it may be the password
+			if c.Args().Present() { // do not echo the argument: it may be the password
 				return usage(c, errors.New("the password is no argument, others could see it: it is asked for"), false)
 			}
 			config, _, err := readConfig(c.String("config"))
@@ -266,7 +268,7 @@ func passwordCommand() *cli.Command {
 	}
 }
 
-// newPassword asks twice, or reads one line if nobody is there to ask.
+// newPassword prompts for a password twice. If standard input is not a terminal, it reads one line.
 func newPassword(ctx context.Context, name string) (string, error) {
 	if !term.IsTerminal(int(os.Stdin.Fd())) {
 		line, err := bufio.NewReader(os.Stdin).ReadString('\n')
@@ -289,12 +291,12 @@ func newPassword(ctx context.Context, name string) (string, error) {
 	return first, nil
 }
 
-// passwordWithin bounds how long the cluster may take. Without a master the host says after
-// maxRetryWaitTime what it waits for.
+// passwordWithin is the timeout of a password change. If there is no master, the host returns an
+// error with the cause after maxRetryWaitTime.
 const passwordWithin = time.Minute
 
-// ownAnswers reports why nothing can be asked of the host that runs here, through the
-// socket in its data directory: whoever may open that needs no password.
+// ownAnswers checks that the local host accepts connections on the Unix socket in its data
+// directory. A caller that can open this socket needs no password.
 func ownAnswers(ctx context.Context, dataDir string) error {
 	conn, err := api.DialSocket(ctx, dataDir)
 	switch {
@@ -306,7 +308,7 @@ func ownAnswers(ctx context.Context, dataDir string) error {
 	return conn.Close()
 }
 
-// setPassword gives a user another password. It asks once: the host has the patience.
+// setPassword changes a user's password. It sends one request, because the host itself retries.
 func setPassword(ctx context.Context, dataDir, name, password string) error {
 	ctx, cancel := context.WithTimeout(ctx, passwordWithin)
 	defer cancel()
@@ -338,8 +340,8 @@ func setPassword(ctx context.Context, dataDir, name, password string) error {
 	return nil
 }
 
-// askPassword reads a line from the terminal and does not show it. Ctrl-C ends
-// that, and the terminal shows again what is typed.
+// askPassword reads a line from the terminal without echo. If ctx ends, as it does on Ctrl-C, it
+// restores the terminal and returns an error.
 func askPassword(ctx context.Context, prompt string) (string, error) {
 	terminal := int(os.Stdin.Fd())
 	before, err := term.GetState(terminal)
@@ -353,7 +355,7 @@ func askPassword(ctx context.Context, prompt string) (string, error) {
 		err  error
 	}
 	answers := make(chan answer, 1)
-	go func() { // it ends with the process if nothing is typed
+	go func() { // without input, this goroutine runs until the process exits
 		line, err := term.ReadPassword(terminal)
 		answers <- answer{line, err}
 	}()
@@ -364,7 +366,7 @@ func askPassword(ctx context.Context, prompt string) (string, error) {
 		}
 		return string(a.line), nil
 	case <-ctx.Done():
-		_ = term.Restore(terminal, before) // the process ends
+		_ = term.Restore(terminal, before) // the process is about to exit
 		return "", errors.New("interrupted")
 	}
 }

@@ -1,4 +1,4 @@
-// Command tnode is a data host, and the tools that speak to one.
+// Command tnode runs a data host and provides the client and administration tools.
 package main
 
 import (
@@ -27,7 +27,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/query"
 )
 
-// Exit codes. They are part of the face: scripts rely on them.
+// Exit codes. They are part of the public interface: scripts rely on them.
 const (
 	exitFailed      = 1
 	exitUsage       = 2
@@ -52,13 +52,13 @@ func run(ctx context.Context, args []string) int {
 		coded = &exitError{exitFailed, err}
 	}
 	if coded.err != nil {
-		logqueue.Say(os.Stderr, fmt.Sprintf("tnode: %v", coded.err)) // a full pipe does not hold the end up
+		logqueue.Say(os.Stderr, fmt.Sprintf("tnode: %v", coded.err)) // a full pipe must not block the exit
 	}
 	return coded.code
 }
 
 func app() *cli.App {
-	// -h is the host of the shell, as users of such shells expect.
+	// Free -h for --host, as users of other SQL shells expect.
 	cli.HelpFlag = &cli.BoolFlag{Name: "help", Usage: "show help"}
 	cli.VersionFlag = &cli.BoolFlag{Name: "version", Aliases: []string{"V"}, Usage: "print the version"}
 	cli.VersionPrinter = func(c *cli.Context) {
@@ -68,7 +68,7 @@ func app() *cli.App {
 		Name: "tnode", Usage: "a data host of a time-series cluster for two servers",
 		Version: version.Build(), HideHelpCommand: true,
 		Commands:       []*cli.Command{initCommand(), doctorCommand(), startCommand(), sqlCommand(), demoCommand(), statusCommand(), safeCommand(), drainCommand(), undrainCommand(), backupCommand(), restoreCommand(), replicaCommand(), recoverCommand(), skipEntryCommand(), passwordCommand()},
-		ExitErrHandler: func(*cli.Context, error) {}, // the code is chosen below
+		ExitErrHandler: func(*cli.Context, error) {}, // run chooses the exit code
 		OnUsageError:   usage,
 		Action: func(c *cli.Context) error {
 			if c.Args().Present() {
@@ -87,7 +87,7 @@ func app() *cli.App {
 	return app
 }
 
-// plain leaves "(default: false)" out of the help: what else would a switch be.
+// plain omits the redundant "(default: false)" from the help text of boolean flags.
 func plain(flags []cli.Flag) {
 	for _, flag := range flags {
 		if b, ok := flag.(*cli.BoolFlag); ok {
@@ -96,8 +96,7 @@ func plain(flags []cli.Flag) {
 	}
 }
 
-// exitError ends the process with a code. Without an error there is nothing
-// left to say.
+// exitError is an error with a process exit code. If err is nil, no message is printed.
 type exitError struct {
 	code int
 	err  error
@@ -158,7 +157,7 @@ func start(c *cli.Context) error {
 		return err
 	}
 	if n := threads(runtime.GOMAXPROCS(0), os.Getenv("GOMAXPROCS")); n != runtime.GOMAXPROCS(0) {
-		runtime.GOMAXPROCS(n) // otherwise the runtime goes on following the cgroup's limit
+		runtime.GOMAXPROCS(n) // call only on a change: it stops the runtime from tracking the cgroup limit
 	}
 	node.LimitHeap()
 	defer runtime.KeepAlive(ballast())
@@ -179,7 +178,7 @@ func start(c *cli.Context) error {
 	if what, next := exposedSecret(c.String("config"), config); what != "" {
 		log.Warn("configuration exposes a key", "what", what, "next", next)
 	}
-	notify := func(state string) { // systemd, if it has started this
+	notify := func(state string) { // a no-op unless started by systemd
 		if _, err := daemon.SdNotify(false, state); err != nil {
 			log.Warn("systemd was not told", "state", state, "err", err)
 		}
@@ -193,10 +192,12 @@ func start(c *cli.Context) error {
 	}, log)
 }
 
-// threads is how many threads may run Go code at once, where the runtime has taken now
-// and the environment has said said. On a machine with one processor that is one: a
-// long computation, as for a copy, holds everything else up until Go interrupts it,
-// 10 ms and more at a time. Between two the kernel shares the processor fairly.
+// threads returns the GOMAXPROCS value to use. now is the runtime's choice and said is the
+// environment variable, which takes precedence if set.
+//
+// The minimum is two. With one thread, a long computation such as a snapshot blocks all other
+// goroutines until Go preempts it, for 10 ms or more at a time. With two threads, the kernel shares
+// a single processor fairly.
 func threads(now int, said string) int {
 	if said != "" {
 		return now
@@ -204,9 +205,10 @@ func threads(now int, said string) int {
 	return max(now, 2)
 }
 
-// ballast is memory that is never touched, and so takes none. Go collects garbage whenever the heap
-// has doubled, which a small one does many times a second under load; with this it has 32 MiB more
-// to go. Whoever has tuned the collector gets what they asked for.
+// ballast returns a heap ballast, which is never touched and so uses no physical memory. Go
+// collects garbage whenever the heap has doubled, and a small heap doubles many times a second
+// under load. The ballast allows 32 MiB more between collections. It is nil if GOGC or GOMEMLIMIT
+// is set.
 func ballast() []byte {
 	if os.Getenv("GOGC") != "" || os.Getenv("GOMEMLIMIT") != "" {
 		return nil
@@ -266,10 +268,9 @@ func readConfig(path string) (conf.Config, []string, error) {
 	return config, warnings, nil
 }
 
-// openLog is where messages go: to standard error, or the journal of systemd, and to a file
-// in the directory of logs. Neither can hold the host up, nor the other one, and the death of
-// whoever reads standard error does not end it. Whoever ends the process calls
-// flush before.
+// openLog returns a logger that writes to a file in the log directory, and to the systemd journal
+// or standard error. A slow destination blocks neither the host nor the other destination. The
+// process keeps running if the reader of standard error exits. Call flush before exiting.
 func openLog(config conf.Config) (log *slog.Logger, flush func(), err error) {
 	f, late, err := node.OpenLog(config.LogDir)
 	if errors.Is(err, fs.ErrPermission) {

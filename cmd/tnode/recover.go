@@ -25,7 +25,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// recoverCommand is R35: the last host goes on alone.
+// recoverCommand returns the command that lets the last surviving host serve alone (R35).
 func recoverCommand() *cli.Command {
 	return &cli.Command{
 		Name: "recover", Usage: "let this stopped host go on alone when the other data hosts are lost for good",
@@ -69,23 +69,23 @@ func recoverCommand() *cli.Command {
 	}
 }
 
-// accepted is what the operator has said, and where to ask for the rest.
+// accepted holds the confirmations given as flags, and the reader for interactive ones.
 type accepted struct {
 	loss          bool
 	vouched       recovery.Vouched
-	otherSurvivor bool // is lost, if there is one
+	otherSurvivor bool // any other survivor is confirmed lost
 	in            *bufio.Reader
 }
 
-// confirm has the operator type a phrase. Ctrl-C is no consent.
+// confirm requires the operator to type phrase, unless a.loss is set. Ctrl-C declines.
 func (a accepted) confirm(ctx context.Context, phrase string, out io.Writer) error {
 	if a.loss {
 		return nil
 	}
 	fmt.Fprintf(out, "\nType %q to go on: ", phrase)
 	lines := make(chan string, 1)
-	go func() { // it ends with the process if nothing is typed
-		line, _ := a.in.ReadString('\n') // what was not typed is no consent
+	go func() { // without input, this goroutine runs until the process exits
+		line, _ := a.in.ReadString('\n') // a read error only shortens the line
 		lines <- strings.TrimSpace(line)
 	}()
 	select {
@@ -136,8 +136,8 @@ The arbitrator takes part again by itself once there are two data hosts.
 	return nil
 }
 
-// fence gets the arbitrator's permission. That others have gone on is overruled only by
-// an operator who knows it, and by name.
+// fence obtains the arbitrator's permission to serve alone. If another host has continued without
+// this one, the operator must explicitly confirm that it is lost too.
 func fence(ctx context.Context, r *recovery.StoppedHost, a accepted, lost string, out io.Writer) error {
 	fmt.Fprintln(out, "\nAsking the arbitrator whether this host may go on alone. It looks for others for some seconds.")
 	err := r.Fence(ctx, a.vouched)

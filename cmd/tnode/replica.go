@@ -16,7 +16,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/printable"
 )
 
-// exitUndecided is that of tnode replica check while rows change under it.
+// exitUndecided is the exit code of tnode replica check when concurrent writes prevent a verdict.
 const exitUndecided = 4
 
 func replicaCommand() *cli.Command {
@@ -72,7 +72,7 @@ const someOrAll = "[ID [DATABASE...]]"
 
 type replicaAction func(c *cli.Context, t *replica.Tool, args []string) error
 
-// replicaVerb gives a command what all of tnode replica have.
+// replicaVerb adds the flags and setup that all tnode replica subcommands share to command.
 func replicaVerb(act replicaAction, command *cli.Command) *cli.Command {
 	from := &cli.StringFlag{Name: "from", Aliases: []string{"f"}, Usage: "`HOSTS` of the source, with commas: a:6030, a:6041 or https://a:6041"}
 	asJSON := &cli.BoolFlag{Name: "json", Usage: "print it as JSON, for programs"}
@@ -103,7 +103,7 @@ func replicaVerb(act replicaAction, command *cli.Command) *cli.Command {
 	return command
 }
 
-// onDatabases is the action of a command that takes someOrAll.
+// onDatabases returns the action of a command whose arguments have the form someOrAll.
 func onDatabases(act func(t *replica.Tool, ctx context.Context, ids, databases []string) error) replicaAction {
 	return func(c *cli.Context, t *replica.Tool, args []string) error {
 		n := min(len(args), 1)
@@ -153,7 +153,7 @@ func toFlag() cli.Flag {
 	return &cli.StringFlag{Name: "to", Aliases: []string{"t"}, Usage: "`HOSTS` of the sink, likewise; its other hosts are found, unless these are URLs"}
 }
 
-// sinkFlags say where the way into the sink is not that into the source.
+// sinkFlags returns the flags that override the source's credentials and CA for the sink.
 func sinkFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{Name: "sink-user", Usage: "`USER` at the sink, if it is another one"},
@@ -172,7 +172,7 @@ func sourceAccess(c *cli.Context) (a replica.Access, err error) {
 		if c.IsSet("host") || c.IsSet("port") || c.IsSet("config") {
 			return a, usage(c, errors.New("-f names the source: leave -h, -P and -c out"), false)
 		}
-		if err := c.Set("host", "localhost"); err != nil { // so the socket of this machine is left alone
+		if err := c.Set("host", "localhost"); err != nil { // prevents connection from using the local Unix socket
 			return a, err
 		}
 	}
@@ -196,7 +196,7 @@ func sinkAccess(c *cli.Context, source client.Config) (a replica.Access, err err
 		}
 	}
 	secret := source.Password != client.DefaultConfig().Password
-	if len(a.Hosts) == 0 && !c.IsSet("sink-password-file") && (secret || c.Bool("sink-password")) { // a sink may be somebody else's
+	if len(a.Hosts) == 0 && !c.IsSet("sink-password-file") && (secret || c.Bool("sink-password")) { // the sink may have a different owner
 		a.Config.Password = ""
 		a.Ask = func(hosts string) (string, error) {
 			password, err := askPassword(c.Context, "Password at the sink "+hosts+": ")
@@ -211,7 +211,7 @@ func sinkAccess(c *cli.Context, source client.Config) (a replica.Access, err err
 	return a, err
 }
 
-// authorities is the text of a file of certificates, if one is named.
+// authorities returns the contents of a CA certificate file, or "" if file is empty.
 func authorities(file string) (string, error) {
 	if file == "" {
 		return "", nil
@@ -220,7 +220,8 @@ func authorities(file string) (string, error) {
 	return string(pem), err
 }
 
-// argumentsAmongFlags takes the flags that stand behind an argument, as in "remove ID --force", and returns the rest.
+// argumentsAmongFlags parses flags that follow a positional argument, as in "remove ID --force".
+// It returns the positional arguments.
 func argumentsAmongFlags(c *cli.Context) (args []string, _ error) {
 	for rest := c.Args().Slice(); len(rest) > 0; rest = rest[1:] {
 		if !strings.HasPrefix(rest[0], "-") {

@@ -22,7 +22,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/api"
 )
 
-// hostFlags say which host to speak to, and as whom.
+// hostFlags returns the flags that select a host and the credentials for it.
 func hostFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Value: conf.DefaultFile, Usage: "configuration `FILE` of the host on this machine, or the directory that holds " + conf.FileName + ": without -h and -P that host is asked, and root and its user need no password"},
@@ -38,12 +38,12 @@ func hostFlags() []cli.Flag {
 	}
 }
 
-// errPasswordGiven is for -p SECRET and -pSECRET, as other shells take it. Here
-// it would be in the list of processes and in the history of the user's shell.
+// errPasswordGiven rejects -p SECRET and -pSECRET, which other shells accept. The password would
+// be visible in the process list and in the shell history.
 var errPasswordGiven = errors.New("-p takes no value, it asks for the password: scripts use --password-file")
 
-// hostUsage is usage for commands with hostFlags. It knows how TDengine's shell takes
-// them, -uroot -pSECRET, and repeats no password.
+// hostUsage is like usage, for commands with hostFlags. It recognizes the syntax of TDengine's
+// shell (-uroot -pSECRET) and never echoes a password.
 func hostUsage(c *cli.Context, err error, sub bool) error {
 	text := err.Error()
 	flag, unknown := strings.CutPrefix(text, "flag provided but not defined: -")
@@ -87,7 +87,7 @@ func sqlCommand() *cli.Command {
 	}
 }
 
-// readReconnect reads --reconnect. To give it is to enable it.
+// readReconnect parses --reconnect into r. Setting the flag enables reconnection.
 func readReconnect(c *cli.Context, r *client.Reconnect) error {
 	if r.Enabled = c.IsSet("reconnect"); r.Enabled && !c.IsSet("host") {
 		return errors.New("name the hosts of the first cluster with -h")
@@ -127,7 +127,7 @@ func statusCommand() *cli.Command {
 	}
 }
 
-// checked gives an error the code that it has for a monitoring program, if one asks.
+// checked gives err the monitoring exit code status.Unknown if asked is true.
 func checked(asked bool, err error) error {
 	if asked {
 		return &exitError{int(status.Unknown), err}
@@ -151,18 +151,18 @@ func demoCommand() *cli.Command {
 			}
 			err := demo.Run(c.Context, config)
 			if c.Context.Err() != nil {
-				return &exitError{exitFailed, nil} // stopped by the user, who knows
+				return &exitError{exitFailed, nil} // interrupted by the user; no message needed
 			}
 			return err
 		}),
 	}
 }
 
-// clientConfig reads the flags of hostFlags.
+// clientConfig returns the client configuration from hostFlags. It rejects positional arguments.
 func clientConfig(c *cli.Context) (client.Config, error) {
 	switch {
 	case c.Args().Present() && c.Bool("password"):
-		// It may be the password, and is not repeated.
+		// Do not echo the argument: it may be the password.
 		return client.Config{}, usage(c, errPasswordGiven, false)
 	case c.Args().Present():
 		return client.Config{}, usage(c, fmt.Errorf("unexpected argument %q", c.Args().First()), false)
@@ -193,7 +193,8 @@ func connection(c *cli.Context) (client.Config, error) {
 	return config, err
 }
 
-// passwordOf reads the flags --NAME-file and --NAME, which asks.
+// passwordOf returns the password from the file given by --NAME-file, or prompts for it if --NAME
+// is set. With neither flag, it returns otherwise.
 func passwordOf(c *cli.Context, name, prompt, otherwise string) (string, error) {
 	switch {
 	case c.IsSet(name + "-file"):
@@ -213,8 +214,8 @@ func passwordOf(c *cli.Context, name, prompt, otherwise string) (string, error) 
 	return otherwise, nil
 }
 
-// askSocket has the host on this machine asked, if there is one: over the socket in its
-// data directory where the caller may open that, else over its port.
+// askSocket points config at the local host, if one is configured. It uses the Unix socket in the
+// data directory if the caller can open it, and the HTTP port otherwise.
 func askSocket(c *cli.Context, config *client.Config) error {
 	own, _, err := readConfig(c.String("config"))
 	if err != nil {
@@ -225,7 +226,7 @@ func askSocket(c *cli.Context, config *client.Config) error {
 	}
 	config.EndPoints = []string{net.JoinHostPort(cmp.Or(own.Bind, c.String("host")), fmt.Sprint(own.HTTPPort))}
 	if own.TLSCert != "" && config.TLS == nil {
-		// The certificate may name the host only as others know it.
+		// The certificate may contain only the host's FQDN.
 		if config.TLS, err = client.TLS(own.TLSCert, "", ""); err != nil {
 			return err
 		}
@@ -233,10 +234,10 @@ func askSocket(c *cli.Context, config *client.Config) error {
 	}
 	conn, err := api.DialSocket(c.Context, own.DataDir)
 	if err != nil {
-		return nil //nolint:nilerr // the port tells more: it may be that only a password is missing
+		return nil //nolint:nilerr // fall back to the port, where only a password may be missing
 	}
 	conn.Close()
-	config.TLS = nil // nobody else hears the socket
+	config.TLS = nil // the Unix socket needs no encryption
 	config.Dial = func(ctx context.Context, _ string) (net.Conn, error) { return api.DialSocket(ctx, own.DataDir) }
 	if !c.IsSet("user") && !c.Bool("password") && !c.IsSet("password-file") {
 		config.User = ""
@@ -244,8 +245,8 @@ func askSocket(c *cli.Context, config *client.Config) error {
 	return nil
 }
 
-// reached gives an error its exit code: a refusal by a host is a failure, no
-// answer is another, unless the statement may have run all the same.
+// reached adds an exit code and a hint to a client error. An error response or an unknown outcome
+// exits with exitFailed. No response exits with exitUnreachable.
 func reached(err error) error {
 	var refused *client.Error
 	var unreachable *net.OpError
@@ -304,7 +305,7 @@ func undrainCommand() *cli.Command {
 	}
 }
 
-// onMachine makes the action of a command whose argument is a machine.
+// onMachine returns the action of a command whose single argument is a machine.
 func onMachine(act func(*cli.Context, maintenance.Tool) error) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		if c.NArg() != 1 {

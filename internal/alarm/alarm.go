@@ -1,7 +1,8 @@
-// Package alarm says what an alarm is, and which there are.
+// Package alarm defines the alarm codes and the life cycle of an alarm.
 //
-// It finds nothing: whoever looks at a cluster hands it findings, and a Board
-// makes alarms of those that last. It reads no clock and logs nothing.
+// Callers inspect the cluster and pass their findings to a [Board], which raises an alarm for each
+// finding that persists. A [Ledger] tracks the notifications for those alarms. The package reads
+// no clock and logs nothing.
 package alarm
 
 import (
@@ -13,8 +14,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/printable"
 )
 
-// Code is the word that an alarm is known by, in SQL, metrics, logs and the
-// manual alike. docs/operate/alerts.md has a paragraph on each.
+// A Code identifies a kind of alarm in SQL, metrics, logs and the manual. docs/operate/alerts.md
+// describes each code.
 type Code string
 
 // The codes, each with its level and with how long a finding must last to become an
@@ -60,15 +61,15 @@ var (
 	UnverifiedClaim       = define("UNVERIFIED_CLAIM", Notice, 0)
 )
 
-// Level says how soon someone must come.
+// Level is the severity of an alarm.
 type Level uint8
 
-// The levels, the mildest first. The zero value is none of them, so that a code
-// that is missing in the table shows.
+// The levels, in order of increasing severity. The zero value is invalid, so that an undefined code
+// is noticeable.
 const (
-	Notice   Level = iota + 1 // it heals by itself, or is not verified
-	Warning                   // service is whole, the next failure may end it
-	Critical                  // service or safety suffers now
+	Notice   Level = iota + 1 // resolves by itself, or is unverified
+	Warning                   // service is intact, but the next failure may interrupt it
+	Critical                  // service or data safety is affected now
 )
 
 func (l Level) String() string {
@@ -83,18 +84,18 @@ func (l Level) String() string {
 	return fmt.Sprintf("level %d", uint8(l))
 }
 
-// kind is what all alarms of one code share.
+// kind holds the properties of one code.
 type kind struct {
 	code  Code
 	level Level
-	// after is how long it must be so before it is an alarm: what an election
-	// or a restart of a program heals in passing is none.
+	// after is how long a finding must persist to raise an alarm. It filters out conditions that
+	// an election or a restart resolves.
 	after time.Duration
 }
 
 const (
-	passing    = 3 * time.Second  // longer than an election usually takes (Board.Election), and than a restarted host takes to come back
-	selfHealed = 5 * time.Second  // longer than the cluster takes to enrol an arbitrator anew
+	passing    = 3 * time.Second  // longer than a typical election (Board.Election) or host restart
+	selfHealed = 5 * time.Second  // longer than the cluster takes to re-enrol an arbitrator
 	lasting    = 10 * time.Second // R36; two pulses of the feed
 	restarted  = time.Minute      // longer than another cluster takes to restart
 )
@@ -109,10 +110,10 @@ func define(code Code, level Level, after time.Duration) Code {
 	return code
 }
 
-// rank is the place of a code in kinds.
+// rank returns the index of c in kinds, or -1.
 func (c Code) rank() int { return slices.IndexFunc(kinds, func(k kind) bool { return k.code == c }) }
 
-// kind is what the alarms of a code share; nothing for a code that is none.
+// kind returns the properties of c, or the zero value if c is undefined.
 func (c Code) kind() kind {
 	if i := c.rank(); i >= 0 {
 		return kinds[i]
@@ -120,19 +121,19 @@ func (c Code) kind() kind {
 	return kind{}
 }
 
-// Level is that of all alarms with this code.
+// Level returns the severity of alarms with code c.
 func (c Code) Level() Level { return c.kind().level }
 
-// Finding is something wrong, seen at one look. Texts carry no number that
-// changes by itself: an alarm that lasts reads the same all the time.
+// A Finding is a problem seen in one check. Its texts must not contain numbers that change over
+// time, so that the text of a persistent alarm is stable.
 type Finding struct {
 	Code   Code   `json:"code"`
-	Object string `json:"object"` // what it is about: "dnode 2", "arbitrator", "database plant", ...
-	What   string `json:"what"`   // one sentence without a full stop
-	Next   string `json:"next"`   // what to do, likewise
+	Object string `json:"object"` // the affected object: "dnode 2", "arbitrator", "database plant", ...
+	What   string `json:"what"`   // the problem, as one sentence without a full stop
+	Next   string `json:"next"`   // the remedy, in the same form
 }
 
-// Limits for the texts of an alarm. The longest honest text quotes 2,000 characters
+// Limits for the texts of an alarm. The longest legitimate text quotes 2,000 characters
 // from the sink of a pipe.
 const (
 	maxObjectBytes = 512
@@ -149,7 +150,7 @@ func (f Finding) sanitized() Finding {
 	}
 }
 
-// Alarm is a finding that has lasted.
+// An Alarm is a finding that has persisted.
 type Alarm struct {
 	Finding
 	Level Level
@@ -161,24 +162,23 @@ func (f Finding) DiskFails() bool {
 	return f.Code == DiskFull || f.Code == DiskHung || f.Code == DiskDamaged
 }
 
-// Board remembers since when each finding has been seen, and makes an alarm of
-// it once that is long enough.
+// A Board tracks when each finding was first seen, and raises an alarm once it has persisted for
+// long enough.
 //
 //	not seen ──▶ seen ──── after ────▶ raised
 //	    ▲          │                     │
 //	    └──────────┴──── not found ──────┘
 //
-// Board is a pure value: it reads no clock. Its zero value is ready; its owner
-// is the one goroutine that calls Step.
+// A Board reads no clock. The zero value is ready to use. It is not safe for concurrent use.
 type Board struct {
-	// Election is how long an election may take here. Having no master for less is no
-	// alarm.
+	// Election is the longest expected duration of an election. A shorter period without a master
+	// raises no alarm.
 	Election time.Duration
 
 	seen map[name]*seen
 }
 
-// name is what an alarm is the same by.
+// name is the key that identifies an alarm.
 type name struct {
 	code   Code
 	object string
@@ -190,14 +190,14 @@ type seen struct {
 	raised  bool
 }
 
-// Change says that an alarm was raised or cleared.
+// A Change reports that an alarm was raised or cleared.
 type Change struct {
 	Alarm
 	Raised bool
 }
 
-// Step takes everything that is found at one look. What it returns is in the
-// order of Raised. Of two findings with one name the first counts.
+// Step takes all findings of one check and returns the resulting changes, in the same order as
+// Raised. If two findings have the same code and object, the first one is used.
 //
 // Findings may quote users and other machines. Every alarm is created here, so Step
 // removes their control characters and bounds their length.
@@ -231,7 +231,7 @@ func (b *Board) Step(now time.Time, found []Finding) []Change {
 	return changes
 }
 
-// after is how long something must be so before it is an alarm.
+// after returns how long a finding with code c must persist to raise an alarm.
 func (b *Board) after(c Code) time.Duration {
 	if c == NoMaster || c == CutOff {
 		return max(c.kind().after, b.Election)
@@ -239,7 +239,7 @@ func (b *Board) after(c Code) time.Duration {
 	return c.kind().after
 }
 
-// Raised returns the alarms that hold, the most urgent first.
+// Raised returns the active alarms, the most urgent first.
 func (b *Board) Raised() []Alarm {
 	list := make([]Alarm, 0, len(b.seen))
 	for _, s := range b.seen {

@@ -5,53 +5,52 @@ import (
 	"time"
 )
 
-// Ledger remembers which alarms people were told of, and says what they are to be
-// told next.
+// A Ledger records which alarms have been notified, and selects the next notification.
 //
-//	not told ──── raised ────▶ told ──── gone for calm ────▶ not told
+//	not notified ── raised ──▶ notified ── cleared for calm() ──▶ not notified
 //
-// What can't be told is due again later, each for itself: one that fails holds up no
-// other. What comes and goes before it could be told is not told, and what is back
-// within calm is the same alarm to people.
+// A failed notification is retried with its own backoff, so it does not delay the others. An alarm
+// that clears before it is notified is dropped. An alarm that returns within calm() counts as the
+// same alarm.
 //
-// Ledger is a pure value: it reads no clock and tells nobody. Its owner is the one
-// goroutine that calls its methods. Its zero value has told nothing.
+// A Ledger reads no clock and sends nothing. The zero value is ready to use. It is not safe for
+// concurrent use.
 type Ledger struct {
-	// Election is how long an election may take here: see Board.
+	// Election is the longest expected duration of an election; see Board.
 	Election time.Duration
 
 	lines map[name]*line
 }
 
-// line is what a Ledger knows of one alarm.
+// line is the notification state of one alarm.
 type line struct {
-	Alarm // without words once it was told
+	Alarm // What and Next are cleared after the notification
 	told  bool
-	gone  time.Time // since when it is not raised any more; zero: it is
-	due   time.Time // it is not tried again before
+	gone  time.Time // when the alarm cleared; zero while it is active
+	due   time.Time // earliest time for the next attempt
 	pause time.Duration
 }
 
-// Told is an alarm that people know of. It goes from one master to the next.
+// Told is an alarm that has been notified. It is passed from one master to the next.
 type Told struct {
 	Code   Code
 	Object string
 	Since  time.Time
 }
 
-// How long a telling that has failed waits for its next try: at first, and at most.
+// The initial and the maximum backoff after a failed notification.
 const (
 	firstPause = 10 * time.Second
 	longPause  = 5 * time.Minute
 )
 
-// calm is how long an alarm must be gone before people hear that it is: longer than a
-// Board that has just begun needs to raise it again.
+// calm returns how long an alarm must stay cleared before that is notified. It is longer than a
+// new Board needs to raise the alarm again.
 func (l *Ledger) calm() time.Duration { return 2*lasting + l.Election }
 
-// Next returns what is to be told now; nothing: all that is due was told. It takes
-// the alarms that hold, the most urgent first, without those that need nobody. What
-// has the same words is told together.
+// Next returns the changes for the next notification, or none if nothing is due. Changes with the
+// same code and texts are returned together. raised holds the active alarms that need attention,
+// the most urgent first. Alarms of level Notice are ignored.
 func (l *Ledger) Next(now time.Time, raised []Alarm) []Change {
 	l.see(now, raised)
 	var list []Change
@@ -74,7 +73,7 @@ func sameWords(a, b Change) bool {
 	return a.Raised == b.Raised && a.Code == b.Code && a.What == b.What && a.Next == b.Next
 }
 
-// see compares the lines with what holds now.
+// see updates the lines from the active alarms.
 func (l *Ledger) see(now time.Time, raised []Alarm) {
 	if l.lines == nil {
 		l.lines = map[name]*line{}
@@ -91,7 +90,7 @@ func (l *Ledger) see(now time.Time, raised []Alarm) {
 			x = &line{}
 			l.lines[n] = x
 		}
-		if !x.gone.IsZero() { // its end need not be told any more
+		if !x.gone.IsZero() { // raised again, so cancel the pending notification that it cleared
 			x.gone, x.due, x.pause = time.Time{}, time.Time{}, 0
 		}
 		if !x.told {
@@ -109,7 +108,7 @@ func (l *Ledger) see(now time.Time, raised []Alarm) {
 	}
 }
 
-// Done notes that people were told.
+// Done records that changes were notified.
 func (l *Ledger) Done(changes []Change) {
 	for _, c := range changes {
 		if x := l.lines[name{c.Code, c.Object}]; x != nil {
@@ -119,7 +118,7 @@ func (l *Ledger) Done(changes []Change) {
 	}
 }
 
-// Failed notes that they could not be told.
+// Failed records that the notification of changes failed, and schedules a retry.
 func (l *Ledger) Failed(now time.Time, changes []Change) {
 	for _, c := range changes {
 		if x := l.lines[name{c.Code, c.Object}]; x != nil {
@@ -129,7 +128,7 @@ func (l *Ledger) Failed(now time.Time, changes []Change) {
 	}
 }
 
-// Owes reports whether something could not be told yet.
+// Owes reports whether a failed notification is waiting for a retry.
 func (l *Ledger) Owes() bool {
 	for _, x := range l.lines {
 		if x.pause > 0 {
@@ -139,7 +138,7 @@ func (l *Ledger) Owes() bool {
 	return false
 }
 
-// Told lists what people know of, for the next master: never nil.
+// Told returns the notified alarms, for the next master. The result is never nil.
 func (l *Ledger) Told() []Told {
 	list := []Told{}
 	for _, x := range l.lines {
@@ -150,7 +149,7 @@ func (l *Ledger) Told() []Told {
 	return list
 }
 
-// Adopt takes over what another master has told.
+// Adopt replaces the state of l with the alarms that another master has notified.
 func (l *Ledger) Adopt(told []Told) {
 	l.lines = make(map[name]*line, len(told))
 	for _, t := range told {

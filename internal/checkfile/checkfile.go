@@ -1,9 +1,7 @@
-// Package checkfile keeps small files that are there whole or not at all: a
-// magic word with a version, a length, a CRC32C and the content, replaced in
-// one step.
+// Package checkfile reads and writes small checksummed files, which are replaced atomically. A file
+// consists of a magic number that includes a version, a length, a CRC32C and opaque content.
 //
-// It knows nothing about what is in them, and it is not for anything that is
-// written often: every Write costs two syncs and a rename.
+// It is not meant for frequent writes: every Write costs two syncs and a rename.
 package checkfile
 
 import (
@@ -16,10 +14,10 @@ import (
 	"path/filepath"
 )
 
-// ErrCorrupt says that a file is not what Write left there.
+// ErrCorrupt means that a file has the wrong magic number, length or checksum.
 var ErrCorrupt = errors.New("file is damaged")
 
-// headerBytes is the magic word, the length and the checksum.
+// headerBytes is the size of the magic number, the length and the checksum.
 const headerBytes = 8 + 4 + 4
 
 // MaxBytes bounds the content of one file.
@@ -27,11 +25,11 @@ const MaxBytes = 256 << 20
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Magic names the kind and the version of a file: its first eight bytes.
+// Magic is the first eight bytes of a file, which identify its type and version.
 type Magic [8]byte
 
-// Encode wraps content: magic, length, checksum over magic, length and
-// content (little endian), content.
+// Encode returns the file image for content: magic, length, checksum and content. Numbers are
+// little endian. The checksum covers the other three parts.
 func Encode(magic Magic, content []byte) []byte {
 	b := make([]byte, headerBytes, headerBytes+len(content))
 	copy(b, magic[:])
@@ -41,7 +39,7 @@ func Encode(magic Magic, content []byte) []byte {
 	return append(b, content...)
 }
 
-// Decode returns the content that Encode wrapped. It shares b's memory.
+// Decode verifies the output of Encode and returns the content, which aliases b.
 func Decode(magic Magic, b []byte) ([]byte, error) {
 	if len(b) < headerBytes {
 		return nil, fmt.Errorf("%w: %d bytes, want at least %d", ErrCorrupt, len(b), headerBytes)
@@ -60,7 +58,7 @@ func Decode(magic Magic, b []byte) ([]byte, error) {
 	return content, nil
 }
 
-// Cut is Decode for the first of several contents that were wrapped one after the other.
+// Cut decodes the first of several concatenated outputs of Encode, and returns the remaining bytes.
 func Cut(magic Magic, b []byte) (content, rest []byte, err error) {
 	n := len(b)
 	if n >= headerBytes {
@@ -70,7 +68,8 @@ func Cut(magic Magic, b []byte) (content, rest []byte, err error) {
 	return content, b[n:], err
 }
 
-// Read returns the content of path; fs.ErrNotExist when there is none.
+// Read returns the content of the file at path. The error wraps fs.ErrNotExist if the file is
+// missing, and ErrCorrupt if it is damaged.
 func Read(path string, magic Magic) ([]byte, error) {
 	info, err := os.Stat(path)
 	if err != nil {
@@ -90,8 +89,8 @@ func Read(path string, magic Magic) ([]byte, error) {
 	return content, nil
 }
 
-// Write replaces path: once it has returned nil the new content survives a
-// power cut; until then the old one does.
+// Write atomically replaces the file at path. If it returns nil, the new content is durable. A
+// power failure before that leaves either the old or the new content.
 func Write(path string, magic Magic, content []byte) error {
 	if len(content) > MaxBytes {
 		return fmt.Errorf("write %s: %d bytes are more than %d", path, len(content), MaxBytes)
@@ -99,7 +98,7 @@ func Write(path string, magic Magic, content []byte) error {
 	return Replace(path, Encode(magic, content))
 }
 
-// Replace is Write for a file of another form.
+// Replace is like Write, but stores b without a header.
 func Replace(path string, b []byte) error {
 	temp := path + ".new"
 	if err := writeSynced(temp, b); err != nil {
@@ -130,7 +129,7 @@ func Rename(from, to string) error {
 	return SyncDir(filepath.Dir(to))
 }
 
-// SyncDir makes the names in dir survive a power cut.
+// SyncDir makes the directory entries of dir durable.
 func SyncDir(dir string) error {
 	d, err := os.Open(dir)
 	if err != nil {

@@ -1,8 +1,8 @@
-// Package conf reads the configuration of a data host: lines of a key and a
-// value.
+// Package conf parses and validates the configuration of a data host. A configuration file has one
+// key and value per line.
 //
-// It opens no file and asks the machine nothing; whoever has read the file hands
-// in its text, and the name of the machine to Resolve.
+// The package opens no files and does not query the machine. The caller passes the file's contents
+// to Parse and the host name to Resolve.
 package conf
 
 import (
@@ -17,58 +17,60 @@ import (
 	"time"
 )
 
-// Config is what the file says, with defaults for what it does not say. One
-// table, in keys.go, ties its fields to keys, defaults and ranges.
+// Config holds the settings of a configuration file, with defaults for the keys that the file omits.
+// The table in keys.go defines the key, default and range of each field.
 type Config struct {
-	FirstEp    string // host:port to contact at the very first start; default: the own end point
+	FirstEp    string // host:port to contact on the first start; default: this host's endpoint
 	SecondEp   string // host:port to try when FirstEp does not answer; default none
-	FQDN       string // own name, as others reach it; default: the name of the machine
+	FQDN       string // name under which other hosts reach this one; default: the host name
 	Bind       string // address to listen on; default all
-	ServerPort uint16 // for other hosts; default 6030
+	ServerPort uint16 // port for other hosts; default 6030
 	GossipPort uint16 // default ServerPort + 1
 	GossipKey  string // 32 bytes in base64 or hexadecimal; default: derived from the cluster's secret
-	JoinKey    string // file; hosts that have the same one let each other in; default none
-	HTTPPort   uint16 // for clients; default 6041
+	JoinKey    string // key file; hosts with the same key admit each other; default none
+	HTTPPort   uint16 // port for clients; default 6041
 	Arbitrator string // host:port of tarbitrator; default none
-	EnrolKey   string // file with the key that the arbitrator wants from new clusters; default none
+	EnrolKey   string // file with the key that the arbitrator requires from new clusters; default none
 
-	TLSCert     string // file with the certificate of HTTPPort; default none: it is not encrypted
-	TLSKey      string // file with its key
-	TLSClientCA string // file with the authorities that sign the certificates of clients; default none: they need none
+	TLSCert     string // certificate file for HTTPPort; default none, which disables TLS
+	TLSKey      string // private key file for TLSCert
+	TLSClientCA string // CA file for verifying client certificates; default none, which requires no certificate
 
 	DataDir string // default /var/lib/tnode
 	LogDir  string // default /var/log/tnode
 
-	Replica  int // REPLICA of a CREATE DATABASE that gives none; default 1
-	KeepDays int // KEEP of a CREATE DATABASE that gives none; default 3650
+	Replica  int // REPLICA for a CREATE DATABASE that omits it; default 1
+	KeepDays int // KEEP for a CREATE DATABASE that omits it; default 3650
 
-	NumOfMnodes      int           // replicas of the metadata, up to; default 3
-	OfflineThreshold time.Duration // a host that is offline longer is dropped; default 10 days
-	StatusInterval   time.Duration // how often a host reports; default 1 s
-	Balance          bool          // replicas and leaders are moved without being asked; default true
-	BalanceInterval  time.Duration // the unit of the patience with which they are; default 5 min
+	NumOfMnodes      int           // maximum number of metadata replicas; default 3
+	OfflineThreshold time.Duration // a host that is offline for longer is dropped; default 10 days
+	StatusInterval   time.Duration // interval between a host's status reports; default 1 s
+	Balance          bool          // move replicas and leaders automatically; default true
+	BalanceInterval  time.Duration // base unit of the balancer's delays; default 5 min
 
-	WaitReplicaTimeout time.Duration // silence of a replica until the arbitrator is fed; default 250 ms, or half of ElectionTimeout
-	ElectionTimeout    time.Duration // silence of a leader until an election; default 500 ms
-	WALKeepForReplica  uint64        // bytes of a group's log kept for a replica that is away; default 1 GiB
-	DropGrace          time.Duration // for which what is dropped can be undropped; default 1 day
+	// WaitReplicaTimeout is how long a replica may be unresponsive before the leader engages the
+	// arbitrator. The default is 250 ms, or half of ElectionTimeout if that is less.
+	WaitReplicaTimeout time.Duration
+	ElectionTimeout    time.Duration // time without contact from a leader before an election; default 500 ms
+	WALKeepForReplica  uint64        // bytes of a group's WAL retained for an offline replica; default 1 GiB
+	DropGrace          time.Duration // how long a drop can be undone; default 1 day
 	MaxFutureTime      time.Duration // how far ahead an inserted timestamp may be; default 0, no limit
-	ScrubInterval      time.Duration // from one check of everything stored to the next, zero for none; default 1 day
+	ScrubInterval      time.Duration // interval between scrubs of all stored data, 0 to disable; default 1 day
 	MaxRetryWaitTime   time.Duration // how long a statement waits for a master; default 20 s
 
-	OverruledFile string // gets rows of other clusters that lose to newer ones; default none
+	OverruledFile string // receives replicated rows that lose a conflict to newer ones; default none
 
-	BackupMaxAge time.Duration // of each database's last backup; default 0: no alarm
+	BackupMaxAge time.Duration // raises an alarm if a database's last backup is older; default 0, no alarm
 
-	AlertCommand string // program that tells people of alarms; default none
+	AlertCommand string // program that sends alarm notifications; default none
 
-	StatementMemory uint64 // bytes for all statements together; default 0: a quarter of what there is
+	StatementMemory uint64 // bytes for all statements together; default 0: a quarter of the usable memory
 	CatalogMemory   uint64 // bytes for tables, columns and tags; default 0: an eighth of the usable memory
-	SupportVnodes   int    // vgroup replicas on this host; default 0: derived from the usable memory
+	SupportVnodes   int    // maximum vgroup replicas on this host; default 0: derived from the usable memory
 
-	RestfulRowLimit     int64  // rows of one answer, -1 for all; default -1
-	HTTPCodeServerError bool   // SQL errors answer with HTTP codes other than 200; default false
-	Timezone            string // IANA name; default that of the machine
+	RestfulRowLimit     int64  // maximum rows per response, -1 for no limit; default -1
+	HTTPCodeServerError bool   // report SQL errors with HTTP status codes other than 200; default false
+	Timezone            string // IANA name; default: the machine's time zone
 	DebugFlag           int    // 131 normal, 135 debug, 143 trace; default 131
 
 	// Zone is the time zone in force. It is not a key: the caller loads it from
@@ -76,7 +78,7 @@ type Config struct {
 	Zone *time.Location
 }
 
-// Default is the configuration of an empty file.
+// Default returns the configuration that an empty file produces.
 func Default() Config {
 	var c Config
 	for _, k := range keysOf(&c) {
@@ -88,19 +90,18 @@ func Default() Config {
 }
 
 const (
-	// replicaSilence is how long a replica may be silent, if nobody says.
+	// replicaSilence is the default WaitReplicaTimeout, unless half of ElectionTimeout is less.
 	replicaSilence = 250 * time.Millisecond
-	// leastSilence leaves time for the heartbeats, which are the more frequent the
-	// sooner silence counts: a hundred a second for this one.
+	// leastSilence is the minimum WaitReplicaTimeout. A shorter timeout needs more frequent
+	// heartbeats; this one needs 100 per second.
 	leastSilence = 50 * time.Millisecond
-	// electionParts: one of so many parts of electionTimeout must be left to the
-	// arbitrator once its feed has opened. In simulation no leader of an idle group
-	// stepped down with that much, beyond it some did.
+	// electionParts reserves 1/electionParts of ElectionTimeout for the arbitrator to respond once
+	// it is engaged. In simulation, no leader of an idle group stepped down with this margin, but
+	// some did with a smaller one.
 	electionParts = 10
 )
 
-// Check reports everything that can't be so: values out of range, and values
-// that do not fit together.
+// Check returns an error that joins all problems in c: values out of range and conflicting values.
 func (c Config) Check() error {
 	var all []error
 	scratch := c // set normalizes values, and the checks below need the original ones
@@ -132,8 +133,8 @@ func (c Config) Check() error {
 	return errors.Join(all...)
 }
 
-// checkSilence reports a time after which silence of a replica counts that leaves no
-// room for heartbeats, or for the arbitrator.
+// checkSilence returns an error if WaitReplicaTimeout is too short for heartbeats, or too close to
+// ElectionTimeout for the arbitrator to respond.
 func (c Config) checkSilence() error {
 	silence, below := c.waitReplica(), c.ElectionTimeout-c.ElectionTimeout/electionParts
 	switch {
@@ -147,7 +148,7 @@ func (c Config) checkSilence() error {
 	return nil
 }
 
-// waitReplica is WaitReplicaTimeout, or what it is if nobody says.
+// waitReplica returns WaitReplicaTimeout, or its default if it is zero.
 func (c Config) waitReplica() time.Duration {
 	return cmp.Or(c.WaitReplicaTimeout, min(replicaSilence, c.ElectionTimeout/2))
 }
@@ -156,10 +157,9 @@ func (c Config) gossipPort() uint16 {
 	return cmp.Or(c.GossipPort, c.ServerPort+1)
 }
 
-// Resolve fills in what depends on the machine and on other keys, given the
-// machine's name. On a host that names a first end point on the loopback
-// interface and no name of its own, the own name is that of the first end point:
-// whole clusters run on one machine that way.
+// Resolve returns c with the defaults that depend on hostname or on other keys filled in. If FQDN is
+// unset and FirstEp is a loopback address, FQDN becomes the host of FirstEp. This lets a whole
+// cluster run on one machine.
 func (c Config) Resolve(hostname string) Config {
 	c.GossipPort, c.WaitReplicaTimeout = c.gossipPort(), c.waitReplica()
 	if c.FQDN == "" {
@@ -172,25 +172,25 @@ func (c Config) Resolve(hostname string) Config {
 	return c
 }
 
-// EndPoint is the host's own address, as it advertises it.
+// EndPoint returns the host:port that this host advertises.
 func (c Config) EndPoint() string { return net.JoinHostPort(c.FQDN, strconv.Itoa(int(c.ServerPort))) }
 
-// Listen is the address to listen on for a port.
+// Listen returns the listen address for port.
 func (c Config) Listen(port uint16) string {
 	return net.JoinHostPort(c.Bind, strconv.Itoa(int(port)))
 }
 
-// HasSecret reports whether the configuration itself holds a key. The other keys are in
-// files that it only names.
+// HasSecret reports whether the configuration itself contains a secret key. All keys other than
+// GossipKey are in separate files.
 func (c Config) HasSecret() bool { return c.GossipKey != "" }
 
-// GossipSecret is the key that GossipKey spells; false: none is configured.
+// GossipSecret returns the decoded GossipKey. It returns false if no valid key is configured.
 func (c Config) GossipSecret() (key [keyBytes]byte, set bool) {
 	key, err := ParseKey(c.GossipKey)
 	return key, err == nil
 }
 
-// LogLevel is what DebugFlag means here.
+// LogLevel returns the log level that DebugFlag selects.
 func (c Config) LogLevel() slog.Level {
 	const debugOrTrace = 4 | 8
 	if c.DebugFlag&debugOrTrace != 0 {
@@ -199,23 +199,22 @@ func (c Config) LogLevel() slog.Level {
 	return slog.LevelInfo
 }
 
-// Variable is one line of SHOW VARIABLES.
+// Variable is one row of SHOW VARIABLES.
 type Variable struct {
 	Name  string
 	Value string
-	Scope string // server, or both: clients read the key as well
-	Info  string // what it is about, in a few words
+	Scope string // "server", or "both" if clients also read the key
+	Info  string // a short description
 }
 
-// Variables is the configuration as SHOW VARIABLES lists it, in the order of the
-// manual. Durations are bare numbers in the unit of their key, as TDengine shows
-// them.
+// Variables returns the rows of SHOW VARIABLES, in the order of the manual. As in TDengine, durations
+// are shown as bare numbers in the unit of their key.
 func (c Config) Variables() []Variable {
 	return c.variables(func(key) bool { return true })
 }
 
-// Shared is what must be equal on all hosts of a cluster: a host whose values
-// differ is refused. Compare them with SameValue.
+// Shared returns the variables that must be equal on all hosts of a cluster. A host whose values
+// differ is rejected. Compare the values with SameValue.
 func (c Config) Shared() []Variable {
 	return c.variables(func(k key) bool { return k.shared })
 }
@@ -241,8 +240,8 @@ func (c Config) variables(wanted func(key) bool) []Variable {
 	return list
 }
 
-// String is the configuration as a file that Parse reads back: what tnode start
-// -C prints. Keys without a value stand there as comments, and so do secrets.
+// String formats c as a configuration file that Parse accepts; tnode start -C prints it. Keys without
+// a value appear as comments. So do secret keys, whose values are omitted.
 func (c Config) String() string {
 	var b strings.Builder
 	for _, k := range keysOf(&c) {
@@ -260,8 +259,8 @@ func (c Config) String() string {
 	return b.String()
 }
 
-// ListenError adds what to do to the error of an address that can't be had. port and
-// bind name what sets the two parts of it.
+// ListenError adds advice to an error from listening on an address. port and bind are the names of
+// the settings that control the two parts of the address.
 func ListenError(err error, port, bind string) error {
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
@@ -274,8 +273,7 @@ func ListenError(err error, port, bind string) error {
 	return err
 }
 
-// Where everything is unless somebody says otherwise. Programs, their help and the
-// manual take it from here.
+// Default paths and ports. The programs, their help texts and the manual all use these constants.
 const (
 	FileName    = "tnode.cfg"
 	DefaultFile = "/etc/tnode/" + FileName
@@ -283,8 +281,8 @@ const (
 	DefaultDataDir = "/var/lib/tnode"
 	DefaultLogDir  = "/var/log/tnode"
 
-	DefaultPort     = 6030 // data hosts, for each other
-	DefaultHTTPPort = 6041 // data hosts, for clients
+	DefaultPort     = 6030 // traffic between data hosts
+	DefaultHTTPPort = 6041 // client traffic to data hosts
 
 	DefaultArbitratorPort    = 6042
 	DefaultArbitratorDataDir = "/var/lib/tarbitrator"

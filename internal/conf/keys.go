@@ -7,23 +7,23 @@ import (
 	"time"
 )
 
-// key is one row of the table that feeds the parser, SHOW VARIABLES, tnode start
-// -C and the manual.
+// key describes one configuration key. The table of keys drives the parser, SHOW VARIABLES,
+// tnode start -C and the manual.
 type key struct {
 	name   string
 	field  any           // points into a Config; its type selects the syntax of the value
-	preset string        // the default, as a file would say it
-	kind   kind          // of a string field
-	unit   time.Duration // of a number without a unit, for durations
-	min    int64         // in that unit
+	preset string        // the default, in file syntax
+	kind   kind          // the syntax of a string field
+	unit   time.Duration // for durations, the unit of a bare number
+	min    int64         // min and max bound the value, in multiples of unit for durations
 	max    int64
-	port   int    // that an end point without one means
+	port   int    // default port of an endpoint
 	scope  string // "both" if clients read the key too; empty means "server"
 	shared bool   // must be equal on all hosts
 	doc    string
 }
 
-// limits of the durations, in their units.
+// Upper limits for durations, in the unit of their keys.
 const (
 	maxOffline = 8_640_000 // seconds
 	oneDay     = 86_400_000
@@ -115,7 +115,7 @@ func keysOf(c *Config) []key {
 	}
 }
 
-// later are keys of ours whose feature this version does not have.
+// later lists this project's keys for features that this version does not support.
 var later = words(`smlAutoCreateDB`)
 
 // restricted lists the keys of TDengine that change what is stored, by their
@@ -132,8 +132,8 @@ var restricted = map[string]struct {
 	"encryptscope":      {nil, "files are not encrypted; use an encrypted file system"},
 }
 
-// known are keys of TDengine 2.x and 3.x without a meaning here. They are
-// accepted, so that an old file can be used as it is.
+// known lists the keys of TDengine 2.x and 3.x that have no effect here. They are accepted so that
+// an existing file works unchanged.
 var known = words(`
 	role mnodeEqualVnodeNum quorum walLevel fsync days comp cache
 	blocks minRows maxRows maxVgroupsPerDb maxTablesPerVnode minTablesPerVnode tableIncStepPerVnode vnodeBak
@@ -191,7 +191,7 @@ func findKey(c *Config, folded string) *key {
 	return nil
 }
 
-// limits is the range of k, for people.
+// limits describes the valid values of k, for error messages and documentation.
 func (k *key) limits() string {
 	switch k.field.(type) {
 	case *int, *int64, *uint16:
@@ -216,8 +216,8 @@ func (k *key) limits() string {
 	return "absolute path"
 }
 
-// File is a configuration file in which every key stands, with its meaning and range,
-// and none is set.
+// File returns a template configuration file. It lists every key, commented out, with its
+// description, range and default.
 func File() string {
 	var b strings.Builder
 	b.WriteString("# Configuration of tnode. A line is a key and its value; what is commented out has the\n" +

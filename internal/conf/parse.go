@@ -9,18 +9,18 @@ import (
 	"strings"
 )
 
-// Limits of a file: more than anyone writes by hand.
+// Size limits for a configuration file, in bytes. They exceed any hand-written file.
 const (
 	maxLine  = 16 << 10
 	maxBytes = 1 << 20
 )
 
-// Parse reads a configuration from r; name is what its errors call it. The error
-// joins everything that is wrong, each with its line, and what Check finds in an
-// otherwise right file. Each warning describes a line that has no effect.
+// Parse reads a configuration from r. name identifies the file in error messages. The returned error
+// joins the errors of all invalid lines, each with its line number. If all lines are valid, it is
+// the result of Check. Each warning describes a line that has no effect.
 //
-// A line is a key and a value with blanks between them. A value in double quotes
-// may hold blanks. A # at the start of a word begins a comment.
+// A line holds a key and a value, separated by white space. A value in double quotes may contain
+// white space. A # at the start of a word begins a comment.
 func Parse(name string, r io.Reader) (config Config, warnings []string, err error) {
 	p := parser{name: name, config: Default(), lines: map[string]int{}}
 	limited := &io.LimitedReader{R: r, N: maxBytes + 1}
@@ -51,7 +51,7 @@ type parser struct {
 	name     string
 	config   Config
 	line     int
-	lines    map[string]int // where each key stood, by its name in lower case
+	lines    map[string]int // line number of each key seen so far, by lower-case name
 	warnings []string
 	wrong    []error
 }
@@ -60,7 +60,7 @@ func (p *parser) fail(format string, args ...any) {
 	p.wrong = append(p.wrong, fmt.Errorf("%s:%d: %w", p.name, p.line, fmt.Errorf(format, args...)))
 }
 
-// read takes one line.
+// read parses one line and applies it to p.config.
 func (p *parser) read(line string) {
 	line = strings.TrimPrefix(line, "\ufeff")
 	fields, err := split(line)
@@ -111,8 +111,8 @@ func (p *parser) read(line string) {
 	p.lines[folded] = p.line
 }
 
-// split cuts a line into words, of which those in double quotes may hold blanks,
-// up to a comment.
+// split splits a line into words and stops at a comment. A word in double quotes may contain white
+// space.
 func split(line string) ([]string, error) {
 	var list []string
 	rest := line
@@ -137,7 +137,7 @@ func split(line string) ([]string, error) {
 	}
 }
 
-// quote is a value as split reads it.
+// quote adds double quotes to s if split needs them to read it as one word.
 func quote(s string) string {
 	if strings.ContainsAny(s, " \t\r\f\v") || strings.HasPrefix(s, "#") {
 		return `"` + s + `"`
@@ -145,14 +145,14 @@ func quote(s string) string {
 	return s
 }
 
-// clip is the start of s, as much as an error should show.
+// clip truncates s for use in an error message.
 func clip(s string) string {
 	const most = 40
 	return s[:min(len(s), most)]
 }
 
-// nearest is the key of ours that is most like an unknown one, or empty if none
-// is like it.
+// nearest returns the supported key most similar to folded, an unknown key in lower case. It returns
+// the empty string if no key is close enough.
 func nearest(folded string) string {
 	best, bestDistance := "", 1+max(1, min(3, len(folded)/3))
 	for _, k := range keysOf(new(Config)) {
@@ -163,8 +163,8 @@ func nearest(folded string) string {
 	return best
 }
 
-// distance counts the letters to insert, delete, change or swap with their
-// neighbour between a and b. Words longer than any key are far from all.
+// distance returns the edit distance between a and b, counting insertions, deletions, substitutions
+// and transpositions of adjacent letters. If a is longer than any key, it returns a large constant.
 func distance(a, b string) int {
 	const longest = 64
 	if len(a) > longest {
@@ -194,10 +194,13 @@ func distance(a, b string) int {
 // Setting is a line of a configuration file.
 type Setting struct{ Key, Value string }
 
-// Edit puts settings into a configuration file and leaves all else in it as it is, comments
-// too. A key that is set already gets its new value there; one that stands as a comment, as
-// in the file that packages install, below that comment; others at the end. An empty value
-// makes a line a comment. Keys are those of the manual; Parse says what is wrong with a value.
+// Edit returns the text of a configuration file with settings applied. It preserves all other lines,
+// including comments.
+//
+// If a key is already set, Edit replaces its line. If the key appears only as a comment, as in the
+// file that packages install, Edit inserts the setting below that comment. Otherwise it appends the
+// setting. An empty value comments out the key's line. Keys are named as in the manual. Edit does
+// not validate them or their values; use Parse for that.
 func Edit(file string, settings ...Setting) string {
 	lines := strings.Split(strings.TrimRight(file, "\n"), "\n")
 	for _, s := range settings {
@@ -224,7 +227,7 @@ func IsSet(file, key string) bool {
 	return slices.ContainsFunc(strings.Split(file, "\n"), func(l string) bool { return isKey(l, key) })
 }
 
-// isKey reports whether a line begins with a key.
+// isKey reports whether the first word of line is key, ignoring case.
 func isKey(line, key string) bool {
 	words := strings.Fields(line)
 	return len(words) > 0 && strings.EqualFold(words[0], key)

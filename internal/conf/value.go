@@ -26,7 +26,7 @@ const (
 	kindKey
 )
 
-// keyBytes is the length of a key, whatever it is written in.
+// keyBytes is the length of a secret key after decoding.
 const keyBytes = 32
 
 // set parses and checks value, and stores it in the key's field. Its error does
@@ -108,7 +108,7 @@ func (k *key) get() string {
 	panic("conf: no way to print " + k.name)
 }
 
-// text checks a value of the kinds that are kept as text.
+// text validates and normalizes the value of a key whose field is a string.
 func (k *key) text(value string) (string, error) {
 	if value == "" {
 		if k.kind == kindPath && k.preset != "" {
@@ -133,8 +133,8 @@ func (k *key) text(value string) (string, error) {
 	return ZoneName(value)
 }
 
-// ParseKey reads a key in hexadecimal digits or in either form of base64, padded
-// or not. Its error does not show what was read.
+// ParseKey decodes a secret key from hexadecimal, or from standard or URL-safe base64 with or without
+// padding. Its error does not include the input.
 func ParseKey(s string) (key [keyBytes]byte, err error) {
 	s = strings.TrimSpace(s)
 	var b []byte
@@ -142,7 +142,7 @@ func ParseKey(s string) (key [keyBytes]byte, err error) {
 		b, err = hex.DecodeString(s)
 	} else {
 		plain := strings.NewReplacer("-", "+", "_", "/").Replace(strings.TrimRight(s, "="))
-		b, err = base64.RawStdEncoding.Strict().DecodeString(plain) // strict: no second text for a key
+		b, err = base64.RawStdEncoding.Strict().DecodeString(plain) // Strict rejects non-canonical encodings
 	}
 	if err != nil || len(b) != keyBytes {
 		return key, fmt.Errorf("it is no key of %d bytes in base64 or hexadecimal: make one with openssl rand -base64 %d", keyBytes, keyBytes)
@@ -150,7 +150,7 @@ func ParseKey(s string) (key [keyBytes]byte, err error) {
 	return [keyBytes]byte(b), nil
 }
 
-// host checks the name or address of a machine.
+// host validates a host name or IP address. It returns a name in lower case.
 func host(s string) (string, error) {
 	const maxHost = 128
 	if net.ParseIP(s) != nil {
@@ -162,7 +162,7 @@ func host(s string) (string, error) {
 	return strings.ToLower(s), nil
 }
 
-// endPoint reads host:port, or a host alone, which means the port given.
+// endPoint parses host:port or a host alone, and returns host:port. The port defaults to port.
 func endPoint(s string, port int) (string, error) {
 	name, number := s, strconv.Itoa(port)
 	if net.ParseIP(strings.Trim(s, "[]")) != nil {
@@ -183,7 +183,7 @@ func endPoint(s string, port int) (string, error) {
 	return net.JoinHostPort(name, number), nil
 }
 
-// parseDuration reads a number with a unit, ns to d, or a whole number of unit.
+// parseDuration parses a number with a suffix from ns to d, or a bare integer as a multiple of unit.
 func parseDuration(s string, unit time.Duration) (time.Duration, error) {
 	if n, err := strconv.ParseInt(s, 10, 64); err == nil {
 		d := time.Duration(n) * unit
@@ -228,7 +228,8 @@ var byteUnits = []struct {
 	bytes uint64
 }{{"TiB", 1 << 40}, {"GiB", 1 << 30}, {"MiB", 1 << 20}, {"KiB", 1 << 10}}
 
-// parseBytes reads a whole number with a unit, KiB to TiB, or of MiB.
+// parseBytes parses an integer with a suffix from KiB to TiB, and returns bytes. The default unit
+// is MiB.
 func parseBytes(s string) (uint64, error) {
 	number, unit := s, uint64(1<<20)
 	for _, u := range byteUnits {
@@ -243,7 +244,7 @@ func parseBytes(s string) (uint64, error) {
 	return n * unit, nil
 }
 
-// formatBytes is n in the largest unit that it is a whole number of.
+// formatBytes formats n in the largest unit that divides it. n must be a multiple of 1 KiB.
 func formatBytes(n uint64) string {
 	for _, u := range byteUnits {
 		if n != 0 && n%u.bytes == 0 {

@@ -1,7 +1,7 @@
-// Package connlimit bounds the number of connections of a port. When it is full, it
-// names the connection to close for the next one.
+// Package connlimit limits the number of connections on a port. At the limit, it selects a
+// connection to evict in favour of the new one.
 //
-// It does no I/O: the caller closes the connections that it names.
+// It performs no I/O. The caller closes the evicted connections.
 package connlimit
 
 import (
@@ -12,11 +12,10 @@ import (
 	"sync"
 )
 
-// Limiter counts connections and knows which of them wait for their clients. When the
-// limit is reached, it evicts one of those that wait: of the address with the most
-// connections the one with the lowest rank, and of these the one that waits for
-// longest. So neither a program that leaks connections nor an attacker keeps clients
-// out that come from elsewhere.
+// A Limiter counts connections and tracks which of them are waiting for their clients. At the
+// limit, it evicts a waiting connection. It picks the address with the most connections, then the
+// lowest rank, then the longest wait. Thus neither a client that leaks connections nor an attacker
+// can lock out clients at other addresses. A Limiter is safe for concurrent use.
 //
 // Invariant: a busy connection is never evicted.
 type Limiter struct {
@@ -24,42 +23,42 @@ type Limiter struct {
 
 	mu       sync.Mutex
 	count    int
-	clock    uint64 // counts the times that a connection began to wait
+	clock    uint64 // logical clock; incremented when a connection starts waiting
 	byAddr   map[netip.Prefix]*source
 	eviction evictionOrder
 }
 
-// Ranks is how many ranks there are, from 0.
+// Ranks is the number of ranks. Valid ranks are 0 to Ranks-1, and lower ranks are evicted first.
 const Ranks = 3
 
-// Slot is the place of one connection. It waits with rank 0 at first.
+// A Slot represents one admitted connection. It starts out waiting, with rank 0.
 type Slot struct {
 	conn    net.Conn
 	limiter *Limiter
 
 	// ---- guarded by limiter.mu ----
-	source  *source // nil: released or evicted
+	source  *source // nil once released or evicted
 	rank    int
-	waiting *list.Element // in source.waiting; nil: busy
+	waiting *list.Element // element of source.waiting; nil if busy
 	since   uint64
 }
 
-// source is the connections from one address.
+// source holds the connections from one address.
 type source struct {
 	addr       netip.Prefix
 	count      int
-	waiting    [Ranks]list.List // of *Slot, the one that waits for longest first
-	waitingSum int              // in all of them
-	at         int              // place in the eviction order; -1: none waits
+	waiting    [Ranks]list.List // *Slot by rank, longest wait first
+	waitingSum int              // total length of the waiting lists
+	at         int              // index in the eviction heap; -1 if no connection is waiting
 }
 
-// New makes a limiter for at most so many connections.
+// New returns a Limiter for at most limit connections.
 func New(limit int) *Limiter {
 	return &Limiter{limit: limit, byAddr: map[netip.Prefix]*source{}}
 }
 
-// Admit takes a connection in. The caller closes evicted, if it is not nil. Without a
-// slot there is no room, as every connection is busy.
+// Admit adds a connection. If evicted is not nil, the caller must close it. slot is nil if the
+// limit is reached and every connection is busy.
 func (l *Limiter) Admit(nc net.Conn) (slot *Slot, evicted net.Conn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -84,29 +83,29 @@ func (l *Limiter) Admit(nc net.Conn) (slot *Slot, evicted net.Conn) {
 	return slot, evicted
 }
 
-// AddressOf is where a connection comes from. A client with one IPv6 address has 2^64,
-// so that its network counts.
+// AddressOf returns the source of a connection: its IPv4 address or its IPv6 /64 network. An IPv6
+// client usually controls all 2^64 addresses of that network.
 func AddressOf(nc net.Conn) netip.Prefix {
 	at, err := netip.ParseAddrPort(nc.RemoteAddr().String())
 	if err != nil {
-		return netip.Prefix{} // not from a network
+		return netip.Prefix{} // not an IP connection
 	}
 	addr, bits := at.Addr().Unmap().WithZone(""), 64
 	if addr.Is4() {
 		bits = 32
 	}
-	p, _ := addr.Prefix(bits) // so many bits fit
+	p, _ := addr.Prefix(bits) // bits is valid for addr
 	return p
 }
 
-// Len is how many connections there are.
+// Len returns the number of connections.
 func (l *Limiter) Len() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.count
 }
 
-// Waiting is how many wait with a rank.
+// Waiting returns the number of waiting connections with the given rank.
 func (l *Limiter) Waiting(rank int) (count int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -116,7 +115,7 @@ func (l *Limiter) Waiting(rank int) (count int) {
 	return count
 }
 
-// Wait notes that a connection waits for its client from now on.
+// Wait marks the connection as waiting for its client from now on, which makes it evictable.
 func (s *Slot) Wait(rank int) {
 	s.limiter.mu.Lock()
 	defer s.limiter.mu.Unlock()
@@ -125,7 +124,8 @@ func (s *Slot) Wait(rank int) {
 	}
 }
 
-// Pause is Wait for a busy connection. It reports whether the connection was busy.
+// Pause is like Wait, but affects only a busy connection. It reports whether the connection was
+// busy.
 func (s *Slot) Pause(rank int) bool {
 	s.limiter.mu.Lock()
 	defer s.limiter.mu.Unlock()
@@ -136,7 +136,7 @@ func (s *Slot) Pause(rank int) bool {
 	return true
 }
 
-// Busy notes that a connection no longer waits.
+// Busy marks the connection as busy, which protects it from eviction.
 func (s *Slot) Busy() {
 	s.limiter.mu.Lock()
 	defer s.limiter.mu.Unlock()
@@ -146,7 +146,7 @@ func (s *Slot) Busy() {
 	}
 }
 
-// Release forgets a connection that has ended.
+// Release frees the slot of a closed connection. It is idempotent.
 func (s *Slot) Release() {
 	s.limiter.mu.Lock()
 	defer s.limiter.mu.Unlock()
@@ -164,7 +164,7 @@ func (l *Limiter) waitLocked(s *Slot, rank int) {
 	l.sortLocked(s.source)
 }
 
-// busyLocked leaves the source to be sorted.
+// busyLocked removes s from its waiting list. The caller must then call sortLocked.
 func (l *Limiter) busyLocked(s *Slot) {
 	if s.waiting != nil {
 		s.source.waiting[s.rank].Remove(s.waiting)
@@ -197,8 +197,7 @@ func (l *Limiter) sortLocked(src *source) {
 	}
 }
 
-// first is the connection that is evicted before all others of a source. One of them
-// waits.
+// first returns the source's next connection to evict. At least one connection must be waiting.
 func (src *source) first() *Slot {
 	rank := 0
 	for src.waiting[rank].Len() == 0 {
@@ -207,8 +206,8 @@ func (src *source) first() *Slot {
 	return src.waiting[rank].Front().Value.(*Slot)
 }
 
-// evictionOrder is a heap of the sources with waiting connections. The one on top loses
-// the next connection.
+// evictionOrder is a heap of the sources that have waiting connections. The next connection is
+// evicted from the source at the top.
 type evictionOrder []*source
 
 func (h evictionOrder) Len() int { return len(h) }

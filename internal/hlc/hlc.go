@@ -1,7 +1,8 @@
-// Package hlc keeps hybrid logical time: stamps that follow the wall clock
-// where it behaves and go on rising where it does not.
+// Package hlc implements a hybrid logical clock (HLC). Its timestamps follow the wall clock, but
+// keep increasing when the wall clock stalls or goes back. The package also compares the clocks of
+// a cluster to detect clock jumps.
 //
-// It reads no clock: whoever asks for a stamp says what time the wall shows.
+// It never reads a clock. Callers pass in the time.
 package hlc
 
 import (
@@ -11,26 +12,25 @@ import (
 	"time"
 )
 
-// Stamp is one moment of hybrid time: nanoseconds since 1970 in UTC. Stamps are
-// compared as numbers. Zero is before every stamp that a Clock gives.
+// A Stamp is an HLC timestamp in nanoseconds since the Unix epoch. Timestamps compare as numbers.
+// Zero precedes every timestamp that a Clock issues.
 //
-// A stamp has no counter beside its time. Nanoseconds leave room for a thousand
-// million stamps a second, far more than one log takes entries, so a clock that
-// must give two stamps in one nanosecond borrows the next one. The number lasts
-// until the year 2554.
+// There is no separate logical counter. Nanoseconds allow a billion timestamps per second, far
+// more than a log accepts entries, so a second timestamp in one nanosecond uses the next
+// nanosecond. The range ends in the year 2554.
 type Stamp uint64
 
-// At is the stamp of an instant; everything before 1970 is zero.
+// At returns the timestamp for t, or zero if t is before 1970.
 func At(t time.Time) Stamp { return Stamp(max(t.UnixNano(), 0)) }
 
-// Time is the instant of s, in UTC.
+// Time returns s as a time in UTC.
 func (s Stamp) Time() time.Time {
 	return time.Unix(int64(s/1e9), int64(s%1e9)).UTC()
 }
 
-// Ahead is how far s lies after the wall clock, negative if it lies before. A
-// stamp from elsewhere that is too far ahead must be refused before it becomes
-// a floor: a floor is for ever.
+// Ahead returns how far s is ahead of the wall clock, or a negative duration if it is behind. A
+// remote timestamp that is too far ahead must be rejected before it is passed to Clock.Next,
+// because the clock never goes back.
 func (s Stamp) Ahead(wallNanos int64) time.Duration {
 	wall := Stamp(max(wallNanos, 0))
 	if s >= wall {
@@ -39,25 +39,23 @@ func (s Stamp) Ahead(wallNanos int64) time.Duration {
 	return -time.Duration(min(wall-s, math.MaxInt64))
 }
 
-// String is the instant with all nine decimals, so that equal text means equal
-// stamps.
+// String formats s with all nine decimals, so that equal strings mean equal timestamps.
 func (s Stamp) String() string {
 	return s.Time().Format("2006-01-02T15:04:05.000000000Z")
 }
 
-// Clock gives the stamps of one log. Its zero value is ready for use. It is
-// owned by whoever writes the log; it is not safe for concurrent use.
+// A Clock issues the timestamps of one log. The zero value is ready to use. It is owned by the
+// writer of the log and is not safe for concurrent use.
 //
-// Invariant: every stamp is greater than all that the clock gave before and
-// than every floor it was ever handed.
+// Invariant: every timestamp is greater than all earlier ones and than every floor passed to Next.
 type Clock struct {
 	last Stamp
 }
 
-// Next is the stamp of the next entry: what the wall clock shows, in
-// nanoseconds since 1970, unless that is not above floor or the last stamp.
-// floor is the stamp of the newest entry in the log, which another host with
-// another clock may have written; zero means none.
+// Next returns the timestamp for the next entry. That is wallNanos, the wall clock in Unix
+// nanoseconds, raised if necessary to exceed both floor and the previous result. floor is the
+// timestamp of the newest entry in the log, which a host with a different clock may have written,
+// or zero if there is none.
 func (c *Clock) Next(wallNanos int64, floor Stamp) Stamp {
 	least := max(c.last, floor)
 	if least == math.MaxUint64 {
@@ -67,24 +65,25 @@ func (c *Clock) Next(wallNanos int64, floor Stamp) Stamp {
 	return c.last
 }
 
-// Setting is how a wall clock is set: what it shows since 1970, less what a clock of this process shows
-// that never leaps. It stays the same while both run.
+// A Setting is the offset of a wall clock: its time since the Unix epoch minus this process's
+// monotonic clock. It is constant unless the wall clock jumps.
 type Setting = time.Duration
 
 const (
-	// tolerance is how far clocks may differ and still agree.
+	// tolerance is the largest difference at which two clocks agree.
 	tolerance = time.Second
-	// insistFor is how long a clock that has leapt ahead is doubted while there is no other one to ask.
+	// insistFor is how long a forward clock jump is distrusted while no other clock is reachable.
 	insistFor = time.Minute
 )
 
-// Reading is the Setting of another machine's clock, as near as a question and its answer tell.
+// A Reading bounds the Setting of a remote clock, as measured by one round trip.
 type Reading struct{ Least, Most Setting }
 
-// nearest gives the own clock the benefit of the doubt: a slow answer is no wrong clock.
+// nearest returns the value in r that is closest to own, so that a slow response is not mistaken
+// for clock skew.
 func (r Reading) nearest(own Setting) Setting { return min(max(own, r.Least), r.Most) }
 
-// Confirmed reports whether most of the other clocks, and one at least, agree with the own one.
+// Confirmed reports whether at least half of the other clocks, and at least one, agree with own.
 func Confirmed(own Setting, others []Reading) bool {
 	agree := 0
 	for _, r := range others {
@@ -95,15 +94,16 @@ func Confirmed(own Setting, others []Reading) bool {
 	return agree > 0 && 2*agree >= len(others)
 }
 
-// Median is the time that most clocks of a cluster show. One other clock does not outvote the own one,
-// unless it shows that the own one has leapt. Zero has heard nobody.
+// A Median tracks the median Setting of a cluster's clocks. A single other clock does not override
+// the local one, unless it shows that the local one has jumped. The zero value has no samples.
 type Median struct {
 	known    bool
 	setting  Setting
 	insisted time.Duration
 }
 
-// Step is m after a look at all clocks that answer, elapsed after the last one.
+// Step returns m updated with the readings of all reachable clocks. elapsed is the time since the
+// previous Step.
 func (m Median) Step(own Setting, others []Reading, elapsed time.Duration) Median {
 	if len(others) == 0 && m.known && own > m.setting+tolerance && m.insisted < insistFor {
 		m.insisted += elapsed
@@ -122,15 +122,15 @@ func (m Median) Step(own Setting, others []Reading, elapsed time.Duration) Media
 	for _, r := range others {
 		votes = append(votes, r.nearest(own))
 	}
-	if len(votes)%2 == 0 { // a tie changes nothing
+	if len(votes)%2 == 0 { // the previous median breaks a tie
 		votes = append(votes, m.setting)
 	}
 	slices.Sort(votes)
 	return Median{known: true, setting: votes[(len(votes)-1)/2]}
 }
 
-// Correction is what to add to the own clock, as it is set now: nothing while it agrees. A leap since the
-// last Step is taken back.
+// Correction returns the duration to add to the local clock, whose current setting is own. It is
+// zero while that clock agrees with the median. It also cancels a clock jump since the last Step.
 func (m Median) Correction(own Setting) time.Duration {
 	if !m.known || (m.setting-own).Abs() <= tolerance {
 		return 0
@@ -146,10 +146,10 @@ const (
 	confirmWithin = 5 * time.Minute
 )
 
-// A Guard keeps time from jumping far ahead on the word of a single clock.
+// A Guard keeps time from jumping far ahead on the evidence of a single clock.
 // Timestamps never decrease, so one reading that is a year ahead would otherwise
-// distort them for a year. A host cannot tell a wrong clock from a long power
-// outage, and treats both alike until a second clock decides.
+// distort them for a year. A host cannot distinguish a wrong clock from a long power
+// outage, and treats both alike until a second clock is available.
 //
 // The zero Guard trusts the first setting that it sees.
 type Guard struct {

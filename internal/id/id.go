@@ -1,8 +1,5 @@
-// Package id names the things that must never be mixed up: clusters, hosts,
-// groups, replicas, data directories, log indexes and terms.
-//
-// It holds no state and decides nothing: each name is a type of its own so that
-// the compiler refuses a mix-up.
+// Package id defines the identifiers of clusters, hosts, groups, replicas and data directories,
+// and log indexes and terms. Each has its own type, so that the compiler rejects a mix-up.
 package id
 
 import (
@@ -11,35 +8,33 @@ import (
 )
 
 type (
-	// Cluster names one cluster for its life. It is drawn at random when the
-	// cluster is bootstrapped, is positive as a signed 64-bit number (SQL shows it as
-	// BIGINT), and is never zero.
+	// Cluster identifies a cluster for its lifetime. It is chosen at random at bootstrap. It is
+	// never zero, and is positive as a signed 64-bit number because SQL shows it as a BIGINT.
 	Cluster uint64
-	// Host is a dnode's number: given by the mnode when the dnode is admitted,
-	// counted from 1 and never reused. Zero is the arbitrator's row in SHOW
-	// DNODES, or "not admitted yet".
+	// Host identifies a dnode. The mnode assigns it on admission, counting from 1, and never
+	// reuses it. Zero means "not admitted yet", or the arbitrator's row in SHOW DNODES.
 	Host uint32
-	// Group names one replicated log for the life of the cluster: 1 is the
-	// mnode, larger ones are vgroups. Zero names no group.
+	// Group identifies a replicated log for the lifetime of the cluster. 1 is the mnode, and
+	// larger values are vgroups. Zero means no group.
 	Group uint32
-	// Replica is the Raft id of one member of one group. A group's ids are
-	// counted from 1 and never reused, nor handed to another directory (R38).
+	// Replica is the Raft ID of one member of a group. IDs count from 1 in each group, and are
+	// never reused or assigned to another directory (R38).
 	Replica uint64
-	// Index counts the entries of one group's log from 1. Zero means none.
+	// Index is the position of an entry in a group's log, from 1. Zero means none.
 	Index uint64
-	// Term counts the elections of one group. It never goes back.
+	// Term is the Raft term of a group. It never decreases.
 	Term uint64
 )
 
 // Mnode is the group of the cluster's metadata.
 const Mnode Group = 1
 
-// UUID names one data directory, of a host or of an arbitrator, for the life of
-// that directory: it is a hash of the directory's public key (consensus/peer). Wiping a directory makes a new UUID: identity is the
-// directory, never the address (R29, R31).
+// A UUID identifies the data directory of a host or an arbitrator for its lifetime. It is a hash
+// of the directory's public key (consensus/peer), so wiping a directory yields a new UUID. A peer
+// is always identified by its directory, never by its address (R29, R31).
 type UUID [16]byte
 
-// ParseUUID reads the form that String writes.
+// ParseUUID parses the output of UUID.String.
 func ParseUUID(s string) (UUID, error) {
 	var u UUID
 	b, err := hex.DecodeString(s)
@@ -50,19 +45,19 @@ func ParseUUID(s string) (UUID, error) {
 	return u, nil
 }
 
-// IsZero reports whether u names no directory.
+// IsZero reports whether u is the zero UUID, which identifies no directory.
 func (u UUID) IsZero() bool { return u == UUID{} }
 
-// String is the whole identity as 32 hexadecimal digits.
+// String returns u as 32 hexadecimal digits.
 func (u UUID) String() string { return hex.EncodeToString(u[:]) }
 
-// Short is the first 8 digits, for logs and status lines.
+// Short returns the first 8 digits of u, for logs and status lines.
 func (u UUID) Short() string { return hex.EncodeToString(u[:4]) }
 
-// MarshalText makes JSON and logs show what String shows.
+// MarshalText returns the same text as String, for JSON and logs.
 func (u UUID) MarshalText() ([]byte, error) { return []byte(u.String()), nil }
 
-// UnmarshalText reads what MarshalText wrote.
+// UnmarshalText parses the output of MarshalText.
 func (u *UUID) UnmarshalText(b []byte) error {
 	v, err := ParseUUID(string(b))
 	if err == nil {

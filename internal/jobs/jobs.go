@@ -1,4 +1,4 @@
-// Package jobs has goroutines follow a set of duties that changes. It does not say what these are.
+// Package jobs runs one goroutine for each member of a changing set of tasks.
 package jobs
 
 import (
@@ -7,14 +7,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
-// Set keeps one goroutine for each of a changing set of duties. Its zero value has none. It belongs to
-// one loop, whose last call is Follow without duties.
+// A Set runs one goroutine for each key of type Duty. The zero value is an empty set. A Set is not
+// safe for concurrent use. Its owner must finally call Follow with no duties to stop all jobs.
 type Set[Duty comparable] struct {
-	stops map[Duty]func() // of the jobs that were started
+	stops map[Duty]func() // stop functions of the started jobs
 }
 
-// Follow ends the jobs whose duties are over, waits for them, and then begins those of new ones. A job
-// that returns by itself is not begun again.
+// Follow stops the jobs that are not in duties, waits for them, and then starts the new ones. A job
+// that returns by itself is not restarted.
 func (j *Set[Duty]) Follow(ctx context.Context, duties map[Duty]func(context.Context)) {
 	if j.stops == nil {
 		j.stops = map[Duty]func(){}

@@ -1,7 +1,7 @@
-// Package journal is a log in systemd's journal: each record with its priority, and its
-// keys as fields (journalctl -o verbose, journalctl PEER=2).
+// Package journal provides a slog.Handler that writes to the systemd journal. Each record has a
+// priority, and its attributes become journal fields (journalctl -o verbose, journalctl PEER=2).
 //
-// It never makes the program wait: a journal that takes nothing costs records.
+// Logging never blocks. If the journal stalls, records are dropped.
 package journal
 
 import (
@@ -22,19 +22,19 @@ const maxQueued = 4096
 // closeWithin bounds Close.
 const closeWithin = time.Second
 
-// Handler is a slog.Handler. Those made of it by With share its queue.
+// Handler is a slog.Handler. Handlers derived with WithAttrs and WithGroup share its queue.
 type Handler struct {
 	level  slog.Leveler
 	queue  *queue
-	group  string      // prefix of the keys to come
-	common []slog.Attr // of every record, with their prefixes
+	group  string      // prefix for subsequent keys
+	common []slog.Attr // attributes of every record, with prefixed keys
 }
 
-// queue is what all handlers of one Open write to.
+// queue is shared by all handlers that derive from one call of Open.
 type queue struct {
 	records chan record
-	lost    atomic.Int64  // records that found it full
-	done    chan struct{} // closed once its goroutine has ended
+	lost    atomic.Int64  // records dropped because the queue was full
+	done    chan struct{} // closed when run has returned
 	end     chan struct{} // closed by Close
 	send    func(message string, p journal.Priority, fields map[string]string) error
 }
@@ -45,8 +45,8 @@ type record struct {
 	fields   map[string]string
 }
 
-// Open returns a Handler if what this process writes to standard error goes to the journal,
-// as that of a service does; else nil. Its goroutine runs until Close.
+// Open returns a Handler if standard error is connected to the journal, as it is for a systemd
+// service. Otherwise it returns nil. The Handler's goroutine runs until Close.
 func Open(level slog.Leveler) *Handler {
 	if ok, err := journal.StderrIsJournalStream(); err != nil || !ok || !journal.Enabled() {
 		return nil
@@ -60,8 +60,8 @@ func open(level slog.Leveler, send func(string, journal.Priority, map[string]str
 	return &Handler{level: level, queue: q}
 }
 
-// Close waits until the journal has what was logged, for a second at most. It is called once,
-// by whoever ends the process.
+// Close waits at most a second for the queued records to be written. It must be called only once,
+// before the process exits.
 func (h *Handler) Close() {
 	close(h.queue.end)
 	select {
@@ -97,7 +97,7 @@ func (h *Handler) Handle(_ context.Context, r slog.Record) error {
 		attrs = appendAttr(attrs, h.group, a)
 		return true
 	})
-	// The fields stand in the message, too: that is all journalctl shows by itself.
+	// Repeat the fields in the message, because journalctl shows only the message by default.
 	message := strings.Builder{}
 	message.WriteString(r.Message)
 	fields := make(map[string]string, len(attrs))
@@ -132,13 +132,13 @@ func (q *queue) run() {
 }
 
 func (q *queue) write(r record) {
-	_ = q.send(r.message, r.priority, r.fields) // there is nobody left to tell
+	_ = q.send(r.message, r.priority, r.fields) // there is nowhere to report the error
 	if n := q.lost.Swap(0); n > 0 {
 		_ = q.send("messages are missing here: the journal took none for a while", journal.PriWarning, nil)
 	}
 }
 
-// appendAttr adds an attribute, and those of a group one by one.
+// appendAttr appends a with a prefixed key, flattening groups.
 func appendAttr(to []slog.Attr, prefix string, a slog.Attr) []slog.Attr {
 	value := a.Value.Resolve()
 	if value.Kind() != slog.KindGroup {
@@ -153,7 +153,8 @@ func appendAttr(to []slog.Attr, prefix string, a slog.Attr) []slog.Attr {
 	return to
 }
 
-// fieldName is how the journal writes a key: capitals, digits and underscores.
+// fieldName converts key to a journal field name, which consists of upper-case letters, digits and
+// underscores.
 func fieldName(key string) string {
 	return strings.TrimLeft(strings.Map(func(r rune) rune {
 		switch {

@@ -1,8 +1,5 @@
-// Package keyfile reads and makes files that hold one secret: that which hosts prove
-// to each other before one lets the other in (joinKey), and clusters to an arbitrator
-// (enrolKey).
-//
-// It knows nothing of what the secret opens.
+// Package keyfile reads and creates files that hold one pre-shared key. Hosts use such a key to
+// join a cluster (joinKey), and clusters use one to enrol at an arbitrator (enrolKey).
 package keyfile
 
 import (
@@ -21,12 +18,12 @@ import (
 // Bytes is the length of a secret.
 const Bytes = 32
 
-// maxFile bounds what is read: a key is one short line.
+// maxFile limits the bytes read from a key file. A key is one short line.
 const maxFile = 4 << 10
 
-// Read returns the secret in a file: 32 bytes in base64 or hexadecimal. Files that
-// others than the owner can read are refused, for then it is none. One that only root may
-// read is read as systemd hands it to its services.
+// Read returns the key in a file, which holds 32 bytes in base64 or hexadecimal. It rejects a file
+// that is accessible to users other than its owner. If permission is denied, as for a file that
+// only root may read, it falls back to the copy that systemd provides as a service credential.
 func Read(path string) (key [Bytes]byte, err error) {
 	f, err := os.Open(path)
 	if given := credential(path); errors.Is(err, fs.ErrPermission) && given != "" {
@@ -59,14 +56,14 @@ func parse(path string, b []byte) (key [Bytes]byte, err error) {
 	return key, nil
 }
 
-// Secrets are those that the configuration of a data host names; zero: it names none.
+// Secrets holds the keys that a data host's configuration refers to. An unset key is zero.
 type Secrets struct{ Join, Enrol [Bytes]byte }
 
-// String hides them.
+// String hides the keys.
 func (Secrets) String() string { return "(secrets)" }
 
-// Configured reads them. They may be root's alone, so that comes before a process of root's
-// becomes another user.
+// Configured reads the key files named in c. They may be readable only by root, so it must be
+// called before the process drops root privileges.
 func Configured(c conf.Config) (s Secrets, err error) {
 	for _, k := range []struct {
 		name, path string
@@ -82,8 +79,8 @@ func Configured(c conf.Config) (s Secrets, err error) {
 	return s, nil
 }
 
-// credential is where a service finds a file of its configuration that only root may read:
-// "LoadCredential=etc:/etc/tnode" in its unit puts it there. Empty: this is no service.
+// credential returns the path of the systemd credential for a configuration file, as created by
+// "LoadCredential=etc:/etc/tnode" in the unit. It returns "" if the process has no credentials.
 func credential(path string) string {
 	dir := os.Getenv("CREDENTIALS_DIRECTORY")
 	if dir == "" {
@@ -92,7 +89,7 @@ func credential(path string) string {
 	return filepath.Join(dir, "etc_"+filepath.Base(path))
 }
 
-// Make writes a new secret into a new file. It never replaces one.
+// Make creates a file with a new random key. It fails if the file exists.
 func Make(path string) error {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	switch {

@@ -9,8 +9,8 @@ import (
 	"strconv"
 )
 
-// Level stands for a feature, and for all features up to it. A program has Newest; a
-// cluster has what all its hosts have.
+// A Level identifies a feature and includes all earlier features. A program's level is Newest. A
+// cluster's level is supported by all of its hosts.
 type Level uint8
 
 // The levels. After the first release, every new log entry, command, field,
@@ -29,11 +29,11 @@ const Newest = First
 // Most is the highest level that fits into a hello of the wire format.
 const Most Level = 127
 
-// Has reports whether everybody with level l can read what came with feature.
+// Has reports whether level l includes feature.
 func (l Level) Has(feature Level) bool { return l >= feature }
 
-// Of is the level that whoever reads v needs: the highest of the fields that are in use.
-// A field that came later says so: `level:"1"`.
+// Of returns the level that is needed to read v: the highest level of its non-zero fields. A field
+// declares its level with a struct tag such as `level:"1"`.
 func Of(v any) Level { return of(reflect.ValueOf(v)) }
 
 func of(v reflect.Value) (needs Level) {
@@ -62,7 +62,7 @@ func of(v reflect.Value) (needs Level) {
 // leaf reports whether values of a type have no fields.
 func leaf(t reflect.Type) bool { return t.Kind() <= reflect.Complex128 || t.Kind() == reflect.String }
 
-// OfField is the level of a field, by its tag.
+// OfField returns the level in the tag of f, or None. It panics if the tag is malformed.
 func OfField(f reflect.StructField) Level {
 	tag, ok := f.Tag.Lookup("level")
 	if !ok {
@@ -70,7 +70,7 @@ func OfField(f reflect.StructField) Level {
 	}
 	n, err := strconv.ParseUint(tag, 10, 8)
 	if err != nil {
-		panic("level: field " + f.Name + " has the level " + tag) // a test has seen every field
+		panic("level: field " + f.Name + " has the level " + tag) // a test checks every field
 	}
 	return Level(n)
 }

@@ -1,8 +1,7 @@
-// Package logqueue writes a program's messages without making the program wait
-// for them: a disk that hangs, a full pipe or a reader that is gone costs
-// messages, never an election.
+// Package logqueue provides a non-blocking io.Writer for log output. A hung disk, a full pipe or a
+// closed reader loses log lines, but cannot stall the process and cause an election.
 //
-// It formats and filters nothing: it is what a slog.Handler writes to.
+// It does no formatting or filtering. It is meant as the destination of a slog.Handler.
 package logqueue
 
 import (
@@ -17,59 +16,56 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/printable"
 )
 
-// Bounds of what may wait while a destination takes nothing; as much again is
-// on its way there. A host that is well says a few lines an hour, and one in
-// trouble some tens: this keeps the beginning of long trouble, which explains
-// it.
+// Limits for the queue while the destination is blocked. A batch of the same size may be in flight.
+// A healthy host logs a few lines per hour, and a failing one some tens, so the queue holds the
+// start of a long incident, which shows its cause.
 const (
 	maxBytes = 1 << 20
 	maxLines = 4096
 )
 
-// keepBytes is the largest buffer that is kept for the next lines.
+// keepBytes is the capacity of the largest buffer that is reused.
 const keepBytes = 64 << 10
 
-// closeWithin bounds Close. A destination that takes nothing for so long is not
-// waited for: the program ends without its last messages.
+// closeWithin bounds Close. If the destination blocks for longer, the program exits without its
+// last messages.
 const closeWithin = time.Second
 
-// Writer queues lines for one destination and writes them from a goroutine of
-// its own, at once when it has nothing else to write. Writes never wait and
-// never fail. When the queue is full the newest line is lost, and so are those
-// after it until the queue has been written; the lines that follow stand behind
-// one that says how many are missing.
+// A Writer queues lines and writes them to one destination from its own goroutine, without delay
+// if it is idle. Write never blocks or fails. When the queue is full, new lines are dropped until
+// the queue has been drained, and a warning with their number is written in their place.
 //
-// A process that is killed loses what is in the queue: nothing, or the lines of
-// the last moment, unless the destination hangs.
+// If the process is killed, the queued lines are lost. Unless the destination hangs, those are at
+// most the lines of the last moment.
 type Writer struct {
 	dst  io.Writer
-	wake loop.Bell     // there is something to write, or it is time to end
+	wake loop.Bell     // signals queued lines or Close
 	done chan struct{} // closed once the goroutine has returned
 
 	mu struct {
 		sync.Mutex
-		queue  []byte // whole lines
-		lines  int    // in queue
-		lost   int    // since the queue was taken the last time
+		queue  []byte // complete lines
+		lines  int    // number of lines in queue
+		lost   int    // lines dropped since the last take
 		closed bool
 	}
 
 	// ---- owned by run ----
-	lost int   // lines that the destination does not know are missing
-	err  error // why the last of them could not be written; nil: the queue was full
-	torn bool  // the destination has taken a part of a line
+	lost int   // lost lines that have not been reported yet
+	err  error // the last write error; nil if the queue was full
+	torn bool  // the last write ended in the middle of a line
 }
 
-// Start returns a Writer whose goroutine runs until it is closed. Nobody else writes to
-// dst, which needs no lock.
+// Start returns a Writer whose goroutine runs until Close. The Writer must be the only user of
+// dst, which therefore needs no lock.
 func Start(dst io.Writer) *Writer {
 	w := &Writer{dst: dst, wake: loop.NewBell(), done: make(chan struct{})}
 	go w.run()
 	return w
 }
 
-// Write queues one line, or several, with their ends. It keeps no part of line.
-// After Close it does nothing.
+// Write queues one or more newline-terminated lines. It does not retain line. After Close it does
+// nothing.
 func (w *Writer) Write(line []byte) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -85,9 +81,9 @@ func (w *Writer) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// Close ends writers: it waits, for a second at most, until what they have
-// queued is written. One whose destination does not let it go is left behind.
-// Close may be called from anywhere, and again.
+// Close closes writers, and waits at most a second in total for their queues to be written. It
+// abandons a Writer whose destination is still blocked. Close is idempotent and safe for concurrent
+// use.
 func Close(writers ...*Writer) {
 	late := time.NewTimer(closeWithin)
 	defer late.Stop()
@@ -106,15 +102,15 @@ func Close(writers ...*Writer) {
 	}
 }
 
-// Say writes a program's last words. It waits for them as Close does.
+// Say writes a program's final message to dst. Like Close, it waits at most a second.
 func Say(dst io.Writer, words string) {
 	w := Start(dst)
 	fmt.Fprintln(w, printable.Escape(words)) // an error may quote a server
 	Close(w)
 }
 
-// run writes what is queued. It holds two buffers: one that is being written and
-// one that fills up.
+// run writes the queued lines. It alternates between two buffers: one is written while the other
+// is filled.
 func (w *Writer) run() {
 	defer close(w.done)
 	var batch []byte
@@ -132,14 +128,14 @@ func (w *Writer) run() {
 		}
 		w.sayLost()
 		w.write(batch)
-		if lost > 0 { // they came after the batch
+		if lost > 0 { // they were dropped after the lines in batch
 			w.lost += lost
 			w.sayLost()
 		}
 	}
 }
 
-// take empties the queue, and gives it an empty buffer to fill.
+// take returns the queued lines, and reuses empty as the new queue.
 func (w *Writer) take(empty []byte) (batch []byte, lost int, closed bool) {
 	if cap(empty) > keepBytes {
 		empty = nil
@@ -151,13 +147,13 @@ func (w *Writer) take(empty []byte) (batch []byte, lost int, closed bool) {
 	return batch, lost, w.mu.closed
 }
 
-// write hands lines to the destination and counts those that it does not take.
-// It reports whether it has taken all.
+// write writes lines to the destination, and reports whether it succeeded. Lines that could not be
+// written are counted as lost.
 func (w *Writer) write(lines []byte) bool {
 	if len(lines) == 0 {
 		return true
 	}
-	if w.torn { // what follows begins on a line of its own
+	if w.torn { // terminate the partial line
 		if _, err := w.dst.Write([]byte("\n")); err != nil {
 			w.lost, w.err = w.lost+countLines(lines), err
 			return false
@@ -173,7 +169,7 @@ func (w *Writer) write(lines []byte) bool {
 	return false
 }
 
-// sayLost writes, where lines are missing, that they are.
+// sayLost writes a warning with the number of lost lines, if there are any.
 func (w *Writer) sayLost() {
 	if w.lost == 0 {
 		return
@@ -188,7 +184,7 @@ func (w *Writer) sayLost() {
 	if w.write(line.Bytes()) {
 		w.lost, w.err = 0, nil
 	} else {
-		w.lost = lost // the line that says so is none of them
+		w.lost = lost // do not count the warning itself as lost
 	}
 }
 

@@ -21,14 +21,14 @@ func Go(ctx context.Context, run func(context.Context)) (stop func()) {
 	}
 }
 
-// Bell wakes one loop, which receives from it. However often it was rung meanwhile, the
-// loop wakes once, and then looks at everything there may be to do.
+// A Bell wakes one loop, which receives from it. Multiple calls of Ring coalesce into one wake-up,
+// so the loop must then check for all pending work.
 type Bell chan struct{}
 
-// NewBell returns a Bell that nobody has rung.
+// NewBell returns a Bell with no pending wake-up.
 func NewBell() Bell { return make(Bell, 1) }
 
-// Ring wakes the loop, now or when it waits next. It never waits itself.
+// Ring wakes the loop, either now or at its next receive. It never blocks.
 func (b Bell) Ring() {
 	select {
 	case b <- struct{}{}:
@@ -36,7 +36,7 @@ func (b Bell) Ring() {
 	}
 }
 
-// Pause waits for d, or returns the reason why ctx has ended.
+// Pause sleeps for d. If ctx ends first, it returns context.Cause(ctx).
 func Pause(ctx context.Context, d time.Duration) error {
 	if ctx.Err() != nil || d <= 0 {
 		return context.Cause(ctx)
@@ -77,7 +77,7 @@ func ticks(ctx context.Context, period time.Duration, atStart bool) iter.Seq[tim
 	}
 }
 
-// Signal tells any number of goroutines that some state has changed. A writer changes the
+// A Signal notifies any number of goroutines that some state has changed. A writer changes the
 // state and then calls Notify. A reader calls Watch and then reads the state, so it cannot
 // miss a change. The zero value is ready to use, and it is safe for concurrent use.
 type Signal struct {

@@ -1,8 +1,7 @@
-// Package membership hears by gossip which hosts of a cluster are there, and
-// where: hints that make a status newer and a connection earlier. It never says
-// who belongs to the cluster and decides nothing that must be right: whoever
-// answers at an address that it names proves itself in the handshake of
-// consensus/peer.
+// Package membership uses gossip (serf and memberlist) to learn which hosts of a cluster are alive
+// and where they are. The results are only hints, which keep the status current and speed up
+// reconnection. They never determine cluster membership or anything else that affects correctness.
+// A process at a gossiped address must still authenticate in the handshake of consensus/peer.
 package membership
 
 import (
@@ -34,22 +33,22 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/printable"
 )
 
-// Config is fixed after New.
+// Config configures a Gossip. It must not change after New.
 type Config struct {
 	Cluster  id.Cluster
 	UUID     id.UUID
 	Dnode    id.Host
-	EndPoint string // as other hosts dial this one: fqdn:serverPort
-	// Start counts the starts of the directory, so that news of an earlier one
-	// is known to be old. Nonce tells two starts apart whatever they count.
+	EndPoint string // the endpoint that other hosts dial: fqdn:serverPort
+	// Start counts the starts of the directory, so that updates from an earlier start can be
+	// ignored. Nonce distinguishes two starts with the same count.
 	Start, Nonce uint64
-	Key          Key // hosts with another one neither hear this one nor are heard
-	// Changed is called by Run whenever Hosts has changed. It must not block.
-	// Nil: nobody wants to know.
+	Key          Key // hosts with different keys cannot gossip with each other
+	// Changed, if not nil, is called by Run whenever the state of a host changes. It must not
+	// block.
 	Changed func()
 }
 
-// Check reports everything that is wrong with c.
+// Check returns an error that lists all problems in c.
 func (c Config) Check() error {
 	var errs []error
 	if c.Cluster == 0 || c.Dnode == 0 || c.UUID.IsZero() {
@@ -64,17 +63,16 @@ func (c Config) Check() error {
 	return errors.Join(errs...)
 }
 
-// Key encrypts gossip and proves that it comes from a host of the cluster.
+// A Key encrypts and authenticates gossip.
 type Key [32]byte
 
 // String hides the key.
 func (Key) String() string { return "(key)" }
 
-// DeriveKey makes the key of a cluster whose hosts have not been given one.
+// DeriveKey derives a gossip key from the cluster's secret, for hosts without a configured key.
 func DeriveKey(secret [32]byte) Key { return Key(mac(secret, "tarbitrator gossip key 1")) }
 
-// Print is what hosts compare to see whether they have the same key. It does
-// not tell the key.
+// Print returns a fingerprint of k, with which hosts can compare keys without revealing them.
 func (k Key) Print() string {
 	print := mac(k, "tarbitrator gossip key print 1")
 	return hex.EncodeToString(print[:8])
@@ -86,34 +84,32 @@ func mac(key [32]byte, what string) [32]byte {
 	return [32]byte(h.Sum(nil))
 }
 
-// The profile: two to four hosts on one network. A host that is killed is known
-// to be gone after a second: it misses a probe, is given another way to answer,
-// and is suspected for three intervals. A frozen or busy host that is taken for
-// dead says so itself when it wakes.
+// Timing for two to four hosts on one network. A killed host is detected within about a second:
+// it misses a probe, misses the fallback probe, and is suspected for three intervals. A frozen or
+// busy host that was declared dead refutes that when it resumes.
 const (
 	probeEvery    = 250 * time.Millisecond
 	probeWithin   = 125 * time.Millisecond
 	suspectRounds = 3
-	streamWithin  = time.Second // one exchange over TCP
+	streamWithin  = time.Second // timeout for one exchange over TCP
 	exchangeEvery = 15 * time.Second
-	forgetAfter   = 30 * time.Second // a start that has ended
-	// News is sent four times, once each tellEvery. A host that leaves stays until
-	// that is done, so that a lost packet or a busy machine does not make a host that
-	// was stopped look like one that died.
+	forgetAfter   = 30 * time.Second // retention of a member that has failed or left
+	// An update is sent four times, once per tellEvery. A leaving host waits for all four, so that
+	// a lost packet or a busy machine does not make a clean shutdown look like a crash.
 	tellEvery   = 50 * time.Millisecond
-	leaveWithin = 500 * time.Millisecond // at most, for each step of it
+	leaveWithin = 500 * time.Millisecond // timeout for each step of leaving
 )
 
-// Gossip listens and tells. New makes it, Run runs it.
+// Gossip is this host's member of the gossip pool. Create it with New and start it with Run.
 type Gossip struct {
 	cfg   Config
-	keys  *memberlist.Keyring // safe for any goroutine
+	keys  *memberlist.Keyring // safe for concurrent use
 	ports *Ports
 	log   *slog.Logger
 
-	lookup func(ctx context.Context, network, name string) ([]netip.Addr, error) // of names
+	lookup func(ctx context.Context, network, name string) ([]netip.Addr, error) // resolves host names
 
-	hosts  atomic.Pointer[map[id.UUID]Host] // replaced, never changed
+	hosts  atomic.Pointer[map[id.UUID]Host] // copy-on-write
 	sought atomic.Pointer[[]Sought]         // the argument of the last Seek
 	wake   loop.Bell                        // Seek was called
 
@@ -122,8 +118,7 @@ type Gossip struct {
 	seeker seeker
 }
 
-// New makes the gossip of a host over ports that it has already taken. Run
-// closes them.
+// New returns a Gossip that uses ports. Run closes the ports.
 func New(cfg Config, ports *Ports, log *slog.Logger) (*Gossip, error) {
 	if err := cfg.Check(); err != nil {
 		return nil, err
@@ -139,8 +134,8 @@ func New(cfg Config, ports *Ports, log *slog.Logger) (*Gossip, error) {
 	return g, nil
 }
 
-// UseKeys changes the key while this host gossips: it speaks with newest, and hears whoever
-// has that or one of the others.
+// UseKeys changes the keys at run time. Outgoing gossip is encrypted with newest. Incoming gossip
+// may use newest or any of others.
 func (g *Gossip) UseKeys(newest Key, others ...Key) error {
 	valid := append(others, newest)
 	for _, k := range valid {
@@ -161,30 +156,30 @@ func (g *Gossip) UseKeys(newest Key, others ...Key) error {
 	return nil
 }
 
-// Host is what gossip last said of another host.
+// Host is the last gossiped state of another host.
 type Host struct {
 	UUID     id.UUID
 	Dnode    id.Host
-	EndPoint string // as it wants to be dialled
+	EndPoint string // its advertised endpoint
 	Start    uint64
 	State    State
-	Since    time.Time // of State
+	Since    time.Time // when State was observed
 }
 
-// State is how gossip sees a host.
+// State is the liveness of a host according to gossip.
 type State uint8
 
 // The states of a host.
 const (
-	Unknown State = iota // never heard of
+	Unknown State = iota // never seen
 	Alive
-	Silent // does not answer any more: killed, frozen or cut off
-	Left   // has said that it stops
+	Silent // stopped responding: killed, frozen or unreachable
+	Left   // announced its shutdown
 )
 
 func (s State) String() string { return [...]string{"unknown", "alive", "silent", "left"}[s] }
 
-// Host returns what is known of a directory; the zero Host if nothing is.
+// Host returns the state of a directory, or the zero Host if it is unknown.
 func (g *Gossip) Host(u id.UUID) Host { return (*g.hosts.Load())[u] }
 
 func (g *Gossip) publish() {
@@ -192,37 +187,37 @@ func (g *Gossip) publish() {
 	g.hosts.Store(&hosts)
 }
 
-// Sought is a host that should be there.
+// Sought is a host that is expected to take part in gossip.
 type Sought struct {
 	UUID   id.UUID
 	Dnode  id.Host
-	Linked bool // this host is connected to it by other means: silence of gossip is a fault of gossip
-	// Addrs are where its gossip may be, host:port, the most likely one first.
+	Linked bool // the transport is connected to it, so silence indicates a gossip problem
+	// Addrs lists its possible gossip addresses as host:port, the most likely first.
 	Addrs []string
 }
 
-// Seek says who should be there. What it was told before is forgotten.
+// Seek replaces the list of expected hosts.
 func (g *Gossip) Seek(list []Sought) {
 	g.sought.Store(&list)
 	g.wake.Ring()
 }
 
-// Run gossips until ctx ends, and then says that this host leaves. It waits until
-// this host's own name leads to an address: after a power cut a host may be up
-// before its name server is. It returns early only if it can't begin. The libraries
-// below end their own goroutines within a probe interval after it has returned.
+// Run gossips until ctx ends, and then announces that this host is leaving. It first waits until
+// the host's own name resolves, because after a power failure a host may start before its name
+// server. It returns early only if gossip cannot start. The goroutines of serf and memberlist exit
+// within one probe interval after it returns.
 func (g *Gossip) Run(ctx context.Context) error {
 	defer g.ports.Close()
 	at := g.awaitAddress(ctx)
 	if ctx.Err() != nil {
 		return nil
 	}
-	// A host that leaves while it joins first hears whom it must tell.
+	// Dials outlive ctx, so that a join in progress can find the hosts to notify of the leave.
 	dials, hangUp := context.WithCancel(context.WithoutCancel(ctx))
 	defer hangUp()
 	t := newTransport(dials, g.ports, at)
 	defer t.close()
-	events := make(chan serf.Event, 64) // serf waits while it is full
+	events := make(chan serf.Event, 64) // serf blocks while it is full
 	s, err := serf.Create(g.serfConfig(t, events))
 	if err != nil {
 		return fmt.Errorf("start gossip: %w", err)
@@ -241,7 +236,7 @@ func (g *Gossip) Run(ctx context.Context) error {
 	}()
 	for {
 		select {
-		case <-events: // nobody may be held up by what is no news any more
+		case <-events: // discard events, so that serf does not block
 		case err := <-left:
 			if err != nil {
 				g.log.Debug("gossip was not left in order", "err", err)
@@ -251,17 +246,17 @@ func (g *Gossip) Run(ctx context.Context) error {
 	}
 }
 
-// serfConfig is the profile. Every start of a host is a member with a name of
-// its own: what others remember of an earlier one can't contradict this one.
+// serfConfig returns the configuration for serf. Each start of a host uses a new member name, so
+// that stale state about an earlier start cannot conflict with it.
 func (g *Gossip) serfConfig(t memberlist.Transport, events chan<- serf.Event) *serf.Config {
 	m := memberlist.DefaultLANConfig()
 	m.Transport, m.Keyring = t, g.keys
 	m.Label = fmt.Sprintf("tarbitrator/%d", g.cfg.Cluster)
 	m.ProbeInterval, m.ProbeTimeout, m.SuspicionMult = probeEvery, probeWithin, suspectRounds
-	m.SuspicionMaxTimeoutMult = 1 // with so few hosts nobody can confirm a suspicion
+	m.SuspicionMaxTimeoutMult = 1 // there are too few hosts to confirm a suspicion
 	m.GossipInterval = tellEvery
 	m.TCPTimeout, m.PushPullInterval, m.GossipToTheDeadTime = streamWithin, exchangeEvery, forgetAfter
-	m.EnableCompression = false // messages of some tens of bytes
+	m.EnableCompression = false // messages are only tens of bytes long
 
 	c := serf.DefaultConfig()
 	c.NodeName = fmt.Sprintf("%d-%s-%016x", g.cfg.Dnode, g.cfg.UUID.Short(), g.cfg.Nonce)
@@ -271,9 +266,9 @@ func (g *Gossip) serfConfig(t memberlist.Transport, events chan<- serf.Event) *s
 	c.Logger = libraryLog(g.log)
 	m.Logger = c.Logger
 	c.BroadcastTimeout, c.LeavePropagateDelay = leaveWithin, 0
-	// Seek is what finds a host again: it knows where to look.
+	// Reconnection is left to the seeker, which has the current addresses.
 	c.ReconnectInterval, c.ReconnectTimeout, c.TombstoneTimeout = time.Hour, forgetAfter, forgetAfter
-	c.EventBuffer, c.QueryBuffer = 1, 1 // this cluster sends neither
+	c.EventBuffer, c.QueryBuffer = 1, 1 // user events and queries are not used
 	c.DisableCoordinates, c.EnableNameConflictResolution = true, false
 	return c
 }
@@ -312,7 +307,7 @@ func (g *Gossip) follow(ctx context.Context, s *serf.Serf, events <-chan serf.Ev
 	}
 }
 
-// note takes an event into the book.
+// note records a member event in the book and publishes any change.
 func (g *Gossip) note(e serf.Event) {
 	m, ok := e.(serf.MemberEvent)
 	if !ok {
@@ -335,11 +330,11 @@ func (g *Gossip) note(e serf.Event) {
 	}
 }
 
-// read makes a Host of what an event says of a member.
+// read converts a member in an event to a Host. It returns false if the event should be ignored.
 func (g *Gossip) read(m *serf.Member, event serf.EventType) (Host, bool) {
 	host, err := parseTags(m.Tags, g.cfg.Cluster)
 	if err != nil {
-		return Host{}, false // merge has refused it, with words
+		return Host{}, false // merge has already rejected it with an error
 	}
 	host.Since = time.Now()
 	switch event {
@@ -350,13 +345,12 @@ func (g *Gossip) read(m *serf.Member, event serf.EventType) (Host, bool) {
 	case serf.EventMemberLeave:
 		host.State = Left
 	default:
-		return Host{}, false // reaped: long known to be gone
+		return Host{}, false // reaped: its departure is already recorded
 	}
 	return host, true
 }
 
-// complain says once when gossip lasts to be blocked, and once when it is not
-// any more.
+// complain logs once when gossip with a connected host stays blocked, and once when it recovers.
 func (g *Gossip) complain(now time.Time) {
 	for _, b := range g.seeker.blocked(now, g.book.alive) {
 		if b.over {
@@ -395,7 +389,7 @@ func (g *Gossip) awaitAddress(ctx context.Context) netip.AddrPort {
 	}
 }
 
-// ownAddress is the best of the addresses that this host's name has.
+// ownAddress resolves this host's name, preferring an address that is not loopback.
 func (g *Gossip) ownAddress(ctx context.Context, name string) (netip.Addr, error) {
 	ctx, cancel := context.WithTimeout(ctx, lookupWithin)
 	defer cancel()
@@ -410,8 +404,8 @@ func (g *Gossip) ownAddress(ctx context.Context, name string) (netip.Addr, error
 		}
 	}
 	if best.IsLoopback() && name != "localhost" && net.ParseIP(name) == nil {
-		// A machine often knows its own name by a loopback address that is of
-		// no use to others.
+		// A machine often resolves its own name to a loopback address, which other hosts cannot
+		// use.
 		if ip, ok := firstOutward(); ok {
 			best = ip
 		}
@@ -419,7 +413,7 @@ func (g *Gossip) ownAddress(ctx context.Context, name string) (netip.Addr, error
 	return best, nil
 }
 
-// firstOutward is an address of this machine that others can reach.
+// firstOutward returns the first global unicast address of this machine.
 func firstOutward() (netip.Addr, bool) {
 	addrs, err := net.InterfaceAddrs()
 	if err != nil {
@@ -435,9 +429,9 @@ func firstOutward() (netip.Addr, bool) {
 	return netip.Addr{}, false
 }
 
-// AddrsFor lists where the gossip of the host with this end point may be: at the
-// port that it was heard to use, else at those that a configuration like this
-// host's would give it.
+// AddrsFor returns the possible gossip addresses of the host at endPoint. If its gossip port heard
+// is known, only that is used. Otherwise the candidates are the endpoint's port plus one, and own,
+// this host's gossip port.
 func AddrsFor(endPoint string, heard, own uint16) []string {
 	host, port, err := net.SplitHostPort(endPoint)
 	if err != nil {
@@ -457,10 +451,10 @@ func AddrsFor(endPoint string, heard, own uint16) []string {
 	return list
 }
 
-// libraryLog is the logger of serf and memberlist. What they call errors is what
-// strangers and dead hosts do to a port; what an operator has to know is said by
-// Gossip itself. So all of it is for whoever debugs, and costs nothing
-// otherwise: a log.Logger that discards does not even format.
+// libraryLog returns the logger for serf and memberlist. Their errors are routine effects of
+// unauthenticated traffic and dead hosts, and Gossip itself logs everything that operators need.
+// Their output is therefore logged at debug level. Otherwise it costs nothing, because a
+// log.Logger that discards its output does not format it.
 func libraryLog(to *slog.Logger) *log.Logger {
 	if !to.Enabled(context.Background(), slog.LevelDebug) {
 		return log.New(io.Discard, "", 0)
@@ -471,10 +465,10 @@ func libraryLog(to *slog.Logger) *log.Logger {
 // maxLineBytes bounds a line, which may quote an unauthenticated packet.
 const maxLineBytes = 512
 
-// lines turns each line into a message.
+// lines is an io.Writer that logs each line as a debug record.
 type lines struct{ to *slog.Logger }
 
-// Write takes one line, as log.Logger hands them out.
+// Write logs b, which log.Logger passes as one line.
 func (l lines) Write(b []byte) (int, error) {
 	l.to.Debug("gossip library", "text", printable.Line(strings.TrimSpace(string(b)), maxLineBytes))
 	return len(b), nil

@@ -15,14 +15,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// maxHosts bounds the book. Only hosts that know the key get into it; a cluster
-// has four.
+// maxHosts limits the size of a book. Only hosts with the gossip key are recorded, and a cluster
+// has about four.
 const maxHosts = 64
 
-// book is what was heard of other hosts. It is a pure value: its owner hands in
-// the news.
+// book holds the last known state of the other hosts. It performs no I/O; its owner passes in the
+// updates.
 //
-// Invariant: news of an earlier start never replaces news of a later one.
+// Invariant: an update from an earlier start never replaces one from a later start.
 type book struct {
 	self  id.UUID
 	hosts map[id.UUID]Host
@@ -30,18 +30,18 @@ type book struct {
 
 func newBook(self id.UUID) book { return book{self: self, hosts: map[id.UUID]Host{}} }
 
-// note takes news of a host. It reports whether it is news.
+// note records an update about a host, and reports whether the book changed.
 func (b *book) note(h Host) bool {
 	was, known := b.hosts[h.UUID]
 	switch {
 	case h.UUID == b.self, h.Start < was.Start, !known && len(b.hosts) >= maxHosts:
 		return false
-	case !known && h.State != Alive: // it was gone before this host began to listen
+	case !known && h.State != Alive: // it was gone before this host started listening
 		return false
 	case h.Start == was.Start && h.State == was.State && h.EndPoint == was.EndPoint && h.Dnode == was.Dnode:
 		return false
 	case h.Start > was.Start && h.State != Alive:
-		return false // it was never heard while it lived
+		return false // this start was never seen alive
 	}
 	b.hosts[h.UUID] = h
 	return true
@@ -49,34 +49,34 @@ func (b *book) note(h Host) bool {
 
 func (b *book) alive(u id.UUID) bool { return b.hosts[u].State == Alive }
 
-// The rhythm of seeking.
+// Timing of the search for missing hosts.
 const (
 	seekFirst    = 500 * time.Millisecond // doubled up to seekMost
 	seekMost     = 15 * time.Second
 	lookupWithin = 2 * time.Second
-	// blockedAfter is how long a connected host may be unheard before someone
-	// is told: it has had several rounds by then.
+	// blockedAfter is how long a connected host may be missing from gossip before a warning is
+	// logged. It covers several join attempts.
 	blockedAfter = 20 * time.Second
-	// idle is a look at nothing in particular.
+	// idle is the wake-up interval when nothing is scheduled.
 	idle = time.Minute
 )
 
-// seeker decides when and where to look for hosts that gossip does not hear. It
-// is a pure value: its owner hands in the time and acts.
+// seeker decides when and where to look for hosts that are missing from gossip. It performs no
+// I/O; its owner passes in the time and acts on the results.
 type seeker struct {
 	sought []Sought
 	due    time.Time
-	wait   time.Duration // after the next round
+	wait   time.Duration // backoff after the next attempt
 	silent map[id.UUID]silence
 }
 
-// silence is that of gossip about a host that is connected.
+// silence tracks a host that is connected but missing from gossip.
 type silence struct {
 	since time.Time
 	said  bool
 }
 
-// blockage is the begin or the end of a silence that someone is told of.
+// blockage reports that gossip with a connected host is blocked, or has recovered if over is set.
 type blockage struct {
 	host Sought
 	over bool
@@ -84,8 +84,7 @@ type blockage struct {
 
 func newSeeker() seeker { return seeker{wait: seekFirst, silent: map[id.UUID]silence{}} }
 
-// seek takes who should be there. Anything new about them is worth a look at
-// once.
+// seek sets the expected hosts. Any change resets the backoff.
 func (s *seeker) seek(now time.Time, list []Sought) {
 	same := slices.EqualFunc(s.sought, list, func(a, b Sought) bool {
 		return a.UUID == b.UUID && a.Linked == b.Linked && slices.Equal(a.Addrs, b.Addrs)
@@ -101,8 +100,8 @@ func (s *seeker) seek(now time.Time, list []Sought) {
 	}
 }
 
-// look returns where to look now: empty if nobody is missing, or it is too
-// early.
+// look returns the addresses to join now. The result is empty if no host is missing or the backoff
+// has not expired.
 func (s *seeker) look(now time.Time, alive func(id.UUID) bool) []string {
 	var addrs []string
 	for _, x := range s.sought {
@@ -116,7 +115,7 @@ func (s *seeker) look(now time.Time, alive func(id.UUID) bool) []string {
 		}
 	}
 	if len(addrs) == 0 {
-		s.due, s.wait = now, seekFirst // whoever is lost next is sought at once
+		s.due, s.wait = now, seekFirst // search at once for the next host that is lost
 		return nil
 	}
 	if now.Before(s.due) {
@@ -127,7 +126,7 @@ func (s *seeker) look(now time.Time, alive func(id.UUID) bool) []string {
 	return addrs
 }
 
-// again is when to look again, if nothing happens before.
+// again returns the delay until the next scheduled check.
 func (s *seeker) again(now time.Time) time.Duration {
 	next := idle
 	if s.due.After(now) {
@@ -141,7 +140,7 @@ func (s *seeker) again(now time.Time) time.Duration {
 	return next
 }
 
-// blocked returns the hosts of whose silence someone has to be told now.
+// blocked returns the blockages and recoveries that are due to be logged.
 func (s *seeker) blocked(now time.Time, alive func(id.UUID) bool) (news []blockage) {
 	for _, x := range s.sought {
 		was, silent := s.silent[x.UUID]
@@ -161,21 +160,20 @@ func (s *seeker) blocked(now time.Time, alive func(id.UUID) bool) (news []blocka
 	return news
 }
 
-// join asks at addrs who is there. That nobody answers is no news: they are
-// asked again.
+// join tries to join the gossip at each address. It ignores failures, because the seeker retries.
 func join(ctx context.Context, s *serf.Serf, addrs []string) {
 	for _, addr := range addrs {
 		for _, at := range resolve(ctx, addr) {
 			if ctx.Err() != nil {
 				return
 			}
-			_, _ = s.Join([]string{at.String()}, true) // the library logs why, for whoever debugs
+			_, _ = s.Join([]string{at.String()}, true) // the library logs the cause at debug level
 		}
 	}
 }
 
-// resolve finds the addresses of host:port, at most three: the library's own
-// way asks name servers that this machine may not use.
+// resolve returns at most three addresses for host:port. The library's own resolver is avoided,
+// because it queries name servers that this machine may not use.
 func resolve(ctx context.Context, addr string) []netip.AddrPort {
 	const most = 3
 	host, port, err := net.SplitHostPort(addr)
@@ -209,7 +207,7 @@ const (
 	tagStart    = "s"
 )
 
-// maxEndPoint bounds an end point, as consensus/peer does.
+// maxEndPoint is the maximum length of an endpoint, the same as in consensus/peer.
 const maxEndPoint = 255
 
 func encodeTags(c Config) map[string]string {
@@ -222,8 +220,8 @@ func encodeTags(c Config) map[string]string {
 	}
 }
 
-// parseTags makes a Host of what comes by gossip: one of this cluster, with an end
-// point that can be dialled.
+// parseTags converts gossip tags to a Host. It returns an error unless the host belongs to cluster
+// and has a valid identity and endpoint.
 func parseTags(tags map[string]string, cluster id.Cluster) (Host, error) {
 	if tags[tagCluster] != strconv.FormatUint(uint64(cluster), 10) {
 		return Host{}, fmt.Errorf("a host of cluster %.20q", tags[tagCluster])
@@ -254,10 +252,10 @@ func parseTags(tags map[string]string, cluster id.Cluster) (Host, error) {
 	return Host{UUID: u, Dnode: id.Host(dnode), EndPoint: endPoint, Start: start}, nil
 }
 
-// merge lets only hosts of the own cluster in.
+// merge is a serf.MergeDelegate that admits only hosts of the local cluster.
 type merge struct{ cluster id.Cluster }
 
-// NotifyMerge refuses everybody whom one stranger comes with.
+// NotifyMerge rejects the whole merge if any member has invalid tags or is from another cluster.
 func (m *merge) NotifyMerge(members []*serf.Member) error {
 	for _, x := range members {
 		if _, err := parseTags(x.Tags, m.cluster); err != nil {

@@ -17,22 +17,22 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
-// The bounds of what strangers can make this host hold.
+// Limits on the resources that unauthenticated peers can use.
 const (
-	maxPacket      = 2 << 10  // a packet above it is none of ours
-	maxStreams     = 16       // accepted; one more closes the oldest of the busiest address: an honest exchange takes milliseconds
-	maxStreamBytes = 64 << 10 // read from one: the states of a hundred hosts
+	maxPacket      = 2 << 10  // larger packets are dropped
+	maxStreams     = 16       // accepted streams; a new one evicts the oldest of the busiest address (an exchange takes milliseconds)
+	maxStreamBytes = 64 << 10 // bytes read per stream; enough for the states of a hundred hosts
 	retryAccept    = 100 * time.Millisecond
 )
 
-// Ports are the sockets of gossip: one number, TCP and UDP.
+// Ports holds the TCP and UDP sockets for gossip, which use the same port number.
 type Ports struct {
 	tcp net.Listener
 	udp net.PacketConn
 }
 
-// Listen takes the port before anything has begun, so that one that is in use
-// is said at once.
+// Listen binds the gossip port. It is separate from New, so that a port conflict is reported early
+// in startup.
 func Listen(addr string) (*Ports, error) {
 	tcp, err := net.Listen("tcp", addr)
 	if err != nil {
@@ -46,32 +46,32 @@ func Listen(addr string) (*Ports, error) {
 	return &Ports{tcp: tcp, udp: udp}, nil
 }
 
-// Addr is what the ports are bound to.
+// Addr returns the address that the sockets are bound to.
 func (p *Ports) Addr() netip.AddrPort {
 	at := p.tcp.Addr().(*net.TCPAddr).AddrPort()
 	return netip.AddrPortFrom(at.Addr().Unmap(), at.Port())
 }
 
-// Close gives the port back. It may be called twice.
-func (p *Ports) Close() { _ = errors.Join(p.tcp.Close(), p.udp.Close()) } // nothing is left to lose
+// Close closes both sockets. It is idempotent.
+func (p *Ports) Close() { _ = errors.Join(p.tcp.Close(), p.udp.Close()) } // no data can be lost
 
-// transport carries memberlist's messages over Ports. What strangers send costs
-// a bounded amount of memory.
+// transport implements memberlist.Transport over Ports. It bounds the memory that unauthenticated
+// traffic can use.
 type transport struct {
 	ports     *Ports
 	advertise netip.AddrPort
 	dial      func(addr string, within time.Duration) (net.Conn, error)
-	packets   chan *memberlist.Packet // unbuffered: the socket's buffer is the queue, the kernel drops beyond it
+	packets   chan *memberlist.Packet // unbuffered; the socket buffer is the queue, and the kernel drops the excess
 	streams   chan net.Conn
-	limiter   *connlimit.Limiter // of accepted streams; none is ever busy, so there is always room
+	limiter   *connlimit.Limiter // limits accepted streams; none is ever busy, so Admit always succeeds
 	readers   sync.WaitGroup
 
-	running context.Context // ends with close
+	running context.Context // cancelled by close
 	stop    context.CancelFunc
 }
 
-// newTransport makes a transport that hears nobody until serve is called. Its dials
-// end with ctx; Shutdown ends the rest.
+// newTransport returns a transport that receives nothing until serve is called. ctx cancels its
+// dials, and Shutdown stops everything else.
 func newTransport(ctx context.Context, ports *Ports, advertise netip.AddrPort) *transport {
 	t := &transport{
 		ports: ports, advertise: advertise,
@@ -87,9 +87,9 @@ func newTransport(ctx context.Context, ports *Ports, advertise netip.AddrPort) *
 	return t
 }
 
-// serve begins to read from the ports. The library must know its own host by then:
-// whoever was answered earlier would not hear of it, and would leave without a word
-// to it. What comes before waits in the kernel.
+// serve starts reading from the sockets. The library must have registered the local host first.
+// Otherwise a joining peer would not learn about this host, and would later leave without
+// notifying it. Earlier traffic waits in the kernel.
 func (t *transport) serve() {
 	t.readers.Go(t.readPackets)
 	t.readers.Go(t.acceptStreams)
@@ -145,7 +145,7 @@ func (t *transport) close() {
 	t.readers.Wait()
 }
 
-// readPackets hands packets on until the socket is closed.
+// readPackets passes packets to memberlist until the socket is closed.
 func (t *transport) readPackets() {
 	buffer := make([]byte, maxPacket+1)
 	for {
@@ -154,7 +154,7 @@ func (t *transport) readPackets() {
 		case errors.Is(err, net.ErrClosed):
 			return
 		case err != nil || n == 0 || n > maxPacket:
-			continue // an error tells of a packet that this host has sent to nobody
+			continue // an error refers to an earlier packet that could not be delivered
 		}
 		p := &memberlist.Packet{Buf: slices.Clone(buffer[:n]), From: from, Timestamp: time.Now()}
 		select {
@@ -165,14 +165,14 @@ func (t *transport) readPackets() {
 	}
 }
 
-// acceptStreams hands connections on until the socket is closed.
+// acceptStreams passes connections to memberlist until the listener is closed.
 func (t *transport) acceptStreams() {
 	for {
 		c, err := t.ports.tcp.Accept()
 		switch {
 		case errors.Is(err, net.ErrClosed):
 			return
-		case err != nil: // out of file descriptors, most likely: those in use will end
+		case err != nil: // probably out of file descriptors; retry when some have been closed
 			if loop.Pause(t.running, retryAccept) != nil {
 				return
 			}
@@ -207,10 +207,10 @@ type stream struct {
 	detach func() bool // cancels the close by the transport
 }
 
-// Read reads up to the bound; beyond it the stream is at its end.
+// Read returns io.EOF after maxStreamBytes.
 func (s *stream) Read(b []byte) (int, error) { return s.left.Read(b) }
 
-// Close closes the connection and makes room for another.
+// Close closes the connection and releases its slot.
 func (s *stream) Close() error {
 	s.detach()
 	s.slot.Release()

@@ -1,6 +1,6 @@
-// Package mounts knows which disk is missing where a directory is empty.
+// Package mounts detects whether a directory is empty because its disk is not mounted.
 //
-// It mounts nothing, and decides nothing: whoever asks has found a directory empty.
+// It never mounts anything. Callers use it after they have found a directory empty.
 package mounts
 
 import (
@@ -12,7 +12,7 @@ import (
 	"strings"
 )
 
-// Check refuses to begin in an empty directory whose disk is not mounted.
+// Check returns an error if the disk for the empty directory dir is not mounted.
 func Check(dir string) error {
 	if at := Missing(dir); at != "" {
 		return fmt.Errorf("data directory %s is empty, and the disk that /etc/fstab has at %s is not mounted: mount it and start this again; if there is no such disk any more, take it out of /etc/fstab", dir, at)
@@ -20,8 +20,8 @@ func Check(dir string) error {
 	return nil
 }
 
-// Missing returns the mount point, dir or above it, at which the system is to have a
-// disk (/etc/fstab) and has none now; empty: there is no such place, or it can't be known.
+// Missing returns the mount point at or above dir that is listed in /etc/fstab but not mounted. It
+// returns "" if there is none or the mount tables cannot be read.
 func Missing(dir string) string {
 	if real, err := filepath.EvalSymlinks(dir); err == nil {
 		dir = real
@@ -37,7 +37,8 @@ func Missing(dir string) string {
 	return missing(dir, string(table), string(now))
 }
 
-// missing looks dir up in the texts of fstab(5) and of proc_pid_mountinfo(5).
+// missing implements Missing. table has the format of fstab(5), and now that of
+// proc_pid_mountinfo(5).
 func missing(dir, table, now string) (at string) {
 	mounted := map[string]bool{}
 	for line := range strings.Lines(now) {
@@ -51,7 +52,7 @@ func missing(dir, table, now string) (at string) {
 			continue
 		}
 		point := filepath.Clean(unescape(f[1]))
-		below := dir == point || strings.HasPrefix(dir, point+"/") // never below "/", which is there
+		below := dir == point || strings.HasPrefix(dir, point+"/") // "/" does not match as a parent; it is always mounted
 		if below && !mounted[point] && len(point) > len(at) {
 			at = point
 		}

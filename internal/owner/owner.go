@@ -1,8 +1,7 @@
-// Package owner lets a process that root has started go on as the owner of a data
-// directory: what it writes there can be used by the service, which runs as that
-// user.
+// Package owner drops root privileges to those of the owner of a data directory, so that the files
+// that the process creates are usable by the service, which runs as that user.
 //
-// It changes no file, and nothing for a process that is not root's.
+// It changes no files, and has no effect on a process that does not run as root.
 package owner
 
 import (
@@ -15,10 +14,9 @@ import (
 	"syscall"
 )
 
-// Become makes root's process one of dir's owner, with that user's groups, for good, and
-// returns the user's name. It returns no name if there is nothing to do: another user
-// runs this, dir is root's, or there is none yet. It must come before anything in
-// dir is opened.
+// Become permanently switches a root process to the user and groups of dir's owner, and returns a
+// description of that user. It does nothing and returns "" if the process does not run as root, or
+// if dir is owned by root or does not exist. It must be called before any file in dir is opened.
 func Become(dir string) (name string, err error) {
 	if os.Geteuid() != 0 {
 		return "", nil
@@ -48,8 +46,8 @@ func Become(dir string) (name string, err error) {
 	return name, nil
 }
 
-// known returns what the system knows of the owner. One without an account has
-// the group of the directory.
+// known looks up the owner's name, primary group and supplementary groups. An owner without an
+// account gets the group of the directory.
 func known(stat *syscall.Stat_t) (name string, group int, groups []int) {
 	name, group = strconv.Itoa(int(stat.Uid)), int(stat.Gid)
 	u, err := user.LookupId(name)
@@ -59,7 +57,7 @@ func known(stat *syscall.Stat_t) (name string, group int, groups []int) {
 	if n, err := strconv.Atoi(u.Gid); err == nil {
 		group = n
 	}
-	ids, _ := u.GroupIds() // without them the primary group remains
+	ids, _ := u.GroupIds() // on error, only the primary group is used
 	for _, id := range ids {
 		if n, err := strconv.Atoi(id); err == nil {
 			groups = append(groups, n)

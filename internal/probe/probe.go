@@ -1,7 +1,8 @@
-// Package probe is what tnode doctor asks another data host: how the asking machine looks from
-// there, and where their configurations differ.
+// Package probe implements the call that tnode doctor makes to another data host. The response
+// shows whether that host can connect back to the caller, and which settings differ.
 //
-// It judges nothing, and needs no cluster: it is a call of a guest, before the first start too.
+// The package does not interpret the results. The call is unauthenticated, so it works without a
+// cluster and before the first start.
 package probe
 
 import (
@@ -21,38 +22,38 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// Method is the name of the call: Request -> Answer.
+// Method is the name of the call. It takes a Request and returns an Answer, both as JSON.
 const Method = "host.probe"
 
-// dialWithin bounds the attempt to connect back: it lets one packet get lost.
+// dialWithin is the timeout for connecting back to the caller. It allows for one lost packet.
 const dialWithin = 2 * time.Second
 
-// Request says who asks. Nothing of it is proved.
+// A Request describes the calling host. None of its fields is authenticated.
 type Request struct {
 	EndPoint   string            `json:"end_point"`
 	GossipPort uint16            `json:"gossip_port"`
-	Settings   map[string]string `json:"settings"` // those that must be equal on all hosts
+	Settings   map[string]string `json:"settings"` // the settings that must be equal on all hosts
 }
 
-// Answer is what the other host says.
+// An Answer is the response to a Request.
 type Answer struct {
 	Time       time.Time  `json:"time"`
-	Cluster    id.Cluster `json:"cluster,string"` // zero: it is in none yet
-	Bootstraps bool       `json:"bootstraps"`     // it is its own firstEp
+	Cluster    id.Cluster `json:"cluster,string"` // zero if the host is not in a cluster yet
+	Bootstraps bool       `json:"bootstraps"`     // the host is its own firstEp
 	GossipPort uint16     `json:"gossip_port"`
 	HTTPPort   uint16     `json:"http_port"`
-	// Only for a host that is its firstEp or secondEp:
-	Differ []string `json:"differ,omitempty"` // keys of the configuration
+	// The following fields are set only if the caller is the host's firstEp or secondEp.
+	Differ []string `json:"differ,omitempty"` // configuration keys whose values differ
 	Back   []Dial   `json:"back,omitempty"`
 }
 
-// Dial is an attempt to connect to a port of the host that asks.
+// A Dial is the result of connecting back to one port of the caller.
 type Dial struct {
 	Address string `json:"address"`
 	Error   string `json:"error,omitempty"`
 }
 
-// NewRequest is the request of a host with this configuration.
+// NewRequest returns the request for a host with configuration c.
 func NewRequest(c conf.Config) Request {
 	return Request{EndPoint: c.EndPoint(), GossipPort: c.GossipPort, Settings: settings(c)}
 }
@@ -66,17 +67,17 @@ func settings(c conf.Config) map[string]string {
 	return all
 }
 
-// Host answers for a data host.
+// Host serves probes on a data host.
 type Host struct {
 	Config  conf.Config
 	Cluster func() id.Cluster
 	Now     func() time.Time
 }
 
-// Answer is the handler of Method.
+// Answer is the handler for Method.
 //
-// Invariant: it connects only to addresses that its own configuration names. Anybody may ask,
-// and must not be able to scan a network through this host.
+// Invariant: it connects only to addresses in its own configuration. The call is unauthenticated,
+// and must not allow scanning a network through this host.
 func (h Host) Answer(ctx context.Context, _ peer.Remote, body []byte) ([]byte, error) {
 	var q Request
 	if err := json.Unmarshal(body, &q); err != nil {
@@ -91,7 +92,7 @@ func (h Host) Answer(ctx context.Context, _ peer.Remote, body []byte) ([]byte, e
 	return json.Marshal(a)
 }
 
-// addressesOf are the ports of the asking host, as far as this one's configuration has them.
+// addressesOf returns those addresses of the caller that this host's configuration contains.
 func (h Host) addressesOf(q Request) []string {
 	for _, endPoint := range []string{h.Config.FirstEp, h.Config.SecondEp} {
 		name, _, err := net.SplitHostPort(endPoint)
@@ -106,7 +107,7 @@ func (h Host) addressesOf(q Request) []string {
 	return nil
 }
 
-// differ names the keys with two values. One that only one version knows is none of them.
+// differ returns the sorted keys whose values differ. It ignores keys that only one version has.
 func differ(here, there map[string]string) (keys []string) {
 	for key, value := range here {
 		if other, known := there[key]; known && !conf.SameValue(key, other, value) {
@@ -128,7 +129,7 @@ func dial(ctx context.Context, addresses []string) []Dial {
 				list[i].Error = err.Error()
 				return
 			}
-			_ = conn.Close() // that it opened is all there is to know
+			_ = conn.Close() // only the success of the dial matters
 		})
 	}
 	all.Wait()

@@ -2,7 +2,7 @@ package sql
 
 import "strings"
 
-// createUser reads what follows CREATE USER.
+// createUser parses the rest of CREATE USER.
 func (p *parser) createUser() Statement {
 	p.secret = true
 	s := &CreateUser{Name: p.userName(), Password: p.password()}
@@ -10,7 +10,7 @@ func (p *parser) createUser() Statement {
 	return s
 }
 
-// alterUser reads what follows ALTER USER.
+// alterUser parses the rest of ALTER USER.
 func (p *parser) alterUser() Statement {
 	p.secret = true
 	s := &AlterUser{Name: p.userName()}
@@ -22,7 +22,7 @@ func (p *parser) alterUser() Statement {
 	return s
 }
 
-// settings are the names of what an Account says, with their places in it.
+// settings returns the keyword of each account setting and a pointer to its field in a.
 func (a *Account) settings() []accountSetting {
 	return []accountSetting{{"enable", &a.Enable}, {"sysinfo", &a.Sysinfo}, {"createdb", &a.CreateDB}, {"importusers", &a.ImportUsers}}
 }
@@ -32,7 +32,7 @@ type accountSetting struct {
 	at   **bool
 }
 
-// account reads ENABLE, SYSINFO, CREATEDB and IMPORTUSERS, each with 0 or 1, in any order.
+// account parses ENABLE, SYSINFO, CREATEDB and IMPORTUSERS, each followed by 0 or 1, in any order.
 func (p *parser) account(a *Account) {
 	for found := true; found; {
 		found = false
@@ -45,7 +45,7 @@ func (p *parser) account(a *Account) {
 	}
 }
 
-// privilege reads READ | WRITE | ALL | REPLICATE ON db.table TO | FROM user.
+// privilege parses {READ | WRITE | ALL | REPLICATE}, ... ON db.table {TO | FROM} user.
 func (p *parser) privilege(preposition string) *Grant {
 	var what Privilege
 	for {
@@ -74,7 +74,7 @@ func (p *parser) privilege(preposition string) *Grant {
 	return &Grant{Privilege: what, On: on, User: p.userName()}
 }
 
-// scope reads *.*, db.* or db.table.
+// scope parses *.*, db.* or db.table.
 func (p *parser) scope() Scope {
 	if p.acceptSymbol("*") {
 		p.expectSymbol(".")
@@ -92,7 +92,7 @@ func (p *parser) scope() Scope {
 	return s
 }
 
-// userName reads the name of a user.
+// userName parses a user name.
 func (p *parser) userName() string {
 	if len(p.tok.text) > maxUserName {
 		p.fail(errorf(CodeNameTooLong, "Name or password too long: user %s: %d bytes, at most %d", clip(p.tok.text), len(p.tok.text), maxUserName))
@@ -100,7 +100,7 @@ func (p *parser) userName() string {
 	return p.ident(maxUserName)
 }
 
-// password reads PASS 'p'. Its errors do not quote it.
+// password parses PASS 'p'. Its errors do not include the password.
 func (p *parser) password() string {
 	p.expect("pass")
 	if p.tok.kind != text && p.err == nil && p.tok.kind != end {
@@ -119,7 +119,7 @@ func (p *parser) password() string {
 	return s
 }
 
-// hidden stands for every password, so that a statement may be logged.
+// hidden replaces the password in a printed statement, so that the statement is safe to log.
 const hidden = " PASS '********'"
 
 func (s *CreateUser) String() string {
@@ -130,7 +130,7 @@ func (s *AlterUser) String() string {
 	return "ALTER USER " + quoteName(s.Name) + when(s.Password != "", hidden) + s.Account.String()
 }
 
-// String is what stands behind the name of the user, with a space before it.
+// String returns the settings as they follow the user name in SQL, each preceded by a space.
 func (a Account) String() string {
 	var b strings.Builder
 	for _, s := range a.settings() {
@@ -151,7 +151,7 @@ func (s *Revoke) String() string {
 	return "REVOKE " + s.Privilege.String() + " ON " + s.On.String() + " FROM " + quoteName(s.User)
 }
 
-// String is the privilege as it stands in GRANT.
+// String returns the privilege in GRANT syntax.
 func (p Privilege) String() string {
 	switch p {
 	case Read:
@@ -168,7 +168,7 @@ func (p Privilege) String() string {
 	return "nothing"
 }
 
-// String is the scope as it stands in GRANT.
+// String returns the scope in GRANT syntax.
 func (s Scope) String() string {
 	switch {
 	case s.Database == "":
@@ -179,37 +179,37 @@ func (s Scope) String() string {
 	return quoteName(s.Database) + "." + quoteName(s.Table)
 }
 
-// Right is a kind of thing that an account may be allowed. The zero value is the
-// strictest: what says nothing is for super users.
+// Right is a kind of permission that a statement can require. The zero value is the strictest, so
+// a Need that sets no right is restricted to super users.
 type Right uint8
 
 // The rights.
 const (
-	RightSuper    Right = iota // accounts, hosts, arbitrator, databases
-	RightAccount               // to change the account Need.User: its own, or a super user's
-	RightCreateDB              // to create databases
-	RightSysinfo               // to see the state of the cluster
-	RightRead                  // to read rows of Need.On
-	RightWrite                 // to write rows of Need.On, and to make and drop what is in it
-	RightSee                   // to know what Need.On looks like: any privilege on it, or on a part of it
-	RightNone                  // anyone who may log in
+	RightSuper    Right = iota // manage accounts, hosts, the arbitrator and databases
+	RightAccount               // change the account Need.User; requires being that user or a super user
+	RightCreateDB              // create databases
+	RightSysinfo               // view the state of the cluster
+	RightRead                  // read rows of Need.On
+	RightWrite                 // write rows of Need.On, and create and drop tables in it
+	RightSee                   // view the schema of Need.On; any privilege on it or on a part of it suffices
+	RightNone                  // granted to every authenticated account
 
-	RightReplicate   // to use the pipe and restore endpoints for the database of Need.On
-	RightImportUsers // to bring users and grants through a pipe
-	RightReadAll     // to read all databases, including future ones
+	RightReplicate   // use the pipe and restore endpoints for the database of Need.On
+	RightImportUsers // import users and grants through a pipe
+	RightReadAll     // read all databases, including future ones
 )
 
-// Need is one thing that whoever sends a statement must be allowed. Whoever runs
-// statements asks for it before anything else.
+// Need is one permission that a statement requires. The executor checks it before doing anything
+// else.
 type Need struct {
 	Right Right
-	On    TableName // without a name the whole database, without a database the session's
+	On    TableName // no Name means the whole database; no Database means the session's database
 	// Of is the super table that USING names, if any.
 	Of   string
-	User string // RightAccount
+	User string // the account to change, for RightAccount
 }
 
-// InformationSchema is the database whose tables list what there is.
+// InformationSchema is the name of the database whose tables expose the catalog.
 const InformationSchema = "information_schema"
 
 var super = []Need{{Right: RightSuper}}
@@ -293,7 +293,7 @@ func (s *DropTable) Needs() []Need {
 	return needs
 }
 
-// whole is a need of everything in the table's database.
+// whole returns a Need for right r on the entire database of t.
 func (t TableName) whole(r Right) Need {
 	return Need{Right: r, On: TableName{Database: t.Database}}
 }
@@ -322,13 +322,13 @@ func (s *Select) Needs() []Need {
 		return nil
 	case s.From.Query != nil:
 		return s.From.Query.Needs()
-	case s.From.Table.Database == InformationSchema: // it lists only what the account may know
+	case s.From.Table.Database == InformationSchema: // lists only objects visible to the account
 		return []Need{{Right: RightNone, On: s.From.Table}}
 	}
 	return []Need{{Right: RightRead, On: s.From.Table}}
 }
 
-// Needs implements Statement.
+// Needs implements Statement. It covers only the current target, and is nil before the first Next.
 func (s *Insert) Needs() []Need {
 	if s.tables == 0 {
 		return nil
@@ -336,7 +336,7 @@ func (s *Insert) Needs() []Need {
 	return []Need{s.target.Need()}
 }
 
-// Need is what it takes to write the rows of a target.
+// Need returns the permission required to write rows to the target.
 func (t *Target) Need() Need {
 	n := Need{Right: RightWrite, On: t.Table}
 	if t.Using != nil {

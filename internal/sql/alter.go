@@ -6,7 +6,8 @@ import (
 	"strings"
 )
 
-// AlterAction is what ALTER TABLE does to a column or tag. The numbers stand in logs.
+// AlterAction is the operation that ALTER TABLE performs on a column or tag. The numbers are
+// persisted in the Raft log.
 type AlterAction uint8
 
 // The actions.
@@ -23,14 +24,14 @@ var alterWords = [...]string{AlterAdd: "ADD", AlterDrop: "DROP", AlterModify: "M
 type Alteration struct {
 	Action  AlterAction
 	Tag     bool
-	Column  Column // of DROP and RENAME only the name
-	NewName string // of RENAME
+	Column  Column // only Name is set for DROP and RENAME
+	NewName string // for RENAME
 }
 
 // AlterTable is ALTER {TABLE | STABLE} t {ADD | DROP | MODIFY | RENAME} {COLUMN | TAG} ...
 type AlterTable struct {
 	Table  TableName
-	Stable bool // it must be a super table
+	Stable bool // the table must be a super table
 	Alteration
 }
 
@@ -44,10 +45,10 @@ type SetTags struct {
 // Delete is DELETE FROM t [WHERE condition].
 type Delete struct {
 	Table TableName
-	Where Expr // nil: all rows
+	Where Expr // nil deletes all rows
 }
 
-// alterTable reads what follows ALTER TABLE or ALTER STABLE.
+// alterTable parses the rest of ALTER TABLE or ALTER STABLE.
 func (p *parser) alterTable(stable bool) Statement {
 	s := &AlterTable{Table: p.tableName(), Stable: stable}
 	switch {
@@ -91,7 +92,7 @@ func (p *parser) setTags(table TableName) Statement {
 	}
 }
 
-// delete reads what follows DELETE.
+// delete parses the rest of a DELETE statement.
 func (p *parser) delete() Statement {
 	p.expect("from")
 	s := &Delete{Table: p.tableName()}
@@ -137,12 +138,12 @@ func (s *AlterTable) Needs() []Need { return []Need{s.Table.whole(RightWrite)} }
 // Needs implements Statement.
 func (s *SetTags) Needs() []Need { return []Need{s.Table.whole(RightWrite)} }
 
-// Needs implements Statement. As with DROP, the account of a gateway that may write one
-// table can't empty it.
+// Needs implements Statement. Like DROP, DELETE requires WRITE on the whole database, so a gateway
+// account that may write to one table cannot empty it.
 func (s *Delete) Needs() []Need { return []Need{s.Table.whole(RightWrite)} }
 
-// Change is a statement that changes one table or super table that exists: AlterTable,
-// SetTags or Delete.
+// Change is a statement that modifies one existing table or super table: AlterTable, SetTags or
+// Delete. Its Changes method returns the name of that table.
 type Change interface {
 	Statement
 	Changes() TableName
@@ -157,12 +158,12 @@ func (s *SetTags) Changes() TableName { return s.Table }
 // Changes implements Change.
 func (s *Delete) Changes() TableName { return s.Table }
 
-// Dropped names a database or table that was dropped and is still kept.
+// Dropped identifies a dropped database or table that is still in the trash.
 type Dropped struct {
-	Of TableName // without a name: the database
-	ID int64     // as SHOW DROPPED lists it; zero: only one has that name
+	Of TableName // an empty Name refers to the database itself
+	ID int64     // the ID in SHOW DROPPED; zero if omitted, in which case the name must be unique
 
-	Stable bool // the statement says STABLE; either keyword finds either kind of table
+	Stable bool // the statement uses STABLE; either keyword matches either kind of table
 }
 
 // Untrash takes a database or table out of the trash. It is
@@ -173,7 +174,7 @@ type Untrash struct {
 	As    string // the new name, for UNDROP; empty keeps the old one. A table stays in its database.
 }
 
-// undrop reads what follows UNDROP.
+// undrop parses the rest of an UNDROP statement.
 func (p *parser) undrop() Statement {
 	s := &Untrash{Dropped: p.dropped()}
 	switch {

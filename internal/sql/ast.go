@@ -1,58 +1,55 @@
 package sql
 
-// Statement is one parsed statement: a pointer to one of the structs of this
-// package that say so.
+// Statement is a parsed statement. Every implementation is a pointer to a struct of this package.
 type Statement interface {
-	// String is the statement in one spelling, which parses to an equal
-	// statement; an Insert gives its own text. Passwords are hidden, so what it
-	// returns may be logged.
+	// String returns the statement in a canonical form that parses to an equal statement, except
+	// that passwords are masked, so the result is safe to log. An Insert returns its original text.
 	String() string
-	// Needs is what whoever sends the statement must be allowed; nil: nothing. An
-	// Insert says it for each table that Next finds.
+	// Needs returns the permissions that the statement requires, or nil if it requires none. An
+	// Insert returns those for the table that Next found last.
 	Needs() []Need
 }
 
-// TableName names a table. Database is empty where the statement named none.
+// TableName names a table. Database is empty if the name is unqualified.
 type TableName struct {
 	Database string
 	Name     string
 }
 
-// EndPoint is the address of a host. Port is zero where the statement named
-// none.
+// EndPoint is the address of a host. Port is zero if the statement omits it.
 type EndPoint struct {
 	Host string
 	Port uint16
 }
 
-// CreateDnode is CREATE DNODE 'fqdn:port' [PROOF 'digits'] and its other spellings.
+// CreateDnode is CREATE DNODE 'fqdn:port' [PROOF 'digits'], or one of its alternative forms.
 type CreateDnode struct {
 	EndPoint EndPoint
-	Proof    string // which directory is meant; empty: not said
+	Proof    string // identifies the data directory to admit; empty if omitted
 }
 
-// DropDnode is DROP DNODE, by number or by end point: exactly one is set.
+// DropDnode is DROP DNODE. Exactly one of ID and EndPoint is set.
 type DropDnode struct {
 	ID       uint32
 	EndPoint EndPoint
-	Force    bool // drop an offline one
-	Unsafe   bool // accept that data without another replica is lost
+	Force    bool // FORCE has no effect: an offline dnode is dropped without it
+	Unsafe   bool // UNSAFE: accept the loss of data that has no other replica
 }
 
 // RestoreDnode is RESTORE DNODE id [PROOF 'digits'].
 type RestoreDnode struct {
 	ID    uint32
-	Proof string // as CreateDnode's
+	Proof string // see CreateDnode.Proof
 }
 
-// AlterSecret is ALTER CLUSTER SECRET: the cluster draws another one for its hosts.
+// AlterSecret is ALTER CLUSTER SECRET, which generates a new secret for the hosts of the cluster.
 type AlterSecret struct{}
 
-// TrustClock is ALTER CLUSTER TRUST CLOCK: the host that runs it accepts a jump of its clock.
+// TrustClock is ALTER CLUSTER TRUST CLOCK, which makes the host that runs it accept a clock jump.
 type TrustClock struct{}
 
-// AlterArbitrator is ALTER CLUSTER ARBITRATOR 'host:port', or ” for none: then
-// EndPoint is zero. It is ours.
+// AlterArbitrator is ALTER CLUSTER ARBITRATOR 'host:port', an extension to TDengine's SQL. An empty
+// string removes the arbitrator and leaves EndPoint zero.
 type AlterArbitrator struct{ EndPoint EndPoint }
 
 // CreateMnode is CREATE MNODE ON DNODE id.
@@ -61,8 +58,8 @@ type CreateMnode struct{ Dnode uint32 }
 // DropMnode is DROP MNODE ON DNODE id.
 type DropMnode struct{ Dnode uint32 }
 
-// CreateDatabase is CREATE DATABASE. Options holds the defaults where the
-// statement says nothing; Given is what it says.
+// CreateDatabase is CREATE DATABASE. Given lists the options that the statement sets explicitly.
+// Options is the result of applying them to the defaults.
 type CreateDatabase struct {
 	Name        string
 	IfNotExists bool
@@ -72,7 +69,7 @@ type CreateDatabase struct {
 	Restored    bool // RESTORED: tnode restore is about to fill it
 }
 
-// AlterDatabase is ALTER DATABASE. Apply Given to the options in force.
+// AlterDatabase is ALTER DATABASE. Pass Given to Apply with the database's current options.
 type AlterDatabase struct {
 	Name  string
 	Given []Setting
@@ -87,8 +84,8 @@ type DropDatabase struct {
 // Use is USE db.
 type Use struct{ Database string }
 
-// CreateTable is CREATE TABLE or CREATE STABLE with columns. It makes a super
-// table if Tags is not empty. Columns[0] is a TIMESTAMP.
+// CreateTable is CREATE TABLE or CREATE STABLE with a column list. It creates a super table if Tags
+// is not empty. Columns[0] is a TIMESTAMP.
 type CreateTable struct {
 	Table       TableName
 	IfNotExists bool
@@ -96,29 +93,29 @@ type CreateTable struct {
 	Tags        []Column
 }
 
-// CreateChildTables is CREATE TABLE t USING st TAGS (...), for one or more.
+// CreateChildTables is CREATE TABLE t USING st TAGS (...), for one or more tables.
 type CreateChildTables struct {
 	Tables []ChildTable
 }
 
-// ChildTable says how one child table is made.
+// ChildTable is the definition of one table in a CreateChildTables.
 type ChildTable struct {
 	Table       TableName
 	IfNotExists bool
 	Using       Using
 }
 
-// Using names a super table and gives values of its tags.
+// Using is a USING clause: a super table and values for its tags.
 type Using struct {
 	Table TableName
-	Tags  []string // which tags Values are for; empty: all, in order
-	// Values are constants: what a Scalar can be made of.
+	Tags  []string // the tag of each element of Values; empty means all tags, in order
+	// Values are constant expressions. Moment.Scalar evaluates them.
 	Values []Expr
 }
 
 // DropTable is DROP TABLE or DROP STABLE.
 type DropTable struct {
-	Stable bool // DROP STABLE was written: only super tables are meant
+	Stable bool // the statement is DROP STABLE, which applies only to super tables
 	Tables []DroppedTable
 }
 
@@ -131,7 +128,7 @@ type DroppedTable struct {
 // Describe is DESCRIBE t.
 type Describe struct{ Table TableName }
 
-// ShowKind says what a Show lists.
+// ShowKind identifies the variant of a SHOW statement.
 type ShowKind uint8
 
 // The kinds of SHOW.
@@ -145,10 +142,10 @@ const (
 	ShowVnodes
 	ShowCluster
 	ShowClusterAlive
-	ShowVariables        // of the host that answers
-	ShowClusterVariables // those that must be equal on all hosts
-	ShowClusterDatabases // with their options and state
-	ShowDnodeVariables   // of host Dnode
+	ShowVariables        // the settings of the responding host
+	ShowClusterVariables // the settings that must be equal on all hosts
+	ShowClusterDatabases // databases with their options and state
+	ShowDnodeVariables   // the settings of the host Show.Dnode
 	ShowUsers
 	ShowGrants
 	ShowFailovers
@@ -171,19 +168,18 @@ const (
 	ShowReplicationSources
 )
 
-// Show is SHOW, of any kind.
+// Show is a SHOW statement. Kind determines which of the other fields apply.
 type Show struct {
 	Kind          ShowKind
-	Database      string    // SHOW db.TABLES and the like, SHOW CREATE DATABASE db; empty: the current one
+	Database      string    // the db in SHOW db.TABLES, SHOW CREATE DATABASE db, etc.; empty means the current one
 	Table         TableName // ShowCreateTable, ShowCreateStable, ShowTags
-	Normal, Child bool      // ShowTables: only plain ones, only those of super tables
-	Like          string    // pattern of ShowTables, ShowStables; empty: all
+	Normal, Child bool      // ShowTables: list only normal tables, or only child tables
+	Like          string    // ShowTables, ShowStables: the name pattern; empty matches all
 	Dnode         uint32    // ShowDnodeVariables; ShowVnodes: zero means all
-	Last          Duration  // ShowReplicationMetrics; zero: since the hosts started
+	Last          Duration  // ShowReplicationMetrics; zero means since the hosts started
 }
 
-// CreateUser is CREATE USER u PASS 'p', with what the account may do beside its
-// grants.
+// CreateUser is CREATE USER u PASS 'p', with optional account settings.
 type CreateUser struct {
 	Name, Password string
 	Account        Account
@@ -192,30 +188,30 @@ type CreateUser struct {
 // AlterUser is ALTER USER u, with a new password, other settings or both.
 type AlterUser struct {
 	Name     string
-	Password string // empty: as it is
+	Password string // empty leaves the password unchanged
 	Account  Account
 }
 
-// Account is what a statement says of an account; nil: nothing.
+// Account holds the account settings in a statement. A field is nil if the statement omits it.
 type Account struct {
-	Enable   *bool // it may log in
-	Sysinfo  *bool // it may see the state of the cluster
-	CreateDB *bool // it may create databases
+	Enable   *bool // the account may log in
+	Sysinfo  *bool // the account may view the state of the cluster
+	CreateDB *bool // the account may create databases
 
-	ImportUsers *bool // its pipe may bring users and grants
+	ImportUsers *bool // a pipe that uses the account may import users and grants
 }
 
 // DropUser is DROP USER u.
 type DropUser struct{ Name string }
 
-// Privilege is what a grant allows: a set of bits.
+// Privilege is a bit set of the operations that a grant allows.
 type Privilege uint8
 
 // The privileges.
 const (
 	Read Privilege = 1 << iota
 	Write
-	Replication // REPLICATE: pipes and restore; it includes Read and Write
+	Replication // REPLICATE, for pipes and restore; implies Read and Write
 
 	All = Read | Write
 )
@@ -230,55 +226,55 @@ type Grant struct {
 // Revoke is REVOKE privilege ON db.table FROM user.
 type Revoke Grant
 
-// Scope is what a grant is about: one table, a database, or with no name at all
-// every database.
+// Scope is the object of a grant: one table, one database if Table is empty, or all databases if
+// both fields are empty.
 type Scope struct{ Database, Table string }
 
 // Select is a query.
 type Select struct {
 	Distinct    bool
-	Tags        bool // one row for each table, whether it has rows or not
+	Tags        bool // SELECT TAGS: one row per table, even for empty tables
 	Items       []Item
-	From        *Source // nil: no FROM
-	Where       Expr    // nil: everything
+	From        *Source // nil without FROM
+	Where       Expr    // nil without WHERE
 	PartitionBy []Expr
-	Window      *Window // nil: no INTERVAL
+	Window      *Window // nil without INTERVAL
 	GroupBy     []Expr
-	Having      Expr // nil: all groups
+	Having      Expr // nil without HAVING
 	OrderBy     []Order
-	SLimit      *Limit // of groups
-	Limit       *Limit // of rows
+	SLimit      *Limit // limits groups
+	Limit       *Limit // limits rows
 }
 
 // Item is one column of a result.
 type Item struct {
 	Expr  Expr
-	Alias string // empty: none given
+	Alias string // empty if there is no alias
 	Text  string // the expression as written
 }
 
-// Source is what a query reads: a table, or the rows of another query.
+// Source is the FROM clause of a query: a table or a subquery.
 type Source struct {
 	Table TableName
-	Query *Select // nil: Table
+	Query *Select // nil if the source is Table
 	Alias string
 }
 
 // Window is INTERVAL(width, offset) SLIDING(sliding) FILL(fill).
 type Window struct {
 	Width   Duration
-	Offset  Duration // zero: none
-	Sliding Duration // zero: windows do not overlap
+	Offset  Duration // zero if omitted
+	Sliding Duration // zero if omitted; windows then do not overlap
 	Fill    Fill
-	Values  []Expr // of FILL(VALUE, ...)
+	Values  []Expr // the values of FILL(VALUE, ...)
 }
 
-// Fill says what stands for windows without rows.
+// Fill selects the result for windows that contain no rows.
 type Fill uint8
 
 // The fill modes.
 const (
-	FillNone Fill = iota // no line
+	FillNone Fill = iota // empty windows are omitted
 	FillNull
 	FillPrev
 	FillNext
@@ -293,17 +289,17 @@ type Order struct {
 	Nulls Nulls
 }
 
-// Nulls says where NULLs are sorted.
+// Nulls selects the position of NULLs in a sort order.
 type Nulls uint8
 
-// The places of NULLs.
+// The sort positions of NULLs.
 const (
 	NullsDefault Nulls = iota
 	NullsFirst
 	NullsLast
 )
 
-// Limit is LIMIT count OFFSET offset, or the same of groups.
+// Limit is LIMIT count OFFSET offset, or SLIMIT count SOFFSET offset.
 type Limit struct {
 	Count  uint64
 	Offset uint64

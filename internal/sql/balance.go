@@ -9,8 +9,8 @@ import (
 // Balance is BALANCE VGROUP [LEADER [ON vgroup | DATABASE db]].
 type Balance struct {
 	Leader   bool
-	Vgroup   uint32 // zero: all
-	Database string // empty: all
+	Vgroup   uint32 // zero means all vgroups
+	Database string // empty means all databases
 }
 
 // Redistribute is REDISTRIBUTE VGROUP vgroup DNODE id [DNODE id ...].
@@ -28,11 +28,11 @@ type AlterLabels struct {
 	Labels string
 }
 
-// AlterBalance is ALTER CLUSTER BALANCE {0 | 1 | DEFAULT}, or as TDengine sets a key:
+// AlterBalance is ALTER CLUSTER BALANCE {0 | 1 | DEFAULT}, or the TDengine form
 // ALTER ALL DNODES 'balance' '0'.
 type AlterBalance struct{ On, Default bool }
 
-// balance reads what follows BALANCE.
+// balance parses the rest of a BALANCE statement.
 func (p *parser) balance() Statement {
 	p.expect("vgroup")
 	s := &Balance{Leader: p.accept("leader")}
@@ -48,7 +48,7 @@ func (p *parser) balance() Statement {
 	return s
 }
 
-// redistribute reads what follows REDISTRIBUTE.
+// redistribute parses the rest of a REDISTRIBUTE statement.
 func (p *parser) redistribute() Statement {
 	p.expect("vgroup")
 	s := &Redistribute{Vgroup: p.id()}
@@ -61,7 +61,7 @@ func (p *parser) redistribute() Statement {
 
 func (p *parser) killTransaction() Statement { return &KillTransaction{ID: p.uint(math.MaxInt64)} }
 
-// alterBalance reads what follows ALTER CLUSTER BALANCE.
+// alterBalance parses the rest of ALTER CLUSTER BALANCE.
 func (p *parser) alterBalance() Statement {
 	if p.accept("default") {
 		return &AlterBalance{Default: true}
@@ -69,7 +69,7 @@ func (p *parser) alterBalance() Statement {
 	return &AlterBalance{On: p.uint(1) == 1}
 }
 
-// alterAllDnodes reads 'key value' or 'key' 'value'.
+// alterAllDnodes parses the setting after ALTER ALL DNODES: 'key value' or 'key' 'value'.
 func (p *parser) alterAllDnodes() Statement {
 	setting := p.utf8Lit()
 	if p.tok.kind == text {
@@ -82,7 +82,7 @@ func (p *parser) alterAllDnodes() Statement {
 	return &AlterBalance{On: setting == "balance 1"}
 }
 
-// alterDnode reads what follows ALTER DNODE.
+// alterDnode parses the rest of ALTER DNODE.
 func (p *parser) alterDnode() Statement {
 	n := p.id()
 	if p.accept("labels") {
@@ -149,7 +149,7 @@ func (*AlterBalance) Needs() []Need { return super }
 
 // Drain is ALTER DNODE n {DRAIN | UNDRAIN} or ALTER ARBITRATOR {DRAIN | UNDRAIN}.
 type Drain struct {
-	Dnode uint32 // zero: the arbitrator
+	Dnode uint32 // zero means the arbitrator
 	Undo  bool
 }
 

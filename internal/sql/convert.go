@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// Scalar is the value that a constant expression of a statement has in column or
-// tag c. Times are read at m in precision p.
+// Scalar evaluates the constant expression e as a value of the column or tag c. Times are evaluated
+// at m in precision p.
 func (m Moment) Scalar(e Expr, c Column, p Precision) (Value, error) {
 	if l, ok := e.(*Literal); ok {
 		v, err := m.coerce(given{l.Value, l.written}, &c, p)
@@ -24,13 +24,13 @@ func (m Moment) Scalar(e Expr, c Column, p Precision) (Value, error) {
 	return Value{}, errorf(CodeValueType, "Invalid value type: %s is not a constant (%s)", clip(e.String()), c.Name)
 }
 
-// TagValues is what u says about these tags of its super table, one value for
-// each; NULL for those that it does not name.
+// TagValues evaluates the values in u against tags, the tag columns of its super table. It returns
+// one value per tag, with NULL for the tags that u omits.
 func (m Moment) TagValues(u Using, tags []Column, p Precision) ([]Value, error) {
 	return m.AppendTagValues(nil, &u, tags, p)
 }
 
-// AppendTagValues appends them to dst.
+// AppendTagValues is like TagValues but appends the values to dst.
 func (m Moment) AppendTagValues(dst []Value, u *Using, tags []Column, p Precision) ([]Value, error) {
 	if len(u.Tags) == 0 && len(u.Values) != len(tags) {
 		return nil, errorf(CodeTagCount, "Tags number not matched: %d values for %d tags of %s", len(u.Values), len(tags), u.Table)
@@ -63,10 +63,10 @@ func indexOf(columns []Column, name string) int {
 	return slices.IndexFunc(columns, func(c Column) bool { return c.Name == name })
 }
 
-// given is a constant of a statement that a column is to hold.
+// given is a constant from a statement, before its conversion to the type of a column.
 type given struct {
 	Value
-	written string // as the statement spells it; always set for numbers
+	written string // the source text; always set for numbers
 }
 
 func (v given) String() string {
@@ -76,8 +76,8 @@ func (v given) String() string {
 	return clip(v.SQL())
 }
 
-// valueCode is the code of an error about a value that is to be stored: clients
-// know one for all that is wrong with its text.
+// valueCode maps the code of an error about a value to be stored. Clients expect the single code
+// CodeValue for both type and range errors.
 func valueCode(c Code) Code {
 	if c == CodeValueType || c == CodeOutOfRange {
 		return CodeValue
@@ -85,8 +85,8 @@ func valueCode(c Code) Code {
 	return c
 }
 
-// coerce is constant v as a value of column c. It allocates only for what it
-// refuses and for text that changes.
+// coerce converts the constant v to the type of column c. It allocates only for errors and for text
+// that must be converted.
 func (m Moment) coerce(v given, c *Column, p Precision) (Value, error) {
 	text := c.Type.Storage() == StoreBytes
 	if v.IsNull() || !text && v.Type == TypeVarchar && len(v.Text) == len("null") && strings.EqualFold(v.Text, "null") {
@@ -116,7 +116,7 @@ func (m Moment) coerce(v given, c *Column, p Precision) (Value, error) {
 	return coerceFloat(n, v, c)
 }
 
-// mismatch says that v can't be a value of c.
+// mismatch returns the error for a v that cannot be converted to the type of c.
 func mismatch(v given, c *Column) error {
 	return errorf(CodeValueType, "Invalid value type: %s is not a %s", v, c.Declaration())
 }
@@ -125,7 +125,7 @@ func outOfRange(v given, c *Column) error {
 	return errorf(CodeOutOfRange, "Value out of range: %s does not fit into %s", v, c.Declaration())
 }
 
-// coerceTime takes numbers, NOW and TODAY.
+// coerceTime converts an integer, NOW or TODAY to a TIMESTAMP.
 func coerceTime(v given) (Value, error) {
 	out := Value{Type: TypeTimestamp, Int: v.Int}
 	switch v.Type {
@@ -137,8 +137,8 @@ func coerceTime(v given) (Value, error) {
 	return out, mismatch(v, &Column{Type: TypeTimestamp})
 }
 
-// numeric is v as a number for column c: a quoted number is one as well. Words
-// are for BOOL only.
+// numeric returns v as a number for column c, parsing it if it is a string. It accepts true and
+// false, quoted or not, only for a BOOL column.
 func numeric(v given, c *Column) (Value, error) {
 	if v.Type == TypeBool && c.Type == TypeBool || v.Type.Numeric() {
 		return v.Value, nil
@@ -161,14 +161,14 @@ func numeric(v given, c *Column) (Value, error) {
 	return parseNumber(t, minus)
 }
 
-// coerceInt makes an integer of number n, which was given as v. Decimals are
-// rounded.
+// coerceInt converts the number n to the integer type of c, rounding any fraction. v is the original
+// constant, for error messages.
 func coerceInt(n Value, v given, c *Column) (Value, error) {
 	out := Value{Type: c.Type, Int: n.Int}
-	large := n.Type == TypeUBigInt // above BIGINT
+	large := n.Type == TypeUBigInt // exceeds the range of BIGINT
 	if n.Type == TypeDouble {
 		f := math.Round(n.Float)
-		// What was written below the smallest BIGINT is that BIGINT as a float.
+		// A literal just below the minimum BIGINT rounds to that minimum as a float, so reject it too.
 		if f <= -1<<63 || f >= 1<<64 {
 			return out, outOfRange(v, c)
 		}
@@ -204,7 +204,7 @@ func coerceFloat(n Value, v given, c *Column) (Value, error) {
 	return out, nil
 }
 
-// coerceText makes values of varying length. A number is stored as it was written,
+// coerceText converts v to the variable-length type of c. A number is stored as it was written, and
 // a boolean as true or false.
 func coerceText(v given, c *Column) (Value, error) {
 	out := Value{Type: c.Type, Text: v.Text}
@@ -223,7 +223,7 @@ func coerceText(v given, c *Column) (Value, error) {
 	}
 	err := c.CheckText([]byte(out.Text))
 	if codeOf(err) == CodeValueType && c.Type == TypeJSON {
-		err = mismatch(v, c) // quote it as it was written
+		err = mismatch(v, c) // quote the value as it was written
 	}
 	return out, err
 }

@@ -6,19 +6,19 @@ import (
 	"strings"
 )
 
-// Limits of a table.
+// Limits on the schema of a table.
 const (
 	MaxColumns = 4096
 	MaxTags    = 128
 
 	maxRowBytes     = 64 << 10
 	maxTagBytes     = 16 << 10
-	maxVarcharBytes = 65517 // what a row leaves for its only column
+	maxVarcharBytes = 65517 // the space that a row has for a single data column
 	maxNCharChars   = maxVarcharBytes / 4
 	maxBlobBytes    = 4 << 20
 )
 
-// create reads what follows CREATE.
+// create parses the rest of a CREATE statement.
 func (p *parser) create() Statement {
 	switch {
 	case p.accept("dnode"):
@@ -48,7 +48,7 @@ func (p *parser) create() Statement {
 	return nil
 }
 
-// drop reads what follows DROP.
+// drop parses the rest of a DROP statement.
 func (p *parser) drop() Statement {
 	switch {
 	case p.accept("dnode"):
@@ -74,7 +74,7 @@ func (p *parser) drop() Statement {
 	return nil
 }
 
-// alter reads what follows ALTER.
+// alter parses the rest of an ALTER statement.
 func (p *parser) alter() Statement {
 	switch {
 	case p.accept("database"):
@@ -127,7 +127,7 @@ func (p *parser) alter() Statement {
 	return nil
 }
 
-// id reads the number of a dnode.
+// id parses a dnode or vgroup ID.
 func (p *parser) id() uint32 { return uint32(p.uint(1<<31 - 1)) }
 
 func (p *parser) restoreDnode() Statement {
@@ -139,8 +139,8 @@ func (p *parser) restoreDnode() Statement {
 	return s
 }
 
-// proof reads how an operator names the directory that is to be let in; empty: not at
-// all.
+// proof parses the optional PROOF clause, which identifies the data directory to admit. It returns
+// the empty string if there is none.
 func (p *parser) proof() string {
 	if !p.accept("proof") {
 		return ""
@@ -148,8 +148,7 @@ func (p *parser) proof() string {
 	return p.stringLit()
 }
 
-// alterArbitrator reads the end point of an arbitrator, quoted and empty for
-// none.
+// alterArbitrator parses the endpoint of an arbitrator. An empty string means no arbitrator.
 func (p *parser) alterArbitrator() Statement {
 	if p.tok.kind == text && p.tok.text == "" {
 		p.advance()
@@ -162,7 +161,7 @@ func (p *parser) dropDnode() Statement {
 	s := &DropDnode{}
 	if p.tok.kind == text {
 		if n, err := strconv.ParseUint(p.tok.text, 10, 31); err == nil {
-			s.ID = uint32(n) // (2) also gives the number as a text
+			s.ID = uint32(n) // the ID may also be given as a string
 			p.advance()
 		}
 	}
@@ -182,7 +181,7 @@ func (p *parser) dropDnode() Statement {
 	return s
 }
 
-// endPoint reads 'fqdn:port', "fqdn:port", fqdn:port or fqdn PORT n.
+// endPoint parses 'fqdn:port', "fqdn:port", fqdn:port or fqdn PORT n.
 func (p *parser) endPoint() EndPoint {
 	var written string
 	if p.tok.kind == text {
@@ -208,7 +207,7 @@ func (p *parser) endPoint() EndPoint {
 	return ep
 }
 
-// address is the start of s that can belong to an end point without quotes.
+// address returns the longest prefix of s whose characters are valid in an unquoted endpoint.
 func address(s string) string {
 	for i := range len(s) {
 		if c := s[i]; classes[c]&(classLetter|classDigit) == 0 && !strings.ContainsRune(".-:[]", rune(c)) {
@@ -218,17 +217,17 @@ func address(s string) string {
 	return s
 }
 
-// maxHost bounds the name of a host, in bytes.
+// maxHost is the maximum length of a host name, in bytes.
 const maxHost = 128
 
-// parseEndPoint reads host:port, or a host alone: a name, an IPv4 address, or an
-// IPv6 address in brackets.
+// parseEndPoint parses host:port or a host alone. The host is a name, an IPv4 address or an IPv6
+// address in brackets.
 func parseEndPoint(s string) (EndPoint, error) {
 	host, port := strings.TrimSpace(s), ""
 	if i := strings.LastIndexByte(host, ':'); i > strings.LastIndexByte(host, ']') {
 		host, port = host[:i], host[i+1:]
 		if port == "" {
-			port = "0" // a colon wants a port
+			port = "0" // rejected below: a colon requires a port
 		}
 	}
 	name := host
@@ -249,7 +248,7 @@ func parseEndPoint(s string) (EndPoint, error) {
 	return EndPoint{Host: strings.ToLower(host), Port: uint16(n)}, nil
 }
 
-// String is host:port, or the host alone.
+// String returns host:port, or only the host if Port is zero.
 func (e EndPoint) String() string {
 	if e.Port == 0 {
 		return e.Host
@@ -257,7 +256,7 @@ func (e EndPoint) String() string {
 	return e.Host + ":" + strconv.Itoa(int(e.Port))
 }
 
-// createTable reads what follows CREATE TABLE or CREATE STABLE.
+// createTable parses the rest of CREATE TABLE or CREATE STABLE.
 func (p *parser) createTable(stable bool) Statement {
 	ifNotExists := p.accept("if", "not", "exists")
 	name := p.tableName()
@@ -276,7 +275,7 @@ func (p *parser) createTable(stable bool) Statement {
 	return s
 }
 
-// childTables reads USING ... for the first table, and the tables after it.
+// childTables parses the USING clause of the first table, and then all further tables.
 func (p *parser) childTables(first ChildTable) Statement {
 	first.Using = p.using()
 	s := &CreateChildTables{Tables: []ChildTable{first}}
@@ -289,14 +288,14 @@ func (p *parser) childTables(first ChildTable) Statement {
 	return s
 }
 
-// using reads USING st [(tag, ...)] TAGS (v, ...) and the table options after it.
+// using parses USING st [(tag, ...)] TAGS (v, ...) and the table options after it.
 func (p *parser) using() Using {
 	u, _ := p.usingAt()
 	p.skipTableOptions()
 	return u
 }
 
-// usingAt reads the USING clause alone, and returns where in the text its values begin.
+// usingAt parses only the USING clause. It also returns the offset at which the tag values begin.
 func (p *parser) usingAt() (u Using, values int) {
 	p.expect("using")
 	u.Table = p.tableName()
@@ -314,7 +313,7 @@ func (p *parser) usingAt() (u Using, values int) {
 	return u, values
 }
 
-// columns reads (name type, ...), at most limit of them.
+// columns parses (name type, ...), with at most limit entries.
 func (p *parser) columns(limit int) []Column {
 	p.expectSymbol("(")
 	list := []Column{p.column()}
@@ -337,7 +336,7 @@ func (p *parser) column() Column {
 	return c
 }
 
-// typeNames maps the words of CREATE TABLE to types.
+// typeNames maps the type keywords of CREATE TABLE to types.
 var typeNames = map[string]Type{
 	"bool": TypeBool, "tinyint": TypeTinyInt, "smallint": TypeSmallInt, "int": TypeInt, "integer": TypeInt,
 	"bigint": TypeBigInt, "float": TypeFloat, "double": TypeDouble, "varchar": TypeVarchar, "binary": TypeVarchar,
@@ -345,7 +344,7 @@ var typeNames = map[string]Type{
 	"decimal": TypeDecimal, "blob": TypeBlob, "geometry": TypeGeometry,
 }
 
-// columnType reads the type of the column with this name.
+// columnType parses a type and returns a column with that type and the given name.
 func (p *parser) columnType(name string) Column {
 	c := Column{Name: name, Type: typeNames[fold(p.tok.text)]}
 	if p.tok.kind != word || c.Type == TypeNull {
@@ -371,7 +370,7 @@ func (p *parser) columnType(name string) Column {
 	return c
 }
 
-// length reads (n) from 1 to limit.
+// length parses (n), where n is between 1 and limit.
 func (p *parser) length(limit uint64) int {
 	p.expectSymbol("(")
 	n := p.uint(limit)
@@ -382,7 +381,7 @@ func (p *parser) length(limit uint64) int {
 	return int(n)
 }
 
-// bytes is the most that a value of c takes in a row.
+// bytes returns the maximum size of a value of c in a row.
 func (c Column) bytes() int {
 	switch c.Type {
 	case TypeNChar:
@@ -390,7 +389,7 @@ func (c Column) bytes() int {
 	case TypeVarchar, TypeVarBinary, TypeGeometry:
 		return c.Length + 2
 	case TypeBlob:
-		return 16 // kept beside the row
+		return 16 // the contents are stored outside the row
 	}
 	return c.Length
 }
@@ -426,7 +425,7 @@ func CheckTable(columns, tags []Column) error {
 	return nil
 }
 
-// dropTable reads what follows DROP TABLE or DROP STABLE.
+// dropTable parses the rest of DROP TABLE or DROP STABLE.
 func (p *parser) dropTable(stable bool) Statement {
 	tables := commaList(p, func() DroppedTable {
 		return DroppedTable{IfExists: p.accept("if", "exists"), Table: p.tableName()}

@@ -1,7 +1,6 @@
-// Package sql turns the text of one statement into a typed tree, and the value
-// groups of an INSERT straight into columns.
+// Package sql parses one SQL statement into a typed syntax tree. The values of an INSERT bypass
+// the tree and are parsed directly into columns; see Insert.
 //
-// It knows no table, no database and no clock: whoever runs a statement says
-// which columns a table has, what time it is and in which zone. It starts no
-// goroutine and opens no file.
+// The package has no access to the catalog or the clock. The caller supplies the columns of a
+// table, the current time and the time zone. The package starts no goroutines and opens no files.
 package sql

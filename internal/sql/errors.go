@@ -6,45 +6,44 @@ import (
 	"unicode/utf8"
 )
 
-// Code is the number of an error as clients know it: the low 16 bits of
-// TDengine's.
+// Code is the error code that clients see. It is the low 16 bits of TDengine's code.
 type Code uint16
 
-// The codes that this package gives.
+// The error codes of this package.
 const (
-	CodeNotSupported  Code = 0x0100 // a statement of TDengine that this version does not run
+	CodeNotSupported  Code = 0x0100 // a TDengine feature that this version does not support
 	CodeInvalid       Code = 0x0118
-	CodeOperand       Code = 0x0200 // of an operator that does not take its type
-	CodeValue         Code = 0x0216 // a value that its column can't hold
-	CodeTooLong       Code = 0x0219 // the statement
-	CodeOutOfRange    Code = 0x0224 // a number
+	CodeOperand       Code = 0x0200 // an operand of the wrong type
+	CodeValue         Code = 0x0216 // a value that does not fit its column
+	CodeTooLong       Code = 0x0219 // the statement is too long
+	CodeOutOfRange    Code = 0x0224 // a number is out of range
 	CodeNoFunction    Code = 0x0374
 	CodeSyntax        Code = 0x2600
 	CodeIncomplete    Code = 0x2601
 	CodeColumnName    Code = 0x2602
 	CodeValueType     Code = 0x2605
-	CodeAggregateHere Code = 0x2608 // an aggregate where none can stand
-	CodeNotGrouped    Code = 0x260C // a column beside aggregates
+	CodeAggregateHere Code = 0x2608 // an aggregate in a place that does not allow one
+	CodeNotGrouped    Code = 0x260C // an ungrouped column mixed with aggregates
 	CodeTagCount      Code = 0x260D
-	CodeNameTooLong   Code = 0x2610 // of a user, or a password
+	CodeNameTooLong   Code = 0x2610 // a user name or password is too long
 	CodeNoPassword    Code = 0x2611
 	CodePort          Code = 0x2612
 	CodeEndPoint      Code = 0x2613
-	CodeNoDatabase    Code = 0x2616 // for whoever finds no database in a name nor in the request
+	CodeNoDatabase    Code = 0x2616 // neither the table name nor the request specifies a database
 	CodeIdentifier    Code = 0x2617
 	CodeDatabaseOpt   Code = 0x2619
 	CodeGroupInterval Code = 0x2624 // GROUP BY together with INTERVAL
 	CodeSliding       Code = 0x2631 // SLIDING wider than its window
 	CodeColumnCount   Code = 0x263F // more or fewer values than columns
-	CodeFirstColumn   Code = 0x2641 // is no TIMESTAMP
+	CodeFirstColumn   Code = 0x2641 // the first column is not a TIMESTAMP
 	CodeValueTooLong  Code = 0x2653
-	CodeDeleteWhere   Code = 0x2655 // a condition that DELETE does not take
-	CodeNoWindow      Code = 0x2658 // _wstart and the like without one
-	CodeArgumentType  Code = 0x2802 // of a function that does not take it
+	CodeDeleteWhere   Code = 0x2655 // a condition that DELETE does not support
+	CodeNoWindow      Code = 0x2658 // _wstart or a similar column without a window
+	CodeArgumentType  Code = 0x2802 // a function argument of the wrong type
 )
 
-// Error is what is wrong with a statement: a number for programs and a text for
-// people. Every error of this package is one.
+// Error describes an invalid statement with a numeric code and a message. All errors that this
+// package returns have type *Error.
 type Error struct {
 	Code Code
 	Text string
@@ -52,7 +51,7 @@ type Error struct {
 
 func (e *Error) Error() string { return e.Text }
 
-// SQLCode is the number of the error for whoever knows no Code.
+// SQLCode returns the code as a plain integer, for callers that do not import this package.
 func (e *Error) SQLCode() uint16 { return uint16(e.Code) }
 
 // codeOf returns the code of an error of this package, or zero if err is nil.
@@ -63,15 +62,16 @@ func codeOf(err error) Code {
 	return 0
 }
 
-// errorf makes an Error.
+// errorf returns an *Error with the given code and a formatted message.
 func errorf(code Code, format string, args ...any) error {
 	return &Error{Code: code, Text: fmt.Sprintf(format, args...)}
 }
 
-// nearBytes bounds how much of a statement an error quotes.
+// nearBytes is the maximum number of bytes of a statement that an error quotes.
 const nearBytes = 100
 
-// syntaxError says that the statement can't go on with rest.
+// syntaxError returns the error for a statement whose remaining text, rest, cannot be parsed. An
+// empty rest means that the statement is incomplete.
 func syntaxError(rest string) error {
 	if rest == "" {
 		return errorf(CodeIncomplete, "Incomplete SQL statement")

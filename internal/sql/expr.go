@@ -2,44 +2,43 @@ package sql
 
 // Expr is an expression: a pointer to one of the structs below, or a Duration.
 type Expr interface {
-	// String is the expression in a spelling that parses to an equal one.
+	// String returns SQL text that parses to an equal expression.
 	String() string
-	// print appends it: a tree is printed in the time that its text takes,
-	// however deep it is.
+	// print appends that text to b. Appending keeps the cost linear in the length of the text,
+	// regardless of the depth of the tree.
 	print(b []byte) []byte
 }
 
 // Ref names a column, a tag or a pseudo column such as tbname or _wstart.
 type Ref struct {
-	Table string // t of t.c; empty: none
+	Table string // the t in t.c; empty if the name is unqualified
 	Name  string
 }
 
 // Star is * or t.*.
 type Star struct{ Table string }
 
-// Literal is a constant: NULL, BOOL, BIGINT, DOUBLE or VARCHAR, or BIGINT
-// UNSIGNED for integers that only fit there.
+// Literal is a constant. Its type is NULL, BOOL, BIGINT, DOUBLE or VARCHAR, or BIGINT UNSIGNED for
+// an integer too large for BIGINT.
 type Literal struct {
 	Value Value
-	// written is a number as the statement spells it. A text column stores this
-	// spelling: 0450 stays "0450".
+	// written is the source text of a number. A text column stores this text, so 0450 is stored
+	// as "0450".
 	written string
 }
 
-// Call is a function with its arguments. NOW and TODAY are calls also where they
-// are written without parentheses.
+// Call is a function call. NOW and TODAY are calls even when written without parentheses.
 type Call struct {
 	Name string // lower case
 	Args []Expr
-	// Type is the target of CAST(x AS type); the zero Column for all others.
+	// Type is the target type of CAST(x AS type). It is zero for other functions.
 	Type Column
 }
 
 // Op is an operator.
 type Op uint8
 
-// The operators, grouped by how tightly they bind, loosest first.
+// The operators, in order of increasing precedence.
 const (
 	OpOr Op = iota + 1
 	OpAnd
@@ -95,8 +94,8 @@ type IsNull struct {
 	Not bool
 }
 
-// Walk calls visit for e and, while it returns true, for what e is made of,
-// from left to right. A nil e is no expression.
+// Walk traverses e in depth-first order, from left to right, and calls visit for each node. If
+// visit returns false, Walk skips the children of that node. Walk does nothing if e is nil.
 func Walk(e Expr, visit func(Expr) bool) {
 	if e == nil || !visit(e) {
 		return
@@ -125,22 +124,22 @@ func Walk(e Expr, visit func(Expr) bool) {
 	}
 }
 
-// maxOperators bounds the operators of one statement, and with them how deep a
-// tree its users have to walk and what a row costs. maxNesting bounds its
-// parentheses, maxKeys what it groups or sorts by: each is looked for among the
-// columns.
+// Limits on the complexity of a statement. maxOperators limits the number of operators and calls,
+// which bounds the depth of the tree and the cost of evaluating a row. maxNesting limits the depth
+// of parentheses. maxKeys limits the number of grouping or sort keys, each of which requires a
+// search of the columns.
 const (
 	maxOperators = 10_000
 	maxNesting   = 500
 	maxKeys      = 256
 )
 
-// comparisons maps the operators that take two operands and do not chain.
+// comparisons maps the symbols of the comparison operators, which are binary and do not chain.
 var comparisons = map[string]Op{
 	"=": OpEq, "<>": OpNe, "!=": OpNe, "<": OpLt, "<=": OpLe, ">": OpGt, ">=": OpGe,
 }
 
-// expr reads a whole expression.
+// expr parses a complete expression.
 func (p *parser) expr() Expr {
 	if p.nesting++; p.nesting > maxNesting {
 		p.fail(errorf(CodeSyntax, "expression is nested more than %d deep", maxNesting))
@@ -173,7 +172,7 @@ func (p *parser) negation() Expr {
 	return e
 }
 
-// condition reads a sum and what it may be compared with.
+// condition parses a sum, optionally followed by a comparison or another predicate.
 func (p *parser) condition() Expr {
 	e := p.sum()
 	if op, ok := comparisons[p.tok.text]; ok && p.tok.kind == symbol {
@@ -198,7 +197,7 @@ func (p *parser) condition() Expr {
 		p.expectSymbol(")")
 		for _, item := range list {
 			if _, constant := item.(*Literal); !constant && p.err == nil {
-				p.counted(item) // each row is compared with it, while constants are a set
+				p.counted(item) // costs a comparison per row, unlike constants, which form a set
 			}
 		}
 		return p.counted(&In{X: e, List: list, Not: not})
@@ -230,7 +229,7 @@ func (p *parser) sum() Expr { return p.chain(additive, p.product) }
 
 func (p *parser) product() Expr { return p.chain(multiplicative, p.signed) }
 
-// chain reads operands joined by left-associative operators of one precedence.
+// chain parses operands joined by left-associative operators of one precedence.
 func (p *parser) chain(operators map[string]Op, operand func() Expr) Expr {
 	e := operand()
 	for p.tok.kind == symbol && operators[p.tok.text] != 0 {
@@ -241,8 +240,8 @@ func (p *parser) chain(operators map[string]Op, operand func() Expr) Expr {
 	return e
 }
 
-// signed reads signs and what they stand before. The sign of a number is part of
-// the number.
+// signed parses an operand with optional leading signs. The sign of a number becomes part of the
+// literal.
 func (p *parser) signed() Expr {
 	minuses, sign := 0, ""
 	for p.isSymbol("+") || p.isSymbol("-") {
@@ -290,7 +289,7 @@ func (p *parser) primary() Expr {
 	return &Literal{}
 }
 
-// wordExpr reads what starts with a word: a constant, a call or a column.
+// wordExpr parses an expression that starts with a word: a constant, a call or a column reference.
 func (p *parser) wordExpr() Expr {
 	switch {
 	case p.accept("null"):
@@ -332,7 +331,7 @@ func (p *parser) wordExpr() Expr {
 	return p.counted(c)
 }
 
-// argument reads an expression, or the * of COUNT(*) and of SELECT *.
+// argument parses an expression, or the * in COUNT(*) and SELECT *.
 func (p *parser) argument() Expr {
 	if p.acceptSymbol("*") {
 		return &Star{}
@@ -340,7 +339,7 @@ func (p *parser) argument() Expr {
 	return p.expr()
 }
 
-// ref reads c, t.c or t.*.
+// ref parses c, t.c or t.*.
 func (p *parser) ref() Expr {
 	name := p.ident(maxTableName)
 	if !p.acceptSymbol(".") {
@@ -352,7 +351,7 @@ func (p *parser) ref() Expr {
 	return p.keyOf(&Ref{Table: name, Name: p.ident(maxColumnName)})
 }
 
-// keyOf reads ->'key', if it is there.
+// keyOf parses an optional ->'key' after r.
 func (p *parser) keyOf(r *Ref) Expr {
 	if !p.acceptSymbol("->") {
 		return r
@@ -360,7 +359,7 @@ func (p *parser) keyOf(r *Ref) Expr {
 	return p.binary(OpKey, r, &Literal{Value: Value{Type: TypeVarchar, Text: p.stringLit()}})
 }
 
-// keys reads what rows are grouped by.
+// keys parses the expression list of GROUP BY or PARTITION BY.
 func (p *parser) keys() []Expr {
 	list := commaList(p, p.expr)
 	p.countKeys(len(list))
@@ -377,7 +376,7 @@ func (p *parser) binary(op Op, x, y Expr) Expr { return p.counted(&Binary{Op: op
 
 func (p *parser) unary(op Op, x Expr) Expr { return p.counted(&Unary{Op: op, X: x}) }
 
-// counted is e, unless the statement holds too many operators.
+// counted counts e against maxOperators and returns it. It records an error if the limit is exceeded.
 func (p *parser) counted(e Expr) Expr {
 	if p.operators++; p.operators > maxOperators {
 		p.fail(errorf(CodeSyntax, "more than %d operators and calls in one statement", maxOperators))

@@ -6,21 +6,21 @@ import (
 	"strings"
 )
 
-// Topic is one entry of the manual: a statement, or something that statements are made of.
+// Topic is one entry of the SQL manual. It describes a statement or a language element.
 type Topic struct {
 	Name   string
-	Syntax string // [optional], {one | of these}, ... more of the same; further lines of a form are indented
+	Syntax string // notation: [optional], {one | of these}, ... for repetition; continuation lines are indented
 	Text   string // one paragraph
-	// Table, if there is one, has the names of its columns first.
+	// Table, if not nil, returns a table whose first row is the header.
 	Table    func() [][]string
 	Examples []string
-	// Later is statements that the parser reads, and that this version refuses to run.
+	// Later lists example statements that parse but that this version does not run.
 	Later []string
 }
 
-// Grammar is the language as people look it up: help in the shell and docs/sql.md are printed
-// from it. Tests hold that it has every statement and every word that the parser knows, and run
-// its examples on a host, in this order.
+// Grammar is the SQL reference manual. The shell's help and docs/sql.md are generated from it. Tests
+// check that it covers every statement and keyword of the parser, and run its examples on a host
+// in this order.
 var Grammar = []Topic{{
 	Name:   "CREATE DATABASE",
 	Syntax: "CREATE DATABASE [IF NOT EXISTS] db [option value]...\n    [REPLICATE {0 | 1}] [RESTORED]",
@@ -301,7 +301,7 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Examples: []string{"ALTER CLUSTER ARBITRATOR 'w2.example.com:6042'", "ALTER CLUSTER SECRET", "ALTER CLUSTER TRUST CLOCK"},
 }}
 
-// The tables of Grammar are made of those that the parser reads by.
+// The tables in Grammar are generated from the parser's own tables.
 
 func optionTable() [][]string {
 	rows := [][]string{{"option", "values", "default"}}
@@ -312,7 +312,7 @@ func optionTable() [][]string {
 	return rows
 }
 
-// values says what an option takes.
+// values describes the valid values of o for the manual.
 func (o *option) values() string {
 	switch {
 	case o.choices != "":
@@ -327,7 +327,7 @@ func (o *option) values() string {
 	return fmt.Sprint(o.min, " to ", o.max)
 }
 
-// typeTexts say what the types hold whose range does not say it.
+// typeTexts describes the types whose description cannot be generated from an integer range.
 var typeTexts = map[Type]string{
 	TypeBool:      "TRUE or FALSE",
 	TypeUBigInt:   fmt.Sprint("0 to ", uint64(math.MaxUint64)),

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// Insert is an INSERT, read table by table:
+// Insert is an INSERT statement that is parsed incrementally, one table at a time:
 //
 //	for insert.Next() {
 //		target := insert.Target()
@@ -15,36 +15,36 @@ import (
 //	}
 //	err := insert.Err()
 //
-// The statement may turn out to be wrong at its last byte, so nothing may be
-// written before Err has said that it is not.
+// An error can occur as late as the last byte of the statement, so the caller must not write any
+// rows until Next has returned false and Err has returned nil.
 type Insert struct {
 	p        parser
 	target   Target
-	tables   int       // targets so far
-	unread   bool      // the values of target
-	head     head      // how target was written
-	literals []Literal // memory for its tags
+	tables   int       // number of targets found so far
+	unread   bool      // the values of target have not been read yet
+	head     head      // the source text of target
+	literals []Literal // reusable buffer for the tag values of target
 }
 
 // Target is one table of an Insert.
 type Target struct {
 	Table   TableName
-	Using   *Using   // how to make the table if it does not exist; nil: it must
-	Columns []string // those that the values are for; empty: all, in order
+	Using   *Using   // creates the table if it is missing; if nil, the table must exist
+	Columns []string // the column list; empty means all columns, in table order
 }
 
-// String is the statement as it was written.
+// String returns the original text of the statement.
 func (s *Insert) String() string { return s.p.src }
 
-// Err is what is wrong with the statement, as far as it was read.
+// Err returns the first error in the part of the statement that has been parsed, or nil.
 func (s *Insert) Err() error { return s.p.err }
 
-// Target is the table that Next found. It is valid until Next; of a copy, all but the values
-// of its tags stay so.
+// Target returns the current table. The result is valid until the next call to Next. A copy of it
+// stays valid after that, except for its tag values.
 func (s *Insert) Target() *Target { return &s.target }
 
-// Next moves to the next table. It is false at the end of the statement and at
-// the first error. The values of the table before must have been read.
+// Next advances to the next table. It returns false at the end of the statement or after an error.
+// It panics if Read was not called for the previous table.
 func (s *Insert) Next() bool {
 	p := &s.p
 	if s.unread {
@@ -64,11 +64,13 @@ func (s *Insert) Next() bool {
 	return s.unread
 }
 
-// Read appends the value groups of the current table to one of the batches: they are its rows
-// from first on. table is all columns of the table, the timestamp first, and must not change;
-// rows has those that the statement names, in its order, so that it takes no more memory than
-// the text calls for. Times are read at m in precision p. After an error the batches hold
-// nothing of use.
+// Read parses the value groups of the current table and appends them to one of the batches in
+// into. It returns that batch and the index of the first appended row.
+//
+// table lists all columns of the table, the timestamp first, and must not be modified afterwards.
+// rows has only the columns that the statement names, in the statement's order, so its size is
+// proportional to the text. Times are evaluated at m in precision p. After an error, the contents
+// of the batches are undefined.
 func (s *Insert) Read(table []Column, m Moment, p Precision, into *Batches) (rows *Rows, first int, err error) {
 	s.unread = false
 	b, wrong := into.batchFor(table, s.target.Columns)
@@ -81,19 +83,19 @@ func (s *Insert) Read(table []Column, m Moment, p Precision, into *Batches) (row
 	return r.rows, r.first, s.Err()
 }
 
-// reader reads the value groups of one table. What is common, plain numbers with
-// a comma or a parenthesis right behind them, it reads byte by byte; everything
-// else it hands to the parser, one value at a time.
+// reader parses the value groups of one table. A fast path scans the common case byte by byte: a
+// plain number or string directly followed by a comma or parenthesis. All other values go through
+// the parser, one at a time.
 type reader struct {
 	p         *parser
 	plan      []slot
 	rows      *Rows
-	first     int // of rows, that is of this table
+	first     int // index in rows of this table's first row
 	moment    Moment
 	precision Precision
 }
 
-// groups reads (v, ...) (v, ...) ... from behind the word VALUES on.
+// groups parses (v, ...) (v, ...) ..., starting after the keyword VALUES.
 func (r *reader) groups() {
 	p := r.p
 	if !p.skipText(" (") && !p.skipText("(") {
@@ -124,8 +126,8 @@ func (r *reader) groups() {
 	}
 }
 
-// group reads one group from behind its parenthesis on. It returns where it
-// stopped, or a negative number after an error.
+// group parses one value group that starts at s[i], just after the opening parenthesis. It returns
+// the offset after the group, or a negative number on error.
 func (r *reader) group(s string, i int) int {
 	for k := range r.plan {
 		c := &r.plan[k]
@@ -165,8 +167,8 @@ func (r *reader) group(s string, i int) int {
 	return i
 }
 
-// plainString returns the end of the string at s[i:], or len(s) if there is none
-// or its value is not what stands between the quotes.
+// plainString returns the offset after the string literal at s[i:]. It returns len(s) if there is
+// no complete literal or if the literal contains a backslash escape.
 func plainString(s string, i int) int {
 	if i >= len(s) || s[i] != '\'' && s[i] != '"' {
 		return len(s)
@@ -177,13 +179,14 @@ func plainString(s string, i int) int {
 		case '\\':
 			return len(s)
 		case quote:
-			return i + 1 // a doubled quote is not followed by a comma or parenthesis
+			return i + 1 // a doubled quote fails the caller's check for a delimiter
 		}
 	}
 	return len(s)
 }
 
-// value reads one value of any kind, and what stops it, with the parser.
+// value is the slow path of group. It parses one value of any kind at offset i, and its delimiter.
+// It returns the offset after the delimiter, or -1 on error.
 func (r *reader) value(c *slot, i int) int {
 	p := r.p
 	if c.values != nil && isNull(p.src[i:], c.stop) {
@@ -228,17 +231,17 @@ func (r *reader) value(c *slot, i int) int {
 	return p.pos
 }
 
-// isNull reports whether s begins with NULL and stop.
+// isNull reports whether s begins with NULL, in any case, directly followed by stop.
 func isNull(s string, stop byte) bool {
 	return len(s) > 4 && s[4] == stop && s[0]|0x20 == 'n' && strings.EqualFold(s[:4], "null")
 }
 
-// where is err with the place of the value.
+// where adds the current row number and the column name to err.
 func (r *reader) where(err error, c *slot) error {
 	return errorf(valueCode(codeOf(err)), "%s (row %d, column %s)", err, r.row(), c.column.Name)
 }
 
-// row counts the groups from 1: the one that is being read.
+// row returns the 1-based number of the value group being parsed.
 func (r *reader) row() int {
 	n := math.MaxInt
 	for i := range r.plan {
@@ -251,7 +254,7 @@ func (r *reader) row() int {
 	return n - r.first + 1
 }
 
-// badStop says what is wrong behind a value that began at first.
+// badStop records the error for a wrong delimiter after the value that began at first.
 func (r *reader) badStop(first token) {
 	p := r.p
 	if p.isSymbol(",") || p.isSymbol(")") {
@@ -266,7 +269,7 @@ func (r *reader) badStop(first token) {
 	p.unexpected()
 }
 
-// constant reads a value and moves behind it. NOW and TODAY become TIMESTAMPs.
+// constant consumes and returns one value. NOW and TODAY yield TIMESTAMP values.
 func (r *reader) constant() Value {
 	p := r.p
 	switch p.tok.kind {
@@ -318,17 +321,17 @@ func (r *reader) wordConstant() Value {
 	return Value{}
 }
 
-// head is the text of a table in an INSERT, without its name and the values of its tags:
+// head is the source text of a table's clause in an INSERT, without the table name and tag values:
 //
 //	db.t17 USING db.st TAGS (17, 'quay') (ts, v) VALUES
 //	└─┘   └────────────────┘            └─────────────┘
 //	before     toTags                      toValues
 //
-// Programs write all tables of a statement alike. What is the same bytes as for the table before
-// means the same, and is not parsed again.
+// Generated statements use the same form for every table. Text that is identical to the previous
+// table's has the same meaning and is not parsed again.
 type head struct{ before, toTags, toValues string }
 
-// newHead parses a table up to the word VALUES.
+// newHead parses a table's clause up to the keyword VALUES.
 func (s *Insert) newHead() {
 	p := &s.p
 	start := p.tok.pos
@@ -357,8 +360,8 @@ func (s *Insert) newHead() {
 	s.head.toValues = p.src[rest:p.pos]
 }
 
-// sameHead does what newHead does, without allocating, if the table is written like the one
-// before. Otherwise, and if anything is wrong with it, it reports false and has not moved.
+// sameHead is an allocation-free fast path of newHead for a clause that matches s.head. If the
+// clause differs or is invalid, it restores the parser's state and returns false.
 func (s *Insert) sameHead() bool {
 	p := &s.p
 	before := *p
@@ -373,7 +376,8 @@ func (s *Insert) sameHead() bool {
 	return false
 }
 
-// sameUsing reads USING with new values of the tags, if the table before had it.
+// sameUsing parses the new tag values if the previous table had a USING clause. It reports whether
+// the text matched.
 func (s *Insert) sameUsing() bool {
 	p, u := &s.p, s.target.Using
 	if u == nil {
@@ -400,7 +404,8 @@ func (s *Insert) sameUsing() bool {
 	return true
 }
 
-// plainConstant moves over a simple number or string, if one comes next with stop right behind it.
+// plainConstant parses a simple number or string into l if stop follows it directly, and consumes
+// both. It reports whether it did so.
 func (p *parser) plainConstant(l *Literal, stop string) bool {
 	s, i := p.src, p.pos
 	for i < len(s) && s[i] == ' ' {

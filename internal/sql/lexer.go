@@ -6,38 +6,37 @@ import (
 	"strings"
 )
 
-// kind says what a token is.
+// kind is the lexical class of a token.
 type kind uint8
 
 const (
-	end    kind = iota // of the statement
+	end    kind = iota // the end of the statement
 	word               // an identifier or keyword, as written
-	quoted             // an identifier in back quotes, without them
-	text               // a string, without its quotes and with its escapes
+	quoted             // a backquoted identifier, without the quotes
+	text               // a string, without the quotes; escapes are unresolved
 	integer
 	decimal
 	span   // a number with a unit of time: 10s
 	symbol // an operator or a punctuation mark
-	broken // nothing that can stand in a statement
+	broken // invalid input
 )
 
-// token is one word of a statement. It refers into the statement's text.
+// token is one lexical element of a statement. Its text is a substring of the statement.
 type token struct {
 	kind  kind
 	text  string
-	pos   int  // where it starts in the statement
-	quote byte // of a text that holds escapes or doubled quotes; else zero
+	pos   int  // offset of the token in the statement
+	quote byte // the quote of a string with escapes or doubled quotes; otherwise zero
 }
 
-// lexer cuts a statement into tokens, one at a time. It is a value: a copy of it
-// is a place to come back to.
+// lexer splits a statement into tokens on demand. It is a value type, so a copy saves the position
+// for backtracking.
 type lexer struct {
 	src string
-	pos int // behind the last token
+	pos int // offset after the last token
 }
 
-// character classes of the first 128 bytes; all others belong to no token
-// outside quotes.
+// Character classes. Only ASCII bytes have a class; other bytes are valid only inside quotes.
 const (
 	classSpace = 1 << iota
 	classLetter
@@ -60,8 +59,7 @@ var classes = func() (c [256]uint8) {
 
 func isDigit(b byte) bool { return b-'0' < 10 }
 
-// skipSpace moves to the next byte that is neither white space nor comment. It
-// reports false if a comment does not end.
+// skipSpace skips white space and comments. It returns false if a comment is unterminated.
 func (l *lexer) skipSpace() bool {
 	for l.pos < len(l.src) {
 		c := l.src[l.pos]
@@ -116,13 +114,13 @@ func (l *lexer) next() token {
 	return l.symbol(start)
 }
 
-// rest is the token for what can't be cut: all that is left.
+// rest consumes the remaining input, from start on, as one broken token.
 func (l *lexer) rest(start int) token {
 	l.pos = len(l.src)
 	return token{kind: broken, text: l.src[start:], pos: start}
 }
 
-// skipText moves over these very bytes, if they come next.
+// skipText consumes s if the input continues with exactly s, and reports whether it did.
 func (l *lexer) skipText(s string) bool {
 	if !strings.HasPrefix(l.src[l.pos:], s) {
 		return false
@@ -131,7 +129,7 @@ func (l *lexer) skipText(s string) bool {
 	return true
 }
 
-// skipWord returns the end of the letters, digits and underscores at i.
+// skipWord returns the offset after the run of letters, digits and underscores that starts at i.
 func (l *lexer) skipWord(i int) int {
 	for i < len(l.src) && classes[l.src[i]]&(classLetter|classDigit) != 0 {
 		i++
@@ -146,7 +144,8 @@ func (l *lexer) skipDigits(i int) int {
 	return i
 }
 
-// number reads 12, 1.5, .5, 1e-3, 0x1F, 0b101 and, with a unit, 10s or 0.5h.
+// number scans a number, such as 12, 1.5, .5, 1e-3, 0x1F or 0b101, or a duration, such as 10s or
+// 0.5h.
 func (l *lexer) number(start int) token {
 	i := l.skipDigits(start)
 	t := token{kind: integer, pos: start}
@@ -184,7 +183,7 @@ func (l *lexer) number(start int) token {
 	return t
 }
 
-// string reads a text in single or double quotes.
+// string scans a string literal in single or double quotes.
 func (l *lexer) string(start int) token {
 	quote := l.src[start]
 	t := token{kind: text, pos: start}
@@ -223,9 +222,9 @@ func (l *lexer) symbol(start int) token {
 	return t
 }
 
-// string is the value of a text token: its escapes resolved. \% and \_ stay for
-// LIKE, and so does \x at the beginning, for VARBINARY; before any other character
-// that needs none a backslash falls away.
+// string returns the value of a text token, with its escapes resolved. It preserves \% and \_ for
+// LIKE, and a leading \x for VARBINARY. It drops the backslash before any other character that
+// needs no escape.
 func (t token) string() string {
 	if t.quote == 0 {
 		return t.text
@@ -237,7 +236,7 @@ func (t token) string() string {
 		if c != '\\' {
 			b.WriteByte(c)
 			if c == t.quote {
-				i++ // its twin
+				i++ // skip the second of the doubled quotes
 			}
 			continue
 		}
@@ -259,8 +258,8 @@ func (t token) string() string {
 	return b.String()
 }
 
-// Name is what the result's column is called: by its alias, as the column that it
-// shows, or as its expression is written.
+// Name returns the name of the result column: the alias if there is one, otherwise the name of the
+// referenced column or the text of the expression.
 func (i Item) Name() string {
 	if i.Alias != "" {
 		return i.Alias
@@ -271,14 +270,14 @@ func (i Item) Name() string {
 	return asName(i.Text)
 }
 
-// asName is a text of SQL in small letters but for what stands in quotes, and
-// without back quotes.
+// asName converts SQL text to a column name. It converts unquoted text to lower case and removes
+// the backquotes around identifiers.
 func asName(written string) string {
 	if !strings.ContainsAny(written, "'\"`") {
 		return fold(written)
 	}
 	name := make([]byte, 0, len(written))
-	var open byte // the quote that we are in
+	var open byte // the quote character that is open, or zero
 	for i := 0; i < len(written); i++ {
 		c := written[i]
 		switch {
@@ -288,7 +287,7 @@ func asName(written string) string {
 			open = 0
 		case open == 0 && 'A' <= c && c <= 'Z':
 			c |= 0x20
-		case c == '\\' && open != '`' && i+1 < len(written): // what follows closes nothing
+		case c == '\\' && open != '`' && i+1 < len(written): // an escaped quote does not end the string
 			name = append(name, c)
 			i++
 			c = written[i]
@@ -300,18 +299,18 @@ func asName(written string) string {
 	return string(name)
 }
 
-// pow10 holds the powers of ten that a float64 holds exactly.
+// pow10 holds the powers of ten that a float64 represents exactly.
 var pow10 = [...]float64{
 	1e0, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10, 1e11, 1e12, 1e13, 1e14, 1e15, 1e16, 1e17, 1e18, 1e19, 1e20, 1e21, 1e22,
 }
 
-// maxExactDigits is how many decimal digits always fit into the 53 bits of a
-// float64. Such a number divided by a power of ten that is exact as well is
-// rounded once, so it is the nearest float64 (Clinger).
+// maxExactDigits is the number of decimal digits that always fit in the 53-bit significand of a
+// float64. Dividing such a number by an exact power of ten rounds only once, so the result is the
+// nearest float64 (Clinger's fast path).
 const maxExactDigits = 15
 
-// fastInt reads an optional minus and 1 to 18 digits at s[i:]: what fits into an
-// int64 whatever it is. It returns where it stopped, or i if it found none.
+// fastInt parses an optional minus sign and 1 to 18 digits at s[i:], which cannot overflow an
+// int64. It returns the value and the offset after it. If there is no such number, stop is i.
 func fastInt(s string, i int) (n int64, stop int) {
 	j := i
 	minus := j < len(s) && s[j] == '-'
@@ -336,9 +335,9 @@ func fastInt(s string, i int) (n int64, stop int) {
 	return n, j
 }
 
-// fastFloat reads an optional minus and a decimal number without exponent at
-// s[i:], if its digits are few enough for one exact division. It returns where
-// it stopped, or i if the number is not so simple.
+// fastFloat parses an optional minus sign and a decimal number of at most maxExactDigits digits,
+// without an exponent, at s[i:]. It returns the value and the offset after it. If there is no such
+// number, stop is i.
 func fastFloat(s string, i int) (f float64, stop int) {
 	j := i
 	minus := j < len(s) && s[j] == '-'
@@ -378,13 +377,13 @@ func fastFloat(s string, i int) (f float64, stop int) {
 		f /= pow10[decimals]
 	}
 	if minus {
-		f = -f // also of zero
+		f = -f // preserves negative zero
 	}
 	return f, j
 }
 
-// parseNumber is the value of a number token, with a minus before it or not:
-// BIGINT, BIGINT UNSIGNED or DOUBLE, the first of them that holds it.
+// parseNumber returns the value of a number token, negated if minus is set. An integer gets the
+// first of BIGINT, BIGINT UNSIGNED and DOUBLE that can hold it; a decimal is a DOUBLE.
 func parseNumber(t token, minus bool) (Value, error) {
 	if t.kind == integer {
 		base, digits := 10, t.text
@@ -418,7 +417,7 @@ func parseNumber(t token, minus bool) (Value, error) {
 	return Value{Type: TypeDouble, Float: f}, nil
 }
 
-// formatFloat is a spelling of a finite f that parses to a DOUBLE again.
+// formatFloat formats a finite f with an exponent, so that it parses as a DOUBLE again.
 func formatFloat(f float64) string {
 	return strconv.FormatFloat(f, 'e', -1, 64)
 }

@@ -14,7 +14,7 @@ type DatabaseOptions struct {
 	Replica         int64     // default 1
 	Quorum          int64     // default 1
 	Strict          string    // default on
-	DurationMinutes int64     // of one data file; default 10 days
+	DurationMinutes int64     // time span of one data file; default 10 days
 	KeepMinutes     [3]int64  // default 3650 days each
 	Precision       Precision // default ms
 	VGroups         int64     // default 2
@@ -42,41 +42,41 @@ func (d *DatabaseOptions) set(s Setting) {
 	}
 }
 
-// MaxReplica is the largest number of copies of a database.
+// MaxReplica is the maximum number of replicas of a database.
 const MaxReplica = 4
 
-// Setting is one option as a statement gives it.
+// Setting is one database option and its value, as given in a statement.
 type Setting struct {
-	Option string // lower case, by its first name in the table of options
+	Option string // the option's canonical name, in lower case
 	Ints   []int64
 	Text   string
 }
 
 const day = 24 * 60 // in minutes
 
-// valueForm says how the value of an option is written.
+// valueForm is the syntax of an option's value.
 type valueForm uint8
 
 const (
 	formInt  valueForm = iota
-	formText           // a quoted word, one of choices if there are any
-	formSpan           // a number of days, or with a unit m, h or d
+	formText           // a string; must be one of option.choices, if that is set
+	formSpan           // a number of days, or a number with the unit m, h or d
 )
 
 // option describes a database option: its names, its syntax, its range and its default.
 type option struct {
-	names    string // first the one that we show, then the others
+	names    string // space-separated: the canonical name, then aliases
 	form     valueForm
 	min, max int64
 	preset   int64 // the default
 	choices  string
-	word     string // default of a text
-	fixed    bool   // at creation
+	word     string // the default of a formText option
+	fixed    bool   // cannot be changed after CREATE DATABASE
 }
 
 const anyInt = math.MaxInt32
 
-// options is all that CREATE DATABASE takes, in the order in which it is shown.
+// options lists the options of CREATE DATABASE, in display order.
 var options = []option{
 	{names: "replica", min: 1, max: MaxReplica, preset: 1},
 	{names: "quorum", min: 1, max: 2, preset: 1},
@@ -109,7 +109,7 @@ var options = []option{
 	{names: "comment", form: formText},
 }
 
-// optionsByName holds every spelling.
+// optionsByName maps every name and alias to its option.
 var optionsByName = func() map[string]*option {
 	m := map[string]*option{}
 	for i := range options {
@@ -120,7 +120,7 @@ var optionsByName = func() map[string]*option {
 	return m
 }()
 
-// name is the spelling that is shown.
+// name returns the canonical name of o.
 func (o *option) name() string {
 	first, _, _ := strings.Cut(o.names, " ")
 	return first
@@ -139,7 +139,7 @@ func DefaultOptions() (d DatabaseOptions) {
 	return d
 }
 
-// settings reads the options of a database, each at most once.
+// settings parses a list of database options. Each option may appear at most once.
 func (p *parser) settings() []Setting {
 	var given []Setting
 	seen := map[*option]bool{}
@@ -170,7 +170,7 @@ func (p *parser) settings() []Setting {
 	return given
 }
 
-// setting reads the value of an option.
+// setting parses the value of o. written is the option name that the statement used.
 func (p *parser) setting(o *option, written string) Setting {
 	s := Setting{Option: o.name()}
 	switch {
@@ -213,7 +213,7 @@ func (p *parser) optionInt(o *option) int64 {
 	return v.Int
 }
 
-// minutes reads a number of days, or of m, h or d.
+// minutes parses a number of days, or a number with the unit m, h or d, and returns it in minutes.
 func (p *parser) minutes(o *option, written string) int64 {
 	value := p.tok.text
 	n := int64(-1)
@@ -224,7 +224,7 @@ func (p *parser) minutes(o *option, written string) int64 {
 		}
 	case p.tok.kind == span && written != "days":
 		last := len(value) - 1
-		// Not a Duration: 365,000 days are more than 64 bits of nanoseconds.
+		// Duration cannot be used here: 365,000 days overflow 64 bits of nanoseconds.
 		if v, err := strconv.ParseUint(value[:last], 10, 40); err == nil {
 			switch value[last] | 0x20 {
 			case 'm':
@@ -246,7 +246,7 @@ func (p *parser) minutes(o *option, written string) int64 {
 	return n
 }
 
-// minutesText is a number of minutes as it is written in an option.
+// minutesText formats n minutes as an option value, in days if possible.
 func minutesText(n int64) string {
 	if n%day == 0 {
 		return fmt.Sprintf("%dd", n/day)
@@ -254,15 +254,15 @@ func minutesText(n int64) string {
 	return fmt.Sprintf("%dm", n)
 }
 
-// applied is Apply for the parser.
+// applied calls Apply and records its error in the parser.
 func (p *parser) applied(base DatabaseOptions, given []Setting) DatabaseOptions {
 	o, err := Apply(base, given)
 	p.check(err)
 	return o
 }
 
-// Apply is base with what a statement gives put into it, or what does not fit
-// together.
+// Apply returns base with the given settings applied. It returns an error if a setting is unknown
+// or if the resulting options are inconsistent.
 func Apply(base DatabaseOptions, given []Setting) (DatabaseOptions, error) {
 	for _, s := range given {
 		o := optionsByName[s.Option]
@@ -281,7 +281,7 @@ func Apply(base DatabaseOptions, given []Setting) (DatabaseOptions, error) {
 	if keep[0] < base.DurationMinutes {
 		return base, errorf(CodeDatabaseOpt, "Invalid database option: keep %s: not below duration %s", keepText(keep), minutesText(base.DurationMinutes))
 	}
-	// Without REPLICA, the server's configuration decides: the server checks again.
+	// Without REPLICA, the count comes from the server's configuration, so the server checks again.
 	if gives(given, "replica") && base.Quorum > base.Replica {
 		return base, errorf(CodeDatabaseOpt, "Invalid database option: quorum %d: at most replica %d", base.Quorum, base.Replica)
 	}
@@ -299,7 +299,7 @@ func keepText(keep [3]int64) string {
 	return minutesText(keep[0]) + "," + minutesText(keep[1]) + "," + minutesText(keep[2])
 }
 
-// String is the setting as CREATE DATABASE takes it.
+// String returns the setting in CREATE DATABASE syntax.
 func (s Setting) String() string {
 	o := optionsByName[s.Option]
 	name := strings.ToUpper(s.Option)
@@ -358,8 +358,8 @@ func (p *parser) skipColumnOptions() {
 	}
 }
 
-// skipTableOptions skips the options after the columns or tags of a table. The name of
-// the next table may stand here too, so a word is an option only if its value follows.
+// skipTableOptions skips the options after the columns or tags of a table. The name of the next
+// table can also appear here, so a word is treated as an option only if a value follows it.
 func (p *parser) skipTableOptions() {
 	for slices.ContainsFunc([]string{"comment", "sma", "ttl", "keep"}, p.is) {
 		before, name := p.mark(), fold(p.tok.text)

@@ -6,7 +6,7 @@ import (
 	"unicode/utf8"
 )
 
-// Limits of a statement and of the names in it, in bytes.
+// Length limits for a statement, names and passwords, in bytes.
 const (
 	MaxStatement    = 1 << 20
 	MaxDatabaseName = 64
@@ -17,11 +17,11 @@ const (
 	maxPassword     = 255
 )
 
-// Parse reads one statement, with or without a semicolon at its end. Of an
-// INSERT it reads only the first word: the rest is read by Insert's methods, as
-// it takes the columns of a table to understand the values.
+// Parse parses one statement, with an optional trailing semicolon. For an INSERT it parses only the
+// leading keywords and returns an *Insert. The methods of Insert parse the rest, because the values
+// cannot be interpreted without the columns of the table.
 //
-// The tree may refer into statement, so whoever keeps a tree keeps the text.
+// The result may contain substrings of statement, so retaining it retains the whole text.
 func Parse(statement string) (Statement, error) {
 	if len(statement) > MaxStatement {
 		return nil, errorf(CodeTooLong, "SQL statement too long: %d bytes, at most %d", len(statement), MaxStatement)
@@ -49,20 +49,18 @@ func IsInsert(statement []byte) bool {
 	return len(statement) > len(word) && bytes.EqualFold(statement[:len(word)], []byte(word))
 }
 
-// parser reads statements by recursive descent. The first error sticks: from
-// then on the statement looks as if it had ended, so every loop ends by itself
-// and only Parse looks at err.
+// parser is a recursive descent parser. The first error is sticky: after it, the parser behaves as
+// if it had reached the end of the input, so loops terminate without checking err.
 type parser struct {
 	lexer
 	tok  token
-	last int // end of the token before tok
+	last int // offset after the token that precedes tok
 	err  error
-	// secret: a password stands in the statement, so errors quote nothing that is in
-	// quotes.
+	// secret is set if the statement can contain a password. Syntax errors then omit quoted text.
 	secret bool
 
-	nesting   int // of parentheses, now
-	operators int // so far
+	nesting   int // current depth of nested expressions and queries
+	operators int // number of operators and calls parsed so far
 }
 
 func newParser(statement string) parser {
@@ -71,6 +69,7 @@ func newParser(statement string) parser {
 	return p
 }
 
+// fail records e, unless an error is already recorded, and skips to the end of the input.
 func (p *parser) fail(e error) {
 	if p.err == nil {
 		p.err = e
@@ -79,14 +78,15 @@ func (p *parser) fail(e error) {
 	p.pos = len(p.src)
 }
 
-// check fails unless err is nil.
+// check calls fail if err is not nil.
 func (p *parser) check(err error) {
 	if err != nil {
 		p.fail(err)
 	}
 }
 
-// unexpected says that the statement can't go on with the current token.
+// unexpected records a syntax error at the current token. The message omits text that could be a
+// password.
 func (p *parser) unexpected() {
 	rest := p.src[p.tok.pos:]
 	if trimmed := strings.TrimRight(rest, " \t\r\n;"); trimmed != "" {
@@ -96,7 +96,7 @@ func (p *parser) unexpected() {
 		rest = ""
 	}
 	if i := strings.IndexAny(p.src, `('"`); i >= 0 && rest != "" && HasSinkPassword(p.src) {
-		rest = p.src[min(p.tok.pos, i):i] + "..." // with a quote astray, it may be anywhere behind
+		rest = p.src[min(p.tok.pos, i):i] + "..." // with a misplaced quote, the password can be anywhere after i
 	}
 	if i := strings.IndexAny(rest, `'"`); p.secret && i >= 0 {
 		rest = rest[:i] + "..."
@@ -112,7 +112,7 @@ func (p *parser) advance() {
 	p.tok = p.lexer.next()
 }
 
-// place is where a parser may come back to.
+// place is a saved parser position, for backtracking.
 type place struct {
 	lexer
 	tok  token
@@ -121,6 +121,7 @@ type place struct {
 
 func (p *parser) mark() place { return place{p.lexer, p.tok, p.last} }
 
+// reset backtracks to a position that mark returned. It has no effect after an error.
 func (p *parser) reset(to place) {
 	if p.err == nil {
 		p.lexer, p.tok, p.last = to.lexer, to.tok, to.last
@@ -132,7 +133,8 @@ func (p *parser) is(keyword string) bool {
 	return p.tok.kind == word && len(p.tok.text) == len(keyword) && strings.EqualFold(p.tok.text, keyword)
 }
 
-// accept moves over these keywords if all of them stand here, else over none.
+// accept consumes the sequence of keywords and returns true if all of them match. Otherwise it
+// consumes nothing.
 func (p *parser) accept(keywords ...string) bool {
 	if !p.is(keywords[0]) {
 		return false
@@ -174,7 +176,7 @@ func (p *parser) expectSymbol(s string) {
 	}
 }
 
-// finish expects the end of the statement.
+// finish consumes an optional semicolon and requires the end of the input.
 func (p *parser) finish() {
 	p.acceptSymbol(";")
 	if p.tok.kind != end {
@@ -182,7 +184,7 @@ func (p *parser) finish() {
 	}
 }
 
-// statement reads every statement but INSERT.
+// statement parses any statement except INSERT.
 func (p *parser) statement() Statement {
 	switch {
 	case p.is("select"):
@@ -231,8 +233,8 @@ func (p *parser) statement() Statement {
 	return nil
 }
 
-// Statements of TDengine that this version does not run, by their first word:
-// whoever types one learns more than that its syntax is wrong.
+// Keywords of TDengine statements that this version does not support. They produce a "not
+// supported" error instead of a syntax error.
 var (
 	later = []string{
 		"assign", "compact", "explain", "flush", "kill", "merge", "pause",
@@ -249,7 +251,8 @@ var (
 	}
 )
 
-// unsupported fails if the current word is one of these, after what was read.
+// unsupported records a "not supported" error if the current token is one of words. The message
+// starts with before, which describes the text already parsed.
 func (p *parser) unsupported(before string, words []string) {
 	for _, w := range words {
 		if p.is(w) {
@@ -259,11 +262,11 @@ func (p *parser) unsupported(before string, words []string) {
 	}
 }
 
-// fold is the form of an identifier or keyword that was written without quotes.
+// fold returns the canonical, lower-case form of an unquoted identifier or keyword.
 func fold(s string) string { return strings.ToLower(s) }
 
-// reserved words end an expression or begin a clause, so without back quotes
-// they name nothing.
+// reserved holds the keywords that end an expression or begin a clause. They are valid identifiers
+// only in backquotes.
 var reserved = func() map[string]bool {
 	m := map[string]bool{}
 	for _, w := range strings.Fields(`select from where partition group having order limit slimit offset soffset
@@ -274,18 +277,19 @@ var reserved = func() map[string]bool {
 	return m
 }()
 
-// isReserved spares the names of numbered tables a look into the map.
+// isReserved reports whether s, in lower case, is a reserved word. It skips the map lookup for names
+// that end in a digit, such as those of numbered tables.
 func isReserved(s string) bool { return s != "" && !isDigit(s[len(s)-1]) && reserved[s] }
 
-// ident reads a name of at most limit bytes: folded if it stands without quotes,
-// as it is in back quotes.
+// ident parses an identifier of at most limit bytes. It converts the name to lower case unless it
+// is in backquotes.
 func (p *parser) ident(limit int) string {
 	name := p.identHere(limit)
 	p.advance()
 	return name
 }
 
-// identHere is ident without moving on.
+// identHere is like ident but does not advance to the next token.
 func (p *parser) identHere(limit int) string {
 	name := p.tok.text
 	switch p.tok.kind {
@@ -310,7 +314,7 @@ func (p *parser) identHere(limit int) string {
 	return name
 }
 
-// tableName reads [db.]t.
+// tableName parses [db.]t.
 func (p *parser) tableName() TableName {
 	name := p.ident(maxTableName)
 	if !p.acceptSymbol(".") {
@@ -322,7 +326,7 @@ func (p *parser) tableName() TableName {
 	return TableName{Database: name, Name: p.ident(maxTableName)}
 }
 
-// commaList reads one or more items separated by commas.
+// commaList parses one or more items separated by commas.
 func commaList[T any](p *parser, item func() T) []T {
 	list := []T{item()}
 	for p.acceptSymbol(",") {
@@ -331,7 +335,7 @@ func commaList[T any](p *parser, item func() T) []T {
 	return list
 }
 
-// idents reads (name, ...).
+// idents parses (name, ...).
 func (p *parser) idents(limit int) []string {
 	p.expectSymbol("(")
 	list := commaList(p, func() string { return p.ident(limit) })
@@ -339,7 +343,7 @@ func (p *parser) idents(limit int) []string {
 	return list
 }
 
-// stringLit reads a string.
+// stringLit parses a string literal and returns its value.
 func (p *parser) stringLit() string {
 	if p.tok.kind != text {
 		p.unexpected()
@@ -350,8 +354,8 @@ func (p *parser) stringLit() string {
 	return s
 }
 
-// utf8Lit reads a string that is stored in the metadata. That is JSON, which holds only UTF-8.
-// The error omits the string, which may be a password.
+// utf8Lit parses a string that will be stored in the metadata. The metadata is JSON, so the string
+// must be valid UTF-8. The error omits the string, which may be a password.
 func (p *parser) utf8Lit() string {
 	s := p.stringLit()
 	if !utf8.ValidString(s) {
@@ -360,7 +364,7 @@ func (p *parser) utf8Lit() string {
 	return s
 }
 
-// uint reads an integer from 0 to limit.
+// uint parses an integer between 0 and limit.
 func (p *parser) uint(limit uint64) uint64 {
 	if p.tok.kind != integer {
 		p.unexpected()
@@ -376,7 +380,7 @@ func (p *parser) uint(limit uint64) uint64 {
 	return n
 }
 
-// number reads the current number, with a minus before it or not.
+// number consumes the current number token and returns its value, negated if minus is set.
 func (p *parser) number(minus bool) Value {
 	v, err := parseNumber(p.tok, minus)
 	if err != nil {

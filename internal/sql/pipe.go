@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// MaxPipeName bounds the name of a pipe, in bytes.
+// MaxPipeName is the maximum length of a pipe name, in bytes.
 const MaxPipeName = 64
 
 type (
@@ -23,12 +23,13 @@ type (
 		Sink        PipeSink
 	}
 
-	// AlterPipe is ALTER PIPE name with one of ADD DATABASE, ADD ALL DATABASES, MODIFY SOURCE and MODIFY SINK.
+	// AlterPipe is ALTER PIPE name with one of ADD DATABASE, ADD ALL DATABASES, MODIFY SOURCE and
+	// MODIFY SINK.
 	AlterPipe struct {
 		Name   string
 		Add    []string
 		AddAll bool
-		Source PipeSource // without Databases
+		Source PipeSource // Source.Databases is never set
 		Sink   PipeSink
 	}
 
@@ -36,7 +37,7 @@ type (
 	SwitchPipe struct {
 		Name      string
 		Stop      bool
-		Databases []string // none: all that it has
+		Databases []string // empty means all databases of the pipe
 	}
 
 	// DropPipe is DROP PIPE name.
@@ -70,7 +71,7 @@ type (
 	TakeSchema struct{ Database string }
 )
 
-// createPipe reads what follows CREATE PIPE.
+// createPipe parses the rest of CREATE PIPE.
 func (p *parser) createPipe() Statement {
 	p.secret = true
 	s := &CreatePipe{IfNotExists: p.accept("if", "not", "exists")}
@@ -85,7 +86,7 @@ func (p *parser) createPipe() Statement {
 	return s
 }
 
-// alterPipe reads what follows ALTER PIPE.
+// alterPipe parses the rest of ALTER PIPE.
 func (p *parser) alterPipe() Statement {
 	p.secret = true
 	s := &AlterPipe{Name: p.ident(MaxPipeName)}
@@ -106,7 +107,7 @@ func (p *parser) alterPipe() Statement {
 	return s
 }
 
-// switchPipe reads what follows START PIPE or STOP PIPE.
+// switchPipe parses the rest of START PIPE or STOP PIPE.
 func (p *parser) switchPipe(stop bool) Statement {
 	s := &SwitchPipe{Name: p.ident(MaxPipeName), Stop: stop}
 	if p.accept("database") {
@@ -115,7 +116,7 @@ func (p *parser) switchPipe(stop bool) Statement {
 	return s
 }
 
-// skipPipe reads what follows SKIP PIPE.
+// skipPipe parses the rest of SKIP PIPE.
 func (p *parser) skipPipe() Statement {
 	name := p.ident(MaxPipeName)
 	p.expect("task")
@@ -128,10 +129,11 @@ func (p *parser) skipPipe() Statement {
 	return &SkipPipe{Name: name, Vgroup: vgroup, Index: index}
 }
 
-// MaxLast is how far back hosts remember when their pipes did what.
+// MaxLast is how long hosts retain the history of pipe metrics. It is the longest duration that
+// SHOW REPLICATION METRICS LAST accepts.
 const MaxLast = 24 * time.Hour
 
-// lastSpan reads [LAST duration].
+// lastSpan parses [LAST duration].
 func (p *parser) lastSpan() Duration {
 	if !p.accept("last") {
 		return Duration{}
@@ -143,7 +145,7 @@ func (p *parser) lastSpan() Duration {
 	return d
 }
 
-// databases reads db, ...
+// databases parses a comma-separated list of database names.
 func (p *parser) databases() []string {
 	return commaList(p, func() string { return p.ident(MaxDatabaseName) })
 }
@@ -215,18 +217,19 @@ func (*ReadOnly) Needs() []Need { return super }
 
 var pipeAccount = regexp.MustCompile(`^pipe_[0-9a-f]{12}_[0-9a-f]{4}$`)
 
-// PipeAccountPrefix returns how the names of the accounts begin that tnode replica start
-// creates at the sink for one pipe of one source cluster. Four hexadecimal digits follow.
+// PipeAccountPrefix returns the name prefix of the accounts that tnode replica start creates on the
+// sink for one pipe of one source cluster. A full name is the prefix and four hexadecimal digits.
 func PipeAccountPrefix(cluster, pipe string) string {
 	sum := sha256.Sum256([]byte(cluster + "/" + pipe))
 	return fmt.Sprintf("pipe_%x_", sum[:6])
 }
 
-// IsPipeAccount reports whether name is that of such an account. These accounts belong to
-// one cluster: pipes do not copy them, and tnode replica check does not compare them.
+// IsPipeAccount reports whether name has the form described at PipeAccountPrefix. Such accounts are
+// local to one cluster: pipes do not copy them, and tnode replica check does not compare them.
 func IsPipeAccount(name string) bool { return pipeAccount.MatchString(name) }
 
-// The keys of WITH SOURCE and WITH SINK. No error quotes a value: it may be a password in the wrong place.
+// The keys of WITH SOURCE and WITH SINK. Errors do not quote their values, because a value could be
+// a misplaced password.
 const (
 	keyDatabases  = "source.databases"
 	keyForwarding = "source.forwarding-pipe-requests"
@@ -238,30 +241,33 @@ const (
 	keyUser     = "sink.user"
 	keyPassword = "sink.password"
 	keyCA       = "sink.ssl.ca"
-	keyPlugin   = "sink" // scripts for other products name one; it has no effect
+	keyPlugin   = "sink" // ignored; accepted because scripts for other products set it
 )
 
 // The default ports of a data host, for clients and for the other hosts of its cluster.
 const httpPort, peerPort = 6041, 6030
 
-// PipeSource is what a statement says of what a pipe ships; nil: nothing.
+// PipeSource holds the source options of a pipe statement, which select the data to replicate. A
+// field is nil if the statement omits it.
 type PipeSource struct {
-	Databases  []string // none: all
-	Forwarding *bool    // also rows that another pipe has brought
-	Users      *bool    // also users and grants
+	Databases  []string // empty means all databases
+	Forwarding *bool    // also replicate rows received from another pipe
+	Users      *bool    // also replicate users and grants
 }
 
-// PipeSink is what a statement says of the way into the other cluster; empty or nil: nothing.
+// PipeSink holds the sink options of a pipe statement, which specify how to connect to the other
+// cluster. A field is empty or nil if the statement omits it.
 type PipeSink struct {
-	Hosts          []string // host:port, behind http:// or https:// if that was said
+	Hosts          []string // host:port, prefixed with http:// or https:// if a scheme was given
 	User, Password string
 	CA             *string
 }
 
-// HasSinkPassword reports whether a text, which need not be a statement, may hold the password of a sink.
+// HasSinkPassword reports whether text may contain a sink password. The text need not be a valid
+// statement.
 func HasSinkPassword(text string) bool { return strings.Contains(fold(text), keyPassword) }
 
-// pipeKeys reads ('key'='value', ...).
+// pipeKeys parses ('key'='value', ...). Each key must be in known and may appear at most once.
 func (p *parser) pipeKeys(known ...string) map[string]string {
 	want := func(is bool) {
 		if !is {
@@ -295,7 +301,7 @@ func (p *parser) pipeSource(given map[string]string) PipeSource {
 	return s
 }
 
-// truth is nil if a key is not given.
+// truth parses the value of key as a boolean. It returns nil if the key is absent.
 func (p *parser) truth(given map[string]string, key string) *bool {
 	value, ok := given[key]
 	if !ok {
@@ -328,7 +334,7 @@ func (p *parser) pipeSink() PipeSink {
 	return s
 }
 
-// sinkHost gives [scheme://]host[:port] its port.
+// sinkHost validates and normalizes [scheme://]host[:port]. The port defaults to httpPort.
 func (p *parser) sinkHost(written string) string {
 	scheme, rest := "", strings.TrimSuffix(fold(strings.TrimSpace(written)), "/")
 	if s, after, _ := strings.Cut(rest, "://"); s == "http" || s == "https" {
@@ -347,7 +353,7 @@ func (p *parser) sinkHost(written string) string {
 	return scheme + at.String()
 }
 
-// keyList prints what stands between the parentheses.
+// keyList collects the 'key'='value' pairs of a printed statement.
 type keyList []string
 
 func (l *keyList) add(given bool, key, value string) {
@@ -364,7 +370,7 @@ func (s PipeSource) String() string {
 	return strings.Join(l, ", ")
 }
 
-// String hides the password, so that a statement may be logged.
+// String returns the sink options with the password masked, so that the statement is safe to log.
 func (s PipeSink) String() string {
 	var l keyList
 	l.add(len(s.Hosts) > 0, keyURLs, strings.Join(s.Hosts, ","))

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// ops holds the spelling of the operators and how tightly they bind.
+// ops holds the text and precedence of each operator. A higher level binds more tightly.
 var ops = [...]struct {
 	text  string
 	level int
@@ -24,7 +24,7 @@ const (
 	atomLevel       = 8
 )
 
-// String is the operator as it is written, without blanks around it.
+// String returns the operator's SQL text, without surrounding spaces.
 func (o Op) String() string {
 	if int(o) >= len(ops) || o == 0 {
 		return fmt.Sprintf("operator %d", uint8(o))
@@ -32,7 +32,7 @@ func (o Op) String() string {
 	return strings.TrimSpace(ops[o].text)
 }
 
-// level says how tightly the outermost operator of e binds.
+// level returns the precedence of the outermost operator of e.
 func level(e Expr) int {
 	switch e := e.(type) {
 	case *Binary:
@@ -45,7 +45,7 @@ func level(e Expr) int {
 	return atomLevel
 }
 
-// Brief is the start of e as text, for an error.
+// Brief returns the text of e, truncated for use in an error message.
 func Brief(e Expr) string { return clip(e.String()) }
 
 func (r *Ref) String() string     { return string(r.print(nil)) }
@@ -59,7 +59,7 @@ func (x *Between) String() string { return string(x.print(nil)) }
 func (i *In) String() string      { return string(i.print(nil)) }
 func (i *IsNull) String() string  { return string(i.print(nil)) }
 
-// inside prints an operand, in parentheses if it binds less tightly than least.
+// inside appends the operand e to b, in parentheses if its precedence is lower than least.
 func inside(b []byte, e Expr, least int) []byte {
 	if level(e) >= least {
 		return e.print(b)
@@ -113,7 +113,7 @@ func (u *Unary) print(b []byte) []byte {
 	}
 	b = append(b, '-')
 	if l, ok := u.X.(*Literal); ok && l.Value.Type.Numeric() {
-		return append(l.print(append(b, '(')), ')') // the sign would become a part of the number
+		return append(l.print(append(b, '(')), ')') // otherwise the sign would parse as part of the number
 	}
 	return inside(b, u.X, atomLevel)
 }
@@ -132,7 +132,7 @@ func (i *IsNull) print(b []byte) []byte {
 	return append(inside(b, i.X, sumLevel), " IS"+when(i.Not, " NOT")+" NULL"...)
 }
 
-// printList prints expressions with commas between them.
+// printList appends the expressions to b, separated by commas.
 func printList(b []byte, list []Expr) []byte {
 	for i, e := range list {
 		if i > 0 {
@@ -145,9 +145,9 @@ func printList(b []byte, list []Expr) []byte {
 
 func join(list []Expr) string { return string(printList(nil, list)) }
 
-// SQL is the value as a constant of a statement. A BIGINT UNSIGNED, a DOUBLE and
-// a VARCHAR keep their types, integers and timestamps become BIGINT, everything
-// of bytes a string.
+// SQL formats v as an SQL literal. BOOL, DOUBLE and VARCHAR values keep their types when parsed
+// again, as does a BIGINT UNSIGNED that exceeds BIGINT. Other integers and timestamps become
+// BIGINT, FLOAT becomes DOUBLE, and all variable-length types become strings.
 func (v Value) SQL() string {
 	switch v.Type.Storage() {
 	case StoreInts:
@@ -168,13 +168,13 @@ func (v Value) SQL() string {
 
 var stringEscaper = strings.NewReplacer(`'`, `\'`, `\`, `\\`, "\n", `\n`, "\t", `\t`, "\r", `\r`)
 
-// quoteString is s as a string of a statement.
+// quoteString returns s as an SQL string literal.
 func quoteString(s string) string {
 	return "'" + stringEscaper.Replace(s) + "'"
 }
 
-// quoteName is a name as it must be written: in back quotes where it would be
-// folded, or mean something else, without them.
+// quoteName returns name as an SQL identifier. It adds backquotes if the unquoted name would be
+// converted to lower case or would not parse as an identifier.
 func quoteName(name string) string {
 	plain := name != "" && classes[name[0]] == classLetter && !isReserved(name)
 	for i := 0; plain && i < len(name); i++ {
@@ -194,7 +194,7 @@ func (t TableName) String() string {
 	return quoteName(t.Name)
 }
 
-// Declaration is the type of c as CREATE TABLE takes it.
+// Declaration returns the type of c in CREATE TABLE syntax, such as VARCHAR(20).
 func (c Column) Declaration() string {
 	switch c.Type {
 	case TypeVarchar, TypeNChar, TypeVarBinary, TypeGeometry:
@@ -205,10 +205,10 @@ func (c Column) Declaration() string {
 	return c.Type.String()
 }
 
-// String is the column as CREATE TABLE takes it.
+// String returns the name and type of c in CREATE TABLE syntax.
 func (c Column) String() string { return quoteName(c.Name) + " " + c.Declaration() }
 
-// InsertText is the INSERT of one row, which gives these columns these very values.
+// InsertText returns an INSERT statement for one row that sets columns to exactly these values.
 func InsertText(table TableName, columns []string, values []Value) string {
 	names, constants := make([]string, len(columns)), make([]string, len(columns))
 	for i, v := range values {
@@ -290,7 +290,7 @@ func (s *CreateChildTables) String() string {
 	return b.String()
 }
 
-// String is USING st (tag, ...) TAGS (v, ...).
+// String returns the clause as USING st (tag, ...) TAGS (v, ...).
 func (u Using) String() string {
 	out := "USING " + u.Table.String()
 	if len(u.Tags) > 0 {
@@ -382,7 +382,7 @@ func printOrder(b []byte, keys []Order) []byte {
 	return b
 }
 
-// print appends the source as it stands after FROM.
+// print appends the text that follows FROM.
 func (s *Source) print(b []byte) []byte {
 	if s.Query != nil {
 		b = append(s.Query.print(append(b, '(')), ')')
@@ -395,7 +395,7 @@ func (s *Source) print(b []byte) []byte {
 	return b
 }
 
-// String is INTERVAL(...) SLIDING(...) FILL(...), as far as they were given.
+// String returns INTERVAL(...), followed by SLIDING(...) and FILL(...) if they are set.
 func (w *Window) String() string {
 	out := "INTERVAL(" + w.Width.String()
 	if !w.Offset.IsZero() {
@@ -414,7 +414,7 @@ func (w *Window) String() string {
 	return out + " FILL(" + w.Fill.String() + ")"
 }
 
-// String is the mode as it stands in FILL.
+// String returns the keyword of the fill mode.
 func (f Fill) String() string {
 	if int(f) >= len(fills) {
 		return fmt.Sprintf("fill %d", uint8(f))
@@ -422,6 +422,7 @@ func (f Fill) String() string {
 	return strings.ToUpper(fills[f])
 }
 
+// when returns s if is is true, and the empty string otherwise.
 func when(is bool, s string) string {
 	if is {
 		return s

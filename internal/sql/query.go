@@ -12,7 +12,7 @@ var laterClauses = []string{
 	"union", "join", "inner", "left", "right", "full", "asof", "range", "every",
 }
 
-// query reads a SELECT from its first word on.
+// query parses a SELECT, including the keyword.
 func (p *parser) query() *Select {
 	if p.nesting++; p.nesting > maxNesting {
 		p.fail(errorf(CodeSyntax, "query is nested more than %d deep", maxNesting))
@@ -61,7 +61,7 @@ func (p *parser) query() *Select {
 	return s
 }
 
-// item reads one column of the result.
+// item parses one element of the select list.
 func (p *parser) item() Item {
 	start := p.tok.pos
 	i := Item{Expr: p.argument()}
@@ -73,11 +73,10 @@ func (p *parser) item() Item {
 	return i
 }
 
-// maxItemText bounds the name that a column without an alias gets from its
-// expression.
+// maxItemText limits the length of a column name that is derived from an expression, in bytes.
 const maxItemText = 512
 
-// alias reads [AS] name, if it is there.
+// alias parses an optional [AS] name. It returns the empty string if there is none.
 func (p *parser) alias() string {
 	if p.accept("as") || p.tok.kind == quoted || p.tok.kind == word && !p.endsItem() {
 		return p.ident(maxColumnName)
@@ -90,7 +89,7 @@ func (p *parser) endsItem() bool {
 	return isReserved(fold(p.tok.text)) || slices.ContainsFunc(laterClauses, p.is)
 }
 
-// source reads what stands after FROM.
+// source parses the table or subquery after FROM.
 func (p *parser) source() *Source {
 	s := &Source{}
 	if p.acceptSymbol("(") {
@@ -106,7 +105,7 @@ func (p *parser) source() *Source {
 	return s
 }
 
-// window reads INTERVAL(w[, offset]) [SLIDING(s)] [FILL(mode[, v, ...])].
+// window parses INTERVAL(w[, offset]) [SLIDING(s)] [FILL(mode[, v, ...])].
 func (p *parser) window() *Window {
 	w := &Window{}
 	p.expect("interval")
@@ -157,7 +156,7 @@ func (p *parser) fill(w *Window) {
 	p.unexpected()
 }
 
-// order reads ORDER BY, if it is there.
+// order parses an optional ORDER BY clause into s.
 func (p *parser) order(s *Select) {
 	if !p.accept("order", "by") {
 		return
@@ -183,7 +182,7 @@ func (p *parser) order(s *Select) {
 	p.countKeys(len(s.OrderBy))
 }
 
-// limit reads count [OFFSET offset] or offset, count.
+// limit parses "count [OFFSET offset]" or "offset, count". The argument is the offset keyword.
 func (p *parser) limit(offset string) *Limit {
 	l := &Limit{Count: p.uint(math.MaxInt64)}
 	switch {
@@ -199,9 +198,9 @@ func (p *parser) limit(offset string) *Limit {
 // are a prefix of another's, the longer comes first. If a kind has several spellings,
 // the last one is printed.
 var shows = []struct {
-	words string // after SHOW
+	words string // the keywords after SHOW
 	kind  ShowKind
-	right Right  // RightNone if the answer holds only what the account may know
+	right Right  // RightNone if the result lists only objects visible to the account
 	args  string // for the manual: the syntax after words
 	lists string // for the manual; empty if this version does not run the statement
 }{
@@ -238,17 +237,17 @@ var shows = []struct {
 	{"arbgroups", ShowArbgroups, RightSysinfo, "", ""},
 	{"create database", ShowCreateDatabase, RightSee, " db", "the options of a database"},
 	{"create stable", ShowCreateStable, RightSee, " stable", "the statement that makes it as it is now"},
-	{"create table", ShowCreateTable, RightRead, " table", "the same for any table"}, // it has the values of tags
+	{"create table", ShowCreateTable, RightRead, " table", "the same for any table"}, // RightRead, because the output includes tag values
 	{"tags from", ShowTags, RightRead, " table", "its tags, with their values"},
 }
 
-// inDatabase reports whether k lists what is in one database, so that SHOW
-// db.TABLES may say which.
+// inDatabase reports whether k lists the contents of one database and therefore accepts a database
+// prefix, as in SHOW db.TABLES.
 func (k ShowKind) inDatabase() bool {
 	return k == ShowTables || k == ShowStables || k == ShowVgroups || k == ShowDroppedTables
 }
 
-// show reads what follows SHOW.
+// show parses the rest of a SHOW statement.
 func (p *parser) show() Statement {
 	if p.accept("table", "tags", "from") {
 		return &Select{Tags: true, Items: []Item{{Expr: &Star{}, Text: "*"}}, From: &Source{Table: p.tableName()}}
@@ -302,7 +301,7 @@ func (p *parser) beforeDot() bool {
 	return p.isSymbol(".")
 }
 
-// showKind reads the words that say what is listed, zero if there are none.
+// showKind parses the keywords after SHOW and returns their kind, or zero if none match.
 func (p *parser) showKind() ShowKind {
 	for _, s := range shows {
 		if p.accept(strings.Fields(s.words)...) {

@@ -5,18 +5,18 @@ import (
 	"slices"
 )
 
-// Rows is a batch of rows of one table, kept by column: what an INSERT is
-// parsed into, what a block is encoded from and what a scan returns.
+// Rows is a columnar batch of rows of one table. It is the result of parsing an INSERT, the input
+// of block encoding and the output of a scan.
 //
-// Invariant: every column has as many values as there are timestamps. A NULL
-// keeps its place in the value slices, so that row i is element i everywhere.
+// Invariant: every column has as many values as there are timestamps. A NULL occupies an element
+// of the value slice, so row i is at index i in every column.
 type Rows struct {
 	Timestamps []int64  // the first column, in the precision of the database
-	Columns    []Values // the others, in the order of the table
+	Columns    []Values // the remaining columns, in table order
 }
 
-// NewRows makes an empty batch with these columns, the timestamp column not
-// among them, and room for capacity rows of them (VARCHAR contents excepted).
+// NewRows returns an empty batch with the given columns, which exclude the timestamp column. It
+// preallocates capacity rows, except for the contents of variable-length values.
 func NewRows(columns []Column, capacity int) *Rows {
 	r := &Rows{Timestamps: make([]int64, 0, capacity), Columns: make([]Values, len(columns))}
 	for i, c := range columns {
@@ -26,8 +26,8 @@ func NewRows(columns []Column, capacity int) *Rows {
 	return r
 }
 
-// Init empties r and gives it these columns, the timestamp column not among
-// them. It reuses the memory of the columns that it had.
+// Init empties r and sets its columns, which exclude the timestamp column. It reuses the buffers
+// of the previous columns.
 func (r *Rows) Init(columns []Column) {
 	r.Timestamps = r.Timestamps[:0]
 	for len(r.Columns) < len(columns) {
@@ -40,7 +40,7 @@ func (r *Rows) Init(columns []Column) {
 	}
 }
 
-// Len is the number of rows.
+// Len returns the number of rows.
 func (r *Rows) Len() int { return len(r.Timestamps) }
 
 // Reset empties r and keeps its columns and its memory.
@@ -51,7 +51,7 @@ func (r *Rows) Reset() {
 	}
 }
 
-// Append copies rows [from, to) of src, which has the same columns.
+// Append appends rows [from, to) of src, which must have the same columns.
 func (r *Rows) Append(src *Rows, from, to int) {
 	r.Timestamps = append(r.Timestamps, src.Timestamps[from:to]...)
 	for i := range r.Columns {
@@ -59,21 +59,21 @@ func (r *Rows) Append(src *Rows, from, to int) {
 	}
 }
 
-// Values is one column of a batch. Which slice is in use follows from
-// Type.Storage; the others stay empty.
+// Values is one column of a batch. Type.Storage determines which slices hold the values; the
+// others stay empty.
 type Values struct {
 	Column
 	Ints   []int64
 	Floats []float64
-	Ends   []uint32 // value i is Data[Ends[i-1]:Ends[i]], the first starts at 0
+	Ends   []uint32 // value i is Data[Ends[i-1]:Ends[i]]; value 0 starts at 0
 	Data   []byte
-	Nulls  Bitmap // row i is NULL; empty while nothing is
+	Nulls  Bitmap // the rows that are NULL; empty if there are none
 }
 
-// Len is the number of values, NULLs included.
+// Len returns the number of values, including NULLs.
 func (v *Values) Len() int { return max(len(v.Ints), len(v.Floats), len(v.Ends)) }
 
-// Bytes is value i of a column of StoreBytes. It is valid until v changes.
+// Bytes returns value i of a StoreBytes column. The slice is valid until v is modified.
 func (v *Values) Bytes(i int) []byte {
 	var start uint32
 	if i > 0 {
@@ -82,7 +82,7 @@ func (v *Values) Bytes(i int) []byte {
 	return v.Data[start:v.Ends[i]]
 }
 
-// Value is value i of any column.
+// Value returns value i of a column of any type.
 func (v *Values) Value(i int) Value {
 	if v.Nulls.Get(i) {
 		return Value{}
@@ -144,7 +144,7 @@ func (v *Values) AppendValue(x Value) {
 	}
 }
 
-// Append copies values [from, to) of src, a column of the same type.
+// Append appends values [from, to) of src, which must have the same type.
 func (v *Values) Append(src *Values, from, to int) {
 	if len(src.Nulls) > 0 {
 		at := v.Len()
@@ -185,8 +185,8 @@ func (v *Values) grow(capacity int) {
 	}
 }
 
-// Bitmap is a set of row numbers. It is only as long as its largest member
-// needs: what lies behind its end is not in it, so the empty set has no words.
+// Bitmap is a set of row numbers. It grows only as far as its largest member requires. Rows past
+// its end are not in the set, so the zero value is the empty set.
 type Bitmap []uint64
 
 // Get reports whether row i is in the set.
@@ -195,7 +195,7 @@ func (b Bitmap) Get(i int) bool {
 	return word < len(b) && b[word]&(1<<(i&63)) != 0
 }
 
-// Set puts row i into the set.
+// Set adds row i to the set.
 func (b *Bitmap) Set(i int) {
 	for i>>6 >= len(*b) {
 		*b = append(*b, 0)
@@ -203,41 +203,43 @@ func (b *Bitmap) Set(i int) {
 	(*b)[i>>6] |= 1 << (i & 63)
 }
 
-// Batches is the rows of one INSERT. Tables of the same columns share a batch, so a row of each
-// of many tables takes no more memory than many rows of one. The zero value is empty.
+// Batches holds the rows of one INSERT. Tables with the same columns share a batch, so one row for
+// each of many tables uses no more memory than many rows for one table. The zero value is empty
+// and ready to use.
 type Batches struct {
-	all  []*batch // in use up to used; the others are memory
+	all  []*batch // all[:used] are in use; the rest are kept for reuse
 	used int
 }
 
-// batch is the rows for which a statement names the same columns of equal tables.
+// batch holds the rows of tables that have the same schema and the same column list in the INSERT.
 type batch struct {
 	table []Column
-	names []string // empty: all
+	names []string // the INSERT's column list; empty means all columns
 	plan  []slot
 	named []Column
 	rows  Rows
 }
 
-// fewBatches is how many are searched for a table, and kept by Reset.
+// fewBatches is the number of recent batches that batchFor searches, and the number of batches
+// that Reset keeps for reuse.
 const fewBatches = 64
 
 // Reset empties the batches and keeps their memory.
 func (s *Batches) Reset() {
 	for _, b := range s.all[:s.used] {
-		b.names = nil // they would keep the whole statement
+		b.names = nil // the names would keep the statement text alive
 	}
 	s.all, s.used = slices.Delete(s.all, min(len(s.all), fewBatches), len(s.all)), 0
 }
 
-// batchFor finds or begins the batch for these columns of a table.
+// batchFor returns the batch for the named columns of table, and starts a new one if necessary.
 func (s *Batches) batchFor(table []Column, names []string) (*batch, error) {
 	for _, b := range s.all[max(0, s.used-fewBatches):s.used] {
 		if &b.table[0] == &table[0] && len(b.table) == len(table) && slices.Equal(b.names, names) {
 			return b, nil
 		}
 	}
-	if s.used > 0 { // plain tables have columns of their own, which are often alike
+	if s.used > 0 { // normal tables do not share a column slice, but often have equal columns
 		if b := s.all[s.used-1]; slices.Equal(b.names, names) && slices.Equal(b.table, table) {
 			return b, nil
 		}
@@ -251,20 +253,20 @@ func (s *Batches) batchFor(table []Column, names []string) (*batch, error) {
 	return b, b.makePlan()
 }
 
-// slot is where the values at one place of the groups go.
+// slot is the destination of the values at one position in the value groups of an INSERT.
 type slot struct {
 	column *Column
-	values *Values  // nil: the timestamp
-	ints   *[]int64 // where integers go
+	values *Values  // nil for the timestamp column
+	ints   *[]int64 // destination of integer values
 	form   Storage
-	stop   byte  // what follows the value: a comma, or the closing parenthesis
+	stop   byte  // the delimiter after the value: a comma or the closing parenthesis
 	single bool  // round to 32 bits
-	limit  int   // bytes of a VARCHAR, -1 for all others
-	min    int64 // of integers
+	limit  int   // maximum length of a VARCHAR in bytes; -1 for other types
+	min    int64 // min and max bound integer values
 	max    int64
 }
 
-// makePlan finds the column of every value of a group.
+// makePlan initializes b.rows and builds one slot for each position in a value group.
 func (b *batch) makePlan() error {
 	table, rows := b.table, &b.rows
 	b.plan = slices.Grow(b.plan[:0], max(len(b.names), 1))
@@ -284,6 +286,7 @@ func (b *batch) makePlan() error {
 	return nil
 }
 
+// planNamed builds the slots for an INSERT that has a column list.
 func (b *batch) planNamed() error {
 	table, rows := b.table, &b.rows
 	places, err := placesOf(table, b.names)
@@ -309,12 +312,12 @@ func (b *batch) planNamed() error {
 	return nil
 }
 
-// fewNames is how many names are looked up one by one: a map of all columns would
-// cost more.
+// fewNames is the largest column list that placesOf resolves by linear search. Up to this size,
+// building a map of all columns would cost more.
 const fewNames = 16
 
-// placesOf is where the columns of these names stand in a table. Each is there once,
-// the timestamp among them.
+// placesOf returns the index in table of each named column. It returns an error if a name is
+// unknown or repeated, or if the timestamp column is missing.
 func placesOf(table []Column, names []string) ([]int, error) {
 	find := func(name string) int { return indexOf(table, name) }
 	if len(names) > fewNames {
@@ -351,13 +354,13 @@ func placesOf(table []Column, names []string) ([]int, error) {
 	return places, nil
 }
 
-// newSlot is where the values of a column go: into column i of rows, or, if that is
-// negative, into the timestamps.
+// newSlot returns a slot that stores the values of c in column i of rows, or in the timestamps if
+// i is negative.
 func newSlot(c *Column, i int, rows *Rows) slot {
 	info := &types[c.Type]
 	sl := slot{column: c, form: info.storage, min: info.min, max: info.max, single: c.Type == TypeFloat, limit: -1}
 	if c.Type == TypeUBigInt {
-		sl.max = math.MaxInt64 // more takes the slow way
+		sl.max = math.MaxInt64 // larger values take the slow path
 	}
 	if c.Type == TypeVarchar {
 		sl.limit = c.Length

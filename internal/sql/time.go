@@ -7,18 +7,20 @@ import (
 	"time"
 )
 
-// Moment says when and where a statement runs: what NOW means, and in which zone
-// a time without one is read. All parts of a statement share one Moment.
+// Moment is the time context of a statement: the value of NOW, and the zone for times that have no
+// UTC offset. All parts of a statement share one Moment.
 type Moment struct {
 	Now  time.Time
 	Zone *time.Location // never nil
 }
 
-// ParseTime reads a time such as '2024-05-01 08:00:00.000', also as '2024-5-1
-// 8:00:00', with T or a blank in the middle, 0 to 9 decimals, and Z, +08:00, +0800 or nothing at its end; or a
-// date alone. Without an offset it is local to zone. Decimals beyond the
-// precision are cut. A number of at least minEpochDigits digits is a timestamp in
-// precision p.
+// ParseTime parses s and returns a timestamp in precision p.
+//
+// It accepts a date alone, or a date and time such as '2024-05-01 08:00:00.000' or
+// '2024-5-1 8:00:00'. The separator is T or a space. The time may have up to 9 decimals and may end
+// in Z or an offset such as +08:00 or +0800. A time without an offset is interpreted in zone.
+// Decimals beyond the precision are truncated. An integer of at least minEpochDigits characters is
+// taken as a timestamp in precision p.
 func ParseTime(s string, zone *time.Location, p Precision) (int64, error) {
 	t, ok := parseTime(s, zone)
 	if !ok {
@@ -33,7 +35,8 @@ func ParseTime(s string, zone *time.Location, p Precision) (int64, error) {
 // minEpochDigits keeps '2026' and '20260301' from being read as times in January 1970.
 const minEpochDigits = 10
 
-// stepsOf is t in precision p, unless 64 bits don't hold it.
+// stepsOf converts t to a timestamp in precision p. It returns an error if the result overflows an
+// int64.
 func stepsOf(t time.Time, p Precision) (int64, error) {
 	if p == Nanosecond && (t.Before(firstNano) || t.After(lastNano)) {
 		return 0, errorf(CodeOutOfRange, "Value out of range: %s is beyond 64 bits of nanoseconds", t.Format(time.RFC3339))
@@ -43,7 +46,7 @@ func stepsOf(t time.Time, p Precision) (int64, error) {
 
 var firstNano, lastNano = time.Unix(0, math.MinInt64), time.Unix(0, math.MaxInt64)
 
-// parseTime reads what ParseTime does. It allocates nothing.
+// parseTime parses the date and time formats of ParseTime without allocating.
 func parseTime(s string, zone *time.Location) (time.Time, bool) {
 	var f fields
 	f.s = s
@@ -94,13 +97,14 @@ func FirstInstant(wall time.Time, zone *time.Location) time.Time {
 	return t
 }
 
-// fields takes a time apart from left to right.
+// fields scans the fields of a time string from left to right.
 type fields struct {
-	s   string // what is left
+	s   string // the remaining input
 	bad bool
 }
 
-// number consumes from least to most digits, and then the byte after unless that is zero.
+// number consumes between least and most digits, followed by the byte after unless after is zero.
+// It sets f.bad if the input does not match.
 func (f *fields) number(least, most int, after byte) int {
 	v, n := 0, 0
 	for n < most && n < len(f.s) && isDigit(f.s[n]) {
@@ -118,7 +122,7 @@ func (f *fields) number(least, most int, after byte) int {
 	return v
 }
 
-// fraction takes a point and up to nine decimals, if there is a point.
+// fraction consumes an optional decimal point with up to nine digits, and returns nanoseconds.
 func (f *fields) fraction() (nanos int) {
 	if f.bad || len(f.s) == 0 || f.s[0] != '.' {
 		return 0
@@ -132,7 +136,7 @@ func (f *fields) fraction() (nanos int) {
 	return nanos
 }
 
-// zone takes an offset from UTC, if there is one.
+// zone consumes an optional UTC offset and returns its zone, or local if there is no offset.
 func (f *fields) zone(local *time.Location) *time.Location {
 	if f.bad || len(f.s) == 0 {
 		return local
@@ -158,8 +162,8 @@ func (f *fields) zone(local *time.Location) *time.Location {
 	return fixedZone(offset)
 }
 
-// fixedZone is the zone of an offset in seconds. Those of whole quarters of an
-// hour, which is all there are, are made once.
+// fixedZone returns the zone for a UTC offset in seconds. Zones for multiples of 15 minutes, which
+// cover all offsets in use, are preallocated.
 func fixedZone(offset int) *time.Location {
 	const quarter = 15 * 60
 	if offset%quarter == 0 {
@@ -175,14 +179,14 @@ var quarters = func() (zones [2*4*15 + 1]*time.Location) {
 	return zones
 }()
 
-// today is the start of m's day in m's zone.
+// today returns the start of the current day in m's zone.
 func (m Moment) today() time.Time {
 	year, month, day := m.Now.In(m.Zone).Date()
 	return date(year, month, day, 0, 0, 0, 0, m.Zone)
 }
 
-// Time is the timestamp that a constant expression stands for in precision p: an
-// integer, a quoted time, NOW or TODAY, and any of them plus or minus durations.
+// Time evaluates a constant expression as a timestamp in precision p. The expression is an integer,
+// a time string, NOW or TODAY, optionally plus or minus durations.
 func (m Moment) Time(e Expr, p Precision) (int64, error) {
 	switch e := e.(type) {
 	case *Literal:
@@ -213,8 +217,8 @@ func (m Moment) Time(e Expr, p Precision) (int64, error) {
 	return 0, errorf(CodeValueType, "Invalid value type: %s is not a time", clip(e.String()))
 }
 
-// Move returns a timestamp of precision p plus or minus d. Months and years follow the
-// calendar of m's zone.
+// Move adds d to the timestamp base, or subtracts d if minus is set. base and the result are in
+// precision p. Months and years follow the calendar of m's zone. Overflow is an error.
 func (m Moment) Move(base int64, d Duration, minus bool, p Precision) (int64, error) {
 	signed := d
 	if minus {
@@ -241,12 +245,11 @@ func addMonths(t time.Time, months int) time.Time {
 	return date(year, month, min(day, last), t.Hour(), t.Minute(), t.Second(), t.Nanosecond(), t.Location())
 }
 
-// Duration is a number of units of time, as in 10s or 1n. Units of a day and
-// more follow the calendar of a zone where windows are concerned, so a Duration
-// keeps its unit. The zero value is no duration.
+// Duration is a count of time units, such as 10s or 1n. It keeps its unit because windows of a day
+// or longer follow the calendar of a time zone. The zero value means that no duration was given.
 type Duration struct {
 	N    int64
-	Unit byte // b u a s m h d w n y: from nanosecond to year
+	Unit byte // one of b u a s m h d w n y, from nanosecond to year
 }
 
 // fixedUnits lists the units of fixed length, from fine to coarse.
@@ -263,15 +266,13 @@ func isUnit(b byte) bool { return strings.IndexByte("buasmhdwny", b|0x20) >= 0 }
 // IsZero reports whether d was not given.
 func (d Duration) IsZero() bool { return d.Unit == 0 }
 
-// Fixed is the length of d with days of 24 hours, and false for months and
-// years.
+// Fixed returns the length of d, counting a day as 24 hours. It returns false for months and years.
 func (d Duration) Fixed() (time.Duration, bool) {
 	length := unitLengths[d.Unit]
 	return time.Duration(d.N) * length, length != 0
 }
 
-// Months is the length of d in months, and false for all that is not a number of
-// months or years.
+// Months returns the length of d in months. It returns false unless the unit is months or years.
 func (d Duration) Months() (int64, bool) {
 	switch d.Unit {
 	case 'n':
@@ -282,14 +283,14 @@ func (d Duration) Months() (int64, bool) {
 	return 0, false
 }
 
-// Steps is the number of timestamps of precision p in d; what is finer than one
-// is cut. It is false for months and years.
+// Steps returns the length of d in units of precision p, truncated. It returns false for months
+// and years.
 func (d Duration) Steps(p Precision) (int64, bool) {
 	fixed, ok := d.Fixed()
 	return int64(fixed / p.Unit()), ok
 }
 
-// duration reads a span token.
+// duration parses a span token.
 func (p *parser) duration() Duration {
 	if p.tok.kind != span {
 		p.unexpected()
@@ -304,8 +305,9 @@ func (p *parser) duration() Duration {
 	return d
 }
 
-// parseDuration reads 10s, and 0.5s as 500a: the number is made whole by taking
-// finer units. It refuses what does not fit into 64 bits of nanoseconds.
+// parseDuration parses a duration such as 10s. It converts a fraction to an integer count of a finer
+// unit, so 0.5s becomes 500a. It returns false if the duration overflows 64 bits of nanoseconds or
+// has no such integer form.
 func parseDuration(s string) (Duration, bool) {
 	last := len(s) - 1
 	unit := s[last] | 0x20

@@ -11,11 +11,11 @@ import (
 	"unicode/utf8"
 )
 
-// Type is the type of a column, a tag or a value. The numbers are those of the
-// TDengine wire formats and are part of ours.
+// Type is the type of a column, tag or value. The numbers match TDengine's wire formats and are
+// also part of this project's formats.
 type Type uint8
 
-// The types. TypeNull is the type of a NULL that no column has given one yet.
+// The types. TypeNull is the type of a NULL that is not yet associated with a column.
 const (
 	TypeNull      Type = 0
 	TypeBool      Type = 1
@@ -39,23 +39,23 @@ const (
 	TypeGeometry  Type = 20
 )
 
-// Storage says which slice of a Values holds the values of a type.
+// Storage identifies the slice of a Values that holds the values of a type.
 type Storage uint8
 
-// The storages.
+// The storage classes.
 const (
-	StoreNone   Storage = iota // TypeNull, and what this version does not store
-	StoreInts                  // booleans (0 and 1), integers, timestamps; BIGINT UNSIGNED by its bits
+	StoreNone   Storage = iota // TypeNull and the types that this version cannot store
+	StoreInts                  // booleans (0 and 1), integers, timestamps; BIGINT UNSIGNED as its bit pattern
 	StoreFloats                // FLOAT (rounded to 32 bits) and DOUBLE
-	StoreBytes                 // everything of varying length
+	StoreBytes                 // all variable-length types
 )
 
-// typeInfo is what every type needs to say of itself.
+// typeInfo holds the properties of a type.
 type typeInfo struct {
 	name     string // as clients expect it in column_meta
-	width    int    // in bytes; 0: varying
+	width    int    // in bytes; 0 for variable-length types
 	storage  Storage
-	min, max int64 // of the integers up to 32 bits unsigned and 64 bits signed
+	min, max int64 // range of a StoreInts type; unset for BIGINT UNSIGNED
 }
 
 var types = [...]typeInfo{
@@ -84,8 +84,8 @@ var types = [...]typeInfo{
 // Valid reports whether t is one of the types above.
 func (t Type) Valid() bool { return int(t) < len(types) && types[t].name != "" }
 
-// String is the name that clients expect in column_meta: upper case, VARCHAR
-// for BINARY.
+// String returns the type name that clients expect in column_meta. It is in upper case, and BINARY
+// is reported as VARCHAR.
 func (t Type) String() string {
 	if !t.Valid() {
 		return fmt.Sprintf("type %d", uint8(t))
@@ -93,10 +93,10 @@ func (t Type) String() string {
 	return types[t].name
 }
 
-// Width is the number of bytes of a value, or zero if it varies.
+// Width returns the size of a value in bytes, or zero for a variable-length type.
 func (t Type) Width() int { return types[t].width }
 
-// Storage says where a Values keeps values of this type.
+// Storage returns the storage class of t.
 func (t Type) Storage() Storage { return types[t].storage }
 
 // Integer reports whether t is an integer type, signed or not.
@@ -107,8 +107,7 @@ func (t Type) Integer() bool {
 // Numeric reports whether t is an integer or floating-point type.
 func (t Type) Numeric() bool { return t.Integer() || t.Storage() == StoreFloats }
 
-// Precision is the unit of the timestamps of a database. The numbers are
-// TDengine's.
+// Precision is the unit of a database's timestamps. The numbers match TDengine's.
 type Precision uint8
 
 // The precisions.
@@ -118,7 +117,7 @@ const (
 	Nanosecond  Precision = 2
 )
 
-// String is the text of the PRECISION option: ms, us or ns.
+// String returns the value of the PRECISION option: ms, us or ns.
 func (p Precision) String() string {
 	if p > Nanosecond {
 		return fmt.Sprintf("precision %d", uint8(p))
@@ -126,19 +125,18 @@ func (p Precision) String() string {
 	return [...]string{"ms", "us", "ns"}[p]
 }
 
-// Unit is the duration that one step of a timestamp stands for.
+// Unit returns the duration of one timestamp unit.
 func (p Precision) Unit() time.Duration {
 	return [...]time.Duration{time.Millisecond, time.Microsecond, time.Nanosecond}[p]
 }
 
-// Of is the timestamp of t in this precision: what is finer is cut, not rounded
-// (towards the past, also before 1970).
+// Of converts t to a timestamp in precision p. It rounds down, also for times before 1970.
 func (p Precision) Of(t time.Time) int64 {
 	perSecond := int64(time.Second / p.Unit())
 	return t.Unix()*perSecond + int64(t.Nanosecond())/int64(p.Unit())
 }
 
-// Time is the instant of a timestamp in this precision, in UTC.
+// Time converts a timestamp in precision p to a time in UTC.
 func (p Precision) Time(ts int64) time.Time {
 	perSecond := int64(time.Second / p.Unit())
 	sec, rest := ts/perSecond, ts%perSecond
@@ -159,8 +157,8 @@ type Column struct {
 // of a fixed-size type, otherwise the declared length.
 func (c Column) DisplayLength() int { return cmp.Or(c.Type.Width(), c.Length) }
 
-// Value is one value of any type: of a tag, a literal or a result. The zero
-// value is NULL.
+// Value is a single value of any type, such as a tag value, a literal or a result. The zero value
+// is NULL.
 type Value struct {
 	Type  Type
 	Int   int64   // StoreInts
@@ -182,25 +180,25 @@ func (v Value) IsNull() bool { return v.Type == TypeNull }
 // The following functions hold the rules for names, columns and values. The parser applies them to
 // statements. Package vnode applies them to data that arrives in any other form.
 
-// CheckTableName returns an error if no statement can name a table so.
+// CheckTableName returns an error if name is not a valid table name.
 func CheckTableName(name string) error { return checkName(name, maxTableName) }
 
-// CheckColumnName returns an error if no statement can name a column or tag so.
+// CheckColumnName returns an error if name is not a valid column or tag name.
 func CheckColumnName(name string) error { return checkName(name, maxColumnName) }
 
-// CheckDatabaseName returns an error if no statement can name a database so.
+// CheckDatabaseName returns an error if name is not a valid database name.
 func CheckDatabaseName(name string) error { return checkName(name, MaxDatabaseName) }
 
-// CheckUserName returns an error if no statement can name a user so.
+// CheckUserName returns an error if name is not a valid user name.
 func CheckUserName(name string) error { return checkName(name, maxUserName) }
 
 func checkName(name string, limit int) error {
 	switch {
 	case name == "" || strings.Contains(name, "."):
 		return errorf(CodeIdentifier, "Invalid identifier name: `%s`: a name is not empty and holds no dot", clip(name))
-	case !utf8.ValidString(name): // names are stored and sent as JSON, which would change it
+	case !utf8.ValidString(name): // names are stored and sent as JSON, which would alter invalid UTF-8
 		return errorf(CodeIdentifier, "Invalid identifier name: %q is not valid UTF-8: convert the statement to UTF-8", clip(name))
-	case strings.ContainsFunc(name, unicode.IsControl): // names are printed, also one on each line
+	case strings.ContainsFunc(name, unicode.IsControl): // names are printed, sometimes one per line
 		return errorf(CodeIdentifier, "Invalid identifier name: %q has a control character", clip(name))
 	case strings.Contains(name, "`"):
 		return errorf(CodeIdentifier, "Invalid identifier name: %q has a back quote", clip(name))
@@ -237,12 +235,13 @@ func (c Column) CheckType() error {
 	return nil
 }
 
-// HoldsInt reports whether n is in the range of a type of StoreInts.
+// HoldsInt reports whether n is in the range of t, which must be a StoreInts type.
 func (t Type) HoldsInt(n int64) bool {
 	return t == TypeUBigInt || n >= types[t].min && n <= types[t].max
 }
 
-// HoldsFloat reports whether x is finite and has the precision of a type of StoreFloats.
+// HoldsFloat reports whether x is finite and exactly representable in t, which must be a
+// StoreFloats type.
 func (t Type) HoldsFloat(x float64) bool {
 	return math.Abs(x) <= math.MaxFloat64 && (t != TypeFloat || float64(float32(x)) == x)
 }
@@ -272,7 +271,7 @@ func (c *Column) CheckText(text []byte) error {
 	return nil
 }
 
-// CheckValue returns an error if INSERT cannot store v in c. v is NULL or has the type of c.
+// CheckValue returns an error if INSERT cannot store v in c. v must be NULL or have the type of c.
 func (c *Column) CheckValue(v Value) error {
 	switch s := v.Type.Storage(); {
 	case s == StoreBytes:
@@ -285,7 +284,8 @@ func (c *Column) CheckValue(v Value) error {
 	return nil
 }
 
-// CheckValues is CheckValue for rows [from, to) of v. It returns the first row that fails.
+// CheckValues applies CheckValue to rows [from, to) of v. It returns the first invalid row and its
+// error.
 func (c *Column) CheckValues(v *Values, from, to int) (row int, err error) {
 	switch t := c.Type; {
 	case t.Storage() == StoreBytes:

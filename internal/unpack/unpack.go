@@ -1,6 +1,5 @@
-// Package unpack takes bytes apart that come from a disk or from another machine. It knows
-// no format: it only sees to it that nothing is read beyond the end, and no number of
-// things believed that the rest has no room for.
+// Package unpack decodes untrusted bytes from a disk or another machine. It is independent of any
+// format. It prevents reads past the end, and rejects counts that the remaining input cannot hold.
 package unpack
 
 import (
@@ -9,11 +8,11 @@ import (
 	"fmt"
 )
 
-// ErrShort means that the bytes end before what they announce.
+// ErrShort means that the input ends before a value is complete.
 var ErrShort = errors.New("ends early")
 
-// Reader reads from the front of some bytes. After the first error nothing is left and
-// all that it returns is zero, so a caller may check once, at the end.
+// A Reader consumes a byte slice from the front. After the first error, the input is empty and all
+// reads return zero values, so the caller may check for an error once, at the end.
 type Reader struct {
 	rest []byte
 	err  error
@@ -25,10 +24,10 @@ func From(b []byte) Reader { return Reader{rest: b} }
 // Err returns the first error.
 func (r *Reader) Err() error { return r.err }
 
-// Rest returns what was not read yet.
+// Rest returns the unread bytes without consuming them.
 func (r *Reader) Rest() []byte { return r.rest }
 
-// End returns the first error, which may be that something is left.
+// End returns the first error. Unread bytes count as an error.
 func (r *Reader) End() error {
 	if len(r.rest) > 0 {
 		r.Fail(fmt.Errorf("%d bytes too many", len(r.rest)))
@@ -36,7 +35,7 @@ func (r *Reader) End() error {
 	return r.err
 }
 
-// Fail makes err the error, unless there is one already. A nil err changes nothing.
+// Fail records err, unless err is nil or an error is already recorded.
 func (r *Reader) Fail(err error) {
 	if err != nil && r.err == nil {
 		r.err, r.rest = err, nil
@@ -64,7 +63,7 @@ func (r *Reader) Flags(n int) byte {
 	return v
 }
 
-// Uint32 reads four bytes, the lowest first.
+// Uint32 reads a little-endian uint32.
 func (r *Reader) Uint32() uint32 {
 	if b := r.Bytes(4); b != nil {
 		return binary.LittleEndian.Uint32(b)
@@ -72,7 +71,7 @@ func (r *Reader) Uint32() uint32 {
 	return 0
 }
 
-// Uint64 reads eight bytes, the lowest first.
+// Uint64 reads a little-endian uint64.
 func (r *Reader) Uint64() uint64 {
 	if b := r.Bytes(8); b != nil {
 		return binary.LittleEndian.Uint64(b)
@@ -80,9 +79,9 @@ func (r *Reader) Uint64() uint64 {
 	return 0
 }
 
-// Uvarint reads a number of as many bytes as it takes.
+// Uvarint reads an unsigned varint, as written by binary.AppendUvarint.
 func (r *Reader) Uvarint() uint64 {
-	if len(r.rest) > 0 && r.rest[0] < 0x80 { // most are small
+	if len(r.rest) > 0 && r.rest[0] < 0x80 { // fast path for one byte
 		v := r.rest[0]
 		r.rest = r.rest[1:]
 		return uint64(v)
@@ -96,13 +95,13 @@ func (r *Reader) Uvarint() uint64 {
 	return v
 }
 
-// Varint reads a number with a sign, as binary.AppendVarint writes it.
+// Varint reads a signed varint, as written by binary.AppendVarint.
 func (r *Reader) Varint() int64 {
 	n := r.Uvarint()
 	return int64(n>>1) ^ -int64(n&1)
 }
 
-// UpTo is Uvarint that refuses a number above limit.
+// UpTo is like Uvarint, but fails if the value exceeds limit.
 func (r *Reader) UpTo(limit uint64) uint64 {
 	n := r.Uvarint()
 	if n > limit {
@@ -115,7 +114,7 @@ func (r *Reader) UpTo(limit uint64) uint64 {
 // Text reads a length of at most limit, and a string of that many bytes.
 func (r *Reader) Text(limit uint64) string { return string(r.Bytes(r.UpTo(limit))) }
 
-// Bytes reads n bytes; they point into the input. Nil when n is zero.
+// Bytes reads n bytes. The result aliases the input, and is nil if n is zero.
 func (r *Reader) Bytes(n uint64) []byte {
 	if n > uint64(len(r.rest)) {
 		r.Fail(ErrShort)
@@ -129,11 +128,11 @@ func (r *Reader) Bytes(n uint64) []byte {
 	return v
 }
 
-// Fill reads as many bytes as dst has room for.
+// Fill reads len(dst) bytes into dst.
 func (r *Reader) Fill(dst []byte) { copy(dst, r.Bytes(uint64(len(dst)))) }
 
-// Count reads how many things of at least size bytes each follow, and refuses more than
-// limit.
+// Count reads the number of items that follow, each of at least size bytes. It fails if the number
+// exceeds limit or the items cannot fit in the remaining input.
 func (r *Reader) Count(limit, size uint64) int {
 	n := r.Uvarint()
 	if n > limit || n > uint64(len(r.rest))/size {

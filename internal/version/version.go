@@ -1,15 +1,14 @@
-// Package version says which build a program is: what tells two programs apart
-// during an upgrade. It is not the generation of the dialect, which clients ask
-// for with SERVER_VERSION().
+// Package version identifies the build of the program, which distinguishes binaries during an
+// upgrade. This is not the version of the SQL dialect, which SERVER_VERSION() returns.
 package version
 
 import "runtime/debug"
 
-// build is set by the linker: make build writes what git describes.
+// build is set by the linker. "make build" sets it to the output of git describe.
 var build string
 
-// Build is the version that the linker set, or else the revision that the Go
-// command noted, or else "devel".
+// Build returns the version set by the linker, or else the VCS revision recorded by the go
+// command, or else "devel".
 func Build() string {
 	if build != "" {
 		return build
@@ -21,7 +20,7 @@ func Build() string {
 	return noted(info.Settings)
 }
 
-// revisionDigits name a revision of this tree without doubt.
+// revisionDigits is the length of a revision prefix that is unambiguous in this repository.
 const revisionDigits = 12
 
 func noted(settings []debug.BuildSetting) string {
@@ -35,7 +34,7 @@ func noted(settings []debug.BuildSetting) string {
 		}
 	}
 	if name == "devel" {
-		return name // what was changed is not known either
+		return name // "-dirty" is meaningless without a revision
 	}
 	return name + changed
 }

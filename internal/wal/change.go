@@ -9,8 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
-// What a change record holds: one bit each, in the order in which the parts
-// stand in the body, except that entries stand last.
+// Flags for the parts of a change record. The parts are encoded in this order.
 const (
 	hasDrop uint8 = 1 << iota
 	hasStart
@@ -25,16 +24,15 @@ const (
 const (
 	// MaxEntry bounds Entry.Data, in bytes.
 	MaxEntry = 64 << 20
-	// recordTarget ends a record once its entries take so many bytes: one that
-	// is read is read, and checked, whole.
+	// recordTarget is the amount of entry data that ends a record. It is small because a record
+	// is always read and verified as a whole.
 	recordTarget = 64 << 10
-	// maxIndex bounds what is read as an index, so that counting on from it
-	// never wraps.
+	// maxIndex limits decoded indexes so that arithmetic on them cannot overflow.
 	maxIndex = 1 << 62
 )
 
-// change is one record's share of an Op: all its entries are of one term, and
-// there are not many of them.
+// change is the part of an Op that goes into one record. Its entries have one term and a limited
+// total size.
 type change struct {
 	flags      uint8
 	start      Position
@@ -45,19 +43,19 @@ type change struct {
 	entries    entryBlock
 }
 
-// entryBlock is a sequence of entries of one term, encoded: for each its type,
-// the length of its data as a varint, and the data.
+// entryBlock is a sequence of entries of one term. Each is encoded as its type, the length of its
+// data as a varint, and the data.
 type entryBlock struct {
 	first id.Index
 	term  id.Term
 	count uint32
-	bytes []byte // when it came from a record
+	bytes []byte // encoded entries; set when parsed from a record
 	list  []Entry
 }
 
-// nextPart returns the change that holds the entries of op from number i on,
-// as many as belong into one record, with everything else of op in the first
-// and last part, and the number of the entry after it.
+// nextPart returns the change for the next record of op, starting at op.Entries[i], and the
+// position of the first entry that it leaves out. The other fields of op go into the first and the
+// last change.
 func nextPart(op *Op, i int) (change, int) {
 	var c change
 	if i == 0 {
@@ -99,8 +97,8 @@ func nextPart(op *Op, i int) (change, int) {
 	return c, i
 }
 
-// partEnd returns the end of the run of entries that begins at i, is of one
-// term and of about recordTarget bytes at most.
+// partEnd returns the end of the run of entries that starts at i, has one term, and holds at most
+// about recordTarget bytes.
 func partEnd(entries []Entry, i int) int {
 	bytes := len(entries[i].Data)
 	j := i + 1
@@ -111,7 +109,7 @@ func partEnd(entries []Entry, i int) int {
 	return j
 }
 
-// size is the length of the body that append makes.
+// size returns the length of the encoded body of c.
 func (c *change) size() int {
 	n := 0
 	if c.flags&hasStart != 0 {
@@ -141,7 +139,7 @@ func (c *change) size() int {
 
 func uvarintLen(v uint64) int { return (bits.Len64(v|1) + 6) / 7 }
 
-// append writes the body.
+// append appends the encoded body of c to b.
 func (c *change) append(b []byte) []byte {
 	if c.flags&hasStart != 0 {
 		b = appendPosition(b, c.start)
@@ -170,8 +168,7 @@ func (c *change) append(b []byte) []byte {
 	return b
 }
 
-// parseChange reads the body of a record and checks all of it, down to the last
-// entry.
+// parseChange decodes and validates the body of a record, including all its entries.
 func parseChange(rec record) (change, error) {
 	c := change{flags: rec.flags}
 	if c.flags >= hasEntries<<1 {
@@ -216,10 +213,10 @@ func parseChange(rec record) (change, error) {
 	return c, nil
 }
 
-// last is the index of the last entry.
+// last returns the index of the last entry.
 func (e *entryBlock) last() id.Index { return e.first + id.Index(e.count) - 1 }
 
-// check walks over the encoded entries.
+// check validates the encoded entries.
 func (e *entryBlock) check() error {
 	if e.first == 0 || e.count == 0 || e.first > maxIndex {
 		return fmt.Errorf("%d entries from %d on", e.count, e.first)
@@ -238,7 +235,7 @@ func (e *entryBlock) check() error {
 	return nil
 }
 
-// nextEntry takes one entry, without its position, off b.
+// nextEntry decodes the first entry in b, without index and term, and returns the remaining bytes.
 func nextEntry(b []byte) (Entry, []byte, error) {
 	if len(b) == 0 {
 		return Entry{}, nil, fmt.Errorf("missing")
@@ -252,8 +249,7 @@ func nextEntry(b []byte) (Entry, []byte, error) {
 	return Entry{Type: b[0], Data: b[start:end:end]}, b[end:], nil
 }
 
-// collect appends the entries from lo to hi-1 to out, as far as e has them.
-// Their data is that of the block, not a copy.
+// collect appends the entries of e in [lo, hi) to out. Their data aliases e.bytes.
 func (e *entryBlock) collect(out []Entry, lo, hi id.Index) ([]Entry, error) {
 	rest := e.bytes
 	for at := e.first; at <= e.last() && at < hi; at++ {

@@ -1,21 +1,29 @@
-// Package wal keeps the logs of all groups of a host in one sequence of
-// segment files, with one sync for all of them.
+// Package wal implements a write-ahead log that stores the logs of all groups of a host in one
+// sequence of segment files, so that one sync covers all groups.
 //
-// It knows nothing about Raft: who may append, truncate or compact is its caller's
-// business.
+// It does not implement Raft rules. The caller decides when to append, truncate and compact.
 //
-// A Log is synchronous: Append changes memory, Flush writes, Sync makes durable,
-// Maintain does the rest. A Writer gives it its goroutines. The way of a record:
+// A [Log] is synchronous: Append changes memory, Flush writes, Sync makes the writes durable, and
+// Maintain prepares and reclaims segments. A [Writer] calls the last three from background
+// goroutines. A record takes this path:
 //
 //	Append ──▶ slab in memory ──▶ Flush ──▶ page cache ──▶ Sync ──▶ disk
 //	             ▲ Entries reads here, or from the segment
 //
-// What makes it fast: one sync for whatever was appended while the one before
-// ran, in files that are full of zeros already, or of an earlier use. What makes
-// it safe: every record's checksum starts from a seed that no other use of the
-// place has had; every batch says which one before it was durable, so a torn end
-// and damage are told apart; every segment begins with a summary of every
-// group, so the newest one is the root of all that is in the log; and what a
-// crash has left in the page cache is written to a fresh segment before it
-// counts. docs/format/wal.md has every byte.
+// Two techniques make the log fast. Group commit: one sync covers everything appended during the
+// previous sync. Preallocation: segments are zero-filled or recycled, so a write changes no file
+// metadata.
+//
+// Four rules make recovery safe:
+//
+//   - A record's checksum is seeded with its segment number and offset, so stale data in a
+//     recycled segment does not parse.
+//   - Every batch records the last batch that was durable when it was written, which distinguishes
+//     a torn tail from corruption.
+//   - Every segment begins with a summary of all groups, so the newest segment determines the
+//     content of the log.
+//   - After a crash, data that may exist only in the page cache is copied to a fresh segment and
+//     synced before it is used.
+//
+// docs/format/wal.md describes the format.
 package wal

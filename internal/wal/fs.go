@@ -9,41 +9,38 @@ import (
 	"syscall"
 )
 
-// FS is one directory as the log needs it. DirFS is the real one; waltest.Disk
-// forgets what was not synced.
+// FS is the directory that holds a log. DirFS implements it on the real file system, and
+// waltest.Disk simulates the loss of unsynced data.
 //
-// Names are plain file names. An operation on a name survives a power cut only
-// once SyncDir has returned.
+// Names are plain file names. Create, Rename and Remove are durable only after SyncDir returns.
 type FS interface {
-	// Lock claims the directory until the answer is closed or the process ends.
-	// It is refused while another process holds it.
+	// Lock locks the directory until the result is closed or the process exits. It fails if
+	// another process holds the lock.
 	Lock() (io.Closer, error)
 	// List returns the files in the directory, ordered by name.
 	List() ([]FileInfo, error)
-	// Create makes a new, empty file; it is an error if the name is taken.
+	// Create creates an empty file. It fails if the name exists.
 	Create(name string) (File, error)
 	// Open opens an existing file for reading and writing.
 	Open(name string) (File, error)
-	// Rename gives a file another name, replacing what had that name. Handles
-	// of the file stay valid.
+	// Rename renames a file, replacing any file with the new name. Open handles stay valid.
 	Rename(from, to string) error
-	// Remove takes the name away.
+	// Remove unlinks a file.
 	Remove(name string) error
 	// SyncDir makes every earlier Create, Rename and Remove durable.
 	SyncDir() error
-	// Path is how an operator finds the file; it is used in messages only.
+	// Path returns the full path of a file, for use in messages only.
 	Path(name string) string
 }
 
-// Roomy is what an FS may offer beside. Without it the log learns that a disk is
-// full by filling it to the last byte, which others on the same disk may not
-// survive.
+// Roomy is an optional interface of an FS that reports free disk space. Without it, the log detects
+// a full disk only by filling it, which can break other users of the disk.
 type Roomy interface {
-	// Room is how many bytes more the file system takes.
+	// Room returns the number of free bytes in the file system.
 	Room() (uint64, error)
 }
 
-// FileInfo is one line of FS.List.
+// FileInfo describes a file returned by FS.List.
 type FileInfo struct {
 	Name string
 	Size int64
@@ -54,24 +51,22 @@ type FileInfo struct {
 type File interface {
 	io.ReaderAt
 	io.WriterAt
-	// Sync makes the content and the length durable. After an error nothing
-	// may be concluded about what is on the disk, and a second Sync proves
-	// nothing either.
+	// Sync makes the content and the length durable. After an error the state on disk is unknown,
+	// even if a second Sync succeeds.
 	Sync() error
 	io.Closer
 }
 
-// isNoSpace reports whether err says that the file system is full, which heals
-// by itself, unlike any other error of a disk.
+// isNoSpace reports whether err means that the file system is full. Unlike other disk errors, this
+// one is recoverable.
 func isNoSpace(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }
 
-// lockName is the file whose lock says that a process uses the directory.
+// lockName is the file that a process locks while it uses the directory.
 const lockName = "LOCK"
 
-// DirFS is the FS of a real directory, which is made, with mode 0700, when it
-// is missing.
+// DirFS returns the FS of a real directory. It creates dir with mode 0700 if necessary.
 func DirFS(dir string) (FS, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("make log directory: %w", err)
@@ -86,8 +81,8 @@ type dirFS string
 
 func (d dirFS) Path(name string) string { return filepath.Join(string(d), name) }
 
-// OptionsFor returns the options of a host's log in dir. A log takes some six segments
-// however little it holds, so on a disk below 2 GiB they are shorter: about a 64th of it.
+// OptionsFor returns the options for a host's log in dir. Even an empty log takes about six
+// segments, so on a disk below 2 GiB a segment is reduced to about 1/64 of the disk.
 func OptionsFor(dir string) Options {
 	o := Options{}.withDefaults()
 	var fs syscall.Statfs_t
@@ -166,9 +161,8 @@ func (d dirFS) SyncDir() error {
 	return errors.Join(err, f.Close())
 }
 
-// dirFile is an os.File whose Sync leaves out what reading does not need, such
-// as the time of the last change: a third of the cost on a file that has its
-// full length already.
+// dirFile is an os.File whose Sync uses fdatasync, which skips metadata such as the modification
+// time. On a preallocated file that costs a third of a full fsync.
 type dirFile struct {
 	*os.File
 	fd int

@@ -7,21 +7,19 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// spanTarget bounds the stretch of a segment that one extent covers. A stretch
-// is read whole to get at one entry, so it is short; every extent costs 32
-// bytes of memory, so it is not too short.
+// spanTarget limits the byte range that one extent covers. It is a trade-off: reading one entry
+// reads the whole range, and each extent takes 32 bytes of memory.
 const spanTarget = 16 << 10
 
-// extent is where neighbouring entries of one term stand: in records of one
-// segment, with records of other groups in between. The first and the last
-// record may hold more entries than those that count.
+// extent locates consecutive entries of one term in one segment. Records of other groups may lie
+// between their records. The first and last record may also hold entries outside the extent.
 type extent struct {
 	first id.Index
 	term  id.Term
-	off   uint32 // of the first record, in units of recordAlign
-	span  uint32 // bytes from there to the end of the last record
-	bytes uint32 // how many of them are this group's
-	count uint32 // entries
+	off   uint32 // offset of the first record, in units of recordAlign
+	span  uint32 // bytes from off to the end of the last record
+	bytes uint32 // bytes in the span that belong to this group
+	count uint32 // number of entries
 }
 
 func (e *extent) end() id.Index { return e.first + id.Index(e.count) }
@@ -36,27 +34,26 @@ type run struct {
 func (r *run) first() id.Index { return r.extents[0].first }
 func (r *run) end() id.Index   { return r.extents[len(r.extents)-1].end() }
 
-// entryIndex finds the entries of one group. Runs and their extents are in the
-// order of the entries; there is no gap, except while an old segment is read
-// during recovery.
+// entryIndex locates the entries of one group. Runs and extents are in log order and contiguous,
+// except while recovery reads an old segment.
 //
-// It also keeps segment.live: how many bytes of a segment are still needed.
+// It also maintains segment.live, the number of bytes of a segment that are still needed.
 type entryIndex struct {
 	runs  []run
-	bytes int64 // of all extents
-	// sealed keeps the last extent from growing: its last record holds entries
-	// that no longer count.
+	bytes int64 // total of all extents
+	// sealed prevents the last extent from growing, because its last record may hold obsolete
+	// entries.
 	sealed bool
 }
 
-// charge counts bytes of seg that are needed, or, if negative, no longer.
+// charge adds bytes, which may be negative, to the live bytes of seg and x.
 func (x *entryIndex) charge(seg *segment, bytes int64) {
 	seg.live += bytes
 	x.bytes += bytes
 }
 
-// spare returns the last entry that may go if keep bytes of entries are to stay,
-// or zero. It looks only at what may go.
+// spare returns the last entry that can be discarded while keeping keep bytes of entries, or zero.
+// Its cost is proportional to the number of discardable extents.
 func (x *entryIndex) spare(keep int64) id.Index {
 	var last id.Index
 	left := x.bytes
@@ -72,8 +69,8 @@ func (x *entryIndex) spare(keep int64) id.Index {
 	return last
 }
 
-// add notes entries at the end. The record stands in seg at off and takes
-// bytes bytes; an extent is not made to begin before floor.
+// add appends the entries of b, whose record has the given offset and size in seg. It extends the
+// last extent only if that begins at or after floor.
 func (x *entryIndex) add(seg *segment, b *entryBlock, off, bytes, floor int64) {
 	x.charge(seg, bytes)
 	if n := len(x.runs); n > 0 && x.runs[n-1].seg == seg {
@@ -100,7 +97,7 @@ func newExtent(b *entryBlock, off, bytes int64) extent {
 	}
 }
 
-// truncate forgets the entries from index on.
+// truncate removes the entries at and after index.
 func (x *entryIndex) truncate(index id.Index) {
 	for n := len(x.runs); n > 0; n = len(x.runs) {
 		r := &x.runs[n-1]
@@ -122,7 +119,7 @@ func (x *entryIndex) truncate(index id.Index) {
 	}
 }
 
-// compact forgets the entries up to index.
+// compact removes the entries up to and including index.
 func (x *entryIndex) compact(index id.Index) {
 	for len(x.runs) > 0 {
 		r := &x.runs[0]
@@ -142,7 +139,7 @@ func (x *entryIndex) compact(index id.Index) {
 	}
 }
 
-// clear forgets everything.
+// clear removes all entries.
 func (x *entryIndex) clear() {
 	for _, r := range x.runs {
 		for i := range r.extents {
@@ -172,7 +169,7 @@ func (x *entryIndex) at(index id.Index) (*segment, *extent) {
 	return x.runs[r].seg, &x.runs[r].extents[e]
 }
 
-// part is e with the entries lo to hi-1 only.
+// part returns e restricted to the entries in [lo, hi).
 func (e *extent) part(lo, hi id.Index) extent {
 	p := *e
 	p.first, p.count = lo, uint32(hi-lo)
@@ -180,8 +177,8 @@ func (e *extent) part(lo, hi id.Index) extent {
 	return p
 }
 
-// carry notes that the entries of b now stand in seg at off. It forgets where
-// they stood before and leaves what is below and above them.
+// carry records that the entries of b have moved to offset off in seg. The locations of other
+// entries are unchanged.
 func (x *entryIndex) carry(seg *segment, b *entryBlock, off, bytes int64) {
 	end := b.last() + 1
 	i := sort.Search(len(x.runs), func(i int) bool { return x.runs[i].end() > b.first })
@@ -245,8 +242,7 @@ func (x *entryIndex) between(lo, hi id.Index) ([]extent, bool) {
 	return out, lo == hi+1
 }
 
-// localIndex says where the entries of one segment stand, as if there was no
-// other.
+// localIndex locates the entries in one segment, ignoring all other segments.
 type localIndex struct {
 	scratch segment
 	groups  map[id.Group]*entryIndex
@@ -262,7 +258,7 @@ func (x *localIndex) of(g id.Group) *entryIndex {
 	return x.groups[g]
 }
 
-// note adds what a record says about entries.
+// note updates the index with the record at p.
 func (x *localIndex) note(rec record, p place) error {
 	if rec.kind != kindChange && rec.kind != kindCarried {
 		return nil

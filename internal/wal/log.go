@@ -13,20 +13,19 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// Options of a Log. Zero values mean the defaults.
+// Options configures a Log. Zero values select the defaults.
 type Options struct {
-	// SegmentBytes is the length of a segment file; default 64 MiB. Only what
-	// fits in no segment makes a longer one.
+	// SegmentBytes is the size of a segment file. The default is 64 MiB. A segment grows beyond
+	// it if a record does not fit in any segment or no spare segment is available.
 	SegmentBytes int64
-	// Reserve is how many zero-filled segments are out of bounds for entries
-	// once the disk is full; default 2. With two, everything but entries can be
-	// written for ever: what it leaves behind in one is superseded by the
-	// summary in the next.
+	// Reserve is the number of spare segments that entries may not use once the disk is full.
+	// The default is 2, which allows all other records to be written indefinitely: the summary
+	// in one segment supersedes those records in the previous one.
 	Reserve int
-	// CacheBytes is how much of what was written last stays in memory for
-	// Entries; default 4 MiB.
+	// CacheBytes is the amount of recently written data kept in memory for Entries. The default
+	// is 4 MiB.
 	CacheBytes int
-	// ID is the identity of a log that is made by Open; zero: drawn at random.
+	// ID identifies the log if Open creates it. Zero selects a random ID.
 	ID uint64
 }
 
@@ -37,65 +36,60 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// minSegmentBytes keeps tests from segments that hold nothing.
+// minSegmentBytes prevents tests from using segments too small to hold anything.
 const minSegmentBytes = 4 << 10
 
-// The errors that a caller must tell apart.
+// Errors that callers must distinguish.
 var (
-	// ErrFull means that the disk has no room for entries, and nothing was
-	// changed; or, from Flush and Sync, that nothing has been made durable and
-	// that another try may be.
+	// ErrFull means that the disk is full. If Append returns it, nothing was changed. If Flush or
+	// Sync returns it, the batch is not durable and the call may be retried.
 	ErrFull = errors.New("no space left for the log")
-	// ErrCompacted means that the entries asked for are no longer in the log.
+	// ErrCompacted means that the requested entries are no longer in the log.
 	ErrCompacted = errors.New("entries are compacted away")
-	// ErrBeyond means that the entries asked for are not in the log yet.
+	// ErrBeyond means that the requested entries are not in the log yet.
 	ErrBeyond = errors.New("entries are beyond the end of the log")
-	// ErrNoGroup means that the log does not know the group.
+	// ErrNoGroup means that the group is not in the log.
 	ErrNoGroup = errors.New("group is not in the log")
 	// ErrClosed means that the log has been closed.
 	ErrClosed = errors.New("log is closed")
 )
 
-// Log is the log of all groups of a host. It starts no goroutine and reads no
-// clock.
+// A Log is the write-ahead log of all groups of a host. It starts no goroutine and reads no clock.
 //
-// Append, Entries, Term, Groups, Sequence and Full may be called by any
-// goroutine; the first changes memory only, and what it has appended can be
-// read at once. Flush and Sync belong to one goroutine, Maintain to one, which
-// may be another. Close comes last. mu is never held over I/O.
+// Append, Entries, Term, Groups, Sequence and Full are safe for concurrent use. Append changes
+// only memory, and appended entries are readable immediately. Flush and Sync must be called from
+// one goroutine, and Maintain from one goroutine, which may be a different one. Close must be the
+// last call. mu is never held during I/O.
 //
-// After an I/O error, other than a full disk, the log is poisoned: nobody
-// knows what is on the disk, so that call and all later ones return the error,
-// and only a new Open, which reads and writes everything again, may go on.
+// An I/O error other than a full disk poisons the log, because the state of the disk is then
+// unknown. The failed call and all later calls return the error. Only a new Open can recover.
 type Log struct {
 	fs   FS
 	opt  Options
 	lock io.Closer
 	id   uint64
 
-	start uint64 // the last batch that Open found
+	start uint64 // last batch found by Open
 
-	making *segment // being filled with zeros; owned by Maintain
-	filled int64    // up to here
+	making *segment // segment being zero-filled; owned by Maintain
+	filled int64    // bytes written to making
 
 	mu struct {
 		sync.Mutex
-		err    error // not nil: poisoned or closed
+		err    error // set once poisoned or closed
 		groups map[id.Group]*group
 		active *segment
-		older  []*segment // still needed, by number
+		older  []*segment // segments still needed, by number
 		tail   tail
 		pool   pool
 	}
 }
 
-// Append notes ops, in order, to be written by the next Flush. It does no I/O.
-// It keeps nothing of ops.
+// Append buffers ops, in order, for the next Flush. It does no I/O and does not retain ops.
 //
-// Ops that do not fit the log (a gap before the entries, a compaction behind the end,
-// too large a Meta) are a broken promise of the caller, and it panics.
-// An Append without ops asks for a batch that holds nothing, which tells
-// whether the disk still answers.
+// Append panics if an op is invalid: its entries would leave a log gap, it compacts beyond the
+// last entry, or its Meta is too large. An Append without ops requests an empty batch, which
+// checks that the disk still responds.
 func (l *Log) Append(ops []Op) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -137,7 +131,7 @@ func (l *Log) appendOpLocked(op *Op) {
 	}
 }
 
-// checkOp panics over what no log may hold.
+// checkOp panics if op is invalid regardless of the state of the log.
 func checkOp(op *Op) {
 	if op.Group == 0 {
 		panic("wal: group 0")
@@ -156,8 +150,8 @@ func checkOp(op *Op) {
 	}
 }
 
-// groupForLocked returns the group that c is about to change: a new one if it is not
-// known or c drops it, nil if there is nothing to drop.
+// groupForLocked returns the group that c applies to. It returns a new group if n is unknown or c
+// drops it, and nil if c only drops a group that does not exist.
 func (l *Log) groupForLocked(n id.Group, c *change) *group {
 	g := l.mu.groups[n]
 	if c.flags&hasDrop == 0 && g != nil {
@@ -169,7 +163,7 @@ func (l *Log) groupForLocked(n id.Group, c *change) *group {
 	return &group{id: n}
 }
 
-// applyLocked brings memory to what the record at p says. g came from groupForLocked.
+// applyLocked applies the record at p to the in-memory state. g comes from groupForLocked.
 func (l *Log) applyLocked(g *group, c *change, p place) {
 	if c.flags&hasDrop != 0 {
 		if old := l.mu.groups[g.id]; old != nil {
@@ -184,7 +178,8 @@ func (l *Log) applyLocked(g *group, c *change, p place) {
 	g.apply(c, p)
 }
 
-// completeCompact adds the term to a compaction, or takes away one of nothing.
+// completeCompact fills in the term of the compaction in c, or removes the compaction if it has
+// no effect.
 func (g *group) completeCompact(c *change) {
 	if c.flags&hasCompact == 0 {
 		return
@@ -219,36 +214,34 @@ func (l *Log) groupsLocked() []*group {
 	return slices.SortedFunc(maps.Values(l.mu.groups), func(a, b *group) int { return cmp.Compare(a.id, b.id) })
 }
 
-// Sequence is the number of the last durable batch. It grows with every one,
-// over the whole life of the directory: a directory that shows a smaller
-// number than before is an old copy.
+// Sequence returns the number of the last durable batch. It increases over the whole life of the
+// directory, so a smaller number than before indicates a stale data directory.
 func (l *Log) Sequence() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.mu.tail.durable
 }
 
-// StartSequence is the number of the last batch that Open found, before it wrote any
-// itself. It is what tells an old copy of a directory from the directory.
+// StartSequence returns the number of the last batch that Open found, before it wrote any itself.
+// It is used to detect a stale data directory.
 func (l *Log) StartSequence() uint64 { return l.start }
 
-// Changed is the number of a durable batch after which nothing but empty ones
-// has become durable: unlike Sequence, it stands still in an idle log whose disk
-// is only asked whether it answers.
+// Changed returns the number of a durable batch after which all durable batches are empty. Unlike
+// Sequence, it does not advance while an idle log only probes its disk.
 func (l *Log) Changed() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.mu.tail.changed
 }
 
-// Close makes everything appended durable, says so in the log, and gives the
-// directory free. No other call may be under way.
+// Close makes all appended data durable, records that fact in the log, and unlocks the directory.
+// No other call may be in progress.
 func (l *Log) Close() error {
 	return errors.Join(l.confirm(), l.closeFiles())
 }
 
-// Abandon gives the directory free without writing anything: what was appended
-// and not synced may or may not be there afterwards.
+// Abandon closes the log and unlocks the directory without writing. Data that was appended but not
+// synced may be lost.
 func (l *Log) Abandon() error { return l.closeFiles() }
 
 func (l *Log) closeFiles() error {
@@ -269,8 +262,7 @@ func (l *Log) closeFiles() error {
 	return errors.Join(append(errs, l.lock.Close())...)
 }
 
-// poison notes that the log can't be trusted any more and returns what every
-// later call returns.
+// poison marks the log as failed and returns the error that all later calls return.
 func (l *Log) poison(err error) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -280,7 +272,7 @@ func (l *Log) poison(err error) error {
 	return l.mu.err
 }
 
-// Entry is one entry of one group's log. Type is the caller's; the log keeps it.
+// An Entry is one entry of a group's log. Type is opaque to the log.
 type Entry struct {
 	Index id.Index
 	Term  id.Term
@@ -288,47 +280,46 @@ type Entry struct {
 	Data  []byte
 }
 
-// HardState is what a replica must remember before it says anything about it.
+// HardState is the state that a replica must persist before it sends messages that depend on it.
 type HardState struct {
 	Term   id.Term
-	Vote   id.Replica // zero: none in this term
+	Vote   id.Replica // zero if the replica has not voted in this term
 	Commit id.Index
 }
 
-// Position is a place in a group's log.
+// A Position identifies an entry in a group's log.
 type Position struct {
 	Index id.Index
 	Term  id.Term
 }
 
-// Op is one change of one group's log. All Ops of one Append reach the disk
-// together or, after a crash, none of them or a prefix of them, in order.
-// Within an Op the fields take effect in the order in which they stand here.
+// An Op is one change to a group's log. After a crash, the log contains a prefix of the Ops of an
+// Append: none, some or all of them. The fields of an Op take effect in declaration order.
 type Op struct {
 	Group      id.Group
-	Drop       bool       // forget the group and everything in it
-	Start      *Position  // the log now starts after this position; entries before and after are gone
+	Drop       bool       // remove the group and all its data
+	Start      *Position  // discard all entries and restart the log after this position
 	Hard       *HardState // nil: unchanged
 	Meta       []byte     // nil: unchanged; the caller's record of the group, at most MaxMeta bytes
 	Entries    []Entry    // contiguous; replaces the log from Entries[0].Index on
-	Checkpoint id.Index   // zero: unchanged; up to here the state machine needs no log after a power cut
-	Compact    id.Index   // zero: unchanged; entries up to here are no longer needed by anyone
+	Checkpoint id.Index   // zero: unchanged; the state machine is durable up to this index
+	Compact    id.Index   // zero: unchanged; discard the entries up to this index
 }
 
 // MaxMeta bounds Op.Meta, in bytes.
 const MaxMeta = 64 << 10
 
-// GroupState is what the log knows about one group.
+// GroupState is the state of one group in the log.
 type GroupState struct {
 	Group      id.Group
 	Hard       HardState
-	Start      Position // the log starts after it (moved by Start and by Compact)
+	Start      Position // the log starts after this position; set by Op.Start and Op.Compact
 	Last       Position // last entry; equals Start in an empty log
 	Checkpoint id.Index
 	Meta       []byte
 }
 
-// group is what the log knows about one group.
+// group is the in-memory state of one group.
 //
 // Invariant: index holds exactly the entries start+1 to last.
 type group struct {
@@ -353,17 +344,15 @@ func (g *group) term(index id.Index) id.Term {
 	return e.term
 }
 
-// place is where a record stands.
+// place is the location of a record.
 type place struct {
 	seg        *segment
 	off, bytes int64
-	floor      int64 // an extent does not begin before this
+	floor      int64 // offset of the record's slab; its extent must not begin earlier
 }
 
-// apply changes the group by one change record that stands at p. It panics
-// when the change does not fit the group: then the caller has broken its
-// promise, and nothing that it says may reach the disk. parts of an Op are in
-// the order of its fields.
+// apply applies the change record at p to g, in the order of the fields of Op. The caller must
+// have validated c with check.
 func (g *group) apply(c *change, p place) {
 	if c.flags&hasStart != 0 {
 		g.index.clear()
@@ -390,7 +379,7 @@ func (g *group) apply(c *change, p place) {
 	}
 }
 
-// check says why c can't be applied to g.
+// check returns an error if c cannot be applied to g.
 func (g *group) check(c *change) error {
 	start, last := g.start.Index, g.last.Index
 	if c.flags&hasStart != 0 {

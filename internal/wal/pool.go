@@ -11,20 +11,18 @@ import (
 //
 //	made ──▶ spares ──▶ active ──▶ older ──▶ retiring ──▶ dead ──▶ spares
 //
-// A spare is filled with zeros, or with what an earlier use has left, has its
-// header and is durable: writing to it changes no metadata, which halves the
-// cost of a sync.
+// A spare is zero-filled or recycled, has its header, and is durable. Writing to it changes no
+// metadata, which halves the cost of a sync.
 type pool struct {
 	spares    []*segment // in the order of use
-	retiring  []*segment // not needed once batch retireSeq is durable
+	retiring  []*segment // obsolete once batch retireSeq is durable
 	retireSeq uint64
-	dead      []*segment // needed by nobody but readers with a pin
+	dead      []*segment // obsolete, but readers may still have them pinned
 	next      uint64     // number of the next spare
-	noSpace   bool       // the last attempt to make a spare met a full disk
+	noSpace   bool       // the last attempt to create a spare found the disk full
 }
 
-// freeableLocked counts the segments that the next move to another segment
-// gives free.
+// freeableLocked returns the number of segments that are free after the next segment rollover.
 func (l *Log) freeableLocked() int {
 	n := len(l.mu.pool.retiring) + len(l.mu.pool.dead)
 	for _, s := range l.mu.older {
@@ -35,18 +33,17 @@ func (l *Log) freeableLocked() int {
 	return n
 }
 
-// Full reports whether the caller should stop appending entries: the disk is
-// full and only the reserve is left for the time after the active segment. What
-// is on its way already still finds room in that segment. Everything else goes
-// on.
+// Full reports whether the caller should stop appending entries, because the disk is full and only
+// the reserve remains after the active segment. Entries already in flight can use the rest of the
+// active segment. Other operations are not affected.
 func (l *Log) Full() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.mu.pool.noSpace && len(l.mu.pool.spares)+l.freeableLocked() <= l.opt.Reserve
 }
 
-// hasRoomLocked reports whether ops can be appended without touching the
-// reserve. While the disk is not full there is always room.
+// hasRoomLocked reports whether ops can be appended without using the reserve. It always returns
+// true while the disk is not full.
 func (l *Log) hasRoomLocked(ops []Op) bool {
 	if !l.mu.pool.noSpace {
 		return true
@@ -64,20 +61,19 @@ func (l *Log) hasRoomLocked(ops []Op) bool {
 	if !entries || l.fitsLocked(size+commitSize) {
 		return true
 	}
-	// The records may leave a gap at the end of every segment.
+	// The records may leave unused space at the end of every segment.
 	perSegment := max(l.opt.SegmentBytes-l.mu.tail.ready-recordTarget, l.opt.SegmentBytes/4)
 	rolls := int(size/perSegment) + 1
 	spares := len(l.mu.pool.spares)
 	return rolls <= spares && spares-rolls+l.freeableLocked() >= l.opt.Reserve
 }
 
-// Maintain does one step of what the log needs beside appending: make the next
-// segments, use old ones again, remove what is too much, copy the last few
-// entries out of nearly empty segments. It reports whether there was something
-// to do; call it again until there is not, and then after some batches. It may
-// be slow; nothing else waits for it.
+// Maintain performs one step of background work: it creates a spare segment, recycles or removes
+// an obsolete one, or copies the remaining entries out of a nearly empty one. It reports whether it
+// did anything. Call it until it returns false, and again after a few batches. It may be slow, but
+// it blocks no other method.
 //
-// A full disk is no error here; see Full.
+// A full disk is not an error here; see Full.
 func (l *Log) Maintain() (did bool, err error) {
 	l.mu.Lock()
 	err = l.mu.err
@@ -106,13 +102,13 @@ func (l *Log) Maintain() (did bool, err error) {
 	return l.rollToFree(), nil
 }
 
-// reusable reports whether a segment has about the length of a new one: it may
-// have grown while the next one was not ready.
+// reusable reports whether s is close enough to the standard size to be recycled. A segment grows
+// if no spare is ready when it fills up.
 func (l *Log) reusable(s *segment) bool {
 	return s.size >= l.opt.SegmentBytes && s.size <= 2*l.opt.SegmentBytes
 }
 
-// takeDead takes out one that no reader uses any more, or nil.
+// takeDead removes and returns a dead segment that no reader has pinned, or nil.
 func (p *pool) takeDead() *segment {
 	for i, s := range p.dead {
 		if s.pins == 0 {
@@ -123,7 +119,7 @@ func (p *pool) takeDead() *segment {
 	return nil
 }
 
-// recycle makes a spare out of a dead segment.
+// recycle turns a dead segment into a spare.
 func (l *Log) recycle(s *segment) error {
 	was := s.name()
 	l.renumber(s)
@@ -144,7 +140,7 @@ func (l *Log) recycle(s *segment) error {
 	return nil
 }
 
-// renumber gives s the next number, under which no byte was ever written.
+// renumber assigns s the next segment number, which has never been used for any write.
 func (l *Log) renumber(s *segment) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -163,7 +159,7 @@ func (l *Log) addSpare(s *segment) {
 	}
 }
 
-// remove deletes a segment that nobody needs.
+// remove deletes an obsolete segment.
 func (l *Log) remove(s *segment) error {
 	err := s.file.Close()
 	if err == nil {
@@ -178,15 +174,14 @@ func (l *Log) remove(s *segment) error {
 	return nil
 }
 
-// fillBytes is how many zeros one step writes. Each step is synced, so that
-// the log's own syncs do not wait for many of them.
+// fillBytes is the number of zeros written per step. Each step is synced, so that the log's own
+// syncs do not queue behind a large write.
 const fillBytes = 2 << 20
 
 var zeros = make([]byte, fillBytes)
 
-// makeSpare does one step of making a spare: it writes some zeros, and gives
-// the file its header and its name once there are enough. It reports false
-// when the disk is full.
+// makeSpare performs one step of creating a spare: it writes zeros and, once the file is complete,
+// writes the header and renames the file. It returns false if the disk is full.
 func (l *Log) makeSpare() (bool, error) {
 	err := l.fillStep()
 	if err == nil && l.filled == l.opt.SegmentBytes {
@@ -211,12 +206,12 @@ func (l *Log) noteNoSpace() {
 	l.mu.pool.noSpace = true
 }
 
-// roomForOthers is what a new segment leaves free: whoever else writes to this
-// disk must not meet its end because of us.
+// roomForOthers is the disk space that must remain free after a new segment is created, so that the
+// log does not fill the disk for other writers.
 const roomForOthers = 16 << 20
 
-// roomForSpare reports whether to begin with another segment ahead of its use.
-// Where nobody can tell, trying shows.
+// roomForSpare reports whether there is enough disk space to preallocate a segment. It returns true
+// if the free space is unknown.
 func (l *Log) roomForSpare() bool {
 	fs, ok := l.fs.(Roomy)
 	if !ok {
@@ -274,16 +269,15 @@ func (l *Log) dropMaking() error {
 	return l.fs.Remove(makingName)
 }
 
-// activeNumber is the number of the segment that is written to.
+// activeNumber returns the number of the active segment.
 func (l *Log) activeNumber() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.mu.active.number
 }
 
-// rollToFree moves to the next segment for no other reason than that the
-// summary there gives at least two others free. Each such move leaves the
-// log shorter, so they come to an end.
+// rollToFree switches to the next segment early if the new summary frees at least two segments.
+// Each such rollover shrinks the log, so it cannot repeat forever.
 func (l *Log) rollToFree() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -300,11 +294,12 @@ func (l *Log) rollToFree() bool {
 	return true
 }
 
-// Pinned is how many bytes of the log stay on the disk for the entries of a group behind after. It never
-// rises with after, and does no I/O.
+// Pinned returns the number of log bytes kept on disk by a group's entries with an index above
+// after. The result never increases with after. Pinned does no I/O.
 //
-// Groups share segments, and a segment goes as a whole. So each counts from the first of these entries to
-// its end, whoever wrote that. In a nearly empty one only the entries count: they are carried out of it.
+// Groups share segments, and a segment is freed as a whole. Each segment therefore counts from the
+// first such entry to its end, including the records of other groups. In a nearly empty segment
+// only the entries count, because Maintain copies them out.
 func (l *Log) Pinned(g id.Group, after id.Index) uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -316,7 +311,7 @@ func (l *Log) Pinned(g id.Group, after id.Index) uint64 {
 	if !ok {
 		return 0
 	}
-	pinned := map[*segment]int64{} // entries that were carried make several runs in one
+	pinned := map[*segment]int64{} // copied entries can create several runs in one segment
 	for _, r := range state.index.runs[first:] {
 		extents := r.extents[skip:]
 		if skip = 0; r.seg.live > l.opt.SegmentBytes/nearlyEmpty {

@@ -27,8 +27,8 @@ func (l *Log) Term(g id.Group, index id.Index) (id.Term, error) {
 	return state.term(index), nil
 }
 
-// Spare returns the last entry of a group that may go if keepBytes bytes of its
-// log are to stay, or zero: none may. It does no I/O.
+// Spare returns the last entry of a group that can be compacted while keeping keepBytes bytes of
+// its log, or zero if there is none. It does no I/O.
 func (l *Log) Spare(g id.Group, keepBytes uint64) id.Index {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -39,8 +39,8 @@ func (l *Log) Spare(g id.Group, keepBytes uint64) id.Index {
 	return state.index.spare(int64(keepBytes))
 }
 
-// Entries returns the entries lo to hi-1 of a group: at least one, and then as
-// many as have maxBytes bytes of data together. The data must not be changed.
+// Entries returns a group's entries in [lo, hi), limited to maxBytes bytes of data. It returns the
+// first entry even if that exceeds the limit. The data must not be modified.
 func (l *Log) Entries(g id.Group, lo, hi id.Index, maxBytes uint64) ([]Entry, error) {
 	var out []Entry
 	var bytes uint64
@@ -72,7 +72,7 @@ func (l *Log) readExtent(g id.Group, lo, hi id.Index, out []Entry) ([]Entry, err
 		return nil, err
 	}
 	seg, found := l.mu.groups[g].index.at(lo)
-	e := *found // the index may change once the lock is free
+	e := *found // copied, because the index may change after Unlock
 	b := l.cachedLocked(seg, &e)
 	salt := seg.salt
 	seg.pins++
@@ -113,8 +113,8 @@ func (l *Log) unpin(s *segment) {
 	l.mu.Unlock()
 }
 
-// cachedLocked returns the span of e if it is in memory. Since an extent does
-// not begin before its slab, it is there whole or not at all.
+// cachedLocked returns the bytes of e if they are in memory, or nil. An extent never crosses a
+// slab boundary, so it is cached entirely or not at all.
 func (l *Log) cachedLocked(seg *segment, e *extent) []byte {
 	slabs := l.mu.tail.slabs
 	for i := len(slabs) - 1; i >= 0; i-- {
@@ -129,7 +129,7 @@ func (l *Log) cachedLocked(seg *segment, e *extent) []byte {
 	return nil
 }
 
-// readSpan reads the span of e, which is not in memory.
+// readSpan reads the bytes of e from the segment file.
 func (l *Log) readSpan(seg *segment, e *extent) ([]byte, error) {
 	buf := make([]byte, e.span)
 	if _, err := seg.file.ReadAt(buf, e.offset()); err != nil {
@@ -138,14 +138,13 @@ func (l *Log) readSpan(seg *segment, e *extent) ([]byte, error) {
 	return buf, nil
 }
 
-// damaged poisons the log over a record that was read before and can't be read
-// now.
+// damaged poisons the log because a previously valid record can no longer be parsed.
 func (l *Log) damaged(seg *segment, off int64, err error) error {
 	return l.poison(&DamageError{Path: l.fs.Path(seg.name()), Offset: off, Reason: err.Error()})
 }
 
-// collectSpan appends the entries lo to hi-1 of extent e, whose span is b, to
-// out. Their data is that of b.
+// collectSpan appends the entries of e in [lo, hi) to out. b holds the bytes of e, and the entries'
+// data aliases it.
 func collectSpan(out []Entry, b []byte, s salt, g id.Group, e *extent, lo, hi id.Index) ([]Entry, error) {
 	off, next := e.offset(), e.first
 	for next < hi {
@@ -163,7 +162,7 @@ func collectSpan(out []Entry, b []byte, s salt, g id.Group, e *extent, lo, hi id
 			return nil, err
 		}
 		if c.entries.first > next || c.entries.last() < next || c.entries.term != e.term {
-			continue // of the same group, but another extent
+			continue // same group, but a different extent
 		}
 		if out, err = c.entries.collect(out, lo, hi); err != nil {
 			return nil, err

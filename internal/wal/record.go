@@ -18,14 +18,14 @@ import (
 //	crc32c  length  kind  flags  zero  group  body ... zero padding
 //	4       4       1     1      2     4      length
 //
-// All numbers are little-endian. docs/format/wal.md has every byte.
+// All numbers are little-endian. See docs/format/wal.md.
 const (
 	recordHeader = 16
 	recordAlign  = 8
 )
 
-// kind says what a record holds. The numbers are part of the format; zero is
-// none of them, so that a stretch of zeros never parses.
+// kind is the type of a record. The values are part of the format. Zero is invalid, so zero-filled
+// space never parses.
 type kind uint8
 
 const (
@@ -35,28 +35,27 @@ const (
 	kindGroup    kind = 4 // summary: one group
 	kindReady    kind = 5 // end of the summary
 	kindCommit   kind = 6 // end of a batch
-	kindEnd      kind = 7 // first number without meaning
+	kindEnd      kind = 7 // first invalid kind
 )
 
-// castagnoli has hardware support on every machine that we run on.
+// castagnoli has hardware support on all supported platforms.
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// salt is different for any two segments of one log, so that what an earlier
-// use has left in a recycled file never passes for a record.
+// salt differs between any two segments of a log, so that stale data in a recycled file does not
+// parse as a record.
 type salt uint32
 
-// newSalt mixes the log's identity with the segment's number. For a given log
-// it maps numbers one to one (modulo 2^32): the multiplier is odd.
+// newSalt combines the log ID with the segment number. The multiplier is odd, so within one log
+// distinct numbers (modulo 2^32) give distinct salts.
 func newSalt(logID, number uint64) salt {
 	return salt((uint32(logID) ^ uint32(logID>>32)) + uint32(number)*0x9E3779B1)
 }
 
-// seed is where the checksum of a record at off starts. The place is part of
-// it, so a record that ends up elsewhere does not parse either.
+// seed returns the initial checksum of a record at off. It depends on the offset, so a misplaced
+// record does not parse either.
 func (s salt) seed(off int64) uint32 { return uint32(s) + uint32(off/recordAlign)*0x85EBCA6B }
 
-// record is one parsed record. Only parseRecord makes one, and it has checked
-// the sum.
+// record is a parsed record with a verified checksum. Only parseRecord creates one.
 type record struct {
 	kind  kind
 	flags uint8
@@ -64,13 +63,12 @@ type record struct {
 	body  []byte
 }
 
-// recordSize is how many bytes a record with such a body takes.
+// recordSize returns the padded size of a record with a body of the given length.
 func recordSize(body int) int {
 	return (recordHeader + body + recordAlign - 1) &^ (recordAlign - 1)
 }
 
-// sealRecord completes the record in b, whose body begins at recordHeader and
-// ends at the end of b, and pads it.
+// sealRecord fills in the header of the record in b and pads it. The body is b[recordHeader:].
 func sealRecord(b []byte, s salt, off int64, k kind, flags uint8, group id.Group) []byte {
 	binary.LittleEndian.PutUint32(b[4:], uint32(len(b)-recordHeader))
 	b[8], b[9], b[10], b[11] = byte(k), flags, 0, 0
@@ -82,8 +80,8 @@ func sealRecord(b []byte, s salt, off int64, k kind, flags uint8, group id.Group
 	return b
 }
 
-// parseLength returns the size of the record whose header is in b, or why
-// there can't be one.
+// parseLength returns the size of the record whose header is in b, or an error if the header is
+// invalid.
 func parseLength(b []byte) (int64, error) {
 	if len(b) < recordHeader {
 		return 0, fmt.Errorf("%d bytes are too few for a record", len(b))
@@ -98,8 +96,8 @@ func parseLength(b []byte) (int64, error) {
 func recordLength(b []byte) int { return int(binary.LittleEndian.Uint32(b[4:])) }
 func groupOf(b []byte) id.Group { return id.Group(binary.LittleEndian.Uint32(b[12:])) }
 
-// parseRecord parses the record at the start of b, which stands at off in its
-// segment, and returns its size.
+// parseRecord parses the record at the start of b and returns it with its size. off is the offset
+// of b in its segment.
 func parseRecord(b []byte, s salt, off int64) (record, int, error) {
 	size, err := parseLength(b)
 	if err != nil {
@@ -120,7 +118,7 @@ func parseRecord(b []byte, s salt, off int64) (record, int, error) {
 	}, int(size), nil
 }
 
-// reader takes a body apart.
+// reader decodes a record body.
 type reader struct{ unpack.Reader }
 
 func (r *reader) position() Position {
@@ -142,8 +140,8 @@ func appendHard(b []byte, h HardState) []byte {
 	return appendUint64(appendUint64(appendUint64(b, uint64(h.Term)), uint64(h.Vote)), uint64(h.Commit))
 }
 
-// DamageError says that something in the log can't be read that was once
-// acknowledged, so that what is left must not be used.
+// A DamageError reports that acknowledged data in the log is unreadable. The rest of the log must
+// not be used.
 type DamageError struct {
 	Path   string
 	Offset int64
@@ -157,25 +155,24 @@ func (e *DamageError) Error() string {
 		e.Path, e.Offset, e.Reason)
 }
 
-// scanBytes is how much of a segment is read at once.
+// scanBytes is the size of a read when scanning a segment.
 const scanBytes = 1 << 20
 
-// scanner reads the records of a segment in order, a window at a time.
+// scanner reads the records of a segment sequentially through a buffer.
 type scanner struct {
 	seg   *segment
-	limit int64 // read no further
-	off   int64 // of the next record
+	limit int64 // offset at which to stop
+	off   int64 // offset of the next record
 	buf   []byte
-	base  int64 // place of buf[0]
-	err   error // the disk's
+	base  int64 // offset of buf[0]
+	err   error // I/O error, if any
 }
 
 func newScanner(s *segment, limit int64) *scanner {
 	return &scanner{seg: s, limit: limit, off: headerBytes, base: headerBytes}
 }
 
-// window returns the bytes from off on: n of them, and perhaps more. There are
-// fewer only at the limit.
+// window returns at least n bytes starting at s.off, or fewer at the limit or after an I/O error.
 func (s *scanner) window(n int64) []byte {
 	n = min(n, s.limit-s.off)
 	have := s.base + int64(len(s.buf)) - s.off
@@ -194,9 +191,8 @@ func (s *scanner) window(n int64) []byte {
 	return s.buf[s.off-s.base:]
 }
 
-// next returns the record at off and its place, and moves on. An error says
-// why there is none; if it is the disk's, err is set. The body is valid until
-// the following call.
+// next returns the record at s.off with its location, and advances. If there is no valid record it
+// returns an error; an I/O error also sets s.err. The body is valid until the next call.
 func (s *scanner) next() (record, place, error) {
 	size, err := parseLength(s.window(recordHeader))
 	if err == nil && size > s.limit-s.off {
@@ -217,11 +213,10 @@ func (s *scanner) next() (record, place, error) {
 	return rec, p, nil
 }
 
-// commitWord is what stands at byte 4 of every commit mark: length, kind,
-// flags.
+// commitWord is the 8 bytes at offset 4 of every commit mark: length, kind and flags.
 const commitWord = commitBody | uint64(kindCommit)<<32
 
-// findCommit looks behind off for the end of a batch that proves a point.
+// findCommit searches from s.off for a commit mark that satisfies proves, and returns its offset.
 func (s *scanner) findCommit(proves func(commitMark) bool) (int64, bool) {
 	for s.off%recordAlign != 0 {
 		s.off++
@@ -248,26 +243,23 @@ func (s *scanner) findCommit(proves func(commitMark) bool) (int64, bool) {
 	return 0, false
 }
 
-// Every segment starts with a header of its own, written and synced before the
-// file gets its name. It lies within one sector, so it is there whole or not
-// at all:
+// Every segment starts with a header, which is written and synced before a new file gets its name.
+// The header lies within one sector, so it is written atomically:
 //
 //	magic  version  crc32c  log  number  zero
 //	8      4        4       8    8       32
 //
-// The sum covers the header without the sum itself. log is the identity of the
-// log, number that of the segment.
+// The checksum covers the rest of the header. log is the log ID and number is the segment number.
 const (
 	headerBytes = 64
 	magic       = "tarbwal\n"
 	version     = 1
 )
 
-// Names: a segment is called by its number. The file that is being filled with
-// zeros means nothing to Open.
+// File names. A segment is named after its number. makingName is the file being zero-filled; Open
+// removes it.
 const (
-	// SegmentSuffix ends the names of a log's files: by it a directory is known to
-	// be one.
+	// SegmentSuffix is the suffix of segment files. It identifies a directory as a log directory.
 	SegmentSuffix = ".wal"
 	makingName    = "segment.new"
 )
@@ -286,13 +278,13 @@ func parseName(name string) (uint64, bool) {
 
 // segment is one file of the log.
 //
-// Invariant: nobody reads or writes file once the segment is in pool.dead with
-// no pins, except the goroutine that recycles it.
+// Invariant: once a segment is in pool.dead with no pins, only the goroutine that recycles it
+// accesses file.
 type segment struct {
 	number uint64
 	file   File
-	size   int64 // length of the file; past it the file grows
-	end    int64 // the next record goes here
+	size   int64 // file size; writes beyond it grow the file
+	end    int64 // offset of the next record
 	live   int64 // bytes of records whose entries are still needed
 	pins   int   // readers that use file without the lock
 	salt   salt
@@ -313,10 +305,10 @@ func headerTail(logID, number uint64) []byte {
 	return appendUint64(appendUint64(b, logID), number)[:headerBytes-16]
 }
 
-// errHeader says that the bytes were never written as a header.
+// errHeader means that the bytes are not a valid segment header.
 var errHeader = errors.New("the segment header is damaged")
 
-// parseHeader returns the identities in a header.
+// parseHeader returns the log ID and the segment number in a header.
 func parseHeader(b []byte) (logID, number uint64, err error) {
 	if len(b) < headerBytes || string(b[:8]) != magic {
 		return 0, 0, errHeader

@@ -12,19 +12,15 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// Open reads the log in fs, or makes a new one there, and returns it once
-// everything in it is durable.
+// Open opens the log in fs, or creates one. It returns once all data in the log is durable.
 //
-// A torn end is cut off, but only where nothing that was acknowledged can
-// have been: each batch says up to which batch everything was durable when it
-// was written, so a bad record with such a batch behind it, or in an older
-// segment, is damage. Open then refuses with a DamageError.
+// Open discards a torn tail, but only if it cannot contain acknowledged data. Each batch records
+// the last batch that was durable when it was written. A bad record that a later batch proves
+// durable, or that is in an older segment, is corruption, and Open returns a *DamageError.
 //
-// What a killed process has written is in the page cache, and need not be on
-// the disk. To sync the same file again proves nothing: after a sync that
-// failed, the kernel takes the pages for clean, and says yes. So everything
-// that was not known to be durable is copied to a fresh segment and synced
-// there before it counts.
+// The writes of a killed process may exist only in the page cache. Syncing the same file again
+// proves nothing, because after a failed sync the kernel marks the pages clean and later syncs
+// succeed. Open therefore copies all data not known to be durable to a fresh segment and syncs it.
 func Open(fs FS, opt Options) (*Log, error) {
 	opt = opt.withDefaults()
 	if opt.SegmentBytes < minSegmentBytes || opt.SegmentBytes%recordAlign != 0 {
@@ -43,18 +39,17 @@ func Open(fs FS, opt Options) (*Log, error) {
 	return l, nil
 }
 
-// recovery is a Log that is being opened. Nobody else knows it yet, so it does
-// without the lock.
+// recovery is a Log that is being opened. It is not shared yet, so it needs no locking.
 type recovery struct {
 	*Log
-	rest    []*segment // not part of the log, by number
-	newest  *segment   // nil: there is no log yet
+	rest    []*segment // segments that are not part of the log, by number
+	newest  *segment   // nil if there is no log yet
 	summary *summary   // of newest
-	sure    int64      // newest is known to be durable up to here
-	free    [][]byte   // buffers of scanners that are done
+	sure    int64      // offset up to which newest is known to be durable
+	free    [][]byte   // reusable scanner buffers
 }
 
-// scan returns a scanner of s; done takes it back.
+// scan returns a scanner of s. Pass it to done to reuse its buffer.
 func (r *recovery) scan(s *segment, limit int64) *scanner {
 	sc := newScanner(s, limit)
 	if n := len(r.free); n > 0 {
@@ -93,8 +88,7 @@ func (r *recovery) run() error {
 	return r.confirm()
 }
 
-// openSegments opens every segment, by number, and removes what a crash has
-// left half made.
+// openSegments opens all segments in order of number and removes any unfinished spare.
 func (r *recovery) openSegments() ([]*segment, error) {
 	files, err := r.fs.List()
 	if err != nil {
@@ -133,7 +127,7 @@ func (r *recovery) openSegments() ([]*segment, error) {
 		s.salt = newSalt(logID, s.number)
 		r.mu.pool.next = max(r.mu.pool.next, s.number+1)
 		if number == s.number {
-			own = append(own, s) // else: was about to be used again
+			own = append(own, s) // otherwise it was being recycled
 		}
 	}
 	return own, nil
@@ -154,8 +148,8 @@ func (r *recovery) readHeader(s *segment) (logID, number uint64, err error) {
 	return logID, number, nil
 }
 
-// findNewest finds the last segment with a whole summary. One behind it was
-// begun and not synced, or never begun.
+// findNewest finds the last segment with a complete summary. Later segments are unused, or were
+// started but not synced.
 func (r *recovery) findNewest(segments []*segment) error {
 	for i := len(segments) - 1; i >= 0; i-- {
 		s := segments[i]
@@ -176,12 +170,12 @@ func (r *recovery) findNewest(segments []*segment) error {
 	return nil
 }
 
-// checkBegun tells a segment that was never used, or begun and not synced, from
-// one with a damaged summary. sc has stopped in it for a reason; below are
-// the segments before it.
+// checkBegun returns a *DamageError if the segment of sc has a corrupt summary, and nil if it is
+// unused or was never synced. reason is the error that stopped sc, and below lists the preceding
+// segments.
 func (r *recovery) checkBegun(sc *scanner, below []*segment, reason error) error {
 	if n := len(below); n > 0 {
-		// Only the first without a summary can have been in use.
+		// Only the first segment without a summary can have been in use.
 		before := r.scan(below[n-1], below[n-1].size)
 		_, err := readSummary(before)
 		r.done(before)
@@ -204,8 +198,7 @@ func (r *recovery) removeRest(s *segment) {
 	r.rest = slices.DeleteFunc(r.rest, func(other *segment) bool { return other == s })
 }
 
-// loadGroups builds the groups as the summary says, with the entries in
-// older segments.
+// loadGroups rebuilds the groups from the summary and indexes their entries in older segments.
 func (r *recovery) loadGroups() error {
 	locals := map[uint64]*localIndex{r.newest.number: &r.summary.carried}
 	segments := map[uint64]*segment{r.newest.number: r.newest}
@@ -252,8 +245,8 @@ func (r *recovery) misses(g id.Group, want runRange) error {
 	}
 }
 
-// loadOlder reads a whole segment that is older than the newest. Every byte of
-// it was durable before the newest was begun.
+// loadOlder reads and indexes a segment older than the newest. All of it was durable before the
+// newest segment was started.
 func (r *recovery) loadOlder(want segmentEnd) (*segment, *localIndex, error) {
 	path := r.fs.Path(segmentName(want.number))
 	i := slices.IndexFunc(r.rest, func(s *segment) bool { return s.number == want.number })
@@ -283,16 +276,15 @@ func (r *recovery) loadOlder(want segmentEnd) (*segment, *localIndex, error) {
 	return s, local, nil
 }
 
-// replay applies what follows the summary of the newest segment and returns
-// the number of the next batch. It notes how far the segment is known to be
-// durable.
+// replay applies the records after the summary of the newest segment and returns the number of the
+// next batch. It sets r.sure.
 func (r *recovery) replay() (uint64, error) {
 	s := r.newest
 	sc := r.scan(s, s.size)
 	defer r.done(sc)
 	sc.off, sc.base = r.summary.end, r.summary.end
 	seq := r.summary.ready.first
-	var ends []int64 // of the batches, from ready.first on
+	var ends []int64 // end offsets of the batches, starting with ready.first
 	var durable uint64
 	for {
 		rec, p, err := sc.next()
@@ -304,7 +296,7 @@ func (r *recovery) replay() (uint64, error) {
 		}
 		if err != nil {
 			s.end = sc.off
-			if p.bytes > 0 { // it has the right sum, so it was written so
+			if p.bytes > 0 { // the checksum is valid, so this is not a torn write
 				return 0, &DamageError{Path: r.fs.Path(s.name()), Offset: p.off, Reason: err.Error()}
 			}
 			if err := r.checkTorn(sc, seq, err); err != nil {
@@ -326,7 +318,7 @@ func (r *recovery) replay() (uint64, error) {
 		r.sure = ends[durable-first]
 	}
 	r.mu.tail.durable = durable
-	return seq + 1, nil // seq may have been begun
+	return seq + 1, nil // batch seq may have been partly written
 }
 
 // replayRecord applies one record.
@@ -361,8 +353,8 @@ func (r *recovery) replayRecord(rec record, p place) error {
 	return nil
 }
 
-// checkTorn tells a torn end from damage: a batch behind it that was written
-// when the bad one was durable proves damage.
+// checkTorn distinguishes a torn tail from corruption. It returns a *DamageError if a later batch
+// proves that batch bad was durable.
 func (r *recovery) checkTorn(sc *scanner, bad uint64, reason error) error {
 	at := sc.off
 	proof, found := sc.findCommit(func(m commitMark) bool { return m.durable >= bad })
@@ -378,10 +370,9 @@ func (r *recovery) checkTorn(sc *scanner, bad uint64, reason error) error {
 	}
 }
 
-// collectSpares gives the segments that have never been part of the log new
-// numbers: what the last use has left in it then never parses, even if that was
-// the use that a crash has cut short. Older segments that nobody needs must
-// wait if it is not certain that the newest one, which says so, is durable.
+// collectSpares recycles the segments that are not part of the log. Their new numbers invalidate
+// all old content, including writes interrupted by a crash. Obsolete older segments are kept if the
+// summary that makes them obsolete is not known to be durable.
 func (r *recovery) collectSpares() error {
 	r.mu.pool.next = max(r.mu.pool.next, 1)
 	if r.id == 0 {
@@ -401,12 +392,12 @@ func (r *recovery) collectSpares() error {
 			continue
 		}
 		if err := r.recycle(s); err != nil {
-			r.rest = rest[i:] // to be closed
+			r.rest = rest[i:] // so that closeFiles closes them
 			return err
 		}
 	}
 	for len(r.mu.pool.spares) == 0 {
-		if dead := r.mu.pool.takeDead(); dead != nil { // its room may be all there is
+		if dead := r.mu.pool.takeDead(); dead != nil { // its disk space may be all that is available
 			if err := r.remove(dead); err != nil {
 				return err
 			}
@@ -423,7 +414,7 @@ func (r *recovery) collectSpares() error {
 	return nil
 }
 
-// goOn starts a fresh segment with everything that is not known to be durable.
+// goOn starts a fresh segment and copies into it all data that is not known to be durable.
 func (r *recovery) goOn(seq uint64) error {
 	next := r.mu.pool.spares[0]
 	r.mu.pool.spares = r.mu.pool.spares[1:]
@@ -447,8 +438,8 @@ func (r *recovery) goOn(seq uint64) error {
 	return nil
 }
 
-// confirm makes the fresh segment durable, and then says so in it, so that
-// damage to its start can never pass for a torn end.
+// confirm makes the active segment durable and then writes a second batch that records this, so
+// that corruption of the earlier data cannot be mistaken for a torn tail.
 func (l *Log) confirm() error {
 	for range 2 {
 		if err := l.Append(nil); err != nil {

@@ -8,22 +8,21 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
-// A summary stands at the start of every segment and says everything about
-// every group, down to the segment that each of its entries stands in. Hence
-// the newest segment tells what is in the log; of the older ones only the
-// entries are read, and one that holds none that count is not needed, wherever
-// in the sequence it stands.
+// Every segment starts with a summary: the complete state of every group, including the segment
+// that holds each of its entries. The newest segment therefore determines the content of the log.
+// Older segments are read only for their entries, and any segment without live entries can be
+// freed, regardless of its position in the sequence.
 //
-// It is a sequence of records: carried entries, the needed segments, one
-// record for each group, ready.
+// A summary is a sequence of records: entries copied forward, the list of needed segments, one
+// record per group, and a ready mark.
 
-// segmentEnd is an older segment that is still needed and how far it counts.
+// segmentEnd identifies an older segment that is still needed, and the end of its valid data.
 type segmentEnd struct {
 	number uint64
 	end    int64
 }
 
-// runRange says in which segment the entries lo to hi of a group stand.
+// runRange identifies the segment that holds a group's entries lo to hi, inclusive.
 type runRange struct {
 	segment uint64
 	lo, hi  id.Index
@@ -153,17 +152,16 @@ func parseCommit(body []byte) (commitMark, error) {
 	return commitMark{seq: r.Uint64(), durable: r.Uint64(), first: r.Uint64()}, nil
 }
 
-// summary is the start of a segment.
+// summary is the parsed summary of a segment.
 type summary struct {
 	segments []segmentEnd
 	groups   []groupSummary
 	ready    readyMark
 	end      int64
-	carried  localIndex // what stands in the segment itself
+	carried  localIndex // entries copied into the segment before the summary
 }
 
-// readSummary reads the start of a segment. The scanner stands behind what
-// was good.
+// readSummary reads the summary at the start of a segment. It leaves sc after the last valid record.
 func readSummary(sc *scanner) (*summary, error) {
 	s := &summary{}
 	for {
@@ -204,12 +202,12 @@ func (c *summary) note(rec record, p place) (err error) {
 	return err
 }
 
-// nearlyEmpty is the part of a segment, as a divisor, below which its entries
-// are copied forward. The copying costs at most so much of what it gives free.
+// nearlyEmpty is a divisor: the entries of a segment are copied forward if they take at most
+// 1/nearlyEmpty of it. This bounds the bytes copied per byte freed.
 const nearlyEmpty = 8
 
-// carryOld copies entries out of an older segment that holds few, so that idle
-// groups pin nothing. It leaves two older segments alone: those are no burden.
+// carryOld copies the entries of a nearly empty older segment forward, so that idle groups do not
+// pin segments. It does nothing while there are fewer than two older segments.
 func (l *Log) carryOld() (bool, error) {
 	l.mu.Lock()
 	var from *segment
@@ -234,7 +232,7 @@ func (l *Log) carryOld() (bool, error) {
 	return err == nil, err
 }
 
-// wantedExtent is an extent and whose it is.
+// wantedExtent is an extent with its group.
 type wantedExtent struct {
 	group  id.Group
 	extent extent
@@ -258,8 +256,8 @@ func (l *Log) extentsInLocked(s *segment, after int64) []wantedExtent {
 	return list
 }
 
-// carry copies extents of from to the active segment, those that still count
-// by then; all of them, or while there is room in it.
+// carry copies the listed extents that are still live from the segment from to the active one.
+// Unless all is set, it skips those that do not fit.
 func (l *Log) carry(from *segment, list []wantedExtent, all bool) error {
 	for _, w := range list {
 		l.mu.Lock()
@@ -284,7 +282,7 @@ func (l *Log) carry(from *segment, list []wantedExtent, all bool) error {
 	return nil
 }
 
-// carryLocked writes those of entries that still stand in w.
+// carryLocked rewrites those of entries that are still located in w.
 func (l *Log) carryLocked(from *segment, w *wantedExtent, entries []Entry) {
 	g := l.mu.groups[w.group]
 	if g == nil {
@@ -294,7 +292,7 @@ func (l *Log) carryLocked(from *segment, w *wantedExtent, entries []Entry) {
 	if seg != from || e.off != w.extent.off {
 		return // compacted or replaced in the meantime
 	}
-	entries = entries[e.first-w.extent.first:][:e.count] // compacted or truncated at most
+	entries = entries[e.first-w.extent.first:][:e.count] // the extent can only have shrunk
 	b := entryBlock{first: e.first, term: e.term, count: e.count, list: entries}
 	c := change{flags: hasEntries, entries: b}
 	dst, p := l.takeLocked(recordSize(c.size()))

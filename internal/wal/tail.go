@@ -2,43 +2,41 @@ package wal
 
 import "fmt"
 
-// slabBytes is the usual capacity of a slab: large enough that few records
-// begin a new one, small enough that an idle log holds little memory. Where
-// segments are shorter, one of them is enough.
+// slabBytes is the usual capacity of a slab: large enough that few records start a new one, and
+// small enough that an idle log holds little memory. If segments are smaller, their size is used.
 const slabBytes = 256 << 10
 
-// slab is a stretch of a segment in memory. Bytes below len(buf) never change,
-// so they can be written and read without the lock.
+// slab is an in-memory byte range of a segment. Bytes below len(buf) never change, so they can be
+// read and written to disk without the lock.
 type slab struct {
 	seg     *segment
-	off     int64  // place of buf[0]
+	off     int64  // segment offset of buf[0]
 	buf     []byte // never grows beyond its capacity
-	written int    // handed to the file system
-	synced  int    // durable
+	written int    // bytes written to the file
+	synced  int    // bytes that are durable
 }
 
-// tail is the end of the log: what was appended, up to what is durable, and
-// some of what was before.
+// tail is the in-memory end of the log: all data that is not yet durable, and a cache of recent
+// durable data.
 type tail struct {
 	slabs  []*slab // in the order of the log, across segments
 	open   bool    // records follow the last commit mark
-	wanted bool    // a batch is wanted, even if it holds nothing
+	wanted bool    // a batch was requested, even if it is empty
 
-	ready   int64    // where the summary of the active segment ends
-	seq     uint64   // number of the batch that is being gathered
-	first   uint64   // number of the batch that active begins with
-	written uint64   // last batch that was handed to the file system
+	ready   int64    // end offset of the active segment's summary
+	seq     uint64   // number of the current batch
+	first   uint64   // number of the first batch in the active segment
+	written uint64   // last batch written to the file
 	durable uint64   // last batch that is durable
-	filled  uint64   // last batch that holds something
-	changed uint64   // the same, of those that are durable
-	dirty   *segment // written to after its last sync
+	filled  uint64   // last non-empty batch
+	changed uint64   // like filled, but at most durable
+	dirty   *segment // segment written since its last sync, or nil
 }
 
-// placeLocked finds room for a record of size bytes and returns its bytes, of
-// which the header is there and the rest is to be appended. It moves to the
-// next segment when this one is full.
+// placeLocked allocates a record of size bytes. The returned slice has the length of the header;
+// the caller appends the body. placeLocked switches to the next segment if the active one is full.
 func (l *Log) placeLocked(size int, entries bool) ([]byte, place) {
-	fresh := l.mu.active.end == l.mu.tail.ready // one that does not fit here fits nowhere
+	fresh := l.mu.active.end == l.mu.tail.ready // a record that does not fit in a fresh segment fits in none
 	if !fresh && !l.fitsLocked(int64(size)+commitSize) && l.mayRollLocked(entries) {
 		l.rollLocked()
 	}
@@ -46,7 +44,7 @@ func (l *Log) placeLocked(size int, entries bool) ([]byte, place) {
 	return l.takeLocked(size)
 }
 
-// takeLocked is placeLocked within the active segment.
+// takeLocked is like placeLocked but never leaves the active segment.
 func (l *Log) takeLocked(size int) ([]byte, place) {
 	a, t := l.mu.active, &l.mu.tail
 	var s *slab
@@ -64,7 +62,7 @@ func (l *Log) takeLocked(size int) ([]byte, place) {
 	return s.buf[n : n+recordHeader : n+size], p
 }
 
-// commitLocked ends the batch that is being gathered.
+// commitLocked ends the current batch with a commit mark.
 func (l *Log) commitLocked() {
 	t := &l.mu.tail
 	b, p := l.takeLocked(commitSize)
@@ -77,23 +75,23 @@ func (l *Log) commitLocked() {
 	t.open, t.wanted = false, false
 }
 
-// fitsLocked reports whether size more bytes belong into the active segment. A
-// log whose summary alone fills a segment has longer ones.
+// fitsLocked reports whether size more bytes fit in the active segment. The limit is at least twice
+// the size of the summary, in case the summary alone fills a segment.
 func (l *Log) fitsLocked(size int64) bool {
 	return l.mu.active.end+size <= max(l.opt.SegmentBytes, 2*l.mu.tail.ready)
 }
 
-// mayRollLocked reports whether the next segment may be taken. Otherwise the
-// active one grows: slower, but nobody waits.
+// mayRollLocked reports whether a spare may become the active segment. If not, the active segment
+// grows, which is slower but does not block.
 func (l *Log) mayRollLocked(entries bool) bool {
 	spares := len(l.mu.pool.spares)
 	if entries && !l.mu.pool.noSpace {
-		return spares > 1 // one is left for what is not an entry
+		return spares > 1 // keep one spare for records other than entries
 	}
-	return spares > 0 // hasRoomLocked has looked after the reserve
+	return spares > 0 // hasRoomLocked has already checked the reserve
 }
 
-// rollLocked ends the batch and the active segment and goes on in the next.
+// rollLocked ends the current batch and switches to the next segment.
 func (l *Log) rollLocked() {
 	if l.mu.tail.open {
 		l.commitLocked()
@@ -105,8 +103,8 @@ func (l *Log) rollLocked() {
 	l.summarizeLocked()
 }
 
-// retireLocked adds the segment that was active to the older ones, and takes
-// those out that nobody needs. They can be used again once that is durable.
+// retireLocked adds the previously active segment to the older ones and retires those without live
+// entries. They can be recycled once the next summary is durable.
 func (l *Log) retireLocked(last *segment) {
 	p := &l.mu.pool
 	candidates := append(l.mu.older, last)
@@ -128,7 +126,7 @@ func (l *Log) startLocked(next *segment) {
 	l.mu.tail.first = l.mu.tail.seq
 }
 
-// summarizeLocked writes down everything that older segments say.
+// summarizeLocked appends the summary to the active segment.
 func (l *Log) summarizeLocked() {
 	a, t := l.mu.active, &l.mu.tail
 	list := make([]segmentEnd, 0, len(l.mu.older))
@@ -149,19 +147,18 @@ func (l *Log) summarizeLocked() {
 	t.ready = a.end
 }
 
-// chunk is what one write hands to the file system.
+// chunk is the data of one write call.
 type chunk struct {
 	slab  *slab
 	bytes []byte
 	off   int64
-	end   int // of bytes, in slab.buf
+	end   int // end of bytes in slab.buf
 }
 
-// Flush ends the batch and hands everything appended to the file system. When
-// the log has moved to another segment, it also syncs the one before: of all
-// segments only the newest may have a torn end.
+// Flush ends the current batch and writes all appended data to the file system. After a segment
+// rollover it first syncs the previous segment, so that only the newest can have a torn tail.
 //
-// ErrFull means that the disk is full, and Flush may be called again.
+// Flush returns ErrFull if the disk is full. It may then be retried.
 func (l *Log) Flush() error {
 	l.mu.Lock()
 	if err := l.mu.err; err != nil {
@@ -242,9 +239,8 @@ func (l *Log) Sync() error {
 	return nil
 }
 
-// syncSegment makes what was written to s durable. If the disk turns out to be
-// full, all of it is written again by the next Flush: the file system may have
-// dropped what it could not place.
+// syncSegment syncs s. If the disk is full, the next Flush rewrites all unsynced data, because the
+// file system may have dropped the pages that it could not allocate.
 func (l *Log) syncSegment(s *segment) error {
 	err := s.file.Sync()
 	if err != nil && !isNoSpace(err) {
@@ -268,7 +264,7 @@ func (l *Log) syncSegment(s *segment) error {
 	return nil
 }
 
-// trim forgets durable slabs, the oldest first, down to keep bytes.
+// trim evicts durable slabs, oldest first, until at most keep bytes remain. It keeps the last slab.
 func (t *tail) trim(keep int) {
 	held := 0
 	for _, s := range t.slabs {

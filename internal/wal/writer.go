@@ -10,26 +10,23 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
-// retryEvery is how soon a disk that was full is tried again.
+// retryEvery is the retry interval while the disk is full.
 const retryEvery = time.Second
 
-// WriterConfig says whom a Writer tells. Its functions are called by Run, one
-// at a time, and must not block.
+// WriterConfig holds the callbacks of a Writer. Run calls them one at a time. They must not block.
 type WriterConfig struct {
-	// Done is called after each sync with the highest number whose Append, and
-	// all before it, is durable.
+	// Done is called after a sync with the highest seq up to which all Appends are durable.
 	Done func(seq uint64)
 	// Full, if not nil, is called when Log.Full changes.
 	Full func(full bool)
-	// Log is for messages; nil: none.
+	// Log receives log messages. If nil, they are discarded.
 	Log *slog.Logger
 }
 
-// Writer gives a Log its goroutines: one that writes and syncs what has been
-// appended, all of it at once, while the next batch gathers, and one that
-// makes segments ahead. It holds no data and decides nothing.
+// A Writer runs the background goroutines of a Log. One writes and syncs all appended data as a
+// batch while the next batch accumulates. The other preallocates and reclaims segments.
 //
-// Lock order: Writer.mu, then Log.mu. Neither is held over I/O.
+// Lock order: Writer.mu, then Log.mu. Neither is held during I/O.
 type Writer struct {
 	log    *Log
 	cfg    WriterConfig
@@ -38,15 +35,15 @@ type Writer struct {
 
 	mu struct {
 		sync.Mutex
-		seq     uint64     // of the last Append that is in the log
-		waiting []appended // found no room; in order
+		seq     uint64     // seq of the last Append accepted by the log
+		waiting []appended // Appends waiting for disk space, in order
 	}
 
 	// ---- owned by Run ----
-	done   uint64 // last number told to Done
-	stuck  bool   // the last batch met a full disk
-	full   bool   // last thing told to Full
-	active uint64 // segment at the last look
+	done   uint64 // last value passed to Done
+	stuck  bool   // the last batch failed because the disk was full
+	full   bool   // last value passed to Full
+	active uint64 // number of the active segment at the last check
 }
 
 type appended struct {
@@ -62,17 +59,15 @@ func NewWriter(log *Log, cfg WriterConfig) *Writer {
 	return &Writer{log: log, cfg: cfg, work: loop.NewBell(), upkeep: loop.NewBell()}
 }
 
-// Append adds ops to the log under the number seq, which must be larger than
-// any before. They can be read at once; Done tells when they are durable. It
-// does no I/O and does not wait. How much may wait to be written is the
-// caller's bound to keep: nothing here holds a caller back.
+// Append adds ops to the log under the number seq, which must be larger than all earlier ones. The
+// entries are readable immediately, and Done reports when they are durable. Append does no I/O and
+// never blocks, so the caller must limit the amount of unwritten data.
 //
-// An Append without ops is a batch of its own, which tells whether the disk
-// still answers.
+// An Append without ops causes a batch to be written, which checks that the disk still responds.
 //
-// When the disk is so full that only the reserve is left, an Append of entries
-// waits for room, with all that come after it, and keeps ops until then. A
-// caller that stops when it is told Full does not get there.
+// If only the reserve is left on a full disk, an Append with entries and all later Appends are
+// queued until there is space, and their ops are retained. A caller avoids this by not appending
+// entries after the Full callback.
 func (w *Writer) Append(seq uint64, ops []Op) {
 	w.mu.Lock()
 	if len(w.mu.waiting) > 0 || errors.Is(w.log.Append(ops), ErrFull) {
@@ -84,9 +79,9 @@ func (w *Writer) Append(seq uint64, ops []Op) {
 	w.work.Ring()
 }
 
-// Run writes until ctx is done; then it makes durable what was appended and
-// returns nil. Any other return means that the log has failed: the process
-// must stop, as nobody knows what is on its disk.
+// Run writes batches until ctx is done, then makes the appended data durable and returns nil. An
+// error means that the log has failed. The process must then stop, because the state of the disk is
+// unknown.
 func (w *Writer) Run(ctx context.Context) error {
 	ctx, stop := context.WithCancel(ctx)
 	maintained := make(chan error, 1)
@@ -127,7 +122,7 @@ func (w *Writer) write(ctx context.Context) error {
 	}
 }
 
-// batch makes durable everything that is appended by now.
+// batch writes and syncs everything appended so far.
 func (w *Writer) batch() error {
 	seq := w.admit()
 	err := w.log.Flush()
@@ -144,8 +139,8 @@ func (w *Writer) batch() error {
 	return err
 }
 
-// admit appends what has been waiting for room, as far as there is some, and
-// returns the number of the last Append in the log.
+// admit appends as many queued Appends as disk space allows, and returns the seq of the last Append
+// in the log.
 func (w *Writer) admit() uint64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -161,7 +156,7 @@ func (w *Writer) admit() uint64 {
 	return w.mu.seq
 }
 
-// tellFull reports a change of Full.
+// tellFull logs and reports a change of the disk-full state.
 func (w *Writer) tellFull() {
 	full := w.stuck || w.log.Full()
 	if full == w.full {
@@ -178,8 +173,8 @@ func (w *Writer) tellFull() {
 	}
 }
 
-// maintain makes and frees segments: when the log has moved to another one, and
-// otherwise now and then, as compaction gives segments free too.
+// maintain runs Log.Maintain after each segment rollover, and periodically because compaction also
+// frees segments.
 func (w *Writer) maintain(ctx context.Context) error {
 	retry := time.NewTicker(retryEvery)
 	defer retry.Stop()
@@ -193,7 +188,7 @@ func (w *Writer) maintain(ctx context.Context) error {
 				break
 			}
 		}
-		w.work.Ring() // Maintain may have appended, or met a full disk
+		w.work.Ring() // Maintain may have appended records or found the disk full
 		select {
 		case <-ctx.Done():
 			return nil

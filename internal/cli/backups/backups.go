@@ -1,7 +1,7 @@
-// Package backups takes backups of a running cluster, checks them and puts them back:
-// tnode backup and tnode restore.
+// Package backups implements tnode backup and tnode restore. It saves, verifies and restores
+// backups of a running cluster.
 //
-// It is a client like any other, and knows of the bytes only what package backup says.
+// It is an ordinary client of the cluster. Package backup defines the format.
 package backups
 
 import (
@@ -24,28 +24,29 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/printable"
 )
 
-// Tool takes backups and puts them back, one at a time.
+// A Tool saves, verifies and restores backups. It is not safe for concurrent use.
 type Tool struct {
-	client *client.Client // nil: it only verifies
-	notes  *os.File       // what people see meanwhile
+	client *client.Client // nil if the tool only verifies
+	notes  *os.File       // progress output
 	shown  time.Time
-	disk   backup.Disk   // of the host that serves the backup
-	users  []backup.User // that the backup saves
-	// impatient is set once a vgroup has been given up. The tool has then waited for a
-	// failover already, and does not wait again for each further vgroup.
+	disk   backup.Disk   // data disk of the host that serves the backup
+	users  []backup.User // users to include in the backup
+	// impatient is set once a vgroup has been skipped. The tool has then already waited for a
+	// failover, and does not wait again for each remaining vgroup.
 	impatient bool
 }
 
-// New makes a tool that tells its progress to notes, from moment to moment if that is a
-// terminal. Without a client it can verify, no more.
+// New returns a Tool that writes progress to notes, with live updates if notes is a terminal.
+// If c is nil, only Verify may be called.
 func New(c *client.Client, notes *os.File) *Tool { return &Tool{client: c, notes: notes} }
 
+// live reports whether progress goes to a terminal.
 func (t *Tool) live() bool { return term.IsTerminal(int(t.notes.Fd())) }
 
-// showEvery is how often a terminal shows how far a part has come.
+// showEvery is the minimum interval between progress updates.
 const showEvery = 200 * time.Millisecond
 
-// progress shows how far a part has come, where somebody looks.
+// progress updates the progress line for p, if the output is a terminal.
 func (t *Tool) progress(p backup.Part) {
 	if !t.live() || time.Since(t.shown) < showEvery {
 		return
@@ -63,7 +64,7 @@ func (t *Tool) progress(p backup.Part) {
 	fmt.Fprintf(t.notes, "\r\x1b[K%.79s", fmt.Sprintf("%s of %s, vgroup %d", text, screen.Printable(p.Shard.Database), p.Shard.Group))
 }
 
-// say prints a line that stays.
+// say prints a permanent line in place of the progress line.
 func (t *Tool) say(format string, args ...any) {
 	if t.live() {
 		fmt.Fprint(t.notes, "\r\x1b[K")
@@ -71,7 +72,7 @@ func (t *Tool) say(format string, args ...any) {
 	fmt.Fprintf(printable.NewWriter(t.notes), format+"\n", args...)
 }
 
-// line is what there is to say of a part.
+// line returns a one-line summary of a part.
 func line(p backup.Part) string {
 	return fmt.Sprintf("%s, vgroup %d: %s, %s MB, as of %s", p.Shard.Database, p.Shard.Group,
 		rowsOfTables(p.Rows, p.Tables), grouped(p.Bytes/1e6), p.Shard.Taken.Local().Format(time.DateTime))
@@ -81,7 +82,7 @@ func rowsOfTables(rows, tables uint64) string {
 	return screen.Count(grouped(rows), "row") + " of " + screen.Count(grouped(tables), "table")
 }
 
-// grouped is a number as people read it: 1,234,567.
+// grouped formats n with thousands separators: 1,234,567.
 func grouped(n uint64) string {
 	s := fmt.Sprint(n)
 	for at := len(s) - 3; at > 0; at -= 3 {
@@ -90,7 +91,7 @@ func grouped(n uint64) string {
 	return s
 }
 
-// sum is the rows and tables of several parts.
+// sum returns the total numbers of tables and rows in parts.
 func sum(parts []backup.Part) (tables, rows uint64) {
 	for _, p := range parts {
 		tables, rows = tables+p.Tables, rows+p.Rows
@@ -98,7 +99,7 @@ func sum(parts []backup.Part) (tables, rows uint64) {
 	return tables, rows
 }
 
-// incomplete returns an error that lists what a backup lacks, or nil if the list is empty.
+// incomplete returns an error that lists the data missing from a backup, or nil if lacks is empty.
 func incomplete(lacks []string, remedy string) error {
 	if len(lacks) == 0 {
 		return nil
@@ -119,10 +120,10 @@ func gapLines(gaps []backup.Gap, c Choice) (lines []string) {
 	return lines
 }
 
-// finish closes what was written, after err or for good.
+// finish closes f. It returns err if that is not nil, and the error from Close otherwise.
 func finish(f io.Closer, err error) error { return cmp.Or(err, f.Close()) }
 
-// Verify reads all of a backup, down to each value. The error lists what is missing or damaged.
+// Verify reads a backup and decodes every value. The error lists missing and damaged data.
 func (t *Tool) Verify(from string) error {
 	in, err := t.open(from, Choice{})
 	if err != nil {
@@ -159,7 +160,7 @@ func (t *Tool) LoadUsers(ctx context.Context, from string) error {
 		return err
 	}
 	defer in.close()
-	if in.stream != nil { // the users are at its end
+	if in.stream != nil { // the users are at the end of the stream
 		if err := in.walkStream(func(backup.Frame, backup.Part) error { return nil }); err != nil {
 			return err
 		}

@@ -23,8 +23,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/mounts"
 )
 
-// A backup in a directory is the bytes of the stream, cut into files: one for each vgroup,
-// its day files, and the end. Each gets its name when it is whole and durable, the end last.
+// A backup directory holds the bytes of the stream format, split into files: one file per vgroup,
+// its day files, and the trailer (wholeName). Each file is renamed into place once it is complete
+// and durable. The trailer is written last.
 const (
 	wholeName  = "whole"
 	partPrefix = "vgroup-"
@@ -33,7 +34,7 @@ const (
 
 func partName(g id.Group) string { return fmt.Sprint(partPrefix, g) }
 
-// fileNames are those of a vgroup and its days, in the order of the stream.
+// fileNames returns the names of a vgroup's file and its day files, in stream order.
 func fileNames(p backup.Part) []string {
 	names := []string{partName(p.Shard.Group)}
 	for _, days := range splitDays(p.Days, maxFileDays) {
@@ -42,16 +43,16 @@ func fileNames(p backup.Part) []string {
 	return names
 }
 
-// ownName matches what a backup writes before it is whole. Nothing else is ever removed.
+// ownName matches the files that a backup writes. prune removes no other files.
 var ownName = regexp.MustCompile(`^(vgroup-\d+(\.\d{4}-\d\d-\d\d){0,2}|whole)(\.\d+\.unfinished)?$`)
 
-// keep writes a file that is there as a whole or not at all.
+// keep writes the file name in dir atomically and durably.
 func (t *Tool) keep(dir, name string, write func(io.Writer) error) error {
 	f, err := os.CreateTemp(dir, name+".*"+unfinished)
 	if err != nil {
 		return fmt.Errorf("write backup: %w", err)
 	}
-	defer os.Remove(f.Name()) // does nothing once it has its name
+	defer os.Remove(f.Name()) // a no-op after the rename
 	to := bufio.NewWriterSize(t.guard(f), 64<<10)
 	if err = write(to); err == nil {
 		err = to.Flush()
@@ -91,8 +92,8 @@ func (g *guardedFile) Write(b []byte) (int, error) {
 	return g.file.Write(b)
 }
 
-// claim makes a directory if need be, and keeps other backups out until the lock is closed. What it
-// lies in has to be there: else a disk that is not mounted would fill the one below.
+// claim creates dir if necessary and locks it against other backups until lock is closed. The
+// parent directory must exist. Otherwise a missing mount would fill the file system below it.
 func claim(dir string) (lock io.Closer, err error) {
 	absolute, err := filepath.Abs(dir)
 	if err != nil {
@@ -111,7 +112,7 @@ func claim(dir string) (lock io.Closer, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("write backup: %w", err)
 	}
-	// Any other error is of a file system that locks no directories: it gets its backup.
+	// Any other error means that the file system cannot lock directories. Continue without a lock.
 	if err := syscall.Flock(int(d.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); errors.Is(err, syscall.EWOULDBLOCK) {
 		return nil, finish(d, fmt.Errorf("another tnode backup is writing to %s: wait for it to end", dir))
 	}
@@ -135,7 +136,8 @@ func checkUnused(dir string) error {
 	return nil
 }
 
-// prune removes what an interrupted backup or the base has left and this one does not have.
+// prune removes files, left by an interrupted backup or inherited from the base, that parts do
+// not need.
 func prune(dir string, parts []backup.Part) error {
 	files, err := os.ReadDir(dir)
 	if err != nil {
@@ -246,7 +248,8 @@ func expired(paths []string, count int) (old []string) {
 	for _, path := range slices.Backward(paths) {
 		w, err := readWhole(path)
 		complete := err == nil && len(w.Missing) == 0
-		// If the "whole" file is unreadable, the backup is kept like a complete one, but does not count as one.
+		// A backup whose trailer is unreadable is kept like a complete one, but does not count
+		// as one.
 		if newerComplete >= count || newer >= count && len(w.Missing) > 0 {
 			old = append(old, path)
 		}
@@ -257,6 +260,8 @@ func expired(paths []string, count int) (old []string) {
 	return old
 }
 
+// remove deletes a backup of a series. It renames the backup first, so that a crash cannot leave
+// a partial backup in the series.
 func remove(path string) error {
 	removed := filepath.Join(filepath.Dir(path), removedName)
 	if err := os.RemoveAll(removed); err != nil {
@@ -273,7 +278,7 @@ func remove(path string) error {
 // names, so these limits are not part of the format.
 const (
 	maxFileDays = 512     // a power of two
-	maxFileRows = 1 << 16 // of a file with several days; bounds what one changed row rewrites
+	maxFileRows = 1 << 16 // for a file with several days; limits the rewrite after one row changes
 	minFileDays = 8       // ranges with fewer days get one file per day, which later backups can share
 )
 

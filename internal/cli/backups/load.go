@@ -22,8 +22,8 @@ import (
 )
 
 // Load restores a backup. If the backup lacks some of the chosen data or has damaged files, or
-// a database cannot be created, Load restores the rest and returns an error that lists what
-// is missing.
+// a database cannot be created, Load restores the rest and returns an error that lists the
+// missing data.
 func (t *Tool) Load(ctx context.Context, from string, c Choice) error {
 	in, err := t.open(from, c)
 	if err != nil {
@@ -71,7 +71,7 @@ func (t *Tool) Load(ctx context.Context, from string, c Choice) error {
 // all restores the chosen data, and fails if a chosen database or table is not in the backup.
 func (l *load) all(ctx context.Context, in *source) error {
 	err := in.walk(func(f backup.Frame, p backup.Part) error { return l.frame(ctx, f, p) })
-	if err != nil || len(l.failed) > 0 { // a skipped database may have what was chosen
+	if err != nil || len(l.failed) > 0 { // the chosen tables may be in a skipped database
 		return err
 	}
 	if err := l.choice.fits(l.parts); err != nil {
@@ -85,34 +85,34 @@ func (l *load) all(ctx context.Context, in *source) error {
 	return nil
 }
 
-// atOnce is how many frames are on their way into the cluster.
+// atOnce is the maximum number of frames in flight to the cluster.
 const atOnce = 4
 
-// load is one Load.
+// load is the state of one call of Load.
 type load struct {
 	tool    *Tool
 	choice  Choice
-	ready   map[string]bool                  // databases that are there
-	created map[string]bool                  // those of them that it has made
+	ready   map[string]bool                  // target databases known to exist
+	created map[string]bool                  // databases created by this restore
 	failed  map[string]error                 // databases that could not be created, by their name in the backup
-	defined map[sql.TableName]*backup.Stable // super tables that are there
-	parts   []backup.Part                    // that were put back
-	found   map[string]bool                  // of Choice.Tables
+	defined map[sql.TableName]*backup.Stable // super tables known to exist
+	parts   []backup.Part                    // restored parts
+	found   map[string]bool                  // names in Choice.Tables found so far
 
-	tables, rows uint64        // that were sent
-	stored       atomic.Uint64 // of these rows
+	tables, rows uint64        // numbers sent
+	stored       atomic.Uint64 // rows that the cluster stored
 
-	// Of the part at hand:
+	// State of the current part.
 	skip    bool
 	stables map[string]backup.Stable
-	to      string // the database
+	to      string // target database
 	path    string
-	unit    sql.Precision // of its timestamps
+	unit    sql.Precision // timestamp precision
 	sending *errgroup.Group
-	during  context.Context //nolint:containedctx // of sending
+	during  context.Context //nolint:containedctx // the context of the sending group
 }
 
-// frame puts one frame back.
+// frame restores one frame.
 func (l *load) frame(ctx context.Context, f backup.Frame, part backup.Part) error {
 	if f.Kind == backup.KindShard {
 		return l.begin(ctx, part.Shard)
@@ -176,7 +176,7 @@ func (l *load) send(ctx context.Context, f backup.Frame) error {
 	return nil
 }
 
-// wants reports whether a name is one of those that are wanted.
+// wants reports whether name is in Choice.Tables, and records it as found if so.
 func (l *load) wants(name string) bool {
 	wanted := slices.Contains(l.choice.Tables, name)
 	l.found[name] = l.found[name] || wanted
@@ -208,7 +208,7 @@ func (l *load) pick(ctx context.Context, f backup.Frame) (backup.Frame, error) {
 	return backup.Pack(tables)
 }
 
-// wait waits for what is on its way.
+// wait waits for the frames in flight and returns the first error.
 func (l *load) wait() error {
 	if l.sending == nil {
 		return nil
@@ -218,7 +218,8 @@ func (l *load) wait() error {
 	return err
 }
 
-// begin makes sure that the database of a part is there. If it cannot be created, its parts are skipped.
+// begin starts a part and creates its database if necessary. If the database cannot be created,
+// all its parts are skipped.
 func (l *load) begin(ctx context.Context, s backup.Shard) error {
 	if l.skip = !l.choice.takes(s.Database) || l.failed[s.Database] != nil; l.skip {
 		return nil
@@ -244,7 +245,7 @@ func (l *load) begin(ctx context.Context, s backup.Shard) error {
 	return nil
 }
 
-// stable makes sure that a super table is there. Every part has all of its database.
+// stable creates a super table if necessary. Every part repeats all super tables of its database.
 func (l *load) stable(ctx context.Context, s backup.Stable) error {
 	name := sql.TableName{Database: l.to, Name: s.Name}
 	if l.defined[name] != nil {
@@ -258,8 +259,9 @@ func (l *load) stable(ctx context.Context, s backup.Stable) error {
 	return nil
 }
 
-// unite gives a super table what a later part has more: it was altered while the backup was taken.
-// One that was there before is left alone, as its writers count on its columns.
+// unite merges s, the definition in a later part, into an existing super table. The two differ if
+// the table was altered during the backup. unite changes nothing in a database that existed before
+// the restore, because its writers rely on the columns.
 func (l *load) unite(ctx context.Context, name sql.TableName, s backup.Stable) error {
 	if !l.created[name.Database] {
 		return nil
@@ -274,17 +276,17 @@ func (l *load) unite(ctx context.Context, name sql.TableName, s backup.Stable) e
 	return nil
 }
 
-// Choice says what is put back, and where. Names are taken letter for letter.
+// A Choice selects the data to restore and its destination. Names must match exactly.
 type Choice struct {
-	Databases []string // of those in the backup; none: all
-	Tables    []string // of those, by their own name or that of their super table; none: all
-	As        string   // another name, of one database
-	Replica   int      // of databases that are created; zero: as they had
+	Databases []string // databases to restore; empty means all
+	Tables    []string // names of tables or super tables; empty means all
+	As        string   // new name for a single database
+	Replica   int      // replica count of created databases; zero keeps the original
 	// Only rows with timestamps in [From, To) are restored. A zero time is no bound.
 	From, To time.Time
-	// Without one of these a database that exists is left alone.
+	// An existing database is not changed unless Merge or Overwrite is set.
 	Merge     bool // only absent cells are written
-	Overwrite bool // the rows of the backup win
+	Overwrite bool // the backup's values replace existing ones
 }
 
 func (c *Choice) takes(database string) bool {
@@ -314,7 +316,7 @@ func (c *Choice) filters() bool { return len(c.Tables) > 0 || !c.From.IsZero() |
 
 var errSeveral = errors.New("--as names one database, and the backup has several: --database says which")
 
-// fits reports why these parts are not what was chosen.
+// fits returns an error if parts lack a chosen database, or span several databases while As is set.
 func (c *Choice) fits(parts []backup.Part) error {
 	has := map[string]bool{}
 	for _, p := range parts {
@@ -331,7 +333,7 @@ func (c *Choice) fits(parts []backup.Part) error {
 	return nil
 }
 
-// target is the statement that creates the database for a part.
+// target returns the statement that creates the database for a part.
 func (c *Choice) target(s backup.Shard) (*sql.CreateDatabase, error) {
 	parsed, err := sql.Parse("CREATE DATABASE d " + s.Options)
 	if err != nil {
@@ -359,7 +361,7 @@ func (c *Choice) target(s backup.Shard) (*sql.CreateDatabase, error) {
 	return q, nil
 }
 
-// check finds what would stop a restore of these parts halfway.
+// check detects, before anything is written, errors that would abort the restore of parts.
 func (l *load) check(ctx context.Context, parts []backup.Part) error {
 	if err := l.choice.fits(parts); err != nil {
 		return err
@@ -376,7 +378,7 @@ func (l *load) check(ctx context.Context, parts []backup.Part) error {
 	return nil
 }
 
-// exists reports whether a database is there. It fails if the restore may not use or create it.
+// exists reports whether a database exists. It fails if the restore may not use or create it.
 func (l *load) exists(ctx context.Context, q *sql.CreateDatabase) (bool, error) {
 	names, err := l.tool.client.Query(ctx, "SHOW DATABASES")
 	if err != nil {
@@ -392,7 +394,7 @@ func (l *load) exists(ctx context.Context, q *sql.CreateDatabase) (bool, error) 
 	if err != nil {
 		return true, err
 	}
-	// Timestamps are numbers: in another precision they would be other times.
+	// Timestamps are integers, so a different precision would change their meaning.
 	if _, has, _ := strings.Cut(shown.Text(0, 1), " PRECISION '"); !strings.HasPrefix(has, q.Options.Precision.String()) {
 		return true, fmt.Errorf("database %s has the precision %.2s, the backup %s: --as puts the backup beside it under another name", q.Name, has, q.Options.Precision)
 	}
@@ -443,12 +445,12 @@ If neither cluster has it, repeat this restore with --merge. To read the backup 
 
 const codeFewDnodes = 0x0334
 
-// create creates a database, or finds that it may use the one there is.
+// create creates a database, unless it exists and the restore may use it.
 func (l *load) create(ctx context.Context, q *sql.CreateDatabase) error {
 	if there, err := l.exists(ctx, q); there || err != nil {
 		return err
 	}
-	q.Restored = true // only now: the refusals above print q as the statement for an empty database
+	q.Restored = true // set late: errors from exists print q as the statement for an empty database
 	_, err := l.tool.client.Exec(ctx, q.String())
 	l.created[q.Name] = err == nil
 	if refused, ok := errors.AsType[*client.Error](err); ok && refused.Code == codeFewDnodes {

@@ -21,8 +21,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// Save takes a backup of these databases, or of all, into a directory. base is an earlier
-// backup whose unchanged days it shares, or empty.
+// Save writes a backup of databases to dir. An empty list means all databases. If base is not
+// empty, it names an earlier backup, whose unchanged days the new one shares.
 //
 // If some vgroups cannot be read, Save finishes a restorable backup of the others and
 // returns an error that lists the missing ones.
@@ -114,7 +114,7 @@ func (t *Tool) saveEach(shards []backup.Shard, save func(backup.Shard) (p backup
 	return w, nil
 }
 
-// note tells the cluster which databases were saved without a gap.
+// note records in the cluster which databases were saved completely.
 func (t *Tool) note(ctx context.Context, w backup.Whole) error {
 	var names []string
 	for _, p := range w.Parts {
@@ -140,7 +140,7 @@ func (t *Tool) saved(ctx context.Context, w backup.Whole) error {
 	return t.report(w.Parts, gapLines(w.Missing, Choice{}), "Everything else was saved and can be restored. Check tnode status, then take another backup.")
 }
 
-// report prints what a backup holds, and returns an error if it lacks anything.
+// report prints the totals of a backup, and returns an error if data is missing.
 func (t *Tool) report(parts []backup.Part, lacks []string, remedy string) error {
 	tables, rows := sum(parts)
 	state := "is whole:"
@@ -151,6 +151,7 @@ func (t *Tool) report(parts []backup.Part, lacks []string, remedy string) error 
 	return incomplete(lacks, remedy)
 }
 
+// end writes the trailer of a backup, with the current time.
 func end(to io.Writer, w backup.Whole) error {
 	w.Taken = time.Now().UTC().Truncate(time.Second)
 	b, err := w.Append(nil)
@@ -163,7 +164,7 @@ func end(to io.Writer, w backup.Whole) error {
 	return nil
 }
 
-// shards asks which parts a backup has, and notes the host's data disk and the users.
+// shards returns the vgroups to back up. It also stores the host's data disk and the users in t.
 func (t *Tool) shards(ctx context.Context, databases []string) ([]backup.Shard, error) {
 	answer, err := t.client.Get(ctx, "/api/v1/backup?"+url.Values{"database": databases}.Encode())
 	if err != nil {
@@ -181,11 +182,11 @@ func (t *Tool) shards(ctx context.Context, databases []string) ([]backup.Shard, 
 	return list.Shards, nil
 }
 
-// partTries is how often a vgroup is asked for because its host has gone away.
+// partTries is the maximum number of requests for a vgroup whose connection keeps breaking.
 const partTries = 10
 
-// saveGroup puts a vgroup into a directory as it is now. Only the days that neither the
-// directory nor the base has are sent.
+// saveGroup saves the current state of a vgroup in dir. It downloads only the days that are in
+// neither dir nor the base.
 func (t *Tool) saveGroup(ctx context.Context, s backup.Shard, dir string, bases []string) (backup.Part, error) {
 	if err := t.inherit(ctx, dir, bases, s.Group); err != nil {
 		return backup.Part{}, err
@@ -206,10 +207,10 @@ func (t *Tool) saveGroup(ctx context.Context, s backup.Shard, dir string, bases 
 	}
 }
 
-// An incremental backup is one that begins with the days of its base, as an interrupted one
-// begins with its own.
+// An incremental backup starts from the day files of its base, in the same way that a resumed
+// backup starts from its own.
 //
-// Invariant: a file that has its name is replaced or removed, never written to: another
+// Invariant: a file with its final name is replaced or removed, but never modified, because another
 // backup may share it.
 
 // inherit links or copies the days of a vgroup into dir, from the newest of the bases that
@@ -263,14 +264,15 @@ type stock struct {
 	files map[string][]backup.Day // the contents of each undamaged file, by name
 }
 
-// storedDay is the part of a day and its place.
+// storedDay is the part of one day and its location on disk.
 type storedDay struct {
 	backup.Part
 	path   string
 	offset int64
 }
 
-// soundDays reads the days that a directory has of a group, so that no damage is handed down.
+// soundDays verifies the day files of a vgroup in dir and returns the intact days. The check keeps
+// damage in a base from spreading to newer backups.
 func (t *Tool) soundDays(ctx context.Context, dir string, g id.Group) (stock, error) {
 	s := stock{map[backup.Day]storedDay{}, map[string][]backup.Day{}}
 	names, err := dayFiles(dir, g)
@@ -299,7 +301,7 @@ func (t *Tool) soundDays(ctx context.Context, dir string, g id.Group) (stock, er
 	return s, nil
 }
 
-// readFile checks the one part that a vgroup's own file holds.
+// readFile verifies and returns the single part in a vgroup's own file.
 func readFile(name string) (backup.Part, error) {
 	f, err := os.Open(name)
 	if err != nil {
@@ -317,14 +319,13 @@ func readFile(name string) (backup.Part, error) {
 	return p, nil
 }
 
-// errCut is a connection that has ended early.
+// errCut reports that a download ended early.
 var errCut = errors.New("the connection broke (if the host runs, its log says why)")
 
-// store puts one file of a backup in its place, under the name that it has in a directory.
+// store writes one file of a backup. name is the name that the file has in a backup directory.
 type store func(name string, write func(io.Writer) error) error
 
-// fetch copies a vgroup from a host, without the days that are there already, and checks it on
-// the way.
+// fetch downloads and verifies a vgroup. The host omits the days that are listed in there.
 func (t *Tool) fetch(ctx context.Context, s backup.Shard, there stock, put store) (backup.Part, error) {
 	known := backup.Known{}
 	for d := range there.days {
@@ -373,7 +374,7 @@ type download struct {
 	unchanged uint64      // rows that were not sent
 }
 
-// file stores a day file, unless it is there already with exactly these days.
+// file stores a day file, unless it already exists with exactly these days.
 func (d *download) file(name string, days []backup.Day, put store) error {
 	sent := func(day backup.Day) bool { return !d.known[day.Digest] }
 	if slices.Equal(d.there.files[name], days) && !slices.ContainsFunc(days, sent) {
@@ -425,7 +426,7 @@ func copyPart(to io.Writer, from io.Reader, progress func(backup.Part)) (backup.
 	return p, nil
 }
 
-// sink remembers that it was the writer who failed.
+// sink is a writer that keeps its first error, to distinguish write errors from read errors.
 type sink struct {
 	to  io.Writer
 	err error

@@ -22,14 +22,15 @@ type source struct {
 	dir    string
 	parts  []backup.Part // the wanted vgroups of a directory; nil for a stream
 	users  []backup.User // of a stream, known only once it has been read
-	lacks  []string      // what is missing from the wanted databases, as far as is known yet
+	lacks  []string      // data found missing from the chosen databases so far
 }
 
-// visitor receives a frame, and its vgroup as far as it has been read.
+// visitor receives a frame and the totals of its vgroup so far.
 type visitor func(backup.Frame, backup.Part) error
 
-// open opens a backup: a directory, the newest of a series, a file that was a stream, or "-",
-// which is standard input. Of a directory only the chosen databases and days are read.
+// open opens a backup. from is a backup directory, a series (whose newest backup is used), a
+// stream saved to a file, or "-" for standard input. In a directory, only the chosen databases and
+// days are read.
 func (t *Tool) open(from string, c Choice) (*source, error) {
 	s := &source{choice: c}
 	if from == "-" {
@@ -53,7 +54,7 @@ func (t *Tool) open(from string, c Choice) (*source, error) {
 		t.say("The newest backup there is %s.", s.dir)
 	}
 	whole, err := readWhole(s.dir)
-	if err != nil { // salvage what is there; the caller reports s.lacks and fails
+	if err != nil { // salvage the readable parts; the caller reports s.lacks and fails
 		if whole.Parts = findParts(s.dir); len(whole.Parts) > 0 {
 			s.lacks, err = []string{fmt.Sprintf("the users, and the list of vgroups, so some may be missing: %v", err)}, nil
 		}
@@ -84,7 +85,7 @@ func findParts(dir string) (parts []backup.Part) {
 	return parts
 }
 
-// readWhole reads the end of the backup in a directory.
+// readWhole reads the trailer of the backup in dir.
 func readWhole(dir string) (backup.Whole, error) {
 	b, err := os.ReadFile(filepath.Join(dir, wholeName))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -183,6 +184,7 @@ type groupReader struct {
 	read  backup.Part // totals of the files that have been read
 }
 
+// lose records data that could not be read.
 func (g *groupReader) lose(what string, cause error) {
 	g.lacks = append(g.lacks, fmt.Sprintf("%s, vgroup %d: %s: %v", g.read.Shard.Database, g.read.Shard.Group, what, cause))
 }

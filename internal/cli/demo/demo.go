@@ -1,8 +1,11 @@
-// Package demo runs an arbitrator and two data hosts on this machine, writes to
-// them while it kills them in turn, and counts what is left. Or it adds two
-// more hosts, and shows how the data spreads. Or it joins two clusters, and kills one.
+// Package demo implements tnode demo, which runs one of three scenarios on this machine:
 //
-// It holds no rule of the product: it sees what any client sees.
+//   - By default it writes to two data hosts with an arbitrator, kills each process in turn, and
+//     verifies that no acknowledged row is lost.
+//   - With Config.Grow it adds two hosts under load and shows how the data is rebalanced.
+//   - With Config.Pair it joins two clusters by pipes and kills one of them.
+//
+// The demo observes the clusters only through their client interfaces.
 package demo
 
 import (
@@ -21,26 +24,26 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
-// Config says how the demo runs.
+// Config configures the demo.
 type Config struct {
-	Grow   bool // add two hosts instead of killing any; there is no live view of that
-	Pair   bool // join two clusters by pipes, and kill one of them; no live view either
-	Single bool // with Pair: each is one host
-	Keep   bool // leave the cluster running when the story is told
-	// Out takes a line for each thing that happens. A terminal gets a live view
-	// first, and the lines when that ends.
+	Grow   bool // add two hosts instead of killing any; no live view
+	Pair   bool // join two clusters by pipes and kill one of them; no live view
+	Single bool // with Pair, run each cluster as a single host
+	Keep   bool // leave the cluster running after a successful demo
+	// Out receives one line per event. If it is a terminal, the demo shows a live view and prints
+	// the lines when the view ends.
 	Out io.Writer
 }
 
-// How long the demo waits before it calls something failed.
+// Timeouts and pauses of the demo.
 const (
 	startWithin   = 15 * time.Second
 	failOver      = 10 * time.Second
 	catchUpWithin = 20 * time.Second
-	calm          = 2 * time.Second // of undisturbed writing between two blows
+	calm          = 2 * time.Second // undisturbed writing between two kills
 )
 
-// story is one run of the demo.
+// story is the state of one demo run.
 type story struct {
 	config  Config
 	rig     *rig
@@ -50,8 +53,8 @@ type story struct {
 	machine *machine
 }
 
-// Run runs the demo and cleans up, also when ctx ends early. It returns an
-// error if anything that was acknowledged is not there at the end.
+// Run runs the demo and cleans up, even if ctx ends early. It returns an error if an acknowledged
+// row is missing at the end.
 func Run(ctx context.Context, config Config) (err error) {
 	dir, err := os.MkdirTemp("", "tarbitrator-demo-")
 	if err != nil {
@@ -72,7 +75,7 @@ func Run(ctx context.Context, config Config) (err error) {
 	c := client.DefaultConfig()
 	c.EndPoints = []string{s.rig.hosts[0].http, s.rig.hosts[1].http}
 	c.TryTimeout = time.Second
-	if config.Grow { // nobody dies: to repeat a slow write would only add load
+	if config.Grow { // no process is killed, so retrying a slow write would only add load
 		c.TryTimeout, c.Timeout = stuckAfter, stuckAfter
 	}
 	if s.client, err = client.New(c); err != nil {
@@ -93,8 +96,8 @@ func Run(ctx context.Context, config Config) (err error) {
 	return err
 }
 
-// leave cleans up. What is left behind, because it is wanted or to find out what
-// went wrong, is said.
+// leave stops the processes and removes dir. With Config.Keep, a successful run leaves both. A
+// failed run leaves dir for diagnosis. In both cases leave prints the location.
 func (s *story) leave(ctx context.Context, dir string, err error) error {
 	if s.config.Keep && err == nil {
 		query := "SELECT COUNT(*), AVG(cpu_percent) FROM demo.machine"
@@ -114,7 +117,7 @@ func (s *story) leave(ctx context.Context, dir string, err error) error {
 
 func (s *story) say(format string, args ...any) { s.journal.say(format, args...) }
 
-// tell is the story: bootstrap, load, three deaths, verdict.
+// tell runs the default scenario: bootstrap, write load, three kills and verification.
 func (s *story) tell(ctx context.Context) error {
 	schema := []string{"CREATE DATABASE demo REPLICA 2", createMachine}
 	for w := range writers {
@@ -135,7 +138,7 @@ func (s *story) tell(ctx context.Context) error {
 	return s.verdict(ctx)
 }
 
-// bootstrap starts the three processes and makes them a cluster with a database.
+// bootstrap starts the three processes, forms a cluster and executes the schema statements.
 func (s *story) bootstrap(ctx context.Context, schema ...string) error {
 	if err := s.start(s.rig.arbitrator, s.rig.hosts[0], s.rig.hosts[1]); err != nil {
 		return err
@@ -169,7 +172,7 @@ func (s *story) start(processes ...*process) error {
 	return nil
 }
 
-// exec runs statements and shows them.
+// exec executes statements and prints them.
 func (s *story) exec(ctx context.Context, statements ...string) error {
 	for _, statement := range statements {
 		if _, err := s.client.Exec(ctx, statement); err != nil {
@@ -180,7 +183,7 @@ func (s *story) exec(ctx context.Context, statements ...string) error {
 	return nil
 }
 
-// paired waits until both hosts and the arbitrator hold the metadata together.
+// paired waits until both hosts replicate the metadata and all three machines are ready.
 func (s *story) paired(ctx context.Context) error {
 	return await(ctx, "host B joins and the arbitrator answers", startWithin, func(ctx context.Context) (bool, error) {
 		mnodes, err := s.client.Query(ctx, "SHOW MNODES")
@@ -209,8 +212,8 @@ func all(rows *client.Rows, column string, values ...string) bool {
 	return true
 }
 
-// blows kills the master, the arbitrator and the other host, one at a time, and
-// waits for the cluster to be whole again in between.
+// blows kills the master, the arbitrator and then the other host. It waits for the cluster to
+// recover after each kill.
 func (s *story) blows(ctx context.Context) error {
 	if err := s.whole(ctx); err != nil {
 		return err
@@ -232,7 +235,7 @@ func (s *story) blows(ctx context.Context) error {
 	return nil
 }
 
-// blow kills one process, measures what clients felt, and brings it back.
+// blow kills one process, measures the write stall, and restarts the process.
 func (s *story) blow(ctx context.Context, p *process) error {
 	role := "the master"
 	if p == s.rig.arbitrator {
@@ -269,7 +272,7 @@ func (s *story) blow(ctx context.Context, p *process) error {
 	return s.write(ctx)
 }
 
-// write lets the load run undisturbed for a while and says how far it is.
+// write lets the load run undisturbed for calm and prints the number of acknowledged rows.
 func (s *story) write(ctx context.Context) error {
 	if loop.Pause(ctx, calm) != nil {
 		return ctx.Err()
@@ -282,8 +285,8 @@ func (s *story) write(ctx context.Context) error {
 	return nil
 }
 
-// whole waits until every group has both replicas in sync, a shut feed, and all
-// processes answer.
+// whole waits until every group has both replicas in sync, the arbitrator is idle, and all
+// processes respond.
 func (s *story) whole(ctx context.Context) error {
 	return await(ctx, "both hosts in sync and the feed shut", catchUpWithin, func(ctx context.Context) (bool, error) {
 		groups, err := s.client.Query(ctx, "SHOW demo.VGROUPS")
@@ -302,7 +305,7 @@ func (s *story) whole(ctx context.Context) error {
 	})
 }
 
-// master is the host that leads the groups of the database.
+// master returns the host that leads all vgroups of the database.
 func (s *story) master(ctx context.Context) (*process, error) {
 	groups, err := s.client.Query(ctx, "SHOW demo.VGROUPS")
 	if err != nil {
@@ -316,7 +319,7 @@ func (s *story) master(ctx context.Context) (*process, error) {
 	return nil, errors.New("find the master: no host leads all groups")
 }
 
-// logTail bounds what of a log is quoted.
+// logTail is the maximum number of log bytes quoted in an error.
 const logTail = 2 << 10
 
 // withLog adds the end of a process's log to an error.
@@ -331,7 +334,7 @@ func (s *story) withLog(err error, p *process) error {
 	return fmt.Errorf("%w\nthe end of %s:\n%s", err, filepath.Base(p.log), b)
 }
 
-// kept says what to try on a cluster that stays, such as a query, and how to end it.
+// kept returns commands to try on a cluster that is left running, and the command to stop it.
 func (r *rig) kept(query string) string {
 	a, b, w := r.hosts[0], r.hosts[1], r.arbitrator
 	pids := ""
@@ -364,8 +367,8 @@ Logs and configuration are in %s. End it with
 // errLost ends the demo with exit code 1.
 var errLost = errors.New("the cluster did not keep what it acknowledged")
 
-// verdict compares what was acknowledged with what is stored: through the
-// cluster, row by row, and in each host's own replicas.
+// verdict verifies that all acknowledged rows are stored. It reads each row through the cluster,
+// and compares the row counts and digests of each host's replicas.
 func (s *story) verdict(ctx context.Context) error {
 	acked, counted, err := s.load.counts()
 	if err != nil {

@@ -20,22 +20,22 @@ import (
 const (
 	grownHosts  = 4
 	growVgroups = 8
-	growConfig  = "balanceInterval 1\n" // by default the cluster would watch for ten minutes first
+	growConfig  = "balanceInterval 1\n" // by default the balancer observes for ten minutes first
 
-	warmUp     = 5 * time.Second  // for the stores to digest what they were filled with
+	warmUp     = 5 * time.Second  // lets the stores finish processing the initial data
 	measureFor = 20 * time.Second // 2,000 writes, of which 20 are above the p99
 	lookEvery  = 500 * time.Millisecond
-	// stuckAfter without any change the demo stops waiting, and judges what there is.
+	// stuckAfter is how long the demo waits without progress before it evaluates the result.
 	stuckAfter = 2 * time.Minute
 )
 
-// phase is a stretch of time whose writes are measured together.
+// phase is a time interval whose writes are measured together.
 type phase struct {
 	name     string
 	from, to time.Time
 }
 
-// grow is the other story: a pair with data and load is given two more hosts.
+// grow runs the scenario that adds two hosts to a two-host cluster under load.
 func (s *story) grow(ctx context.Context) error {
 	if err := s.bootstrap(ctx, fmt.Sprintf("CREATE DATABASE demo REPLICA 2 VGROUPS %d", growVgroups), createCounted); err != nil {
 		return err
@@ -48,7 +48,7 @@ func (s *story) grow(ctx context.Context) error {
 	if _, err := s.showCensus(ctx, s.rig.hosts[:2]); err != nil {
 		return err
 	}
-	syscall.Sync() // or the filling reaches the disk while the pair is measured, and flatters the ratio
+	syscall.Sync() // flushing the initial data later would inflate the baseline latency
 	s.say("from now on %d writes a second of %d rows each; measuring the pair", steadyRate, steadyRows)
 	var phases []phase
 	err := l.during(ctx, func(ctx context.Context) (err error) {
@@ -62,7 +62,8 @@ func (s *story) grow(ctx context.Context) error {
 	return s.grownVerdict(ctx, l)
 }
 
-// phases lets the pair work, makes four hosts of it, and lets those work.
+// phases measures two hosts, adds two more, waits for rebalancing, and measures all four. It
+// returns the three intervals.
 func (s *story) phases(ctx context.Context) ([]phase, error) {
 	if err := loop.Pause(ctx, warmUp+measureFor); err != nil {
 		return nil, err
@@ -87,8 +88,8 @@ func (s *story) phases(ctx context.Context) ([]phase, error) {
 	}, loop.Pause(ctx, measureFor)
 }
 
-// watchMoves shows the plan and every change, until all hosts have their part and nothing
-// is left to do. It returns the time from the first plan for all four on.
+// watchMoves prints the balance plan and each change in placement, until the data is balanced and
+// no task remains. The returned phase starts with the first plan that covers all four hosts.
 func (s *story) watchMoves(ctx context.Context) (phase, error) {
 	moving, planned, shown := phase{name: "while moving", from: time.Now()}, false, ""
 	for changed := time.Now(); time.Since(changed) < stuckAfter; {
@@ -131,8 +132,8 @@ func (s *story) sayPlan(plan *client.Rows) {
 	}
 }
 
-// sayLatencies compares each phase with the first. It judges nothing: here all hosts share
-// their processors and their disk, with each other and with whatever else runs.
+// sayLatencies prints the latencies of each phase relative to the first. They do not affect the
+// verdict, because the hosts share processors and a disk with each other and with other programs.
 func (s *story) sayLatencies(l *steady, phases []phase) {
 	ms := func(d time.Duration) string { return fmt.Sprintf("%.1f ms", d.Seconds()*1000) }
 	before := l.between(phases[0].from, phases[0].to)
@@ -147,13 +148,13 @@ func (s *story) sayLatencies(l *steady, phases []phase) {
 // errNoSpread ends the demo with exit code 1.
 var errNoSpread = errors.New("the data did not spread")
 
-// shares is what each host has of the database, in the order of their dnodes.
+// shares holds each host's share of the database, in dnode order.
 type shares [grownHosts]struct {
 	replicas, leaders int
-	rows              uint64 // only a census knows them
+	rows              uint64 // set only by census.shares
 }
 
-// sharesOf reads SHOW VGROUPS. A replica that is on its way does not count yet.
+// sharesOf parses the result of SHOW VGROUPS. A replica still being moved to a host is not counted.
 func sharesOf(groups *client.Rows) (s shares) {
 	for row := range groups.Data {
 		for v := 1; v <= 2; v++ {
@@ -179,10 +180,10 @@ func (s shares) String() string {
 	return "replicas" + replicas + "     leaders" + leaders
 }
 
-// spread wants every host to have at least half of an equal share of replicas and leaders.
-// Vgroups differ in size, so equal numbers are not the aim.
+// spread returns errNoSpread unless every host has at least half of an equal share of replicas
+// and leaders. Vgroups differ in size, so the balancer does not aim for equal counts.
 func (s shares) spread() error {
-	const equal = growVgroups / grownHosts // of leaders; of replicas, twice that
+	const equal = growVgroups / grownHosts // equal share of leaders; that of replicas is twice as large
 	for _, h := range s {
 		if h.replicas < equal || h.leaders < equal/2 {
 			return fmt.Errorf("%w: %s", errNoSpread, s)
@@ -191,7 +192,7 @@ func (s shares) spread() error {
 	return nil
 }
 
-// census is what each host says of its own replicas.
+// census holds the replicas that each host reports.
 type census [][]client.Vnode
 
 func (c census) shares() (s shares) {
@@ -217,7 +218,8 @@ func (c census) byGroup() map[uint32][]client.Vnode {
 	return groups
 }
 
-// settled wants two replicas of each vgroup that can be compared, one of them the master.
+// settled returns an error unless each vgroup has two replicas at the same applied index, exactly
+// one of which is the master.
 func (c census) settled() error {
 	for g, r := range c.byGroup() {
 		if len(r) != 2 || r[0].Applied != r[1].Applied || (r[0].Role == "master") == (r[1].Role == "master") {
@@ -227,8 +229,8 @@ func (c census) settled() error {
 	return nil
 }
 
-// judge is the verdict on a settled census, when so many rows were acknowledged and so
-// many of them could not be read back.
+// judge checks a settled census for data loss and imbalance. acked is the number of acknowledged
+// rows, and lost is the number of those that could not be read back.
 func (c census) judge(acked, lost int64) error {
 	var rows uint64
 	for g, r := range c.byGroup() {
@@ -243,11 +245,11 @@ func (c census) judge(acked, lost int64) error {
 	return c.shares().spread()
 }
 
-// censusWithin is generous: the hosts read all their rows for it, which is why none is
-// taken while writes are measured.
+// censusWithin is the timeout of a census. It is long because the hosts read all their rows. For
+// the same reason, no census is taken while latency is measured.
 const censusWithin = 2 * time.Minute
 
-// census asks hosts for their replicas until the answers are settled.
+// census polls hosts for their replicas until the result is settled.
 func (s *story) census(ctx context.Context, hosts []*process, within time.Duration) (census, error) {
 	c, began := make(census, len(hosts)), time.Now()
 	err := await(ctx, "every vgroup has two replicas in sync", within, func(ctx context.Context) (ok bool, err error) {
@@ -257,7 +259,7 @@ func (s *story) census(ctx context.Context, hosts []*process, within time.Durati
 			}
 		}
 		err = c.settled()
-		// On a busy machine an election may just have undone what the balancer will do again.
+		// On a busy machine, an election may have just moved a leader. Give the balancer time to react.
 		early := len(hosts) == grownHosts && c.shares().spread() != nil && time.Since(began) < within/4
 		return err == nil && !early, err
 	})
@@ -282,7 +284,7 @@ func (s *story) showCensus(ctx context.Context, hosts []*process) (census, error
 	return c, nil
 }
 
-// grownVerdict reads every row back, and looks into each host's own replicas.
+// grownVerdict reads every row back and checks each host's replicas.
 func (s *story) grownVerdict(ctx context.Context, l *steady) error {
 	c, err := s.showCensus(ctx, s.rig.hosts)
 	if err != nil {
@@ -307,12 +309,12 @@ func (s *story) grownVerdict(ctx context.Context, l *steady) error {
 	return nil
 }
 
-// steady writes counted rows on a timetable. A write takes from when it was due until it
-// is acknowledged, so a stall counts for every write that had to wait behind it.
+// steady writes numbered rows on a fixed schedule. Latency runs from the scheduled time to the
+// acknowledgement, so a stall counts against every write that it delays.
 type steady struct {
 	client *client.Client
 	base   int64 // timestamp of row 0 of each table
-	// Each is owned by its writer while fill or during goes on.
+	// Each element is owned by its writer goroutine while fill or during runs.
 	tables [steadyTables]struct {
 		acked  int64 // rows 0 to acked-1 are acknowledged
 		writes []timedWrite
@@ -326,19 +328,19 @@ type timedWrite struct {
 
 const (
 	steadyTables = 100
-	steadyRate   = 100 // statements a second: five processes on two cores have time to spare
-	steadyRows   = 10  // of a statement
+	steadyRate   = 100 // statements per second; five processes on two cores handle this easily
+	steadyRows   = 10  // rows per statement
 
-	// What is there before: enough that a move takes seconds.
-	fillStatements = 6 // for each table
+	// The initial data is large enough that a move takes seconds.
+	fillStatements = 6 // per table
 	fillRows       = 200
-	noteBytes      = 1000 // of random text in each of these rows
+	noteBytes      = 1000 // random text per row
 	fillBytes      = steadyTables * fillStatements * fillRows * noteBytes
 
 	createCounted = "CREATE STABLE demo.counted (ts TIMESTAMP, n BIGINT, note VARCHAR(1000)) TAGS (writer INT)"
 )
 
-// fill makes the tables and writes their past.
+// fill creates the tables and writes the initial data.
 func (l *steady) fill(ctx context.Context) error {
 	all, ctx := errgroup.WithContext(ctx)
 	all.SetLimit(2)
@@ -354,7 +356,7 @@ func (l *steady) fill(ctx context.Context) error {
 	return all.Wait()
 }
 
-// insert adds the next rows to a table, each with a note of so many bytes.
+// insert appends rows to table t, each with note bytes of random text.
 func (l *steady) insert(ctx context.Context, t int, rows int64, note int) error {
 	statement, noise := fmt.Appendf(nil, "INSERT INTO "+tableName+" VALUES", t), make([]byte, note/2)
 	for i := range rows {
@@ -369,7 +371,7 @@ func (l *steady) insert(ctx context.Context, t int, rows int64, note int) error 
 	return nil
 }
 
-// during writes while f runs. What is due by its end is still written.
+// during writes while f runs. Writes that are due before f returns are still completed.
 func (l *steady) during(ctx context.Context, f func(context.Context) error) error {
 	const step = time.Second / steadyRate
 	all, ctx := errgroup.WithContext(ctx)
@@ -379,7 +381,7 @@ func (l *steady) during(ctx context.Context, f func(context.Context) error) erro
 	for t := range steadyTables {
 		all.Go(func() error {
 			for due := began.Add(time.Duration(t) * step); ; due = due.Add(steadyTables * step) {
-				_ = loop.Pause(running, time.Until(due)) // cut short at the end, or by an error that insert meets too
+				_ = loop.Pause(running, time.Until(due)) // returns early when f ends, or on an error that insert also reports
 				if end := ended.Load(); end != nil && due.After(*end) {
 					return nil
 				}
@@ -400,13 +402,13 @@ func (l *steady) during(ctx context.Context, f func(context.Context) error) erro
 	return all.Wait()
 }
 
-// latency is how long some writes took.
+// latency summarizes the durations of a set of writes.
 type latency struct {
 	writes            int
 	p50, p99, longest time.Duration
 }
 
-// between is the latency of the writes that were due in this time.
+// between returns the latency of the writes scheduled in [from, to).
 func (l *steady) between(from, to time.Time) latency {
 	var took []time.Duration
 	for _, t := range l.tables {

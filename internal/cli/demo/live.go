@@ -20,13 +20,13 @@ import (
 const (
 	drawEvery = 100 * time.Millisecond
 	askEvery  = 250 * time.Millisecond
-	// rateOver is the time over which traffic is averaged: the arbitrator's
-	// pulse comes every 5 seconds.
+	// rateOver is the window over which traffic is averaged. It matches the arbitrator's heartbeat
+	// interval of 5 seconds.
 	rateOver = 5 * time.Second
 )
 
-// Terminal sequences: another screen without a cursor, and back; the top left
-// corner; the rest of a line, and of the screen, empty.
+// Terminal escape sequences. They enter and leave the alternate screen with a hidden cursor, move
+// to the top left corner, and clear the rest of the line or screen.
 const (
 	enterView = "\x1b[?1049h\x1b[?25l"
 	leaveView = "\x1b[?25h\x1b[?1049l"
@@ -35,26 +35,26 @@ const (
 	downEmpty = "\x1b[J"
 )
 
-// live shows the story on a terminal while it is told. It only looks.
+// live displays a running demo on a terminal. It does not affect the cluster.
 type live struct {
 	*story
 	out *os.File
 
 	mu struct {
 		sync.Mutex
-		status  *client.Status // nil: nobody answers
-		traffic []tally        // of the arbitrator, the oldest first
+		status  *client.Status // nil if no host responds
+		traffic []tally        // samples of the arbitrator's traffic, oldest first
 	}
 }
 
-// tally is a count at a moment.
+// tally is a sample of a byte counter.
 type tally struct {
 	at    time.Time
 	bytes uint64
 }
 
-// show begins the live view if there is a terminal for it. What it returns ends
-// the view and prints the lines.
+// show starts the live view if the output is a terminal. The returned function stops the view and
+// prints the event lines.
 func (s *story) show(ctx context.Context) (stop func()) {
 	out, ok := terminal(s.config.Out)
 	if !ok {
@@ -76,10 +76,10 @@ func (s *story) show(ctx context.Context) (stop func()) {
 // draw redraws the view until ctx ends.
 func (l *live) draw(ctx context.Context) {
 	paint := screen.PaintFor(l.out)
-	io.WriteString(l.out, enterView)       //nolint:errcheck // nobody watches any more
+	io.WriteString(l.out, enterView)       //nolint:errcheck // the terminal is gone if this fails
 	defer io.WriteString(l.out, leaveView) //nolint:errcheck // likewise
 	for range loop.NowAndEvery(ctx, drawEvery) {
-		width, height, err := term.GetSize(int(l.out.Fd())) // anew each time: it may have been resized
+		width, height, err := term.GetSize(int(l.out.Fd())) // the terminal may have been resized
 		if err != nil {
 			width, height = screen.Width, 24
 		}
@@ -88,7 +88,7 @@ func (l *live) draw(ctx context.Context) {
 	}
 }
 
-// ask asks the hosts and the arbitrator how they are until ctx ends.
+// ask polls the status of the hosts and the arbitrator until ctx ends.
 func (l *live) ask(ctx context.Context) {
 	for range loop.NowAndEvery(ctx, askEvery) {
 		var status *client.Status
@@ -103,14 +103,14 @@ func (l *live) ask(ctx context.Context) {
 	}
 }
 
-// note keeps what was answered.
+// note stores the result of a poll. answers is true if the arbitrator responded.
 func (l *live) note(status *client.Status, bytes uint64, answers bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.mu.status = status
 	now, kept := time.Now(), l.mu.traffic
 	if n := len(kept); !answers || n > 0 && bytes < kept[n-1].bytes {
-		kept = nil // it was started anew, or a connection was: its counts begin again
+		kept = nil // a restart or reconnect resets the counters
 	}
 	if answers {
 		kept = append(kept, tally{now, bytes})
@@ -121,7 +121,7 @@ func (l *live) note(status *client.Status, bytes uint64, answers bool) {
 	l.mu.traffic = kept
 }
 
-// view gathers what is known now.
+// view returns a snapshot of the state to display.
 func (l *live) view(width int) *view {
 	l.mu.Lock()
 	status, traffic := l.mu.status, l.mu.traffic
@@ -158,7 +158,7 @@ func (l *live) view(width int) *view {
 	return v
 }
 
-// roleOf is what a process does for the cluster.
+// roleOf returns the role of p in the cluster, or its state if it is not ready.
 func roleOf(s *client.Status, p *process) string {
 	if s == nil {
 		return ""
@@ -179,8 +179,7 @@ func roleOf(s *client.Status, p *process) string {
 	return ""
 }
 
-// traffic is how many bytes the arbitrator has sent and received on the
-// connections that it has.
+// traffic returns the bytes that the arbitrator has sent and received on its open connections.
 func (p *process) traffic(ctx context.Context) (uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()

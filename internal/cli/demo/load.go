@@ -18,8 +18,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
-// load writes counted rows, one statement after the other from each of a few
-// writers, and notes every acknowledgement.
+// load writes numbered rows from several writers and records every acknowledgement. Each writer
+// has one statement in flight.
 type load struct {
 	client *client.Client
 	base   int64 // timestamp of row 0 of each table
@@ -28,14 +28,14 @@ type load struct {
 		sync.Mutex
 		acked  [writers]int64 // rows 0 to acked-1 of each writer's table are acknowledged
 		acks   []time.Time    // of all writers, in order
-		failed error          // the first statement that was given up
+		failed error          // the first write error
 	}
 }
 
 const (
 	writers   = 4
 	writeGap  = 2 * time.Millisecond // between two statements of one writer
-	rowsEach  = 3                    // rows of one statement
+	rowsEach  = 3                    // rows per statement
 	database  = "demo"
 	tableName = database + ".counted%d"
 )
@@ -60,8 +60,7 @@ func (l *load) write(ctx context.Context, w int) {
 		for i := next; i < next+rowsEach; i++ {
 			statement += fmt.Sprintf(" (%d, %d)", l.base+i, i)
 		}
-		// A statement that was begun is carried through, so that the last rows
-		// are not left open when the demo stops writing.
+		// Do not cancel a statement in flight. Its outcome would be unknown when the demo stops.
 		if _, err := l.client.Exec(context.WithoutCancel(ctx), statement); err != nil {
 			l.mu.Lock()
 			l.mu.failed = cmp.Or(l.mu.failed, err)
@@ -76,7 +75,7 @@ func (l *load) write(ctx context.Context, w int) {
 	}
 }
 
-// counts is how many rows of each table are acknowledged.
+// counts returns the acknowledged rows per table and in total, and the first write error.
 func (l *load) counts() (perTable [writers]int64, total int64, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -86,8 +85,8 @@ func (l *load) counts() (perTable [writers]int64, total int64, err error) {
 	return l.mu.acked, total, l.mu.failed
 }
 
-// columns counts the rows acknowledged in each of the last n spans of time before
-// now, the oldest first.
+// columns returns the rows acknowledged in each of the last n intervals of length span before now,
+// oldest first.
 func (l *load) columns(now time.Time, span time.Duration, n int) []int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -102,8 +101,8 @@ func (l *load) columns(now time.Time, span time.Duration, n int) []int64 {
 	return out
 }
 
-// stall is the longest time without an acknowledgement between since and now,
-// the one that lasts included. Before the first acknowledgement there is none.
+// stall returns the longest interval without an acknowledgement between since and now, including
+// the current one. It returns 0 before the first acknowledgement.
 func (l *load) stall(since, now time.Time) (longest time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -129,7 +128,7 @@ func (l *load) ackedAfter(t time.Time) bool {
 	return len(l.mu.acks) > 0 && l.mu.acks[len(l.mu.acks)-1].After(t)
 }
 
-// machine stores what this machine does, ten times a second.
+// machine stores system metrics of this machine ten times a second.
 type machine struct {
 	client *client.Client
 	acked  atomic.Int64 // rows
@@ -140,8 +139,8 @@ const (
 	createMachine = "CREATE STABLE demo.machine (ts TIMESTAMP, cpu_percent DOUBLE, memory_percent DOUBLE, disk_written BIGINT, net_sent BIGINT, net_received BIGINT) TAGS (host VARCHAR(64))"
 )
 
-// run samples until ctx ends. A sample that can't be taken or stored is left
-// out: the count is of those that were.
+// run takes samples until ctx ends. Samples that cannot be read or stored are skipped and not
+// counted.
 func (m *machine) run(ctx context.Context, host string) {
 	for at := range loop.Every(ctx, sampleEvery) {
 		values, ok := sample(ctx)

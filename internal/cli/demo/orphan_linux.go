@@ -2,12 +2,12 @@ package demo
 
 import "syscall"
 
-// attributes keep a Ctrl-C on the terminal from a child, which the demo ends in
-// order, and end the child with the demo if that is killed. The kernel looks at
-// the thread that started it, so that must live as long as the child.
+// attributes returns the attributes of a child process. The child gets its own process group, so
+// Ctrl-C does not reach it and the demo can stop it in order. It is killed if the demo dies. The
+// kernel ties that signal to the thread that started the child, so the thread must outlive it.
 //
-// A child that is to be kept has a session of its own instead, so that it stays
-// when the demo has ended and the terminal is closed.
+// If keep is true, the child gets its own session instead, so it outlives the demo and the
+// terminal.
 func attributes(keep bool) *syscall.SysProcAttr {
 	if keep {
 		return &syscall.SysProcAttr{Setsid: true}

@@ -15,12 +15,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
-// joined is the story of two clusters with pipes both ways.
+// joined is the scenario of two clusters with pipes in both directions.
 type joined struct {
 	*journal
 	config     Config
 	east, west *site
-	base       time.Time // of the last load: all write to the same tables, each its own day
+	base       time.Time // first timestamp of the latest load; loads share tables but use different days
 }
 
 // site is one of the two clusters.
@@ -28,10 +28,10 @@ type site struct {
 	story
 	name      string
 	loads     []*load
-	forgotten shipped // what it had counted when it was killed
+	forgotten shipped // pipe counters from before the site was killed
 }
 
-// awayFor is how long the west stays dead.
+// awayFor is how long the west cluster stays down.
 const awayFor = 4 * time.Second
 
 // runPair is Run for two clusters.
@@ -89,7 +89,7 @@ func (j *joined) open(ctx context.Context, s *site, dir string) (err error) {
 		p.name = s.name + " " + p.name
 	}
 	c := client.DefaultConfig()
-	c.EndPoints = s.endPoints()[:1] // a write that was repeated at another host would be shipped twice
+	c.EndPoints = s.endPoints()[:1] // a write retried on another host would be shipped twice
 	if s.client, err = client.New(c); err != nil {
 		return err
 	}
@@ -118,6 +118,7 @@ func (s *site) endPoints() (list []string) {
 	return list
 }
 
+// join creates a pipe in each direction and the tables, and waits until both sites are in sync.
 func (j *joined) join(ctx context.Context) error {
 	for i, s := range j.sites() {
 		to := j.sites()[1-i]
@@ -134,7 +135,7 @@ func (j *joined) join(ctx context.Context) error {
 	return j.inSync(ctx)
 }
 
-// writing has the clients of a site write while something else is done.
+// writing runs a write load on s while meanwhile runs.
 func (j *joined) writing(ctx context.Context, s *site, meanwhile func(context.Context) error) error {
 	j.base = j.base.AddDate(0, 0, -1)
 	l := &load{client: s.client, base: j.base.UnixMilli()}
@@ -146,7 +147,8 @@ func (j *joined) writing(ctx context.Context, s *site, meanwhile func(context.Co
 
 func stayCalm(ctx context.Context) error { return loop.Pause(ctx, calm) }
 
-// outage is what happens in the west while the east writes. Its clients end with it.
+// outage kills and restarts the west cluster while the east one takes writes. The west's clients
+// write only before and after the outage.
 func (j *joined) outage(ctx context.Context) (err error) {
 	if err := j.writing(ctx, j.west, stayCalm); err != nil {
 		return err
@@ -169,15 +171,15 @@ func (j *joined) outage(ctx context.Context) (err error) {
 	if err := j.west.start(j.west.processes()...); err != nil {
 		return err
 	}
-	if _, err := j.west.rows(ctx); err != nil { // it waits for the masters
+	if _, err := j.west.rows(ctx); err != nil { // blocks until masters are elected
 		return err
 	}
 	j.say("both sides write again; nothing was typed")
 	return j.writing(ctx, j.west, stayCalm)
 }
 
-// inSync waits until each side has all of the other's log. What the west ships makes entries in the east,
-// so that is asked once more.
+// inSync waits until each site has received the other's entire log. It checks the east twice,
+// because data shipped from the west adds entries to the east's log.
 func (j *joined) inSync(ctx context.Context) error {
 	return await(ctx, "all streams in sync", catchUpWithin, func(ctx context.Context) (bool, error) {
 		for _, s := range append(j.sites(), j.east) {
@@ -193,7 +195,7 @@ func (j *joined) inSync(ctx context.Context) error {
 	})
 }
 
-// kept says what to try on clusters that stay, and how to end them.
+// kept returns commands to try on clusters that are left running, and the command to stop them.
 func (j *joined) kept(dir string) string {
 	pids := ""
 	for _, s := range j.sites() {
@@ -214,10 +216,10 @@ Logs and configuration are in %[4]s. End them with
 `, east.path, east.http, west.http, dir, pids)
 }
 
-// shipped is what the pipe of a site has counted, in rows.
+// shipped holds the row counters of a site's pipe.
 type shipped struct{ sent, stored, filtered int64 }
 
-// shipped counts since the site was started.
+// shipped returns the pipe's counters since the site was last started.
 func (s *site) shipped(ctx context.Context) (n shipped, _ error) {
 	rows, err := s.client.Query(ctx, "SHOW REPLICATION METRICS")
 	if err != nil {
@@ -232,7 +234,7 @@ func (s *site) shipped(ctx context.Context) (n shipped, _ error) {
 	return n, nil
 }
 
-// written is how many rows a site has acknowledged.
+// written returns the number of rows that the site has acknowledged.
 func (s *site) written() (rows int64) {
 	for _, l := range s.loads {
 		_, n, _ := l.counts()
@@ -241,7 +243,7 @@ func (s *site) written() (rows int64) {
 	return rows
 }
 
-// rows is how many a site has.
+// rows returns the number of rows that the site stores.
 func (s *site) rows(ctx context.Context) (total int64, _ error) {
 	for w := range writers {
 		rows, err := s.client.Query(ctx, fmt.Sprintf("SELECT COUNT(*) FROM "+tableName, w))
@@ -256,15 +258,16 @@ func (s *site) rows(ctx context.Context) (total int64, _ error) {
 	return total, nil
 }
 
-// findings is what was measured at one site.
+// findings holds the measurements of one site.
 type findings struct {
 	written, rows, lost int64
 	delivered           int64   // rows that its pipe has stored at the other site
-	listening           shipped // what its pipe sent while only the other site wrote, and had filtered by then
+	listening           shipped // rows sent while only the other site wrote, and rows filtered by then
 	summary             client.Summary
 }
 
-// listen has only the other site write. Whatever this one sends meanwhile is an echo.
+// listen writes only to other and returns the counters of s. Any row that s sends meanwhile is an
+// echo.
 func (j *joined) listen(ctx context.Context, s, other *site) (shipped, error) {
 	before, err := s.shipped(ctx)
 	if err != nil {
@@ -274,11 +277,11 @@ func (j *joined) listen(ctx context.Context, s, other *site) (shipped, error) {
 		return shipped{}, err
 	}
 	after, err := s.shipped(ctx)
-	own := max(before.sent, s.written()-s.forgotten.sent) // a host that answers late is missing in a count
+	own := max(before.sent, s.written()-s.forgotten.sent) // the counters omit a host that responds late
 	return shipped{sent: max(0, after.sent-own), filtered: max(before.filtered, after.filtered)}, err
 }
 
-// examine reads back at one site every row that either has acknowledged.
+// examine reads back from s every row that either site has acknowledged, and fills in f.
 func (j *joined) examine(ctx context.Context, s *site, f *findings) error {
 	for _, l := range slices.Concat(j.east.loads, j.west.loads) {
 		acked, _, _ := l.counts()
@@ -319,8 +322,8 @@ func (j *joined) verdict(ctx context.Context) (err error) {
 	return j.judge(found[0], found[1])
 }
 
-// judge says the verdict. A row that comes twice replaces itself, so deliveries are counted, too. Those of
-// the moment of the kill may be missing in that count.
+// judge prints the verdict. A duplicate row overwrites itself, so judge also counts deliveries to
+// detect duplicates. That count may omit deliveries made at the moment of the kill.
 func (j *joined) judge(east, west findings) error {
 	lost, echo, twice := east.lost+west.lost, east.listening.sent+west.listening.sent, int64(0)
 	for _, f := range []findings{east, west} {

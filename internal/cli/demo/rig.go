@@ -19,32 +19,30 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
-// rig is an arbitrator and data hosts, as processes on loopback addresses
-// in a temporary directory.
+// rig runs an arbitrator and data hosts as processes on loopback addresses, with their files in a
+// temporary directory.
 type rig struct {
 	dir        string
 	arbitrator *process
 	hosts      []*process
 }
 
-// process is one program that is started, killed and started again with the
-// same arguments.
+// process is a child process that can be killed and restarted with the same arguments.
 type process struct {
 	name   string
 	path   string
 	args   []string
-	log    string // file of its messages
-	keep   bool   // it outlives the demo
-	listen string // address that other processes know it by
-	http   string // address of its HTTP
+	log    string // path of the log file
+	keep   bool   // the process outlives the demo
+	listen string // peer address
+	http   string // HTTP address
 
-	cmd  *exec.Cmd     // nil: not running
-	done chan struct{} // closed once it has ended
+	cmd  *exec.Cmd     // nil if not running
+	done chan struct{} // closed when the process exits
 }
 
-// newRig lays out directories and configuration files. Nothing runs yet. Its
-// processes end with the demo, unless they are to be kept. config is more lines for
-// every host.
+// newRig chooses ports and writes the configuration files, but starts no process. config holds
+// extra configuration lines for every host. The processes end with the demo unless keep is true.
 func newRig(dir string, hosts int, config string, keep bool) (*rig, error) {
 	tnode, err := os.Executable()
 	if err != nil {
@@ -84,7 +82,7 @@ func newRig(dir string, hosts int, config string, keep bool) (*rig, error) {
 	return r, nil
 }
 
-// freePorts finds ports that nobody listens on now.
+// freePorts returns n TCP ports that are currently unused.
 func freePorts(n int) ([]int, error) {
 	var ports []int
 	for range n {
@@ -92,7 +90,7 @@ func freePorts(n int) ([]int, error) {
 		if err != nil {
 			return nil, fmt.Errorf("find a free port: %w", err)
 		}
-		defer l.Close() // all of them at the end, so that no port is found twice
+		defer l.Close() // hold all ports until return, so that they are distinct
 		ports = append(ports, l.Addr().(*net.TCPAddr).Port)
 	}
 	return ports, nil
@@ -116,7 +114,7 @@ func (p *process) start() error {
 		err := cmd.Start()
 		started <- err
 		if err == nil {
-			_ = cmd.Wait() // killed processes end with an error: that is the point
+			_ = cmd.Wait() // an error is expected from a killed process
 		}
 	}()
 	if err := <-started; err != nil {
@@ -126,7 +124,7 @@ func (p *process) start() error {
 	return nil
 }
 
-// kill ends the process as a power switch would, and returns when it was done.
+// kill sends SIGKILL and waits for the process to exit. It returns the time of the signal.
 func (p *process) kill() (time.Time, error) {
 	if p.cmd == nil {
 		return time.Time{}, fmt.Errorf("%s does not run", p.name)
@@ -159,16 +157,16 @@ func (p *process) get(ctx context.Context, path string) ([]byte, error) {
 
 func (p *process) pid() int { return p.cmd.Process.Pid }
 
-// stopWithin bounds how long a process may take to stop by itself.
+// stopWithin is how long a process may take to exit after SIGTERM.
 const stopWithin = 5 * time.Second
 
-// stop ends all processes, hosts first, and what does not end in time is killed.
+// stop terminates all processes, hosts first. It kills any that do not exit within stopWithin.
 func (r *rig) stop() {
 	for _, p := range append(slices.Clone(r.hosts), r.arbitrator) {
 		if p.cmd == nil {
 			continue
 		}
-		_ = p.cmd.Process.Signal(syscall.SIGTERM) // it may have ended
+		_ = p.cmd.Process.Signal(syscall.SIGTERM) // the process may have exited already
 		late := time.AfterFunc(stopWithin, func() { _ = p.cmd.Process.Kill() })
 		<-p.done
 		late.Stop()
@@ -176,10 +174,11 @@ func (r *rig) stop() {
 	}
 }
 
-// pollEvery is how often the demo looks whether something has happened yet.
+// pollEvery is the polling interval of await.
 const pollEvery = 20 * time.Millisecond
 
-// await polls until what is waited for is so, or until it takes too long.
+// await polls the condition so until it returns true or within has elapsed. The timeout error
+// includes the description what and the condition's last error.
 func await(ctx context.Context, what string, within time.Duration, so func(context.Context) (bool, error)) error {
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()

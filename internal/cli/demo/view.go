@@ -15,34 +15,33 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/cli/screen"
 )
 
-// view is what the live view shows at one moment. Every figure in it was
-// measured; what is not known is empty.
+// view is one snapshot of the live view. All values are measured; unknown values are empty.
 type view struct {
 	now       time.Time
 	elapsed   time.Duration
 	processes []shownProcess
-	service   string // full, partly, none; empty: nobody tells
+	service   string // full, partly or none; empty if no host responds
 	mode      string // sync, async, ...
 	feed      string // shut, open, closing
 	rows      int64  // acknowledged so far
 	stall     time.Duration
-	sinceBlow time.Duration // worst since the last blow; negative: there was none
-	arbBytes  float64       // per second on the arbitrator's connections; negative: not known
-	columns   []int64       // rows acknowledged per span, the newest last
+	sinceBlow time.Duration // longest stall since the last kill; negative before the first
+	arbBytes  float64       // arbitrator traffic per second; negative if unknown
+	columns   []int64       // rows acknowledged per columnSpan, newest last
 	blows     []blow
 	events    []event
 }
 
 type shownProcess struct {
 	name, address string
-	pid           int // zero: it does not run
+	pid           int // zero if not running
 	role          string
 }
 
-// columnSpan is the time that one column of the graph stands for.
+// columnSpan is the interval that one column of the graph covers.
 const columnSpan = 250 * time.Millisecond
 
-// The smallest terminal that the view is drawn on.
+// Minimum terminal size for the full view.
 const (
 	leastWidth  = 64
 	leastHeight = 14
@@ -80,7 +79,7 @@ func frame(v *view, width, height int, paint screen.Paint) []string {
 	return lines
 }
 
-// small is what fits where the view does not: the newest lines.
+// small renders only the newest events, for a terminal that is too small for the full view.
 func small(v *view, width, height int) []string {
 	lines := []string{cut(fmt.Sprintf("%.1f s (%d x %d or more shows all)", v.elapsed.Seconds(), leastWidth, leastHeight), width)}
 	for _, e := range v.events[max(0, len(v.events)-max(height-1, 0)):] {
@@ -110,8 +109,7 @@ func (v *view) safety(paint screen.Paint) string {
 	return text
 }
 
-// perSecond is how many rows were acknowledged in the last second, without the
-// column that has just begun.
+// perSecond returns the rows acknowledged in the last second, excluding the incomplete last column.
 func (v *view) perSecond() (n int64) {
 	const columns = int(time.Second / columnSpan)
 	if len(v.columns) <= columns {
@@ -134,7 +132,7 @@ func (v *view) stalls() string {
 	return text
 }
 
-// levels are the heights of a bar; the first is for nothing at all.
+// levels are the characters for the bar heights. The first represents zero.
 var levels = []rune("·▁▂▃▄▅▆▇█")
 
 // bars draws the newest columns as one line.
@@ -155,7 +153,7 @@ func bars(columns []int64, width int) string {
 	return b.String()
 }
 
-// marks says below the bars where processes were killed and came back.
+// marks returns the line below the bars that marks kills and restarts.
 func (v *view) marks(width int) string {
 	n := min(len(v.columns), width)
 	line := []rune(strings.Repeat(" ", n))
@@ -168,7 +166,7 @@ func (v *view) marks(width int) string {
 		if b.kills {
 			text = "× " + b.name
 		}
-		rest := line[at:] // what an earlier one has written there gives way
+		rest := line[at:] // overwrite the rest of any earlier label
 		for i := range rest {
 			rest[i] = ' '
 		}
@@ -185,8 +183,8 @@ func cut(s string, width int) string {
 	return string(slices.Concat([]rune(s)[:max(width-1, 0)], []rune("…")))
 }
 
-// journal is what has happened so far. The story writes it; without a live view
-// each line is printed at once, with one when the view ends.
+// journal records the events of a demo. It prints each event immediately, or, during a live view,
+// when the view ends.
 type journal struct {
 	out   io.Writer
 	start time.Time
@@ -196,18 +194,18 @@ type journal struct {
 		live   bool // lines are kept for the view instead of printed
 		events []event
 		blows  []blow
-		pids   map[string]int // of the processes that run, by name
-		load   *load          // nil until it writes
+		pids   map[string]int // by process name; zero after a kill
+		load   *load          // nil until the load starts
 	}
 }
 
-// event is one line of the story.
+// event is one line of the demo's output.
 type event struct {
 	at   time.Duration // since the start
 	text string
 }
 
-// blow is the end of a process, or its return.
+// blow records the kill or restart of a process.
 type blow struct {
 	at    time.Time
 	name  string
@@ -222,7 +220,7 @@ func newJournal(out io.Writer) *journal {
 
 func (e event) line() string { return fmt.Sprintf("%5.1f s  %s", e.at.Seconds(), e.text) }
 
-// say adds a line.
+// say records an event, and prints it unless the live view is active.
 func (j *journal) say(format string, args ...any) {
 	e := event{time.Since(j.start), fmt.Sprintf(format, args...)}
 	j.mu.Lock()
@@ -234,7 +232,7 @@ func (j *journal) say(format string, args ...any) {
 	}
 }
 
-// started notes that a process runs.
+// started records that p was started.
 func (j *journal) started(p *process) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -244,7 +242,7 @@ func (j *journal) started(p *process) {
 	j.mu.pids[p.name] = p.pid()
 }
 
-// killed notes that one was killed.
+// killed records that p was killed.
 func (j *journal) killed(p *process, at time.Time) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -252,21 +250,21 @@ func (j *journal) killed(p *process, at time.Time) {
 	j.mu.blows = append(j.mu.blows, blow{at, p.name, true})
 }
 
-// watch tells whose acknowledgements are shown.
+// watch sets the load whose acknowledgements the view shows.
 func (j *journal) watch(l *load) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.mu.load = l
 }
 
-// goLive keeps further lines for the view.
+// goLive stops printing events, which the live view shows instead.
 func (j *journal) goLive() {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.mu.live = true
 }
 
-// goPlain prints what was kept, and each further line at once.
+// goPlain prints the recorded events and resumes printing new ones immediately.
 func (j *journal) goPlain() {
 	j.mu.Lock()
 	events := j.mu.events
@@ -277,7 +275,7 @@ func (j *journal) goPlain() {
 	}
 }
 
-// terminal is the terminal that a writer is, if it is one that can be redrawn.
+// terminal returns out as a file and reports whether it is a terminal that supports redrawing.
 func terminal(out io.Writer) (*os.File, bool) {
 	f, ok := out.(*os.File)
 	return f, ok && os.Getenv("TERM") != "dumb" && os.Getenv("TERM") != "" && term.IsTerminal(int(f.Fd()))

@@ -1,7 +1,7 @@
-// Package doctor looks for what is wrong with a machine before a cluster has to suffer from
-// it: names, ports, the way to the others, clock and disk.
+// Package doctor checks a machine for problems that would affect a cluster: name resolution,
+// ports, connectivity to the other machines, clock and disk.
 //
-// It changes nothing. To measure a disk it writes a small file and removes it.
+// It changes nothing, except for a small temporary file that measures disk latency.
 package doctor
 
 import (
@@ -27,27 +27,28 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/mounts"
 )
 
-// Level is how bad a finding is. It is an exit code as monitoring programs read it.
+// A Level is the severity of a finding. Its value is the exit code that monitoring systems expect.
 type Level int
 
-// The levels, the best first.
+// The levels, in order of increasing severity.
 const (
 	Fine Level = iota
 	Warning
 	Critical
 )
 
+// String returns "ok", "warning" or "critical".
 func (l Level) String() string { return [...]string{"ok", "warning", "critical"}[l] }
 
-// MarshalText writes a level as a word.
+// MarshalText implements encoding.TextMarshaler.
 func (l Level) MarshalText() ([]byte, error) { return []byte(l.String()), nil }
 
-// Finding is what came of one check.
+// A Finding is the result of one check.
 type Finding struct {
-	Check string `json:"check"` // what was looked at: names, ports, arbitrator, clock, disk, ...
+	Check string `json:"check"` // the subject: names, ports, arbitrator, clock, disk, ...
 	Level Level  `json:"level"`
 	What  string `json:"what"`
-	Next  string `json:"next,omitempty"` // what mends it
+	Next  string `json:"next,omitempty"` // the remedy
 }
 
 func fine(check, format string, args ...any) Finding {
@@ -62,7 +63,7 @@ func critical(check, next, format string, args ...any) Finding {
 	return Finding{check, Critical, fmt.Sprintf(format, args...), next}
 }
 
-// Worst is the level of the worst finding.
+// Worst returns the highest level in list, or Fine if list is empty.
 func Worst(list []Finding) Level {
 	worst := Fine
 	for _, f := range list {
@@ -87,18 +88,19 @@ func Print(out io.Writer, list []Finding, asJSON bool) error {
 	return err
 }
 
-// leastRoom is what a host with a few vgroups takes before the first row, and keeps free.
+// leastRoom is the free disk space, in bytes, that a host with a few vgroups needs before it
+// stores a row, including its reserve.
 const leastRoom = 1 << 30
 
-// leastFiles is what a host needs for its connections, its log and its stores.
+// leastFiles is the number of file descriptors that a host needs for connections, WAL and stores.
 const leastFiles = 4096
 
 // Host is the data host on this machine.
 type Host struct {
 	Config  conf.Config
-	Cluster id.Cluster // that its data directory belongs to; zero: none
-	PID     int        // zero: it does not run
-	// Status asks the host what it knows of its cluster, if it runs.
+	Cluster id.Cluster // cluster of the data directory; zero if none
+	PID     int        // zero if the host is not running
+	// Status returns the host's view of its cluster. It is called only if PID is not zero.
 	Status func(context.Context) (*client.Status, error)
 }
 
@@ -112,7 +114,7 @@ func (h Host) Examine(ctx context.Context) []Finding {
 	} else {
 		service = cluster(s)
 		for _, m := range s.Machines {
-			if m.Name == "arbitrator" { // ALTER CLUSTER may have named another than the file
+			if m.Name == "arbitrator" { // ALTER CLUSTER may have overridden the configuration file
 				h.Config.Arbitrator = m.EndPoint
 			}
 		}
@@ -120,12 +122,12 @@ func (h Host) Examine(ctx context.Context) []Finding {
 	return slices.Concat(names(ctx, h.Config), h.network(ctx), Disk(h.Config.DataDir, leastRoom), []Finding{files(h.PID)}, service)
 }
 
-// network looks at the ports of this host and at the other machines.
+// network checks the ports of this host and the connections to the other machines.
 func (h Host) network(ctx context.Context) []Finding {
 	list, release := ports(h.Config, h.PID != 0)
 	defer release()
 	keys, err := keyfile.Configured(h.Config)
-	if errors.Is(err, fs.ErrPermission) { // the service gets them from systemd
+	if errors.Is(err, fs.ErrPermission) { // the service gets the keys from systemd
 		return append(list, warning("keys", "run this as root", "the other machines are not asked: %v", err))
 	}
 	if err != nil {
@@ -137,7 +139,7 @@ func (h Host) network(ctx context.Context) []Finding {
 	return append(list, h.arbitrator(ctx, keys.Enrol)...)
 }
 
-// cluster takes over what a host that runs knows itself: its alarms say what to do.
+// cluster converts the status and alarms of a running host into findings.
 func cluster(s *client.Status) (list []Finding) {
 	for _, a := range status.GroupAlarms(s.Alarms) {
 		f := warning("cluster", a.Next, "%s %s: %s", a.Code, a.Object, a.What)
@@ -155,28 +157,28 @@ func cluster(s *client.Status) (list []Finding) {
 	return list
 }
 
-// files looks at how many files the host may open: at its own limit if it runs, as a service
-// has another one than a shell.
+// files checks the open file limit of process pid, or of this process if pid is 0. The limit of a
+// service usually differs from that of a shell.
 func files(pid int) Finding {
 	var limit unix.Rlimit
 	if err := unix.Prlimit(pid, unix.RLIMIT_NOFILE, nil, &limit); err != nil {
 		return warning("files", "", "the limit of open files can't be read: %v", err)
 	}
-	if limit.Cur < leastFiles && (pid != 0 || limit.Max < leastFiles) { // a program raises its own
+	if limit.Cur < leastFiles && (pid != 0 || limit.Max < leastFiles) { // a new process raises its soft limit
 		return critical("files", "LimitNOFILE=65536 in its service, or ulimit -n", "tnode may open %d files, and wants %d", limit.Cur, leastFiles)
 	}
 	return fine("files", "tnode may open %d", max(limit.Cur, limit.Max))
 }
 
 const (
-	// slowSync is a write that clients feel: each of theirs waits for one on both hosts.
+	// slowSync is the fsync latency that clients notice. Each write waits for fsync on both hosts.
 	slowSync = 20 * time.Millisecond
-	// syncs are tried, of which the middle one counts.
+	// syncs is the number of fsync calls measured. The median is used.
 	syncs = 11
 )
 
-// Disk looks at the disk of a data directory: is it the right one, has it room, and how long
-// does it take until a write is safe?
+// Disk checks that the disk of the data directory dir is mounted and has least bytes free, and
+// measures its fsync latency.
 func Disk(dir string, least uint64) []Finding {
 	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) || empty(dir) {
 		if at := mounts.Missing(dir); at != "" {
@@ -185,7 +187,7 @@ func Disk(dir string, least uint64) []Finding {
 	}
 	there := dir
 	for _, err := os.Stat(there); errors.Is(err, fs.ErrNotExist) && there != filepath.Dir(there); _, err = os.Stat(there) {
-		there = filepath.Dir(there) // the first start makes the rest
+		there = filepath.Dir(there) // the first start creates the missing directories
 	}
 	var list []Finding
 	var room unix.Statfs_t
@@ -215,7 +217,7 @@ func empty(dir string) bool {
 	return err == nil && len(entries) == 0
 }
 
-// syncTime is how long a small write takes until the disk has it.
+// syncTime returns the median time to write and fsync 4 KiB in dir.
 func syncTime(dir string) (time.Duration, error) {
 	f, err := os.CreateTemp(dir, ".doctor-")
 	if err != nil {
@@ -238,17 +240,17 @@ func syncTime(dir string) (time.Duration, error) {
 	return took[syncs/2], nil
 }
 
-// Round trips to the arbitrator.
+// Thresholds for the round-trip time to the arbitrator.
 const (
-	slowArbitrator = 250 * time.Millisecond // a change of master takes a second longer
-	farArbitrator  = time.Second            // elections wait no longer for its vote
+	slowArbitrator = 250 * time.Millisecond // adds one second to a failover
+	farArbitrator  = time.Second            // elections stop waiting for the vote
 )
 
-// arbitrator looks whether there is one that can help.
+// arbitrator checks that an arbitrator is configured, runs on its own machine, and is reachable.
 func (h Host) arbitrator(ctx context.Context, enrolKey peer.Secret) []Finding {
 	c := h.Config
 	if c.Arbitrator == "" {
-		if h.PID == 0 && len(others(c)) == 1 { // one that runs counts its replicas: NO_ARBITRATOR
+		if h.PID == 0 && len(others(c)) == 1 { // a running host raises NO_ARBITRATOR itself
 			return []Finding{critical("arbitrator", "install tarbitrator on a third machine: tnode init --arbitrator HOST ... on both hosts",
 				"none is configured: when one of two hosts dies the other stops serving")}
 		}
@@ -274,7 +276,8 @@ func (h Host) arbitrator(ctx context.Context, enrolKey peer.Secret) []Finding {
 	return []Finding{h.askArbitrator(ctx, enrolKey, took)}
 }
 
-// askArbitrator asks what a host asks before it bootstraps a cluster, which enrols nothing.
+// askArbitrator sends the lookup that a host sends before it bootstraps a cluster. The lookup
+// enrols nothing.
 func (h Host) askArbitrator(ctx context.Context, enrolKey peer.Secret, took time.Duration) Finding {
 	at := h.Config.Arbitrator
 	var answer struct{ Witness string }
@@ -292,14 +295,14 @@ func (h Host) askArbitrator(ctx context.Context, enrolKey peer.Secret, took time
 	return fine("arbitrator", "%s answers, %v away", at, took.Round(10*time.Microsecond))
 }
 
-// OnThisMachine reports whether an end point leads to any address of this machine. Loopback
-// addresses don't count: a cluster on them is meant to be on one machine.
+// OnThisMachine reports whether endPoint resolves to an address of this machine. Loopback
+// addresses do not count, because a cluster that uses them runs on one machine by design.
 func OnThisMachine(ctx context.Context, endPoint string) bool {
 	at := lookupFirst(ctx, hostOf(endPoint))
 	return at != nil && !loopback(at) && isOwn(at)
 }
 
-// SharedMachine is the finding that the arbitrator fails together with a data host.
+// SharedMachine returns the finding that the arbitrator shares a machine with dataHost.
 func SharedMachine(dataHost string) Finding {
 	return critical("arbitrator", "move it to a third machine: docs/operate/replace-the-arbitrator.md",
 		"it runs on the machine of data host %s: when that one dies two of three are gone, and nothing serves", hostOf(dataHost))

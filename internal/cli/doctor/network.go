@@ -18,10 +18,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/probe"
 )
 
-// within bounds each question to another machine. Who is a second away can't be a member.
+// within is the timeout of each request to another machine. It is ample: a machine with a round
+// trip of one second cannot be a member.
 const within = 3 * time.Second
 
-// names looks where the names of the configuration lead, as this machine sees it.
+// names checks how the host names in the configuration resolve on this machine.
 func names(ctx context.Context, c conf.Config) (list []Finding) {
 	others := others(c)
 	for _, endPoint := range append([]string{c.EndPoint(), c.Arbitrator}, others...) {
@@ -47,8 +48,8 @@ func names(ctx context.Context, c conf.Config) (list []Finding) {
 	return list
 }
 
-// ports looks whether this host can listen where it is to, unless it does already. It keeps
-// the ports until release, so that the other host can try the way back.
+// ports checks that the configured ports are free, unless the host is running. It holds them until
+// release is called, so that the other host can test the reverse connection.
 func ports(c conf.Config, runs bool) (list []Finding, release func()) {
 	if runs {
 		return []Finding{fine("ports", "tnode runs here and has its ports")}, func() {}
@@ -70,18 +71,18 @@ func ports(c conf.Config, runs bool) (list []Finding, release func()) {
 	}
 	return list, func() {
 		for _, l := range held {
-			_ = l.Close() // it has served
+			_ = l.Close() // used only for the check
 		}
 	}
 }
 
-// Listen tries an address that a program is to listen on; key is what sets it.
+// Listen checks that address is free to listen on. key names the setting that controls it.
 func Listen(address, key string) Finding {
 	l, err := net.Listen("tcp", address)
 	if err != nil {
 		return taken(address, key, err)
 	}
-	_ = l.Close() // it has served
+	_ = l.Close() // used only for the check
 	return fine("ports", "%s is free", address)
 }
 
@@ -90,7 +91,8 @@ func taken(address, key string, err error) Finding {
 	return critical("ports", fmt.Sprintf("stop what has it (ss -ltnp 'sport = :%s'), or set %s", port, key), "nothing can listen on %s: %v", address, cause(err))
 }
 
-// unreachable says what a failure to connect means: refused and silent have other causes.
+// unreachable returns the finding for a failed connection. A refused connection and a missing
+// response have different remedies.
 func unreachable(check, endPoint, program string, err error) Finding {
 	if errors.Is(err, syscall.ECONNREFUSED) {
 		return critical(check, "start "+program+" there; if it runs, look at its bind and its ports", "nothing listens on %s", endPoint)
@@ -99,7 +101,7 @@ func unreachable(check, endPoint, program string, err error) Finding {
 	return critical(check, "is that machine up? Then let port "+port+" through its firewall, and through those on the way", "%s does not answer: %v", endPoint, cause(err))
 }
 
-// reach connects, and returns the address that the name has led to.
+// reach opens and closes a connection to endPoint, and returns the resolved address.
 func reach(ctx context.Context, endPoint string) (address string, err error) {
 	conn, err := (&net.Dialer{Timeout: within}).DialContext(ctx, "tcp", endPoint)
 	if err != nil {
@@ -108,8 +110,8 @@ func reach(ctx context.Context, endPoint string) (address string, err error) {
 	return conn.RemoteAddr().String(), conn.Close()
 }
 
-// roundTrip is how long the way to an end point and back is: the best of three, as a slow name
-// server or a busy moment is no distance.
+// roundTrip returns the round-trip time to endPoint. It takes the fastest of three connections, to
+// exclude slow DNS lookups and transient load.
 func roundTrip(ctx context.Context, endPoint string) (best time.Duration, err error) {
 	best = within
 	for range 3 {
@@ -122,7 +124,8 @@ func roundTrip(ctx context.Context, endPoint string) (best time.Duration, err er
 	return best, nil
 }
 
-// call asks a host or an arbitrator as a guest. Both sides prove key, unless it is zero.
+// call sends a request to a host or an arbitrator as an unauthenticated peer. Unless key is zero,
+// both sides prove that they have it.
 func call(ctx context.Context, endPoint string, key peer.Secret, method string, request, answer any) error {
 	ctx, cancel := context.WithTimeout(ctx, 3*within) // a handshake takes several round trips
 	defer cancel()
@@ -137,7 +140,7 @@ func call(ctx context.Context, endPoint string, key peer.Secret, method string, 
 	return json.Unmarshal(body, answer)
 }
 
-// others are the data hosts of the configuration but this one.
+// others returns the end points of the other configured data hosts.
 func others(c conf.Config) []string {
 	return slices.DeleteFunc([]string{c.FirstEp, c.SecondEp}, func(endPoint string) bool {
 		return endPoint == "" || strings.EqualFold(endPoint, c.EndPoint())
@@ -174,7 +177,8 @@ func lookupFirst(ctx context.Context, name string) net.IP {
 
 func loopback(a net.IP) bool { return a.IsLoopback() }
 
-// isOwn reports whether this machine has an address.
+// isOwn reports whether a is an address of this machine. It returns true if the addresses cannot
+// be listed.
 func isOwn(a net.IP) bool {
 	own, err := net.InterfaceAddrs()
 	return err != nil || a.IsLoopback() || slices.ContainsFunc(own, func(n net.Addr) bool {
@@ -183,7 +187,7 @@ func isOwn(a net.IP) bool {
 	})
 }
 
-// cause is the innermost reason: the rest repeats what is said already.
+// cause returns the innermost wrapped error. The outer ones repeat context that a finding has.
 func cause(err error) error {
 	for {
 		inner := errors.Unwrap(err)
@@ -194,7 +198,8 @@ func cause(err error) error {
 	}
 }
 
-// otherHost tries the way to another data host and back, and compares that host with this one.
+// otherHost checks the connections to and from another data host, and compares its clock and
+// settings with those of this host.
 func (h Host) otherHost(ctx context.Context, endPoint string, joinKey peer.Secret) []Finding {
 	name := hostOf(endPoint)
 	took, err := roundTrip(ctx, endPoint)
@@ -227,8 +232,8 @@ func (h Host) otherHost(ctx context.Context, endPoint string, joinKey peer.Secre
 	return append(append(list, wayBack(name, a.Back)...), h.oneCluster(name, a)...)
 }
 
-// keyLevel is how bad a wrong joinKey or enrolKey is. A member of a cluster does not need them
-// until a machine is replaced.
+// keyLevel returns the severity of a wrong joinKey or enrolKey. A member of a cluster does not
+// need them until a machine is replaced.
 func (h Host) keyLevel() Level {
 	if h.Cluster != 0 {
 		return Warning
@@ -236,7 +241,7 @@ func (h Host) keyLevel() Level {
 	return Critical
 }
 
-// distance holds the round trip to another data host against the shortest timer.
+// distance compares the round-trip time to another data host with the shortest timeout.
 func (h Host) distance(name string, took time.Duration) Finding {
 	limit := h.Config.WaitReplicaTimeout
 	if took < limit/2 {
@@ -251,7 +256,7 @@ func (h Host) distance(name string, took time.Duration) Finding {
 	return f
 }
 
-// maxSkew is where NOW begins to differ so much that users see it. Nothing breaks beyond.
+// maxSkew is the clock skew at which users notice differences in NOW. A larger skew breaks nothing.
 const maxSkew = 2 * time.Second
 
 func clock(name string, ahead time.Duration) Finding {
@@ -262,7 +267,7 @@ func clock(name string, ahead time.Duration) Finding {
 	return fine("clock", "within %v of that of %s", maxSkew, name)
 }
 
-// settings says which of the keys that must be equal are not.
+// settings reports the settings that must be equal on both hosts but differ.
 func settings(name string, a probe.Answer) Finding {
 	switch {
 	case len(a.Back) == 0:
@@ -274,7 +279,7 @@ func settings(name string, a probe.Answer) Finding {
 	return fine("settings", "those that must be equal are as on %s", name)
 }
 
-// wayBack reads what came of another host's attempts to connect to this one.
+// wayBack returns a finding for each of the other host's attempts to connect to this one.
 func wayBack(name string, dials []probe.Dial) (list []Finding) {
 	for i, d := range dials {
 		f := fine("way back", "%s reaches %s", name, d.Address)
@@ -290,7 +295,7 @@ func wayBack(name string, dials []probe.Dial) (list []Finding) {
 	return list
 }
 
-// oneCluster looks whether two hosts that are to be one cluster are two, or are about to be.
+// oneCluster detects two hosts that have bootstrapped separate clusters, or are about to.
 func (h Host) oneCluster(name string, a probe.Answer) []Finding {
 	switch {
 	case h.Cluster != 0 && a.Cluster != 0 && h.Cluster != a.Cluster:

@@ -1,8 +1,7 @@
-// Package edit reads texts of several lines from a terminal, with the keys that people
-// know from their shells. What is typed or pasted arrives as it was sent, whatever its
-// language.
+// Package edit is a multi-line terminal editor with readline-style key bindings. It preserves
+// typed and pasted text in any language.
 //
-// It does not know what a text means: its owner says when one is whole.
+// The editor does not interpret the text. The caller decides when it is complete.
 package edit
 
 import (
@@ -20,24 +19,24 @@ import (
 	"golang.org/x/term"
 )
 
-// ErrInterrupted ends a text at which Ctrl-C was typed.
+// ErrInterrupted is returned by Read when the user types Ctrl-C.
 var ErrInterrupted = errors.New("interrupted")
 
-// Editor reads from one terminal. Its owner is one goroutine.
+// An Editor reads input from one terminal. It is not safe for concurrent use.
 type Editor struct {
-	Complete func(text string) bool   // at Enter: the text is whole; else it goes on in another line
-	Hint     func(text string) string // stands below the text; empty: nothing does
-	Secret   func(text string) bool   // it is kept out of the history; nil: none is
+	Complete func(text string) bool   // reports whether Enter submits the text or adds a line
+	Hint     func(text string) string // returns a hint to show below the text, or ""
+	Secret   func(text string) bool   // reports whether to omit the text from history; may be nil
 
 	in      *os.File
 	out     io.Writer
 	keys    decoder
-	history []string // the oldest first
-	shown   layout   // with the cursor there; of this text only
-	below   string   // the hint that is shown
+	history []string // oldest first
+	shown   layout   // the current text and cursor as displayed
+	below   string   // the displayed hint
 }
 
-// New makes an editor for the terminal in, which shows what is written to out.
+// New returns an editor that reads keys from the terminal in and draws to out.
 func New(in *os.File, out io.Writer) *Editor {
 	return &Editor{
 		Complete: func(string) bool { return true }, Hint: func(string) string { return "" },
@@ -45,14 +44,14 @@ func New(in *os.File, out io.Writer) *Editor {
 	}
 }
 
-// Read returns the next text. first stands before its first line, next before the
-// others. The end of the input, or of ctx, is io.EOF.
+// Read returns the next complete text. first is the prompt of the first line, and next is that of
+// continuation lines. Read returns io.EOF when the input or ctx ends, and ErrInterrupted on Ctrl-C.
 func (e *Editor) Read(ctx context.Context, first, next string) (string, error) {
 	state, err := term.MakeRaw(int(e.in.Fd()))
 	if err != nil {
 		return "", fmt.Errorf("prepare the terminal: %w", err)
 	}
-	defer func() { _ = term.Restore(int(e.in.Fd()), state) }() // it has gone, or takes that
+	defer func() { _ = term.Restore(int(e.in.Fd()), state) }() // fails only if the terminal is gone
 	e.shown, e.below = layout{}, ""
 	s := session{Editor: e, first: first, next: next, past: len(e.history)}
 	for {
@@ -87,22 +86,22 @@ func (e *Editor) Read(ctx context.Context, first, next string) (string, error) {
 // and the end of the input mean no. The answer is not added to the history.
 func (e *Editor) Confirm(ctx context.Context, question string) bool {
 	line := New(e.in, e.out)
-	line.keys = e.keys // what was typed ahead
+	line.keys = e.keys // keep type-ahead
 	answer, err := line.Read(ctx, question+" [y/N] ", "")
 	e.keys = line.keys
 	answer = strings.ToLower(strings.TrimSpace(answer))
 	return err == nil && (answer == "y" || answer == "yes")
 }
 
-// more waits for what is typed. Nobody else reads the terminal: what comes after the end
-// of ctx is lost with the process.
+// more waits for input. If ctx ends first, the pending read discards its input. That is harmless,
+// because the process is exiting and has no other reader of the terminal.
 func (e *Editor) more(ctx context.Context) ([]byte, error) {
 	type input struct {
 		bytes []byte
 		err   error
 	}
 	come := make(chan input, 1)
-	go func() { // it ends with the process if nothing is typed any more
+	go func() { // without input, this goroutine runs until the process exits
 		b := make([]byte, 4<<10)
 		n, err := e.in.Read(b)
 		come <- input{b[:n], err}
@@ -115,7 +114,7 @@ func (e *Editor) more(ctx context.Context) ([]byte, error) {
 	}
 }
 
-// maxHistory bounds the texts that are remembered.
+// maxHistory is the maximum number of history entries.
 const maxHistory = 1000
 
 func (e *Editor) remember(text string) {
@@ -128,17 +127,17 @@ func (e *Editor) remember(text string) {
 	e.history = append(e.history, text)
 }
 
-// session is one text that is being typed.
+// session is the state of one call of Read.
 type session struct {
 	*Editor
 	text
 	first, next string
-	past        int    // the place in history that is shown; its length: the text is new
-	draft       string // the new one, while an old one is shown
-	sought      string // what search looks for while it goes on
+	past        int    // index of the displayed history entry; len(history) for new text
+	draft       string // the new text, saved while a history entry is displayed
+	sought      string // the term of the search in progress
 }
 
-// do does what a key that does not end the text does.
+// do handles a key that does not end the input.
 func (s *session) do(k stroke) {
 	if k.key != search {
 		s.sought = ""
@@ -164,7 +163,7 @@ func (s *session) do(k stroke) {
 	}
 }
 
-// recall shows another text of history.
+// recall displays the history entry at index place, or the draft if place is len(history).
 func (s *session) recall(place int) {
 	if place < 0 || place > len(s.history) || place == s.past {
 		return
@@ -179,8 +178,8 @@ func (s *session) recall(place int) {
 	s.set(s.history[place])
 }
 
-// search recalls the last text that holds what was typed, and at each repetition the
-// one before.
+// search recalls the newest history entry that contains the typed text, ignoring case. Each
+// repeated call recalls the next older match.
 func (s *session) search() {
 	s.sought = cmp.Or(s.sought, s.String())
 	for place := s.past - 1; place >= 0; place-- {
@@ -191,27 +190,27 @@ func (s *session) search() {
 	}
 }
 
-// draw makes the terminal show the text, with a hint below.
+// draw displays the text, with hint below it.
 func (s *session) draw(hint string) {
 	width, height, err := term.GetSize(int(s.in.Fd()))
 	if err != nil || width <= 0 || height <= 0 {
 		width, height = 80, 24
 	}
 	if uniseg.StringWidth(hint) >= width {
-		hint = "" // it would go on in another row
+		hint = "" // it would wrap
 	}
 	s.show(s.lay(width, s.first, s.next).window(height-1), hint)
 }
 
-// leave ends the display: what follows is written below the text.
+// leave moves the cursor to the end of the text, prints word, and starts a new line.
 func (s *session) leave(word string) {
 	s.at = len(s.letters)
 	s.draw("")
 	fmt.Fprint(s.out, word+"\r\n")
 }
 
-// show replaces what is shown. What was added at the end is all that is written then:
-// lines may be slow.
+// show updates the display to l. If text was only appended, it writes only that text, because the
+// connection may be slow.
 func (e *Editor) show(l layout, below string) {
 	if added, ok := e.shown.grown(l); ok && e.below == "" && below == "" {
 		fmt.Fprint(e.out, added)
@@ -238,26 +237,26 @@ func (e *Editor) show(l layout, below string) {
 	e.shown, e.below = l, below
 }
 
-// grown returns what was added to the last row since l was shown; false: something else
-// has changed.
+// grown returns the text that now appends to the last row of l. ok is false if anything else has
+// changed.
 func (l layout) grown(now layout) (added string, ok bool) {
 	n := len(l.rows) - 1
 	if n < 0 || len(now.rows) != n+1 || l.y != n || now.y != n || !slices.Equal(l.rows[:n], now.rows[:n]) {
 		return "", false
 	}
 	added, ok = strings.CutPrefix(now.rows[n], l.rows[n])
-	// The cursor stood at the end, and does.
+	// The cursor must be at the end in both layouts.
 	return added, ok && l.atEnd() && now.atEnd()
 }
 
 func (l layout) atEnd() bool { return l.x == uniseg.StringWidth(l.rows[len(l.rows)-1]) }
 
-// key is what a stroke does.
+// key is an editing action.
 type key int
 
 const (
-	nothing key = iota // it belongs to no key that does something here
-	insert             // the letters of stroke.text
+	nothing key = iota // an unbound key
+	insert             // insert stroke.text
 	enter
 	left
 	right
@@ -268,32 +267,31 @@ const (
 	wordLeft
 	wordRight
 	backspace
-	remove // the letter at the cursor; without any text the input ends (Ctrl-D)
-	del    // the letter at the cursor
+	remove // delete at the cursor, or end the input if the text is empty (Ctrl-D)
+	del    // delete at the cursor
 	cutToEnd
 	cutToStart
 	cutWord
-	paste // what was cut last
+	paste // insert the most recently cut text
 	search
 	wipe
 	interrupt
 )
 
-// stroke is one key, or letters that came together.
+// stroke is one key press, or a run of characters that arrived together.
 type stroke struct {
 	key  key
 	text string
 }
 
-// controls are the keys that come as one byte, by the names that they have on a
-// keyboard: Ctrl-A is 1.
+// controls maps control characters to actions. 'A' - '@' is Ctrl-A, the byte 1.
 var controls = map[byte]key{
 	'A' - '@': home, 'B' - '@': left, 'C' - '@': interrupt, 'D' - '@': remove, 'E' - '@': end, 'F' - '@': right, 'H' - '@': backspace,
 	'K' - '@': cutToEnd, 'L' - '@': wipe, 'N' - '@': down, 'P' - '@': up, 'R' - '@': search, 'U' - '@': cutToStart, 'W' - '@': cutWord, 'Y' - '@': paste,
 	0x7f: backspace,
 }
 
-// sequences are those that come as ESC and more; ESC [ and ESC O begin the same.
+// sequences maps escape sequences, without the leading ESC, to actions. ESC O is treated as ESC [.
 var sequences = map[string]key{
 	"[A": up, "[B": down, "[C": right, "[D": left, "[H": home, "[F": end,
 	"[1~": home, "[7~": home, "[4~": end, "[8~": end, "[3~": del,
@@ -301,14 +299,14 @@ var sequences = map[string]key{
 	"b": wordLeft, "f": wordRight, "\x7f": cutWord,
 }
 
-// decoder makes strokes of what a terminal sends. A letter or a sequence that has come
-// in part waits for the rest: on slow lines bytes arrive one by one.
+// decoder converts terminal input into strokes. It buffers incomplete characters and escape
+// sequences, because bytes may arrive one at a time on a slow connection.
 type decoder struct {
 	bytes   []byte
-	afterCR bool // a line feed that follows belongs to it
+	afterCR bool // the last byte was CR, so a following LF is ignored
 }
 
-// next takes the next stroke; false: more has to come.
+// next returns the next stroke. ok is false if more input is needed.
 func (d *decoder) next() (s stroke, ok bool) {
 	if len(d.bytes) == 0 {
 		return s, false
@@ -333,8 +331,8 @@ func (d *decoder) next() (s stroke, ok bool) {
 	return s, true
 }
 
-// letters counts the bytes of whole letters before the next key. Bytes that are no
-// UTF-8 are letters, too: whoever reads the text finds them in it.
+// letters returns the length in bytes of the complete characters before the next control key.
+// Invalid UTF-8 is passed through, so that the caller of Read can detect it.
 func letters(b []byte) (n int) {
 	for n < len(b) && (b[n] >= ' ' && b[n] != 0x7f || b[n] == '\t') && utf8.FullRune(b[n:]) {
 		_, size := utf8.DecodeRune(b[n:])
@@ -343,10 +341,10 @@ func letters(b []byte) (n int) {
 	return n
 }
 
-// maxSequence bounds a sequence: what is longer is none.
+// maxSequence is the maximum length of an escape sequence, in bytes.
 const maxSequence = 32
 
-// escape reads a sequence that begins with ESC; n is zero while it is not whole.
+// escape decodes the escape sequence at the start of b. n is its length, or 0 if it is incomplete.
 func escape(b []byte) (k key, n int) {
 	if len(b) < 2 {
 		return nothing, 0
@@ -354,7 +352,7 @@ func escape(b []byte) (k key, n int) {
 	if b[1] != '[' && b[1] != 'O' {
 		return sequences[string(b[1:2])], 2
 	}
-	// Parameters stand before the last byte, which is a letter or one of a few signs.
+	// Skip the parameters. The final byte is in the range '@' to '~'.
 	last := slices.IndexFunc(b[2:min(len(b), maxSequence)], func(c byte) bool { return c >= '@' && c <= '~' })
 	switch {
 	case last < 0 && len(b) >= maxSequence:

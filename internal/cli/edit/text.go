@@ -9,12 +9,12 @@ import (
 	"github.com/rivo/uniseg"
 )
 
-// text is what stands at the prompt, and the cursor in it. Its letters are what a reader
-// calls so: a base with its accents is one, however many code points or bytes it has.
+// text is the edit buffer and its cursor. A letter is a grapheme cluster, such as a base character
+// with its accents, and may span several code points.
 type text struct {
-	letters []string // a line break is one
-	at      int      // the cursor stands before this one
-	cut     []string // what was cut last
+	letters []string // a line break is one letter
+	at      int      // the cursor is before letters[at]
+	cut     []string // the most recently cut letters
 }
 
 func (t *text) String() string { return strings.Join(t.letters, "") }
@@ -33,8 +33,7 @@ func split(s string) (letters []string) {
 	return letters
 }
 
-// insert puts letters at the cursor. An accent that comes alone joins the letter before
-// it.
+// insert inserts s at the cursor. A leading combining mark joins the preceding letter.
 func (t *text) insert(s string) {
 	from := max(t.at-1, 0)
 	if t.at > 0 && t.letters[from] == "\n" {
@@ -45,7 +44,7 @@ func (t *text) insert(s string) {
 	t.at = from + len(added)
 }
 
-// remove takes out the letters from..to and leaves the cursor there.
+// remove deletes and returns letters[from:to], and moves the cursor to from.
 func (t *text) remove(from, to int) (removed []string) {
 	removed = slices.Clone(t.letters[from:to])
 	t.letters = slices.Delete(t.letters, from, to)
@@ -53,7 +52,7 @@ func (t *text) remove(from, to int) (removed []string) {
 	return removed
 }
 
-// start and end are the ends of the line that the cursor is in.
+// start returns the index at which the cursor's line starts.
 func (t *text) start() int {
 	for i := t.at; i > 0; i-- {
 		if t.letters[i-1] == "\n" {
@@ -63,6 +62,7 @@ func (t *text) start() int {
 	return 0
 }
 
+// end returns the index at which the cursor's line ends.
 func (t *text) end() int {
 	if n := slices.Index(t.letters[t.at:], "\n"); n >= 0 {
 		return t.at + n
@@ -70,8 +70,7 @@ func (t *text) end() int {
 	return len(t.letters)
 }
 
-// word is the beginning of the word before the cursor (step -1), or the end of the one
-// behind it (1).
+// word returns the start of the previous word (step -1) or the end of the next word (step 1).
 func (t *text) word(step int) int {
 	at := t.at
 	for _, inside := range []bool{false, true} {
@@ -87,7 +86,7 @@ func inWord(letter string) bool {
 	return unicode.IsLetter(r) || unicode.IsDigit(r) || r == '_'
 }
 
-// row moves the cursor to the line above or below; false: there is none.
+// row moves the cursor one line up (step < 0) or down, and reports whether that line exists.
 func (t *text) row(step int) bool {
 	column := t.at - t.start()
 	if step < 0 {
@@ -106,7 +105,7 @@ func (t *text) row(step int) bool {
 	return true
 }
 
-// apply does what a key does to the text alone.
+// apply performs the actions that affect only the buffer and the cursor.
 func (t *text) apply(s stroke) {
 	switch s.key {
 	case insert:
@@ -138,13 +137,13 @@ func (t *text) apply(s stroke) {
 	}
 }
 
-// layout is a text in rows of a terminal.
+// layout is a text wrapped into terminal rows.
 type layout struct {
 	rows []string
-	y, x int // of the cursor
+	y, x int // cursor position
 }
 
-// lay lays the text out, behind first in its first line and behind next in the others.
+// lay wraps the text to width. first is the prompt of the first line, and next that of the others.
 func (t *text) lay(width int, first, next string) (l layout) {
 	var row strings.Builder
 	row.WriteString(first)
@@ -158,7 +157,7 @@ func (t *text) lay(width int, first, next string) (l layout) {
 	for i, letter := range t.letters {
 		shown := visible(letter)
 		wide := uniseg.StringWidth(shown)
-		if letter != "\n" && x+wide >= width { // the last column stays free: terminals differ in when they go on below
+		if letter != "\n" && x+wide >= width { // keep the last column free: terminals differ in when they wrap
 			breakRow("")
 		}
 		if i == t.at {
@@ -178,8 +177,8 @@ func (t *text) lay(width int, first, next string) (l layout) {
 	return l
 }
 
-// visible is what a letter looks like: a tab has one width everywhere, and what would
-// be a command to the terminal is shown as a dot.
+// visible returns the display form of a letter. A tab is four spaces, invalid UTF-8 is "?", and a
+// control character is a dot.
 func visible(letter string) string {
 	r, size := utf8.DecodeRuneInString(letter)
 	switch {
@@ -193,7 +192,7 @@ func visible(letter string) string {
 	return letter
 }
 
-// window is the part of a layout that has room in so many rows, with the cursor.
+// window returns at most height rows of l, including the row with the cursor.
 func (l layout) window(height int) layout {
 	if height < 1 || len(l.rows) <= height {
 		return l

@@ -1,7 +1,7 @@
-// Package maintenance is tnode safe, drain and undrain.
+// Package maintenance implements tnode safe, tnode drain and tnode undrain.
 //
-// It decides nothing and keeps nothing: it asks the cluster, so each command may be
-// interrupted and repeated, on any machine.
+// The cluster makes all decisions and holds all state, so each command can be interrupted and
+// repeated from any machine.
 package maintenance
 
 import (
@@ -20,21 +20,21 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// ErrUnsafe is the answer no. The reasons have been printed.
+// ErrUnsafe is returned by Safe if the machine must stay on. The reasons have been printed.
 var ErrUnsafe = errors.New("it may not be switched off")
 
-// askEvery is how often Drain asks how far it is.
+// askEvery is the polling interval of Drain.
 const askEvery = 500 * time.Millisecond
 
-// Tool works on one machine of a cluster.
+// A Tool runs maintenance commands for one machine of a cluster.
 type Tool struct {
 	Client  *client.Client
-	Hosts   []string // to ask, in this order
-	Machine string   // as the operator names it
+	Hosts   []string // hosts to query, in order
+	Machine string   // the machine, as given on the command line
 	Out     io.Writer
 }
 
-// Safe prints whether the machine may be switched off now.
+// Safe prints whether the machine may be switched off now. It returns ErrUnsafe if not.
 func (t Tool) Safe(ctx context.Context, asJSON bool) error {
 	v, err := t.ask(ctx)
 	if err != nil {
@@ -51,7 +51,7 @@ func (t Tool) Safe(ctx context.Context, asJSON bool) error {
 	return err
 }
 
-// Drain takes the machine out, and waits until it leads nothing and may be switched off.
+// Drain marks the machine as drained, and waits until it leads no group and may be switched off.
 func (t Tool) Drain(ctx context.Context) error {
 	v, err := t.alter(ctx, false)
 	if err != nil {
@@ -75,11 +75,11 @@ func (t Tool) Drain(ctx context.Context) error {
 			said = now
 			fmt.Fprint(t.Out, printable.Escape(now))
 		}
-		_ = loop.Pause(ctx, askEvery) // ctx is looked at above
+		_ = loop.Pause(ctx, askEvery) // the next iteration checks ctx
 	}
 }
 
-// Undrain puts the machine back into service.
+// Undrain returns the machine to service.
 func (t Tool) Undrain(ctx context.Context) error {
 	v, err := t.alter(ctx, true)
 	switch {
@@ -92,7 +92,7 @@ func (t Tool) Undrain(ctx context.Context) error {
 	return err
 }
 
-// alter drains or undrains the machine, and returns how it was before.
+// alter drains or undrains the machine, and returns its previous state.
 func (t Tool) alter(ctx context.Context, undo bool) (*client.Verdict, error) {
 	v, err := t.ask(ctx)
 	if err == nil {
@@ -101,8 +101,8 @@ func (t Tool) alter(ctx context.Context, undo bool) (*client.Verdict, error) {
 	return v, err
 }
 
-// ask returns the verdict of the first host that has one. Without any, a refusal tells more
-// than silence.
+// ask returns the verdict of the first host that provides one. If all hosts fail, it prefers an
+// error response to a connection error.
 func (t Tool) ask(ctx context.Context) (*client.Verdict, error) {
 	var best error
 	for _, host := range t.Hosts {

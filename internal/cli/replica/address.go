@@ -21,14 +21,15 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// Operators know hosts by their server ports, from firstEp and SHOW DNODES. Pipes go to HTTP ports.
+// Operators know hosts by their server ports, from firstEp and SHOW DNODES, but pipes connect to
+// HTTP ports. The code below accepts either and finds the HTTP port.
 
-// address is a host as it was written.
+// address is a parsed host argument.
 type address struct{ scheme, host, port string }
 
 func (a address) String() string { return net.JoinHostPort(a.host, a.port) }
 
-// errAddress does not repeat what was written: it may hold a password.
+// errAddress omits the invalid address, which may contain a password.
 var errAddress = errors.New("a host is NAME, NAME:PORT, http://NAME:PORT or https://NAME:PORT, without an account or a path")
 
 func parseAddress(written string) (a address, _ error) {
@@ -53,7 +54,7 @@ func (c *cluster) url(endPoint string) string {
 	return "http://" + endPoint
 }
 
-// resolve has Config lead to Hosts.
+// resolve sets the end points and the TLS configuration in c.Config from c.Hosts.
 func (c *cluster) resolve(ctx context.Context) error {
 	var addresses []address
 	scheme := ""
@@ -93,12 +94,12 @@ func (c *cluster) resolve(ctx context.Context) error {
 	return nil
 }
 
-// httpEndPoint finds out which of its ports a host was named by.
+// httpEndPoint returns the HTTP end point of a, whose port is the server port or the HTTP port.
 func httpEndPoint(ctx context.Context, pinger *client.Client, a address) (string, error) {
 	if a.scheme != "" {
 		return a.String(), nil
 	}
-	if a.port == fmt.Sprint(conf.DefaultPort) { // a firewall between two sites may well keep it shut
+	if a.port == fmt.Sprint(conf.DefaultPort) { // a firewall between the sites may block the server port
 		a.port = cmp.Or(askHTTPPort(ctx, a), fmt.Sprint(conf.DefaultHTTPPort))
 		return a.String(), nil
 	}
@@ -115,10 +116,11 @@ func httpEndPoint(ctx context.Context, pinger *client.Client, a address) (string
 	return "", err
 }
 
-// probeWithin is for a handshake of several round trips.
+// probeWithin is the timeout of a probe. Its handshake takes several round trips.
 const probeWithin = 3 * time.Second
 
-// askHTTPPort asks at a server port, as tnode doctor does. Empty: no data host answers there.
+// askHTTPPort probes a server port, as tnode doctor does, and returns the host's HTTP port. It
+// returns "" if no data host responds.
 func askHTTPPort(ctx context.Context, a address) string {
 	ctx, cancel := context.WithTimeout(ctx, probeWithin)
 	defer cancel()
@@ -131,8 +133,9 @@ func askHTTPPort(ctx context.Context, a address) string {
 	return fmt.Sprint(answer.HTTPPort)
 }
 
-// explore finds the hosts that were not named. Streams learn them by themselves, but this tool has only those
-// of SHOW PIPES to reach a sink by. URLs are taken as they are. An account without SYSINFO finds nothing.
+// explore discovers the hosts of c that were not named. Streams discover them on their own, but
+// this tool can reach a sink only through the hosts in SHOW PIPES. If the hosts were given as URLs,
+// explore adds only aliases. An account without SYSINFO discovers nothing.
 func (c *cluster) explore(ctx context.Context) {
 	if c.explored {
 		return
@@ -164,10 +167,11 @@ func (c *cluster) explore(ctx context.Context) {
 	}
 }
 
-// enoughHosts for a pipe: a cluster that has lost so many has vgroups without a master.
+// enoughHosts is the number of sink hosts at which explore stops adding more. A cluster that has
+// lost this many hosts has vgroups without a master anyway.
 const enoughHosts = 4
 
-// united is a, and behind it what only b has.
+// united returns a followed by the elements of b that are not in a.
 func united(a, b []string) []string {
 	return slices.Concat(a, slices.DeleteFunc(slices.Clone(b), func(s string) bool { return slices.Contains(a, s) }))
 }
@@ -176,8 +180,8 @@ func united(a, b []string) []string {
 // creates a dedicated account there, with a random password that only the source keeps.
 //
 // A new password always comes with a new account: the tool creates it, switches the pipe
-// to it, and then drops the older ones. So a running pipe never sends a wrong password,
-// and the next run can tell from the names where an interrupted one stopped.
+// to it, and then drops the older ones. A running pipe therefore never sends a wrong password,
+// and the account names show the next run where an interrupted one stopped.
 
 // superUser is the only account that can create others.
 const superUser = "root"
@@ -185,7 +189,7 @@ const superUser = "root"
 // takesAll reports whether the pipe ships all databases, including future ones.
 func (p pipe) takesAll() bool { return strings.HasPrefix(p.databases, "*") }
 
-// widens reports whether the wish may need rights that the account of p lacks.
+// widens reports whether w may need privileges that the account of p lacks.
 func (w Wish) widens(p pipe) bool {
 	return w.Users && !p.users || !p.takesAll() && (w.All || len(w.Databases) > 0)
 }
@@ -243,9 +247,9 @@ func (w Wish) planAccount(ctx context.Context, s *step, sink *cluster, renew boo
 	return keys, nil
 }
 
-// rights returns the statements that give an account what p needs once the wish is carried
-// out. existing lists the databases of the sink. The pipe creates the others, and gets
-// REPLICATE on them as their creator.
+// rights returns the statements that grant account the privileges that p needs once w is applied.
+// existing lists the databases of the sink. The pipe creates the others, and gets REPLICATE on
+// them as their creator.
 func (w Wish) rights(p pipe, account string, existing []string) (statements []string) {
 	grant := func(database string) {
 		statements = append(statements, (&sql.Grant{Privilege: sql.Replication, On: sql.Scope{Database: database}, User: account}).String())

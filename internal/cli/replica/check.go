@@ -15,13 +15,14 @@ import (
 // pair is two clusters that are compared.
 type pair struct {
 	sides     [2]*cluster
-	pipes     []pipe   // between them, in both directions
-	databases []string // none: all, and users and settings
+	pipes     []pipe   // pipes between them, in both directions
+	databases []string // empty means all databases, users and settings
 	anyOrder  bool
 }
 
-// Check compares the source with the sinks of some pipes, or with the sink that was named: they need not
-// be joined. With fix it runs the remedies that are safe, and compares again.
+// Check compares the source with the sinks of the pipes in ids, or with t.Sink if that has hosts.
+// The clusters need not be joined by a pipe. If fix is true, Check runs the safe remedies and
+// compares again. It prints the findings and returns the worst verdict.
 func (t *Tool) Check(ctx context.Context, ids, databases []string, fix bool) (Verdict, error) {
 	pairs, err := t.pairs(ctx, ids, databases)
 	if err != nil {
@@ -100,7 +101,7 @@ func (t *Tool) pairs(ctx context.Context, ids, databases []string) (pairs []pair
 	return pairs, nil
 }
 
-// onBoth asks both sides at once.
+// onBoth calls ask for both sides concurrently.
 func onBoth[T any](p pair, ask func(*cluster) (T, error)) (answers [2]T, _ error) {
 	var errs [2]error
 	var all sync.WaitGroup
@@ -163,7 +164,8 @@ func (p pair) compareDatabase(ctx context.Context, c *comparison, db string) (er
 	return nil
 }
 
-// listSkips only notes them: whether their rows are still missing is what the summaries say.
+// listSkips adds a note for each skipped task. The checksums determine whether its rows are still
+// missing.
 func (p pair) listSkips(ctx context.Context, c *comparison, databases []string) error {
 	for _, pipe := range p.pipes {
 		rows, err := pipe.at.query(ctx, "SHOW REPLICATION SKIPS")
@@ -179,7 +181,7 @@ func (p pair) listSkips(ctx context.Context, c *comparison, databases []string) 
 	return nil
 }
 
-// fix returns what is left afterwards.
+// fix runs the safe remedies, waits for the pipes, and returns the remaining findings.
 func (t *Tool) fix(ctx context.Context, p pair, findings []finding) ([]finding, error) {
 	var done []remedy
 	for _, f := range findings {
@@ -197,7 +199,7 @@ func (t *Tool) fix(ctx context.Context, p pair, findings []finding) ([]finding, 
 	}
 	flows, err := streamsOf(ctx, p.pipes, p.databases)
 	for _, f := range flows {
-		if f.worst()["status"] != paused { // else it would find a new database only at its next try
+		if f.worst()["status"] != paused { // restart it, or it finds a new database only at its next retry
 			err = cmp.Or(err, f.at.exec(ctx, (&sql.SwitchPipe{Name: f.name, Databases: []string{f.database}}).String()))
 		}
 	}
@@ -205,15 +207,15 @@ func (t *Tool) fix(ctx context.Context, p pair, findings []finding) ([]finding, 
 		err = t.await(ctx, p.pipes, p.databases)
 	}
 	if err != nil {
-		fmt.Fprintln(t.Log, err) // the comparison says what comes of it
+		fmt.Fprintln(t.Log, err) // the comparison below reports the outcome
 	}
 	return p.compare(ctx, done)
 }
 
-// Checksums only say that a database differs. If it still does after a repair, the
-// code below compares its tables one by one to name the cause and a remedy.
+// Checksums show only that a database differs. If it still does after a resync, the code below
+// compares its tables one by one to find the cause and a remedy.
 
-// census is what one side has of each table of a database.
+// census describes the tables of a database on one side.
 type census struct {
 	tables map[string]tableFacts // of every kind, by name
 	trash  map[string]bool
@@ -226,7 +228,7 @@ type tableFacts struct {
 	fields []field // nil for a child table
 }
 
-// census counts the rows from the timestamp oldest on.
+// census reads the tables of db. It counts only rows with timestamps at or after oldest.
 func (c *cluster) census(ctx context.Context, db string, oldest int64) (census, error) {
 	defined, err := c.definitions(ctx, db)
 	r, all := reader{c, err}, census{map[string]tableFacts{}, map[string]bool{}}
@@ -252,7 +254,7 @@ func (c *cluster) census(ctx context.Context, db string, oldest int64) (census, 
 	return all, r.err
 }
 
-// explain adds the reasons why a database still differs after a repair.
+// explain adds the reasons why a database still differs after a resync.
 func (p pair) explain(ctx context.Context, c *comparison, db string, pipes [2]string) error {
 	oldest, _ := bounds(time.Now(), c.sides[0].databases[db], c.sides[1].databases[db])
 	sides, err := onBoth(p, func(side *cluster) (census, error) { return side.census(ctx, db, oldest) })
@@ -262,8 +264,8 @@ func (p pair) explain(ctx context.Context, c *comparison, db string, pipes [2]st
 	return err
 }
 
-// leftovers adds a finding for each of the first tables that differ. pipes names
-// the pipe that leaves each side.
+// leftovers adds a finding for each table that differs, up to mostTables. pipes names the outgoing
+// pipe of each side.
 func (c *comparison) leftovers(db string, sides [2]census, pipes [2]string) {
 	own, before := c.ownDataRemedy(db, pipes), len(c.findings)
 	for _, name := range keysOf(sides[0].tables, sides[1].tables) {
@@ -301,7 +303,7 @@ func (c *comparison) leftovers(db string, sides [2]census, pipes [2]string) {
 	}
 }
 
-// ownDataRemedy says what to do about data that only the sink has.
+// ownDataRemedy returns advice for data that only the sink has.
 func (c *comparison) ownDataRemedy(db string, pipes [2]string) string {
 	const unite = "no pipe leads back, and --fix removes nothing. If the sink is right, unite both with tnode replica start --both. If the source is right, "
 	switch {
@@ -318,7 +320,7 @@ func (c census) has(table string) bool {
 	return ok
 }
 
-// missing explains why a side lacks a table. shipped says whether a pipe leads to that side.
+// missing explains why a side lacks a table. shipped is true if a pipe leads to that side.
 func (c *comparison) missing(table string, side int, inTrash, shipped bool, own string) (remedy, string) {
 	here, other := c.sides[side].host, c.sides[1-side].host
 	switch {

@@ -13,20 +13,22 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/cli/shell"
 )
 
-// Access is the way into one cluster.
+// Access holds the addresses and credentials of one cluster.
 type Access struct {
-	// Hosts are host, host:port with the server port or the HTTP port, or URLs. None: those of Config.
+	// Hosts lists host names, host:port pairs with the server or HTTP port, or URLs. If it is
+	// empty, the end points of Config are used.
 	Hosts  []string
 	Config client.Config
-	CA     string // the authorities of Config.TLS in PEM, for a pipe to this cluster
-	// Chosen says that the account was named, and so replaces that of a pipe that exists.
-	// Root stands for a new dedicated account.
+	CA     string // CA certificates of Config.TLS in PEM, for a pipe to this cluster
+	// Chosen is true if the operator named the account, which then replaces that of an existing
+	// pipe. Naming root requests a new dedicated account.
 	Chosen bool
-	// Ask gets the password for hosts that the operator has not named. Nil: Config has it.
+	// Ask prompts for the password of hosts that the operator did not name. If it is nil, the
+	// password in Config is used.
 	Ask func(hosts string) (string, error)
 }
 
-// along is the way into the sink of a pipe.
+// along returns a copy of a that connects to the sink of p.
 func (a Access) along(p pipe) (_ Access, err error) {
 	if a.Hosts = p.urls; a.Ask != nil {
 		a.Config.Password, err = a.Ask(strings.Join(p.urls, ","))
@@ -34,25 +36,25 @@ func (a Access) along(p pipe) (_ Access, err error) {
 	return a, err
 }
 
-// ErrUnreachable is in the error of a cluster that does not answer.
+// ErrUnreachable is wrapped by the errors for a cluster that does not respond.
 var ErrUnreachable = errors.New("does not answer")
 
-// cluster is one that has answered.
+// cluster is a connection to one cluster.
 type cluster struct {
 	Access
-	role   string // source or sink, as the command line has it
+	role   string // "source" or "sink", as on the command line
 	name   string // the host that answered the login, as written
-	id     string // empty: the account may not know
+	id     string // empty if the account may not read it
 	client *client.Client
-	urls   []string // for a pipe to it
+	urls   []string // sink URLs for a pipe to this cluster
 	silent []string // hosts whose HTTP port is not known
 
 	written  map[string]string // the element of Hosts for each end point
 	explored bool
-	aliases  []string // the URLs of its hosts by their own names
+	aliases  []string // URLs of the hosts under their configured names
 }
 
-// open logs in.
+// open connects and logs in to a cluster.
 func (t *Tool) open(ctx context.Context, role string, a Access) (*cluster, error) {
 	c := &cluster{Access: a, role: role, name: a.Config.EndPoints[0]}
 	if len(a.Hosts) > 0 {
@@ -73,7 +75,7 @@ func (t *Tool) open(ctx context.Context, role string, a Access) (*cluster, error
 	rows, err := c.query(ctx, "SHOW CLUSTER")
 	if len(rows) > 0 {
 		c.name = cmp.Or(c.written[c.client.EndPoint()], c.name)
-		id, _ := strconv.ParseInt(rows[0]["id"], 10, 64) // a BIGINT here, and without a sign in SHOW PIPES
+		id, _ := strconv.ParseInt(rows[0]["id"], 10, 64) // signed here, but unsigned in SHOW PIPES
 		c.id = fmt.Sprint(uint64(id))
 	}
 	if refused, ok := errors.AsType[*client.Error](err); ok && refused.Code == client.CodeDenied {
@@ -82,7 +84,7 @@ func (t *Tool) open(ctx context.Context, role string, a Access) (*cluster, error
 	return c, err
 }
 
-// record is a row of an answer, by the names of its columns.
+// record is a result row, keyed by lower-case column name.
 type record map[string]string
 
 func (c *cluster) query(ctx context.Context, statement string) ([]record, error) {
@@ -109,7 +111,7 @@ func (c *cluster) exec(ctx context.Context, statements ...string) error {
 	return nil
 }
 
-// explain says which side has failed, and what to do.
+// explain wraps err with the cluster that failed and a remedy.
 func (c *cluster) explain(err error) error {
 	who, flag := "the "+c.role+" "+c.name, "--"
 	if c.role == "sink" {
@@ -130,7 +132,7 @@ func (c *cluster) explain(err error) error {
 	return fmt.Errorf("%s %w: %w: start tnode there, or name another host of that cluster", who, ErrUnreachable, err)
 }
 
-// table is a result, in the form that the shell prints.
+// table is an in-memory result that shell.Table can print.
 type table struct {
 	columns []client.Column
 	rows    [][]any
@@ -147,16 +149,16 @@ func newTable(names ...string) *table {
 
 func (t *table) add(cells ...any) { t.rows = append(t.rows, cells) }
 
-// Columns is for shell.Table.
+// Columns returns the columns of the result.
 func (t *table) Columns() []client.Column { return t.columns }
 
-// Next is for shell.Table.
+// Next advances to the next row and reports whether there is one.
 func (t *table) Next() bool { t.read++; return t.read <= len(t.rows) }
 
-// Row is for shell.Table.
+// Row returns the current row.
 func (t *table) Row() []any { return t.rows[t.read-1] }
 
-// print writes a table; as JSON it is an array with an object for each row.
+// print writes result as a table, or as a JSON array with one object per row.
 func (t *Tool) print(result *table) {
 	if !t.JSON {
 		shell.Table(t.Out, result)
@@ -172,10 +174,10 @@ func (t *Tool) print(result *table) {
 	out := json.NewEncoder(t.Out)
 	out.SetIndent("", "  ")
 	out.SetEscapeHTML(false)
-	out.Encode(objects) //nolint:errcheck // nobody reads it any more
+	out.Encode(objects) //nolint:errcheck // a failure means that the reader is gone
 }
 
-// number is a cell that holds one, or NULL.
+// number returns text as a numeric cell, or NULL if text is empty.
 func number(text string) any {
 	if text == "" {
 		return nil

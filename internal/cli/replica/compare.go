@@ -15,17 +15,18 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 )
 
-// Verdict is what a comparison comes to. Of several the largest counts.
+// A Verdict is the result of a comparison. The overall verdict is the maximum of all findings.
 type Verdict uint8
 
 // The verdicts.
 const (
 	Equal     Verdict = iota + 1
-	Note              // a difference that may be meant
-	Undecided         // it changed while it was compared
+	Note              // a difference that may be intentional
+	Undecided         // the data changed during the comparison
 	Differs
 )
 
+// String returns the verdict in lower case.
 func (v Verdict) String() string { return [...]string{"", "equal", "note", "undecided", "differs"}[v] }
 
 // finding is one line of a check.
@@ -33,25 +34,26 @@ type finding struct {
 	verdict       Verdict
 	subject, what string
 	remedy
-	otherwise string // a statement for the other side, if the difference was meant
+	otherwise string // a statement for the other side, if the difference is intentional
 }
 
-// remedy is a statement that would mend a finding. Zero: there is none.
+// remedy is a statement that fixes a finding. The zero value means that there is none.
 type remedy struct {
 	side      int // where to run it
 	statement string
-	safe      bool // it takes nothing away, and gives nobody a right: --fix runs it
+	safe      bool // removes no data and grants no privilege, so --fix runs it
 }
 
-// comparison collects the findings about two clusters. It is pure.
+// comparison collects the findings about two clusters. It performs no I/O.
 type comparison struct {
 	sides [2]inventory // source and sink
-	// mirror says that they are to stand in for each other. A one-way sink may well have its own users and KEEP.
+	// mirror is true if each cluster must be able to replace the other. A one-way sink may have
+	// its own users and KEEP.
 	mirror   bool
-	joined   bool // by some pipe
+	joined   bool // a pipe connects the clusters
 	anyOrder bool
-	conflict bool     // a repair would stop at some table
-	done     []remedy // what --fix has run before this comparison
+	conflict bool     // a resync would stop at a conflicting table
+	done     []remedy // remedies that --fix ran before this comparison
 	findings []finding
 }
 
@@ -59,15 +61,16 @@ func (c *comparison) add(v Verdict, subject string, r remedy, format string, arg
 	c.findings = append(c.findings, finding{v, subject, fmt.Sprintf(format, args...), r, ""})
 }
 
-// or gives the last finding its second way out: what one side lacks may have been taken away on purpose.
+// or adds an alternative remedy to the last finding. An object that one side lacks may have been
+// removed on purpose.
 func (c *comparison) or(statement string) { c.findings[len(c.findings)-1].otherwise = statement }
 
-// both says what each side has.
+// both formats the source's value a and the sink's value b with their hosts.
 func (c *comparison) both(a, b string) string {
 	return fmt.Sprintf("%s at %s, %s at %s", cmp.Or(a, "the default"), c.sides[0].host, cmp.Or(b, "the default"), c.sides[1].host)
 }
 
-// felt is the verdict on what clients would feel after a switch.
+// felt returns the verdict for a difference that clients would notice after switching clusters.
 func (c *comparison) felt() Verdict {
 	if c.mirror {
 		return Differs
@@ -120,8 +123,8 @@ func (c *comparison) users() {
 	}
 }
 
-// database compares options, and reports whether tables can be compared. wanted says for each side
-// whether the other one is to have its database.
+// database compares the options of a database and reports whether its tables can be compared.
+// wanted[i] is true if the database of side i should also exist on the other side.
 func (c *comparison) database(name string, wanted [2]bool) bool {
 	a, b, subject := c.sides[0].databases[name], c.sides[1].databases[name], "database "+name
 	keepApart := "ALTER DATABASE " + quoted(name) + " REPLICATE 0"
@@ -135,7 +138,7 @@ func (c *comparison) database(name string, wanted [2]bool) bool {
 		c.or(keepApart)
 	case lacks >= 0 && wanted[1-lacks]:
 		create := c.sides[1-lacks].databases[name].creation(name, c.sides[lacks].replicas)
-		// A pipe creates it by itself, unless it was dropped or the account may not.
+		// A pipe creates the database itself, unless it was dropped or the account lacks the privilege.
 		c.add(Differs, subject, remedy{lacks, create, !c.joined}, "missing at %s", c.sides[lacks].host)
 		c.or(keepApart)
 	case lacks >= 0:
@@ -151,6 +154,7 @@ func (c *comparison) database(name string, wanted [2]bool) bool {
 	return false
 }
 
+// creation returns the statement that creates db with the given name and replica count.
 func (db database) creation(name string, replicas int) string {
 	statement := fmt.Sprintf("CREATE DATABASE IF NOT EXISTS %s REPLICA %d", quoted(name), replicas)
 	for _, option := range keysOf(db.options, nil) {
@@ -167,7 +171,7 @@ func (c *comparison) options(name string, a, b database) {
 			continue
 		}
 		verdict, r := Note, remedy{}
-		if option == "keep" { // never the shorter one: that would remove rows
+		if option == "keep" { // always propose the longer KEEP; the shorter would delete rows
 			if a.keepMinutes > b.keepMinutes {
 				r.side = 1
 			}
@@ -177,10 +181,11 @@ func (c *comparison) options(name string, a, b database) {
 	}
 }
 
-// mostTables of a database are named that a pipe would mend. The summary counts all.
+// mostTables limits how many differing tables of a database are listed. The checksums cover all.
 const mostTables = 10
 
-// tables compares definitions. pending is the verdict on what may be on its way.
+// tables compares table definitions. pending is the verdict for differences that a pipe may still
+// deliver.
 func (c *comparison) tables(db string, sides [2]definitions, pending Verdict) {
 	named, owner := 0, 1 // owner is the side that may rename a column
 	if c.sides[1].notOwned[db] {
@@ -224,7 +229,7 @@ func describe(fields []field) string {
 	return "(" + strings.Join(texts, ", ") + ")"
 }
 
-// renaming gets a field out of the way, with its values.
+// renaming returns the statement that renames a conflicting column or tag and keeps its values.
 func renaming(db, table string, f field) string {
 	role := "COLUMN"
 	if strings.HasSuffix(f.kind, "TAG") {
@@ -233,13 +238,13 @@ func renaming(db, table string, f field) string {
 	return fmt.Sprintf("ALTER TABLE %s.%s RENAME %s %s %s", quoted(db), quoted(table), role, quoted(f.name), quoted(f.name+"_2"))
 }
 
-// Two summaries are not taken at one moment. So rows are summed up in two parts: the recent ones, where
-// writers are expected, and the settled ones before them.
+// The two clusters do not compute their checksums at the same instant. Rows are therefore split
+// into two ranges: recent rows, where writes are expected, and the settled rows before them.
 
-// recentFor is far more than the lag of a stream that runs.
+// recentFor is the length of the recent range. It far exceeds the lag of a running stream.
 const recentFor = time.Minute
 
-// contents is what one side has of a database.
+// contents holds the table definitions and checksums of a database on one side.
 type contents struct {
 	tables          definitions
 	settled, recent client.Summary
@@ -247,8 +252,8 @@ type contents struct {
 
 func (c contents) rows() uint64 { return c.settled.Rows + c.recent.Rows }
 
-// bounds are the timestamps at which the two parts begin. The first lies somewhat after the later of both
-// KEEP horizons, as those move while the rows are read.
+// bounds returns the first timestamps of the settled and the recent range. oldest is slightly
+// after the later of the two KEEP horizons, because they advance while the rows are read.
 func bounds(now time.Time, a, b database) (oldest, recent int64) {
 	perSecond := map[string]int64{"ms": 1e3, "us": 1e6, "ns": 1e9}[a.precision]
 	keep := 60 * min(a.keepMinutes, b.keepMinutes)
@@ -269,13 +274,13 @@ func (c *cluster) contents(ctx context.Context, db string, oldest, recent int64)
 	return has, nil
 }
 
-// traffic is the flows of a database, before and after its contents were read.
+// traffic holds the flows of a database, sampled before and after its contents were read.
 type traffic struct {
 	before, after []flow
-	pipes         [2]string // that ship it from each side; empty: none
+	pipes         [2]string // the outgoing pipe of each side, or ""
 }
 
-// halted is a flow that is not running.
+// halted returns a flow that is not running, if there is one.
 func (t traffic) halted() (flow, bool) {
 	for _, f := range slices.Concat(t.after, t.before) {
 		if f.worst()["status"] != running {
@@ -285,12 +290,12 @@ func (t traffic) halted() (flow, bool) {
 	return flow{}, false
 }
 
-// quiet reports whether all had been shipped, and nothing was written meanwhile.
+// quiet reports whether all entries had been shipped and none were written during the comparison.
 func (t traffic) quiet() bool {
 	return slices.EqualFunc(t.before, t.after, func(a, b flow) bool { return a.sum("diff") == 0 && a.sum("latest") == b.sum("latest") })
 }
 
-// contents compares tables and rows. It reports whether they differ although --fix has just repaired them.
+// contents compares tables and rows. It reports whether they still differ after a resync by --fix.
 func (c *comparison) contents(db string, has [2]contents, t traffic) (repairFailed bool) {
 	a, b, subject := has[0], has[1], "rows of "+db
 	f, halted := t.halted()
@@ -328,8 +333,8 @@ func (c *comparison) contents(db string, has [2]contents, t traffic) (repairFail
 	return false
 }
 
-// repairs has a finding for each direction: sums do not say which side lacks something.
-// It does not offer a repair that has been done, and reports whether all have.
+// repairs adds a finding for each direction, because checksums do not show which side lacks data.
+// It omits resyncs that have already run, and reports whether all of them have.
 func (c *comparison) repairs(subject, sizes string, pipes [2]string) (allDone bool) {
 	if side := slices.Index(pipes[:], ""); side >= 0 {
 		sizes += "; nothing leads back from " + c.sides[side].host + ", so what was written there stays there"

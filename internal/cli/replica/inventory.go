@@ -11,23 +11,23 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// inventory is what one cluster has, but for its tables.
+// inventory holds the databases, users and settings of one cluster, but not its tables.
 type inventory struct {
 	host      string
 	databases map[string]database
-	trash     map[string]bool   // dropped databases that can be brought back
+	trash     map[string]bool   // dropped databases that UNDROP can restore
 	notOwned  map[string]bool   // databases whose schema owner is another cluster
-	shipped   map[string]bool   // databases that a pipe leaves
-	users     map[string]string // their options, as ALTER USER takes them
+	shipped   map[string]bool   // databases that an outgoing pipe ships
+	users     map[string]string // options by user, in ALTER USER syntax
 	grants    map[grant]bool
 	settings  map[string]string
-	replicas  int // that a new database should have
+	replicas  int // replica count for a new database
 }
 
 type database struct {
 	precision   string
 	keepMinutes int64
-	options     map[string]string // all, each as CREATE DATABASE takes it
+	options     map[string]string // all options, in CREATE DATABASE syntax
 }
 
 type grant struct {
@@ -44,11 +44,11 @@ func (inv inventory) gives(g grant) bool {
 	})
 }
 
-// ownSettings are keys that name a machine or its files.
+// ownSettings are the settings that name a machine or its files. They are not compared.
 var ownSettings = strings.Fields(`firstEp secondEp fqdn bind serverPort gossipPort gossipKey joinKey httpPort tlsCert tlsKey
 	tlsClientCA arbitrator enrolKey dataDir logDir numOfMnodes alertCommand`)
 
-// reader asks one cluster several things, and keeps the first error.
+// reader runs a series of queries on one cluster and stops at the first error.
 type reader struct {
 	*cluster
 	err error
@@ -66,7 +66,7 @@ func (c *cluster) inventory(ctx context.Context) (inventory, error) {
 		host: c.name, databases: map[string]database{}, trash: map[string]bool{}, notOwned: map[string]bool{}, shipped: map[string]bool{},
 		users: map[string]string{}, grants: map[grant]bool{}, settings: map[string]string{},
 	}
-	for _, db := range r.rows(ctx, "SHOW DROPPED DATABASES") { // refused to an account that would see only a part of the rest
+	for _, db := range r.rows(ctx, "SHOW DROPPED DATABASES") { // fails for an account that would see only part of the inventory
 		inv.trash[db["name"]] = true
 	}
 	for _, db := range r.rows(ctx, "SHOW DATABASES") {
@@ -112,11 +112,11 @@ func parseDatabase(statement string) (database, error) {
 
 // field is a column or a tag.
 type field struct {
-	name, kind string // its type without a length, and whether it is a tag
+	name, kind string // kind is the type without its length, followed by TAG for a tag
 	text       string
 }
 
-// definitions is the fields of the super tables and plain tables of a database, in their order.
+// definitions maps each super table and plain table of a database to its fields, in order.
 type definitions map[string][]field
 
 func (d definitions) add(table, name, typ, length, note string) {

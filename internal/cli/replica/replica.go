@@ -1,7 +1,7 @@
-// Package replica is tnode replica: it joins clusters, shows and steers what they ship, and compares them.
-// A "replica" is a pipe here, by the name that operators of TDengine know.
+// Package replica implements tnode replica, which creates, monitors and controls pipes between
+// clusters, and compares their data. The command calls a pipe a "replica", as TDengine does.
 //
-// It keeps nothing, and does nothing but send SQL and ask for summaries.
+// The package keeps no state. It works through SQL statements and checksum requests.
 package replica
 
 import (
@@ -15,12 +15,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// Tool runs one command. The caller closes it.
+// A Tool runs one command. The caller must call Close.
 type Tool struct {
 	Source Access
-	Sink   Access // without hosts: those that a pipe has
-	Both   bool   // also the pipes that lead back from the sinks
-	// AnyOrder says that clients name their columns, so that Check only notes another order. No statement mends that.
+	Sink   Access // if it has no hosts, those of the pipe are used
+	Both   bool   // also act on the pipes in the reverse direction
+	// AnyOrder is true if clients name their columns. Check then reports a different column order
+	// only as a note. No statement can fix the order.
 	AnyOrder bool
 	JSON     bool
 	Out      io.Writer // results
@@ -43,10 +44,10 @@ type pipe struct {
 	state       string
 	status      string
 	urls        []string
-	sinkCluster string // empty: not known
-	databases   string // as it is shown
-	user        string // its account at the sink; empty: the pipe is new
-	users       bool   // it copies users and grants
+	sinkCluster string // empty if unknown
+	databases   string // comma-separated, as in SHOW PIPES
+	user        string // account at the sink; empty for a new pipe
+	users       bool   // the pipe copies users and grants
 }
 
 func (c *cluster) pipes(ctx context.Context) ([]pipe, error) {
@@ -59,20 +60,20 @@ func (c *cluster) pipes(ctx context.Context) ([]pipe, error) {
 	return list, err
 }
 
-// leadsTo goes by the cluster that has answered the pipe, else by addresses.
+// leadsTo reports whether c is the sink of p, by cluster ID or by address.
 func (p pipe) leadsTo(c *cluster) bool {
 	return p.sinkCluster != "" && p.sinkCluster == c.id ||
 		slices.ContainsFunc(p.urls, func(url string) bool { return slices.Contains(c.urls, url) || slices.Contains(c.aliases, url) })
 }
 
-// pipesTo is the pipes from one cluster to another.
+// pipesTo returns the pipes from c to sink.
 func (c *cluster) pipesTo(ctx context.Context, sink *cluster) ([]pipe, error) {
 	sink.explore(ctx)
 	all, err := c.pipes(ctx)
 	return slices.DeleteFunc(all, func(p pipe) bool { return !p.leadsTo(sink) }), err
 }
 
-// pick is the pipes with these ids; without any, all.
+// pick returns the pipes with the given ids, or all pipes if ids is empty.
 func pick(all []pipe, ids []string) ([]pipe, error) {
 	if len(all) == 0 {
 		return nil, errors.New("replication is not enabled: no replica leaves this cluster. tnode replica start -f SOURCE -t SINK makes one")
@@ -93,7 +94,7 @@ func namesOf(pipes []pipe) (names []string) {
 	return names
 }
 
-// leaving is the pipes of the source.
+// leaving connects to the source and returns it with its outgoing pipes.
 func (t *Tool) leaving(ctx context.Context) (*cluster, []pipe, error) {
 	source, err := t.open(ctx, "source", t.Source)
 	if err != nil {
@@ -103,7 +104,7 @@ func (t *Tool) leaving(ctx context.Context) (*cluster, []pipe, error) {
 	return source, all, err
 }
 
-// choose is the pipes that a command is about.
+// choose returns the pipes that a command applies to.
 func (t *Tool) choose(ctx context.Context, ids []string) ([]pipe, error) {
 	_, chosen, err := t.leaving(ctx)
 	if err == nil {
@@ -115,7 +116,7 @@ func (t *Tool) choose(ctx context.Context, ids []string) ([]pipe, error) {
 	return t.withWayBack(ctx, chosen)
 }
 
-// withWayBack adds the opposite pipes, if both directions are asked for.
+// withWayBack adds the pipes in the reverse direction if t.Both is set.
 func (t *Tool) withWayBack(ctx context.Context, pipes []pipe) ([]pipe, error) {
 	if !t.Both {
 		return pipes, nil
@@ -149,7 +150,7 @@ func (t *Tool) sinkOf(ctx context.Context, p pipe) (*cluster, error) {
 	return t.open(ctx, "sink", access)
 }
 
-// quoted is names as a statement has them.
+// quoted returns names as a comma-separated list of SQL identifiers.
 func quoted(names ...string) string {
 	list := make([]string, len(names))
 	for i, name := range names {
@@ -158,10 +159,10 @@ func quoted(names ...string) string {
 	return strings.Join(list, ", ")
 }
 
-// step is what a command does to one pipe.
+// step is the planned change to one pipe.
 type step struct {
 	pipe
-	done       string   // what is said afterwards
+	done       string   // result to print on success
 	statements []string // for the source
 
 	// before and after run at sink, around statements. They manage the pipe's account.
@@ -180,7 +181,7 @@ func (s step) run(ctx context.Context) error {
 	return s.sink.exec(ctx, s.after...)
 }
 
-// carryOut runs steps, and tells of those that were done even if one fails.
+// carryOut runs steps until one fails, and prints the result of each completed step.
 func (t *Tool) carryOut(ctx context.Context, steps []step) (err error) {
 	done := newTable("replica", "source", "sink", "result")
 	for _, s := range steps {
@@ -201,7 +202,8 @@ func (t *Tool) carryOut(ctx context.Context, steps []step) (err error) {
 	return err
 }
 
-// Stop pauses pipes, or some of their databases. They keep their positions. No ids: all.
+// Stop pauses the pipes in ids, or only the given databases of them. Empty ids means all pipes.
+// Paused pipes keep their positions.
 func (t *Tool) Stop(ctx context.Context, ids, databases []string) error {
 	err := t.switchPipes(ctx, ids, sql.SwitchPipe{Stop: true, Databases: databases}, "stopped")
 	if err == nil {
@@ -210,7 +212,7 @@ func (t *Tool) Stop(ctx context.Context, ids, databases []string) error {
 	return err
 }
 
-// Restart has pipes go on, and those that have given up try at once. No ids: all.
+// Restart resumes paused pipes and makes failed ones retry immediately. Empty ids means all pipes.
 func (t *Tool) Restart(ctx context.Context, ids, databases []string) error {
 	return t.switchPipes(ctx, ids, sql.SwitchPipe{Databases: databases}, "started")
 }
@@ -231,7 +233,8 @@ func (t *Tool) switchPipes(ctx context.Context, ids []string, statement sql.Swit
 	return t.carryOut(ctx, steps)
 }
 
-// Remove drops a pipe that is stopped, or with force any. Both clusters keep their rows. It may be repeated.
+// Remove drops a pipe, which must be stopped unless force is true. Both clusters keep their rows.
+// Remove is idempotent.
 func (t *Tool) Remove(ctx context.Context, id string, force bool) error {
 	source, pipes, err := t.leaving(ctx)
 	if err != nil {
@@ -244,7 +247,7 @@ func (t *Tool) Remove(ctx context.Context, id string, force bool) error {
 		return err
 	}
 	var steps []step
-	for _, p := range slices.Backward(pipes) { // the way back is found by the way there, so that goes last
+	for _, p := range slices.Backward(pipes) { // the forward pipe is needed to find the reverse one, so drop it last
 		if p.state != "DISABLED" && !force {
 			return fmt.Errorf("replica %s at %s is not paused: run tnode replica stop %[1]s first, or add --force. tnode replica diff says what it has yet to ship", p.name, p.at.name)
 		}
@@ -258,7 +261,7 @@ func (t *Tool) Remove(ctx context.Context, id string, force bool) error {
 	return t.carryOut(ctx, steps)
 }
 
-// Skip has a pipe pass over a task that its sink refuses.
+// Skip makes a pipe skip a task that its sink rejects.
 func (t *Tool) Skip(ctx context.Context, id, task string) error {
 	pipes, err := t.choose(ctx, []string{id})
 	if err != nil {

@@ -15,16 +15,16 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// Wish is what Start is to bring about.
+// Wish holds the options of Start.
 type Wish struct {
-	ID        string   // empty: that of the pipe between the two clusters, or a new word
-	Databases []string // none: a new pipe takes all, and one that exists keeps its own
-	All       bool     // one that exists is to take all, too
-	Users     bool     // also users and grants
-	Wait      bool     // for the first copy
+	ID        string   // pipe name; empty selects the existing pipe or generates a name
+	Databases []string // if empty, a new pipe ships all and an existing one keeps its list
+	All       bool     // make an existing pipe ship all databases
+	Users     bool     // also ship users and grants
+	Wait      bool     // wait for the initial sync
 }
 
-// Start makes a pipe, or adds to the one that there is. It may be repeated.
+// Start creates a pipe or extends the existing one. It is idempotent.
 func (t *Tool) Start(ctx context.Context, w Wish) error {
 	plan := t.planJoin
 	if len(t.Sink.Hosts) == 0 {
@@ -81,8 +81,8 @@ func (p pipe) awaitUsers(ctx context.Context, sink *cluster, all bool) bool {
 	return false
 }
 
-// planAddition is for a pipe that is named by its id alone. Its sink may be away, unless its
-// dedicated account needs more rights.
+// planAddition plans the changes to a pipe that is named only by its ID. The sink may be
+// unreachable, unless the pipe's dedicated account needs more privileges.
 func (t *Tool) planAddition(ctx context.Context, w Wish) (steps []step, _ error) {
 	pipes, err := t.choose(ctx, []string{w.ID})
 	if err != nil {
@@ -126,7 +126,8 @@ func (t *Tool) additionKeys(ctx context.Context, w Wish, s *step, chosen bool) (
 	return keys, err
 }
 
-// planJoin asks both clusters before anything is changed.
+// planJoin plans the pipes between the source and the named sink. It queries both clusters and
+// changes nothing.
 func (t *Tool) planJoin(ctx context.Context, w Wish) ([]step, error) {
 	source, here, err := t.leaving(ctx)
 	if err != nil {
@@ -160,6 +161,7 @@ func (t *Tool) planJoin(ctx context.Context, w Wish) ([]step, error) {
 	return []step{forth, back}, cmp.Or(err, w.findDatabases(ctx, source, sink))
 }
 
+// explored calls c.explore, logs the hosts that did not respond, and returns c.
 func (t *Tool) explored(ctx context.Context, c *cluster) *cluster {
 	c.explore(ctx)
 	for _, host := range c.silent {
@@ -168,10 +170,11 @@ func (t *Tool) explored(ctx context.Context, c *cluster) *cluster {
 	return c
 }
 
-// join is what makes one direction as it is wished, given the pipes that its source has.
+// join plans the pipe for one direction. have lists the existing pipes of from. word is the name
+// of a new pipe if w.ID is empty.
 func (w Wish) join(ctx context.Context, from, to *cluster, have []pipe, word string) (step, error) {
 	i := slices.IndexFunc(have, func(p pipe) bool { return p.name == w.ID })
-	// A sink that was reinstalled at a new address cannot be told from another cluster.
+	// A sink that was reinstalled at a new address is indistinguishable from another cluster.
 	if i >= 0 && !have[i].leadsTo(to) && (!to.Chosen || have[i].status == running || have[i].status == repairing) {
 		return step{}, fmt.Errorf("replica %s at %s leads to %s: choose another id. If this cluster replaces that one, add --sink-user root; the replica must be interrupted or stopped",
 			w.ID, from.name, strings.Join(have[i].urls, ","))
@@ -204,7 +207,7 @@ func (w Wish) create(ctx context.Context, p pipe, to *cluster) (step, error) {
 	return s, err
 }
 
-// additions is the statements for a pipe that exists.
+// additions returns the statements that extend and start an existing pipe.
 func (w Wish) additions(name string) (statements []string) {
 	if len(w.Databases) > 0 || w.All {
 		statements = append(statements, (&sql.AlterPipe{Name: name, Add: append([]string(nil), w.Databases...), AddAll: len(w.Databases) == 0}).String())
@@ -215,7 +218,8 @@ func (w Wish) additions(name string) (statements []string) {
 	return append(statements, (&sql.SwitchPipe{Name: name, Databases: w.Databases}).String())
 }
 
-// findDatabases keeps a mistyped name from being a pipe that ships nothing.
+// findDatabases returns an error if a database in w exists in none of the clusters. A mistyped
+// name would otherwise create a pipe that ships nothing.
 func (w Wish) findDatabases(ctx context.Context, in ...*cluster) error {
 	missing := slices.Clone(w.Databases)
 	for _, c := range in {
@@ -249,13 +253,14 @@ func modifySink(name string, keys ...string) string {
 	return "ALTER PIPE " + quoted(name) + " MODIFY SINK (" + strings.Join(keys, ", ") + ")"
 }
 
-// words are more than the pipes that two clusters can have, and none is a word of SQL.
+// words are the generated pipe names. They outnumber the pipes that two clusters can have, and
+// none is an SQL keyword.
 var words = strings.Fields(`acorn amber apple badger bamboo birch bison camel canoe cedar cherry clover comet coral
 	dolphin eagle falcon fern ginger hazel heron koala lemon lotus mango maple meadow melon olive orchid otter panda
 	pebble pepper pine plum poppy rabbit raven river robin salmon tiger tulip walnut walrus willow zebra`)
 
-// newWord is an id that is not taken. It follows from the clusters, so that two operators who join
-// them at the same moment can't make two pipes.
+// newWord returns a pipe name that is not in taken. The name is derived from the cluster IDs, so
+// two operators that join the same clusters concurrently cannot create two pipes.
 func newWord(clusters string, taken []string) string {
 	free := slices.DeleteFunc(slices.Clone(words), func(w string) bool { return slices.Contains(taken, w) })
 	return free[crc32.ChecksumIEEE([]byte(clusters))%uint32(len(free))]

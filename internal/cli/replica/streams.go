@@ -13,7 +13,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
-// streamsOf is the rows of SHOW REPLICATION STREAMS for each database of each pipe. No databases: all.
+// streamsOf returns the rows of SHOW REPLICATION STREAMS, grouped by pipe and database. Empty
+// databases means all.
 func streamsOf(ctx context.Context, pipes []pipe, databases []string) (all []flow, _ error) {
 	for _, p := range pipes {
 		rows, err := p.at.query(ctx, "SHOW REPLICATION STREAMS")
@@ -35,14 +36,14 @@ func streamsOf(ctx context.Context, pipes []pipe, databases []string) (all []flo
 	return all, nil
 }
 
-// flow is the streams of one database in one pipe: one at least.
+// flow holds the streams of one database in one pipe. There is at least one.
 type flow struct {
 	pipe
 	database string
 	streams  []record
 }
 
-// The values of the column status.
+// Values of the status column.
 const (
 	running     = "RUNNING"
 	repairing   = "REPAIRING"
@@ -50,14 +51,14 @@ const (
 	interrupted = "INTERRUPTED"
 )
 
-// count is the number that a cell begins with, as of 12/30; else zero.
+// count returns the leading number of a cell, such as 12 for "12/30", or 0 if there is none.
 func (r record) count(column string) int {
 	text, _, _ := strings.Cut(r[column], "/")
 	n, _ := strconv.Atoi(text)
 	return n
 }
 
-// worst is the stream that an operator has to know of.
+// worst returns the stream that most needs an operator's attention.
 func (f flow) worst() record {
 	rank := func(r record) int {
 		return slices.Index([]string{running, repairing, paused, interrupted}, r["status"])
@@ -74,7 +75,7 @@ func (f flow) sum(column string) (n int) {
 	return n
 }
 
-// Status prints a row for each database of some pipes. No ids: of all.
+// Status prints a row for each database of the pipes in ids. Empty ids means all pipes.
 func (t *Tool) Status(ctx context.Context, ids []string) error {
 	pipes, err := t.choose(ctx, ids)
 	if err != nil {
@@ -106,7 +107,7 @@ func (t *Tool) Status(ctx context.Context, ids []string) error {
 	return nil
 }
 
-// Diff prints for each vgroup how many entries of its log the sink has yet to get.
+// Diff prints, for each vgroup, the number of log entries that the sink has not yet received.
 func (t *Tool) Diff(ctx context.Context, ids, databases []string) error {
 	pipes, err := t.choose(ctx, ids)
 	if err != nil {
@@ -129,14 +130,14 @@ func (t *Tool) Diff(ctx context.Context, ids, databases []string) error {
 	}
 	t.print(result)
 	for _, f := range flows {
-		if f.worst()["status"] != running { // a diff of 0 would say too much
+		if f.worst()["status"] != running { // a diff of 0 alone would be misleading
 			fmt.Fprintln(t.Log, f.describe())
 		}
 	}
 	return nil
 }
 
-// describe is a sentence about a flow that is not running.
+// describe returns a sentence about a flow that is not running.
 func (f flow) describe() string {
 	r := f.worst()
 	return fmt.Sprintf("%s from %s is %s: %s", f.database, f.at.name, strings.ToLower(r["status"]), r["note"])
@@ -145,13 +146,14 @@ func (f flow) describe() string {
 const (
 	lookEvery = 200 * time.Millisecond
 	tellEvery = 2 * time.Second
-	// Waiting ends at an interruption that outlasts an election and a call, or at a refusal that is no accident.
+	// await fails on an interruption that outlasts an election plus a request, or on repeated
+	// rejections by the sink.
 	interruptedFor = 15 * time.Second
 	refusedTimes   = 4
 )
 
-// await tells of the progress of pipes until they have compared all rows, and shipped what was waiting. They go on
-// if it is interrupted.
+// await prints the progress of pipes until they have compared all rows and shipped their backlog.
+// The pipes keep running if ctx ends.
 func (t *Tool) await(ctx context.Context, pipes []pipe, databases []string) error {
 	well, told, last, waiting := time.Now(), time.Now(), "", backlog{}
 	for loop.Pause(ctx, lookEvery) == nil {
@@ -190,11 +192,11 @@ func (t *Tool) await(ctx context.Context, pipes []pipe, databases []string) erro
 	return errors.New("the copy goes on: tnode replica status says how far it is")
 }
 
-// backlog is where the log of each stream ended when it was first seen. One that has just begun is
-// RUNNING, though its first batch may be refused.
+// backlog holds the last log index of each stream when the stream was first seen. The status is
+// not sufficient: a new stream is RUNNING even if its first batch will be rejected.
 type backlog map[[3]string]int
 
-// left is how many entries up to there have yet to be shipped.
+// left returns the number of backlog entries not yet shipped. It adds new streams to b.
 func (b backlog) left(flows []flow) (entries int) {
 	for _, f := range flows {
 		for _, r := range f.streams {
@@ -207,7 +209,8 @@ func (b backlog) left(flows []flow) (entries int) {
 	return entries
 }
 
-// progress is a line about all streams that are not paused.
+// progress returns a summary line for the streams that are not paused, and reports whether all of
+// them are running.
 func progress(flows []flow) (line string, over bool) {
 	var streams, done, percent, rows int
 	for _, f := range flows {

@@ -1,7 +1,6 @@
-// Package screen lays out text for people: 80 columns, with colours where a
-// terminal takes them.
+// Package screen formats text for an 80-column terminal, with colours where they are supported.
 //
-// It knows nothing of what it prints.
+// It is independent of the content that it formats.
 package screen
 
 import (
@@ -18,12 +17,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/printable"
 )
 
-// Width is that of the narrowest terminal that people use. No line is longer,
-// unless a word is.
+// Width is the line width in columns. Wrapped lines exceed it only if a single word is too long.
 const Width = 80
 
-// Page is a screen that is being drawn. Its zero value is an empty one without
-// colours.
+// A Page accumulates formatted output. The zero value is an empty page without colours.
 type Page struct {
 	Paint Paint
 	b     strings.Builder
@@ -33,13 +30,13 @@ type Page struct {
 // and the colours of p.Paint.
 func (p *Page) String() string { return p.Paint.escape(p.b.String()) }
 
-// Printf prints as it is told.
+// Printf appends formatted text without wrapping it.
 func (p *Page) Printf(format string, args ...any) { fmt.Fprintf(&p.b, format, args...) }
 
-// Field prints a name and a text that may need more lines.
+// Field appends a label and a text, which is wrapped if necessary.
 func (p *Page) Field(name, text string) { p.Wrapped(fmt.Sprintf("%-10s", name), text) }
 
-// Wrapped prints text after an indent, its further lines below it.
+// Wrapped appends indent and text, wrapped to Width. Continuation lines align with the text.
 func (p *Page) Wrapped(indent, text string) {
 	line := Printable(indent)
 	for i, word := range strings.Fields(Printable(text)) {
@@ -60,7 +57,8 @@ func (p *Page) Wrapped(indent, text string) {
 // move the cursor of a terminal.
 func Printable(s string) string { return printable.Replace(s, '·') }
 
-// Table prints rows in columns; what does not fit of the last one goes below.
+// Table appends an empty line and rows in aligned columns. The last column is wrapped. rows must
+// not be empty.
 func (p *Page) Table(rows [][]string) {
 	p.Printf("\n")
 	wide := make([]int, len(rows[0]))
@@ -85,7 +83,7 @@ func JSON(out io.Writer, v any) error {
 	return enc.Encode(v)
 }
 
-// Span is a duration as people say it, with two units at most.
+// Span formats a duration with at most two units, such as "3 h 5 min".
 func Span(d time.Duration) string {
 	for _, u := range []struct {
 		unit, part time.Duration
@@ -111,12 +109,12 @@ func Count(n any, noun string) string {
 	return fmt.Sprint(n, " ", noun)
 }
 
-// Paint colours words. Its zero value leaves them plain, and every word reads
-// the same without colour.
+// Paint colours text. The zero value leaves it plain. Colour never carries information that the
+// text lacks.
 type Paint struct{ Colours bool }
 
-// PaintFor colours on a terminal whose user has not asked for none
-// (https://no-color.org).
+// PaintFor returns a Paint that uses colours if out is a terminal that supports them and NO_COLOR
+// is not set (https://no-color.org).
 func PaintFor(out io.Writer) Paint {
 	f, ok := out.(*os.File)
 	return Paint{Colours: ok && os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb" && term.IsTerminal(int(f.Fd()))}
@@ -147,13 +145,13 @@ func (p Paint) escape(s string) string {
 	return s
 }
 
-// Good is for what is as it should be.
+// Good colours s green, for a healthy state.
 func (p Paint) Good(s string) string { return p.in(green, s) }
 
-// Bad is for what is not.
+// Bad colours s red, for a problem.
 func (p Paint) Bad(s string) string { return p.in(red, s) }
 
-// Level colours by how urgent an alarm is.
+// Level colours s by alarm level: red for critical and yellow for warning.
 func (p Paint) Level(level, s string) string {
 	switch level {
 	case "critical":

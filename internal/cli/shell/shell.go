@@ -1,7 +1,7 @@
-// Package shell is the SQL prompt of tnode, and its statements from a script.
+// Package shell implements tnode sql, which runs SQL statements interactively or from a script.
 //
-// It speaks to hosts through package client and holds no state but the current
-// database.
+// It connects through package client. Its only session state is the current database and the
+// credentials.
 package shell
 
 import (
@@ -25,7 +25,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// Shell runs statements for a person or a script.
+// A Shell runs statements from a prompt or a script.
 type Shell struct {
 	config client.Config
 	client *client.Client
@@ -33,7 +33,7 @@ type Shell struct {
 	out    io.Writer
 }
 
-// New makes a shell. It dials nobody yet.
+// New returns a Shell. It does not connect until a statement runs.
 func New(config client.Config, in *os.File, out io.Writer) (*Shell, error) {
 	c, err := client.New(config)
 	if err != nil {
@@ -42,8 +42,7 @@ func New(config client.Config, in *os.File, out io.Writer) (*Shell, error) {
 	return &Shell{config: config, client: c, in: in, out: out}, nil
 }
 
-// Execute runs statements that stand in one text, with semicolons between them,
-// and stops at the first that fails.
+// Execute runs the semicolon-separated statements in text and stops at the first error.
 func (s *Shell) Execute(ctx context.Context, text string) error {
 	for _, statement := range Split(text) {
 		if err := s.run(ctx, statement); err != nil {
@@ -53,8 +52,8 @@ func (s *Shell) Execute(ctx context.Context, text string) error {
 	return nil
 }
 
-// Interact reads statements from a prompt until the input ends. Without a
-// terminal it reads all of its input as one text.
+// Interact runs statements from a prompt until the input ends. If the input is not a terminal,
+// Interact reads all of it and runs it as a script.
 func (s *Shell) Interact(ctx context.Context) error {
 	if info, err := s.in.Stat(); err == nil && info.Mode()&os.ModeCharDevice == 0 {
 		b, err := io.ReadAll(s.in)
@@ -104,7 +103,7 @@ func (s *Shell) confirm(ctx context.Context, prompt *edit.Editor, line string) b
 	return true
 }
 
-// question returns what the prompt asks before it runs a statement, or "" if it does not ask.
+// question returns the confirmation question for a statement, or "" if it needs none.
 func question(statement string) string {
 	parsed, _ := sql.Parse(statement) // the host reports syntax errors
 	switch q := parsed.(type) {
@@ -118,10 +117,9 @@ func question(statement string) string {
 	return ""
 }
 
-// answer runs the statements of a line up to the first that fails. Ctrl-C ends
-// these and no later ones.
+// answer runs the statements in line and prints the first error. Ctrl-C cancels only this call.
 func (s *Shell) answer(ctx context.Context, line string) {
-	// ctx ends with the first Ctrl-C, and with it the process if this were a script.
+	// The first Ctrl-C cancels ctx permanently. That ends a script, but must not end the prompt.
 	ctx, stop := signal.NotifyContext(context.WithoutCancel(ctx), os.Interrupt)
 	defer stop()
 	switch err := s.Execute(ctx, line); {
@@ -135,35 +133,35 @@ func (s *Shell) answer(ctx context.Context, line string) {
 	}
 }
 
-// What the prompt itself does.
+// Built-in commands of the prompt.
 const (
 	leave   = "exit"
 	explain = "help"
 )
 
-// commands are the words that it understands, those of other shells among them.
+// commands maps input words, including those of other SQL shells, to built-in commands.
 var commands = map[string]string{
 	"exit": leave, "quit": leave, `\q`: leave,
 	"help": explain, "?": explain, `\?`: explain, `\h`: explain,
 }
 
-// command is what the prompt itself is to do with a text, or nothing. Its last line
-// counts: who has forgotten a semicolon, or opened a quote, still gets out.
+// command returns the built-in command on the last line of text, or "". Using the last line lets
+// the user exit after a missing semicolon or an unclosed quote.
 func command(text string) string {
 	text = strings.TrimSpace(text)
 	last := text[strings.LastIndex(text, "\n")+1:]
 	return commands[strings.ToLower(strings.TrimSpace(strings.TrimRight(last, "; ")))]
 }
 
-// complete reports whether a text can be run as it stands. No statement begins with
-// a backslash: it is a command of another shell.
+// complete reports whether text is ready to run. Text that starts with a backslash is complete,
+// because it is a command of another shell and cannot be SQL.
 func complete(text string) bool {
 	text = strings.TrimSpace(text)
 	_, asks := asksHelp(text)
 	return text == "" || asks || strings.HasSuffix(text, ";") || strings.HasPrefix(text, `\`) || command(text) != ""
 }
 
-// hint stands below a statement that goes on although Enter was pressed.
+// hint returns the hint shown below an unfinished multi-line statement, or "".
 func hint(text string) string {
 	if !strings.Contains(text, "\n") || complete(text) {
 		return ""
@@ -171,8 +169,7 @@ func hint(text string) string {
 	return "a semicolon ends the statement, Ctrl-C drops it"
 }
 
-// errLetters is for a terminal or a file with another encoding: its letters would be
-// stored as something that nobody can read.
+// errLetters rejects input that is not UTF-8, which would be stored as unreadable text.
 var errLetters = errors.New("this is not UTF-8, and was not run: set the terminal and LANG to UTF-8, or convert the file (iconv)")
 
 func (s *Shell) run(ctx context.Context, statement string) error {
@@ -192,7 +189,7 @@ func (s *Shell) run(ctx context.Context, statement string) error {
 		return err
 	}
 	defer rows.Close()
-	parsed, _ := sql.Parse(statement) // the host has understood it; a newer one may know more
+	parsed, _ := sql.Parse(statement) // the host accepted it; a newer host may support more syntax
 	switch q := parsed.(type) {
 	case *sql.Use:
 		s.config.Database = q.Database
@@ -217,8 +214,8 @@ func (s *Shell) run(ctx context.Context, statement string) error {
 	return nil
 }
 
-// reconnect makes the statements that follow go by what config says now: the server
-// keeps no state between two of them.
+// reconnect replaces the client so that later statements use the current s.config. The server
+// keeps no session state.
 func (s *Shell) reconnect() {
 	if c, err := client.New(s.config); err == nil {
 		s.client.Close()
@@ -226,8 +223,8 @@ func (s *Shell) reconnect() {
 	}
 }
 
-// Split takes a text apart at its semicolons, but not at those in quotes and
-// comments, and drops what is empty or only a comment.
+// Split splits text at semicolons outside quotes and comments. It omits statements that are empty
+// or contain only comments.
 func Split(text string) []string {
 	var statements []string
 	start, said := 0, false
@@ -247,7 +244,7 @@ func Split(text string) []string {
 			i = skip(text, i, "\n")
 		case strings.HasPrefix(text[i:], "/*"):
 			i = skip(text, i+2, "*/")
-			said = said || i == len(text) // the host says that it is not closed
+			said = said || i == len(text) // let the host report the unclosed comment
 		case c > ' ':
 			said = true
 		}
@@ -256,7 +253,7 @@ func Split(text string) []string {
 	return statements
 }
 
-// quoted is the place of the quote that closes the one at i.
+// quoted returns the index of the quote that closes the one at i, or len(text) if there is none.
 func quoted(text string, i int) int {
 	for j := i + 1; j < len(text); j++ {
 		switch text[j] {
@@ -271,7 +268,8 @@ func quoted(text string, i int) int {
 	return len(text)
 }
 
-// skip is the last byte of the next end from i on.
+// skip finds the first occurrence of end at or after i and returns the index of its last byte, or
+// len(text) if there is none.
 func skip(text string, i int, end string) int {
 	at := strings.Index(text[i:], end)
 	if at < 0 {
@@ -280,7 +278,7 @@ func skip(text string, i int, end string) int {
 	return i + at + len(end) - 1
 }
 
-// helpWidth is that of the narrowest terminal.
+// helpWidth is the line width of help text, in columns.
 const helpWidth = 80
 
 const firstSteps = `Where to begin:
@@ -293,13 +291,14 @@ whole cluster on one screen.
 
 var helpWord = regexp.MustCompile(`\w+`)
 
-// asksHelp reports whether a text begins with a word for help, and what follows that.
+// asksHelp reports whether text starts with a help command, and returns the rest of it.
 func asksHelp(text string) (about string, ok bool) {
 	first, about, _ := strings.Cut(strings.TrimSpace(text), " ")
 	return about, commands[strings.ToLower(first)] == explain
 }
 
-// help is the topics that have all these words in their name, or else anywhere.
+// help returns the topics whose names contain all words of about. If there are none, it returns
+// the topics whose pages contain them.
 func help(about string) string {
 	wanted := helpWord.FindAllString(strings.ToUpper(about), -1)
 	has := func(text string) bool {
@@ -311,7 +310,7 @@ func help(about string) string {
 		names = append(names, strings.ToLower(topic.Name)+",")
 		if page := helpPage(topic); has(strings.ToUpper(topic.Name)) || slices.Equal(wanted, []string{"ALL"}) {
 			named = append(named, page)
-		} else if has(page) { // keywords only: they stand in capitals
+		} else if has(page) { // matches only keywords, which are in upper case
 			mentioned = append(mentioned, page)
 		}
 	}
@@ -337,7 +336,7 @@ func helpPage(topic sql.Topic) string {
 		for _, row := range topic.Table() {
 			fmt.Fprintln(table, " ", strings.Join(row, "\t"))
 		}
-		_ = table.Flush() // a Builder takes everything
+		_ = table.Flush() // writes to a strings.Builder cannot fail
 	}
 	if topic.Examples != nil {
 		fmt.Fprintf(&b, "\n  For example:\n    %s;\n", strings.Join(topic.Examples, ";\n    "))
@@ -348,7 +347,7 @@ func helpPage(topic sql.Topic) string {
 	return b.String()
 }
 
-// wrap fills indented lines with words.
+// wrap joins words into indented lines that fit helpWidth.
 func wrap(words []string) string {
 	lines := []string{" "}
 	for _, w := range words {

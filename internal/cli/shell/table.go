@@ -14,22 +14,22 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/cli/screen"
 )
 
-// rows is an answer, row by row.
+// rows iterates over a query result.
 type rows interface {
 	Columns() []client.Column
 	Next() bool
 	Row() []any
 }
 
-// sample is how many rows decide how wide the columns are. A later cell that is wider is
-// not cut: its column is as wide from there on.
+// sample is the number of rows that determine the initial column widths. A wider cell in a later
+// row is not truncated; it widens its column from that row on.
 const sample = 1000
 
-// Table prints rows as they come, as a table or, if that does not fit into the terminal
-// that it is printed on, as a list of fields. It returns how many they were.
+// Table streams rows to out and returns their number. It prints a table, or one field per line if
+// the table is wider than the terminal.
 func Table(out io.Writer, from rows) (count int) {
 	t := &table{out: bufio.NewWriterSize(out, 64<<10), columns: from.Columns()}
-	defer t.out.Flush() //nolint:errcheck // nobody reads it any more
+	defer t.out.Flush() //nolint:errcheck // a failure means that the reader is gone
 	var first [][]string
 	for len(first) < sample && from.Next() {
 		first = append(first, t.texts(from.Row(), nil))
@@ -54,7 +54,7 @@ func Table(out io.Writer, from rows) (count int) {
 	return count
 }
 
-// terminalWidth is zero for what is no terminal.
+// terminalWidth returns the width of out in columns, or 0 if it is not a terminal.
 func terminalWidth(out io.Writer) int {
 	f, ok := out.(*os.File)
 	if !ok {
@@ -67,14 +67,14 @@ func terminalWidth(out io.Writer) int {
 	return width
 }
 
-// table is one that is being printed.
+// table is the state of one call of Table.
 type table struct {
 	out     *bufio.Writer
 	columns []client.Column
 	widths  []int
 }
 
-// texts appends the cells of a row as they are shown.
+// texts appends the display form of each cell of row to the slice to.
 func (t *table) texts(row []any, to []string) []string {
 	for _, cell := range row {
 		if cell == nil {
@@ -99,7 +99,7 @@ func (t *table) measure(rows [][]string) {
 	}
 }
 
-// width is that of the whole table.
+// width returns the width of the table, including its borders.
 func (t *table) width() int {
 	all := 1
 	for _, w := range t.widths {
@@ -109,7 +109,7 @@ func (t *table) width() int {
 }
 
 func (t *table) put(s string) {
-	t.out.WriteString(s) //nolint:errcheck // nobody reads it any more
+	t.out.WriteString(s) //nolint:errcheck // a failure means that the reader is gone
 }
 
 func (t *table) head() {
@@ -162,7 +162,7 @@ func (t *table) fields(number int, cells []string) {
 	}
 }
 
-// widthOf is how many places a text takes on a terminal.
+// widthOf returns the number of terminal columns that s occupies.
 func widthOf(s string) int {
 	for i := range len(s) {
 		if s[i] >= utf8.RuneSelf {

@@ -11,10 +11,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/cli/screen"
 )
 
-// shownDatabases bounds the list; those that are not well are always in it.
+// shownDatabases is the maximum number of databases listed. Unhealthy ones come first.
 const shownDatabases = 12
 
-// Screen draws a status. It is a pure function: paint decides about colours.
+// Screen renders s as text, coloured by paint. It performs no I/O, but sorts s.Databases in place.
 func Screen(s *client.Status, paint screen.Paint) string {
 	p := &page{at: s.At}
 	p.Paint = paint
@@ -29,14 +29,13 @@ func Screen(s *client.Status, paint screen.Paint) string {
 	return p.String()
 }
 
-// page is a screen that is being drawn.
+// page is a status screen under construction.
 type page struct {
 	screen.Page
 	at time.Time
 }
 
-// head answers the three questions: does it serve, how safe is the data, what
-// may fail next.
+// head prints the summary: availability, data safety, and which machines may fail.
 func (p *page) head(s *client.Status) {
 	p.Printf("cluster   %s, level %d\n", s.Cluster, s.Level)
 	p.Printf("seen by   dnode %d (%s) at %s\n\n", s.Dnode, s.EndPoint, s.At.Format(time.DateTime))
@@ -90,7 +89,7 @@ func (p *page) backups(databases []client.Database) {
 	p.Field("backup", text)
 }
 
-// scrubs says how far each host has checked its files, once there is something to say.
+// scrubs prints the scrub progress of each host that reports any.
 func (p *page) scrubs(machines []client.Machine) {
 	label := "scrub"
 	for _, m := range machines {
@@ -115,8 +114,8 @@ func (p *page) scrubs(machines []client.Machine) {
 	}
 }
 
-// refusals says of each machine that takes no writes to what it leads which these
-// are, why, and what to do.
+// refusals returns a line for each machine that rejects writes, with the affected data and the
+// reason.
 func refusals(machines []client.Machine) (list []string) {
 	for _, m := range machines {
 		if len(m.Refuses) > 0 {
@@ -129,7 +128,7 @@ func refusals(machines []client.Machine) (list []string) {
 func (p *page) safety(s *client.Status) string {
 	since := screen.Span(s.At.Sub(s.ModeSince))
 	if s.ModeSince.Sub(s.Started) < 2*time.Second {
-		since = "at least " + since // it was so when this host started
+		since = "at least " + since // the mode may predate the start of this host
 	}
 	switch s.Mode {
 	case "sync":
@@ -142,10 +141,10 @@ func (p *page) safety(s *client.Status) string {
 	return p.Paint.Bad("unknown") + ": something has no master"
 }
 
-// mayFail says which machines service could do without now, one at a time.
+// mayFail describes which single machine could fail now without an outage.
 func mayFail(machines []client.Machine) string {
 	var may []string
-	var stops []string // those whose loss stops something, with what
+	var stops []string // machines whose loss causes an outage, and its scope
 	for _, m := range machines {
 		switch {
 		case m.State != "ready":
@@ -166,7 +165,7 @@ func mayFail(machines []client.Machine) string {
 	return strings.Join(may, " or ") + "; not " + strings.Join(stops, ", not ")
 }
 
-// some names the first few of a list.
+// some joins the first most names and appends the number of remaining ones.
 func some(names []string, most int) string {
 	if len(names) <= most {
 		return strings.Join(names, ", ")
@@ -174,8 +173,8 @@ func some(names []string, most int) string {
 	return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
 }
 
-// stale is when the age of a row, in seconds, is worth a word: hosts report once
-// a second.
+// stale is the age, in seconds, from which a machine's last report is shown as old. Hosts report
+// once a second.
 const stale = 3
 
 func (p *page) machines(machines []client.Machine) {
@@ -213,7 +212,8 @@ func (p *page) databases(databases []client.Database) {
 	}
 }
 
-// rank puts what is not well first, and the metadata before its like.
+// rank is the sort key of a database. Unhealthy databases come first, and the metadata comes first
+// within its mode.
 func rank(d client.Database) int {
 	r := 2 * slices.Index([]string{"unknown", "async", "sync-recover", "sync"}, d.Mode)
 	if d.Name == "" {
@@ -222,7 +222,7 @@ func rank(d client.Database) int {
 	return r
 }
 
-// shownTasks bounds the list: a thousand groups that move are one thing to know.
+// shownTasks is the maximum number of tasks listed. A rebalance may move a thousand groups.
 const shownTasks = 6
 
 func (p *page) tasks(list []client.Task) {
@@ -315,10 +315,11 @@ func (p *page) pipes(list []client.Pipe) {
 	}
 }
 
-// sourcesFor is how long a silent pipe into this cluster is shown: nobody tells a sink that one was dropped.
+// sourcesFor is how long an inactive incoming pipe is shown. A sink is not notified when a pipe is
+// dropped.
 const sourcesFor = 7 * 24 * time.Hour
 
-// sources has a row for each pipe. The streams of one follow each other in the list.
+// sources prints a row for each incoming pipe. The streams of a pipe must be adjacent in list.
 func (p *page) sources(list []client.PipeSource) {
 	rows := [][]string{{"pipe into here", "from", "streams connected", "last delivery"}}
 	for len(list) > 0 {

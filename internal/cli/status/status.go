@@ -1,6 +1,6 @@
-// Package status prints a cluster on one screen, as one of its hosts sees it.
+// Package status implements tnode status, which prints one host's view of a cluster on one screen.
 //
-// It asks that host only and changes nothing.
+// It uses only the status of that host and changes nothing.
 package status
 
 import (
@@ -14,8 +14,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/printable"
 )
 
-// Print writes the screen of the first of the hosts that has one. Without any
-// it returns the best reason: that of a host which answers, if one does.
+// Print writes the status screen of the first host in config that returns a status. If all hosts
+// fail, it prefers an error response to a connection error.
 func Print(ctx context.Context, config client.Config, out io.Writer) error {
 	s, err := ask(ctx, config)
 	if err != nil {
@@ -25,7 +25,7 @@ func Print(ctx context.Context, config client.Config, out io.Writer) error {
 	return err
 }
 
-// JSON writes what the first of the hosts that has a status answers.
+// JSON is like Print, but writes the status as JSON.
 func JSON(ctx context.Context, config client.Config, out io.Writer) error {
 	s, err := ask(ctx, config)
 	if err != nil {
@@ -57,8 +57,8 @@ func ask(ctx context.Context, config client.Config) (*client.Status, error) {
 	return nil, best
 }
 
-// Verdict is what a monitoring program is told by an exit code. The numbers are those
-// that all of them expect of their plugins.
+// A Verdict is the exit code of a monitoring check. The values are the standard ones for
+// monitoring plugins.
 type Verdict int
 
 // The verdicts.
@@ -69,19 +69,20 @@ const (
 	Unknown  Verdict = 3
 )
 
+// String returns the label that monitoring plugins use for v.
 func (v Verdict) String() string {
 	return [...]string{"OK", "WARNING", "CRITICAL", "UNKNOWN"}[v]
 }
 
-// Check writes one line on how the cluster is, as the first host that has a status sees
-// it, then one for each group of equal alarms.
+// Check writes a summary line for the first host that returns a status, followed by a line for
+// each group of equal alarms. It returns the overall verdict.
 func Check(ctx context.Context, config client.Config, out io.Writer) Verdict {
 	out = printable.NewWriter(out)
 	s, err := ask(ctx, config)
 	var said *client.Error
 	switch {
 	case errors.As(err, &said) && said.Code != client.CodeAuthFailure:
-		fmt.Fprintf(out, "%v: %v\n", Critical, err) // it is there, and serves nothing
+		fmt.Fprintf(out, "%v: %v\n", Critical, err) // the host is reachable but not serving
 		return Critical
 	case err != nil:
 		fmt.Fprintf(out, "%v: %v\n", Unknown, err)
@@ -95,8 +96,8 @@ func Check(ctx context.Context, config client.Config, out io.Writer) Verdict {
 	return v
 }
 
-// judge goes by the alarms, and does not wait for them where nothing has a master. A
-// notice heals by itself.
+// judge returns the verdict of the worst alarm. A cluster without any master is critical even
+// before an alarm fires. Notices are ignored, because they clear without intervention.
 func judge(s *client.Status) Verdict {
 	v := Fine
 	if s.Service == "none" {

@@ -13,42 +13,42 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
-// sectorBytes is what a disk writes whole or not at all.
+// sectorBytes is the unit that a disk writes atomically.
 const sectorBytes = 512
 
-// ErrDead is what every operation returns between a death and the next Revive,
-// and what a handle from before a death returns for ever.
+// ErrDead is returned by every operation between a crash caused by DieAfter and the next Kill or
+// PowerOff. A handle opened before a crash returns it permanently.
 var ErrDead = errors.New("the process that opened this is dead")
 
-// Disk is one directory on a disk in memory, a wal.FS. It knows two deaths:
-// when the process dies, what it has written stays; when the power fails, any
-// part of what was not synced is gone: sectors, lengths, names.
+// A Disk is an in-memory directory that implements wal.FS. It simulates two kinds of crash. After a
+// process crash, all written data remains. After a power failure, any subset of the unsynced
+// sectors, file lengths and directory changes is lost.
 //
-// Everything that it decides comes from its seed: the same calls have the same
-// effects. It may be used by several goroutines, but then their order counts.
+// A Disk is deterministic for a given seed and sequence of calls. It is safe for concurrent use,
+// but the results then depend on the order of the calls.
 type Disk struct {
 	mu     sync.Mutex
 	random *rand.Rand
-	files  map[string]*inode // as processes see them
-	sure   map[string]*inode // as they would be after a power cut
-	names  []nameChange      // what separates the two
-	life   int               // counts deaths
+	files  map[string]*inode // the directory as processes see it
+	sure   map[string]*inode // the durable directory
+	names  []nameChange      // unsynced changes from sure to files
+	life   int               // number of crashes
 	dead   bool
 	locked bool
 
-	fuse      int   // > 0: operations until the process dies
+	fuse      int   // if positive, operations left until the process crashes
 	capacity  int64 // 0: no limit
-	failSyncs int   // so many syncs fail from now on
+	failSyncs int   // number of upcoming syncs that fail
 	ops       int
 }
 
-// inode is one file. The bytes that processes see are those of sure with all
-// of writes applied, unless a sync has failed.
+// inode is one file. now is the visible content and sure the durable content. now equals sure with
+// writes applied, unless a sync has failed.
 type inode struct {
 	now    []byte
 	sure   []byte
 	writes []write // since the last sync, in order
-	data   []byte  // of writes, one behind the other
+	data   []byte  // concatenated data of writes
 }
 
 type write struct {
@@ -56,8 +56,7 @@ type write struct {
 	bytes int
 }
 
-// each calls do with the offset and the bytes of every write since the last sync,
-// then forgets them.
+// each calls do with the offset and data of every write since the last sync, then clears the list.
 func (f *inode) each(do func(off int64, data []byte)) {
 	rest := f.data
 	for _, w := range f.writes {
@@ -83,8 +82,7 @@ func NewDisk(seed uint64) *Disk {
 	}
 }
 
-// Kill ends the process: its handles and its lock are gone, what it has written
-// is there.
+// Kill simulates a process crash. Handles and the lock become invalid, and written data remains.
 func (d *Disk) Kill() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -92,8 +90,8 @@ func (d *Disk) Kill() {
 	d.reviveLocked()
 }
 
-// PowerOff cuts the power: the process is gone, and of everything that was not
-// synced any part.
+// PowerOff simulates a power failure. It is like Kill, but also loses a random subset of the
+// unsynced changes.
 func (d *Disk) PowerOff() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -102,54 +100,52 @@ func (d *Disk) PowerOff() {
 	d.reviveLocked()
 }
 
-// DieAfter lets the process die in the middle of the n-th operation from now
-// on that changes something; 0 takes the order back. Dead tells when.
-// Afterwards every operation fails until Kill or PowerOff says which death it
-// was.
+// DieAfter crashes the process during the n-th mutating operation from now; 0 cancels this. Dead
+// reports whether the crash has happened. All operations then fail until Kill or PowerOff selects
+// the kind of crash.
 func (d *Disk) DieAfter(n int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.fuse = n
 }
 
-// Dead reports whether the process has died by DieAfter.
+// Dead reports whether the crash scheduled by DieAfter has happened.
 func (d *Disk) Dead() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.dead
 }
 
-// Operations counts those that have changed something.
+// Operations returns the number of mutating operations so far.
 func (d *Disk) Operations() int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.ops
 }
 
-// SetCapacity bounds the sum of all file lengths; 0 is no bound. Files that are
-// there stay.
+// SetCapacity limits the total size of all files; 0 means no limit. Existing data is kept.
 func (d *Disk) SetCapacity(bytes int64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.capacity = bytes
 }
 
-// Used is the sum of all file lengths.
+// Used returns the total size of all files.
 func (d *Disk) Used() int64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.usedLocked()
 }
 
-// FailSyncs lets the next n syncs of files fail. As in a real kernel, what they
-// should have written is then taken for written, though it is not.
+// FailSyncs makes the next n file syncs fail. As in a real kernel, the affected data is then
+// treated as clean, although it never reaches the disk.
 func (d *Disk) FailSyncs(n int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.failSyncs = n
 }
 
-// Corrupt changes a byte of a file for good.
+// Corrupt permanently XORs the byte at off in a file with flip.
 func (d *Disk) Corrupt(name string, off int64, flip byte) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -164,7 +160,7 @@ func (d *Disk) Corrupt(name string, off int64, flip byte) error {
 	return nil
 }
 
-// Content returns a copy of what processes see in a file, nil if there is none.
+// Content returns a copy of the visible content of a file, or nil if it does not exist.
 func (d *Disk) Content(name string) []byte {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -174,8 +170,7 @@ func (d *Disk) Content(name string) []byte {
 	return nil
 }
 
-// Clone returns another disk with the same content, whose further decisions
-// come from seed.
+// Clone returns a copy of the disk that uses seed for its random decisions.
 func (d *Disk) Clone(seed uint64) *Disk {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -209,11 +204,11 @@ func (d *Disk) killLocked() {
 
 func (d *Disk) reviveLocked() { d.dead, d.fuse = false, 0 }
 
-// loseLocked decides what of the unsynced changes is on the disk.
+// loseLocked randomly selects the unsynced changes that survive a power failure.
 func (d *Disk) loseLocked() {
-	mood := d.random.IntN(4) // 0: nothing, 1: everything, else: any part
+	mood := d.random.IntN(4) // 0: keep nothing, 1: keep everything, otherwise: keep a random subset
 	keep := func() bool { return mood == 1 || mood > 1 && d.random.IntN(2) == 0 }
-	inOrder := d.random.IntN(2) == 0 // a journal loses names from the end only
+	inOrder := d.random.IntN(2) == 0 // a journal loses only the latest directory changes
 	for _, n := range d.names {
 		if keep() {
 			n.apply(d.sure)
@@ -228,12 +223,12 @@ func (d *Disk) loseLocked() {
 	}
 }
 
-// lose keeps those sectors of the unsynced writes that keep tells it to.
+// lose discards the unsynced writes, except for the sectors for which keep returns true.
 func (f *inode) lose(keep func() bool) {
 	f.each(func(off int64, data []byte) {
 		end := off + int64(len(data))
 		if end > int64(len(f.sure)) && keep() {
-			f.sure = extend(f.sure, end) // the length is newer than the data
+			f.sure = extend(f.sure, end) // the length can be durable before the data
 		}
 		for at := off; at < end; {
 			next := min(end, (at/sectorBytes+1)*sectorBytes)
@@ -257,7 +252,7 @@ func extend(b []byte, n int64) []byte {
 func (n nameChange) apply(names map[string]*inode) {
 	if n.from != "" {
 		if names[n.from] != n.file {
-			return // an earlier change of it is lost
+			return // an earlier change to this file was lost
 		}
 		delete(names, n.from)
 	}
@@ -266,8 +261,7 @@ func (n nameChange) apply(names map[string]*inode) {
 	}
 }
 
-// changeLocked counts an operation that changes something. It reports false
-// when the process dies in it.
+// changeLocked counts a mutating operation. It returns false if the process crashes during it.
 func (d *Disk) changeLocked() bool {
 	d.ops++
 	if d.fuse == 0 {
@@ -415,7 +409,7 @@ func (d *Disk) SyncDir() error {
 // Path implements wal.FS.
 func (d *Disk) Path(name string) string { return "disk/" + name }
 
-// handle is an open file of one life of the process.
+// handle is an open file. It is valid until the next crash.
 type handle struct {
 	disk *Disk
 	life int
@@ -464,8 +458,8 @@ func (h *handle) WriteAt(b []byte, off int64) (int, error) {
 	return len(b), err
 }
 
-// tornLocked returns the part of a write that a process which dies in it gets
-// done: up to the end of some sector.
+// tornLocked returns the prefix of a write that completes before a crash. The prefix ends at a
+// random sector boundary.
 func (d *Disk) tornLocked(b []byte, off int64) []byte {
 	end := (off + int64(d.random.IntN(len(b)+1))) / sectorBytes * sectorBytes
 	return b[:max(0, end-off)]
@@ -491,7 +485,7 @@ func (h *handle) Sync() error {
 	}
 	if d.failSyncs > 0 {
 		d.failSyncs--
-		h.file.forget() // they are seen until the power fails, and never reach the disk
+		h.file.forget() // the writes stay visible until a power failure, but never become durable
 		return fmt.Errorf("sync %s: %w", h.name, syscall.EIO)
 	}
 	f := h.file

@@ -1,6 +1,6 @@
-// Package waltest holds a disk in memory that forgets what was not synced, for
-// tests of the log and for the simulation, and a log in memory for tests that need
-// no disk.
+// Package waltest provides test doubles for package wal. [Disk] is an in-memory disk that loses
+// unsynced data, for WAL tests and the simulator. [MemoryLog] is an in-memory log for tests that
+// need no disk.
 //
-// Its disk holds no copy of the log's logic: a test runs the real log on it.
+// Disk duplicates none of the log's logic: tests run the real log on it.
 package waltest

@@ -8,8 +8,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
-// MemoryLog is a log that does what an Op says, at once and in memory, for tests of
-// its users. The real log is under test in internal/wal and test/sim.
+// A MemoryLog applies Ops immediately and in memory, for tests of packages that use a log. The real
+// log is tested in internal/wal and test/sim.
 type MemoryLog struct {
 	groups map[id.Group]*memoryGroup
 }
@@ -22,7 +22,7 @@ type memoryGroup struct {
 // NewMemoryLog returns a log without groups.
 func NewMemoryLog() *MemoryLog { return &MemoryLog{groups: map[id.Group]*memoryGroup{}} }
 
-// Do carries ops out.
+// Do applies ops.
 func (l *MemoryLog) Do(ops []wal.Op) {
 	for _, op := range ops {
 		g := l.groups[op.Group]
@@ -67,7 +67,7 @@ func (l *MemoryLog) Groups() []wal.GroupState {
 	return list
 }
 
-// Entries returns entries lo..hi-1 of a group, as many as wal.Log would.
+// Entries returns a group's entries in [lo, hi), limited by maxBytes as in wal.Log.
 func (l *MemoryLog) Entries(g id.Group, lo, hi id.Index, maxBytes uint64) ([]wal.Entry, error) {
 	m := l.groups[g]
 	if m != nil && lo <= m.state.Start.Index {
@@ -95,10 +95,10 @@ func (l *MemoryLog) Term(g id.Group, i id.Index) (id.Term, error) {
 	return es[0].Term, nil
 }
 
-// Group returns the state of a group that is there.
+// Group returns the state of g, which must exist.
 func (l *MemoryLog) Group(g id.Group) wal.GroupState { return l.groups[g].state }
 
-// Bytes is how much data the entries of a group hold.
+// Bytes returns the total data size of a group's entries.
 func (l *MemoryLog) Bytes(g id.Group) (n int) {
 	for _, e := range l.groups[g].entries {
 		n += len(e.Data)
@@ -106,7 +106,7 @@ func (l *MemoryLog) Bytes(g id.Group) (n int) {
 	return n
 }
 
-// Spare is like that of the real log, with 100 bytes for each entry.
+// Spare is like wal.Log.Spare, counting 100 bytes per entry.
 func (l *MemoryLog) Spare(g id.Group, keepBytes uint64) id.Index {
 	m := l.groups[g]
 	if m == nil || uint64(len(m.entries)) <= keepBytes/100 {
@@ -115,7 +115,7 @@ func (l *MemoryLog) Spare(g id.Group, keepBytes uint64) id.Index {
 	return m.state.Last.Index - id.Index(keepBytes/100)
 }
 
-// Pinned counts as Spare does.
+// Pinned is like wal.Log.Pinned, counting 100 bytes per entry.
 func (l *MemoryLog) Pinned(g id.Group, after id.Index) uint64 {
 	m := l.groups[g]
 	if m == nil || after >= m.state.Last.Index {

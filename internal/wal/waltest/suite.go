@@ -7,7 +7,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
-// RunFS checks what the log expects of every FS. open returns an empty one.
+// RunFS runs the conformance tests for a wal.FS. open must return an empty FS.
 func RunFS(t *testing.T, open func(t *testing.T) wal.FS) {
 	t.Run("lock", func(t *testing.T) {
 		fs := open(t)
