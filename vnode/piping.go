@@ -201,7 +201,7 @@ func forgetRetirements(of *atomic.Pointer[Schema]) bool {
 func (a *applier) doubt() {
 	if p := &a.state.piping; p.used {
 		p.gap = a.index()
-		a.resetReceipts()
+		a.resetReceipts(0)
 	}
 }
 
@@ -378,7 +378,7 @@ func (a *applier) hold(d *decoder) (outcome, error) {
 	if at.Index == 0 {
 		at = Position{a.index(), a.me.stamp}
 		if a.setPiped(true); doubt {
-			a.resetReceipts()
+			a.resetReceipts(0)
 			p.lost, p.receiptsFrom = a.me.stamp, uint64(a.me.stamp) // a stream without a checkpoint also repeats its handshake
 		}
 		p.holds = append(slices.DeleteFunc(p.holds, func(h Hold) bool { return h.Pipe == pipe }), Hold{Pipe: pipe, Anchor: at})

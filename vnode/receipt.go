@@ -1,6 +1,7 @@
 package vnode
 
 import (
+	"bytes"
 	"encoding/binary"
 	"slices"
 
@@ -106,11 +107,6 @@ func readReceipts(records store.Records) (map[StreamID]Receipt, error) {
 	})
 }
 
-func countReceipts(records store.Records) (n int) {
-	_ = records.Walk([]byte{keyReceipt}, func(_, _ []byte) error { n++; return nil }) // only the callback can fail
-	return n
-}
-
 // Receipts returns the checkpoints of all incoming streams of this vgroup.
 func (v *Vnode) Receipts() map[StreamID]Receipt {
 	s := v.current.Load()
@@ -136,17 +132,24 @@ func (s *state) receiptLocked(of StreamID) Receipt {
 	return Receipt{Count: s.piping.receiptsFrom}
 }
 
-// resetReceipts forces a full resync of all incoming streams of this vgroup.
-func (a *applier) resetReceipts() {
-	all, _ := readReceipts(a.state.store.Records()) // state.load has validated them
-	for stream, r := range all {
-		a.state.piping.receiptsFrom = uint64(a.me.stamp)
-		if len(all) >= maxReceipts {
-			a.state.store.Delete(stream.key())
+// resetReceipts forces a full resync of the incoming streams of this vgroup, except those from the
+// cluster spared, which may be zero.
+func (a *applier) resetReceipts(spared id.Cluster) {
+	s, sparedPrefix := a.state.store, binary.AppendUvarint([]byte{keyReceipt}, uint64(spared))
+	var keys [][]byte
+	_ = s.Records().Walk([]byte{keyReceipt}, func(key, _ []byte) error { keys = append(keys, key); return nil }) // only the callback can fail
+	for _, key := range keys {
+		switch {
+		case len(keys) >= maxReceipts:
+			s.Delete(key)
+		case bytes.HasPrefix(key, sparedPrefix):
 			continue
+		default:
+			d := newDecoder(s.Records().Get(key)) // state.load has validated it
+			reset := Receipt{Count: uint64(a.me.stamp), Horizon: d.receipt().Furthest()}
+			s.Set(key, reset.append(nil))
 		}
-		reset := Receipt{Count: a.state.piping.receiptsFrom, Horizon: r.Furthest()}
-		a.state.store.Set(stream.key(), reset.append(nil))
+		a.state.piping.receiptsFrom = uint64(a.me.stamp)
 	}
 }
 
@@ -173,8 +176,10 @@ func (a *applier) deliver(d *decoder) (outcome, error) {
 	if blocks.err() != nil {
 		return outcome{}, blocks.err()
 	}
-	if last.Index == 0 && countReceipts(a.state.store.Records()) >= maxReceipts {
-		a.resetReceipts()
+	// Other clusters omit the rows of an origin that has its own stream. A new stream may lack rows
+	// that its source has shipped to them and removed since, so they must compare theirs.
+	if a.state.store.Records().Get(stream.key()) == nil {
+		a.resetReceipts(stream.Source)
 	}
 	a.state.piping.used = true
 	a.state.store.Set(stream.key(), next.append(nil))
