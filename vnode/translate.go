@@ -223,9 +223,9 @@ func (x *translation) block(ctx context.Context, b *pipedBlock) error {
 		return x.inChunks(ctx, b, to.from.theirs, most/2)
 	}
 	path := b.path
-	// The source has kept these rows in a table of the same name, but the drop may remove them
-	// from the cluster where they were written.
-	if to.unaware {
+	// The source has kept these rows in a table or column of the same name, but a drop that it has
+	// not seen may remove them from the cluster where they were written.
+	if to.unaware || len(to.schema.naming.retired) > len(to.from.theirs.naming.retired) {
 		path = mayBeLost(path)
 	}
 	contested := to.written != 0 && b.earliest() <= to.written
