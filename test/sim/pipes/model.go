@@ -277,7 +277,17 @@ func (m *model) undoes(u, drop *change, x *write) bool {
 	if u.kind != undropped || u.name != drop.name || u.lost || !drop.binding && !drop.private || !m.before(drop.event, u.event) {
 		return false
 	}
-	return u.seen[x.value] || drop.binding && u.seen.meets(x.with) && m.revives(u, x.cluster, x, x.event)
+	return u.seen[x.value] || drop.binding && u.seen.meets(x.with) && m.revives(u, x.cluster, x, x.event) && !m.choseOlderCopy(u, drop, x)
+}
+
+// choseOlderCopy reports whether the cluster of a value may have undropped another copy than the one
+// that drop hid: the copy that an earlier DROP left in its trash, while a concurrent CREATE kept the table alive.
+func (m *model) choseOlderCopy(u, drop *change, x *write) bool {
+	return u.chosen && u.cluster == x.cluster && m.any(func(earlier *change) bool {
+		return earlier.drops(x) && earlier.began < x.began && earlier != drop && m.any(func(o *change) bool {
+			return o.name == earlier.name && o.createsTable() && m.concurrent(o.event, earlier.event)
+		})
+	})
 }
 
 // droppedNamesake reports whether a cluster has dropped or purged a table of a name after a moment.
