@@ -277,16 +277,17 @@ func (m *model) undoes(u, drop *change, x *write) bool {
 	if u.kind != undropped || u.name != drop.name || u.lost || !drop.binding && !drop.private || !m.before(drop.event, u.event) {
 		return false
 	}
-	return u.seen[x.value] || drop.binding && u.seen.meets(x.with) && m.revives(u, x.cluster, x, x.event) && !m.choseOlderCopy(u, drop, x)
+	return u.seen[x.value] || drop.binding && u.seen.meets(x.with) && m.revives(u, x.cluster, x, x.event) && !m.choseOlderCopy(u, x, x.event)
 }
 
-// choseOlderCopy reports whether the cluster of a value may have undropped another copy than the one
-// that drop hid: the copy that an earlier DROP left in its trash, while a concurrent CREATE kept the table alive.
-func (m *model) choseOlderCopy(u, drop *change, x *write) bool {
-	return u.chosen && u.cluster == x.cluster && m.any(func(earlier *change) bool {
-		return earlier.drops(x) && earlier.began < x.began && earlier != drop && m.any(func(o *change) bool {
+// choseOlderCopy reports whether an UNDROP may have restored another copy of a value's table than the
+// one that its own cluster changed in an event. An earlier DROP leaves such a copy in the trash if
+// the table lives on: because the DROP was local, or because of a concurrent CREATE.
+func (m *model) choseOlderCopy(u *change, x *write, changed event) bool {
+	return u.chosen && u.cluster == changed.cluster && m.any(func(earlier *change) bool {
+		return earlier.drops(x) && earlier.began < changed.began && (!earlier.binding || m.any(func(o *change) bool {
 			return o.name == earlier.name && o.createsTable() && m.concurrent(o.event, earlier.event)
-		})
+		}))
 	})
 }
 
@@ -430,6 +431,7 @@ func (m *model) mayBeLost(c *change, x *write) bool {
 	return m.any(func(d *change) bool {
 		return m.overtakes(d, c, x) && m.any(func(o *change) bool {
 			return o.about(x) && (o.createsTable() && m.concurrent(o.event, d.event) ||
+				o.kind == undropped && !m.before(o.event, c.event) && m.choseOlderCopy(o, x, c.event) ||
 				o.kind == undropped && (o.cluster != c.cluster || o.lost) && !m.before(o.event, c.event) && !m.revives(o, c.cluster, x, c.event))
 		})
 	})
