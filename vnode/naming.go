@@ -239,7 +239,7 @@ func (d *decoder) naming(s *Schema) {
 		n.set(f.Name, incarnation{generation: hlc.Stamp(d.uvarint()), since: n.born + hlc.Stamp(d.varint())})
 	}
 	count := d.countUpTo(maxRetirements, columnBytes+3)
-	n.retired = make(retirements, 0, count)
+	n.retired = slices.Grow(n.retired, count)
 	for range count {
 		r := retirement{field{d.column(), role(d.byte()), d.incarnation()}, d.text(), d.incarnation()}
 		if r.to != "" && checkColumnName(r.to) != nil || r.role == roleTime && r.to == "" || r.next.undropped {
@@ -247,6 +247,7 @@ func (d *decoder) naming(s *Schema) {
 		}
 		n.retired = append(n.retired, r)
 	}
-	n.retired = n.retired.with(nil)
+	slices.SortFunc(n.retired, byRetirement)
+	n.retired = slices.Compact(n.retired)
 	s.naming = n
 }
