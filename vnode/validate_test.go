@@ -1,6 +1,7 @@
 package vnode
 
 import (
+	"errors"
 	"fmt"
 	"math"
 	"runtime"
@@ -391,5 +392,67 @@ func TestDeliveredDeleteIsAudited(t *testing.T) {
 	_, err = sink.Deliver(t.Context(), Delivery{Receipt: Receipt{Count: 1}, Parcel: p.append(nil)}, Reception{Owns: ownsAll, Audit: audit})
 	if err != nil || !slices.Equal(actions, []string{"delete from[t]"}) {
 		t.Errorf("got %q, %v, want the DELETE", actions, err)
+	}
+}
+
+func TestDeliveredTombstonesOfATableAreBounded(t *testing.T) {
+	if testing.Short() {
+		t.Skip("a million tombstones take a minute under the race detector")
+	}
+	_, sink := newSites(t)
+	now, columns := version{hlc.At(testNow), testCluster + 5}, widestColumns()[:2]
+	_, err := sink.take(craftedDelivery(columns, []string{"t"}))
+	must(t, err)
+	var deliveries uint64
+	deliver := func(first, n int64) error { // every second millisecond, so that no two ranges merge
+		list := make(erasures, n)
+		for i := range n {
+			from := testNow.UnixMilli() + 2*(first+i)
+			list[i] = erasure{Range: Range{From: from, To: from + 1}, upTo: now}
+		}
+		var p parcelWriter
+		p.add(&tableState{name: "t", def: &definition{schema: retiredSchema(columns, 0)}, incarnation: incarnation{since: now.stamp}, described: true, erased: list})
+		deliveries++
+		_, err := sink.take(Delivery{Receipt: Receipt{Count: deliveries}, Parcel: p.append(nil)})
+		return err
+	}
+	const step = maxDeliveredErasures / 16
+	for first := int64(0); first < maxDeliveredErasures; first += step {
+		must(t, deliver(first, step))
+	}
+	must(t, deliver(0, 1)) // a tombstone that the table has does not count
+	wantRefused(t, sink, "pipe", func() error {
+		err := deliver(maxDeliveredErasures, 1)
+		if !errors.Is(err, ErrTooLarge) {
+			t.Errorf("got %v, want %v", err, ErrTooLarge)
+		}
+		return err
+	})
+}
+
+// A crafted list can rename all fields through one name, which takes quadratic time to resolve.
+func TestWorkOfResolvingRenamesIsBounded(t *testing.T) {
+	named := func(name string, since int) field {
+		return field{sql.Column{Name: name, Type: sql.TypeInt, Length: 4}, roleColumn, incarnation{since: hlc.Stamp(since)}}
+	}
+	for n, want := range map[int]string{8: "end0", maxRetirements / 2: "c0"} {
+		// Each field has a type of its own, and is renamed to "x" and then to its final name.
+		var list retirements
+		var fields []field
+		add := func(from field, to string) {
+			list = append(list, retirement{from, to, incarnation{since: hlc.Stamp(10 + len(list))}})
+		}
+		for i := range n {
+			fields = append(fields, named(fmt.Sprint("c", i), 1))
+			fields[i].Type, fields[i].Scale, fields[i].Length = sql.TypeDecimal, i%16, 16+i/16
+			add(fields[i], "x")
+		}
+		for i, f := range fields {
+			f.Name, f.incarnation = "x", list[i].next
+			add(f, fmt.Sprint("end", i))
+		}
+		if got := list.resolve(fields)[0].Name; got != want {
+			t.Errorf("%d fields: the first is named %q, want %q", n, got, want)
+		}
 	}
 }

@@ -41,6 +41,7 @@ func TestLongBodyIsDrained(t *testing.T) {
 		"a little too long":       {send: 1 << 20, length: 1 << 20},
 		"of unknown length":       {send: 1 << 20, length: -1},
 		"more than is reasonable": {send: maxDrained + 5, left: 5, length: maxDrained + 5},
+		"after 100 Continue":      {send: 1 << 20, length: -1, expect: "100-continue"},
 		"not sent yet":            {send: 100, left: 100, length: 100, expect: "100-continue"},
 	} {
 		body := bytes.NewReader(make([]byte, c.send))
