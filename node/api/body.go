@@ -93,7 +93,7 @@ func (b *Body) read(r *http.Request, limit int) error {
 			return ErrOverloaded
 		}
 		defer b.budget.release(b.account, gzipBytes)
-		z, err := gzip.NewReader(r.Body)
+		z, err := gzip.NewReader(http.MaxBytesReader(nil, r.Body, int64(limit))) // any amount of input can decompress to nothing
 		if err != nil {
 			return fmt.Errorf("%w: gzip: %w", ErrBody, err)
 		}

@@ -112,3 +112,19 @@ func TestPartialBodyHoldsInProportion(t *testing.T) {
 		}
 	})
 }
+
+// Empty gzip members decompress to nothing, so the limit must also apply before decompression.
+func TestCompressedBodyOfUnknownLengthIsBounded(t *testing.T) {
+	const limit = 1000
+	s := open(t, func(c *Config) { c.MaxBodyBytes = limit })
+	var empty bytes.Buffer
+	gzip.NewWriter(&empty).Close()
+	for members, accepted := range map[int]bool{limit / empty.Len(): true, limit/empty.Len() + 1: false, limit: false} {
+		r := post(bytes.Repeat(empty.Bytes(), members))
+		r.ContentLength = -1
+		r.Header.Set("Content-Encoding", "gzip")
+		if _, err := s.ReadBody(r, "joe"); (err == nil) != accepted {
+			t.Errorf("%d members of %d bytes: got %v, want accepted = %v", members, empty.Len(), err, accepted)
+		}
+	}
+}
