@@ -31,9 +31,9 @@ const (
 	flagCut   = 4 // the result was too large for one message; cut is present
 )
 
-// maxPartColumns bounds the columns of a part: 4,096 of a table, and eight
-// numbers for each that is aggregated.
-const maxPartColumns = 8*4096 + 64
+// maxPartColumns bounds the columns of a part: each of a table's 4,096 columns may be a group
+// key, and may have aggWidth partial aggregates.
+const maxPartColumns = (1+aggWidth)*4096 + 64
 
 // part is the partial result of a statement from one vgroup.
 type part struct {

@@ -4,7 +4,10 @@ import (
 	"bytes"
 	"encoding/binary"
 	"encoding/json"
+	"math"
 	"reflect"
+	"runtime"
+	"slices"
 	"testing"
 	"time"
 
@@ -151,15 +154,22 @@ func TestForwardedInsertKeepsEverything(t *testing.T) {
 // TestDecodersDoNotBelieveLengths: a short message that promises much is
 // refused before memory is taken for it.
 func TestDecodersDoNotBelieveLengths(t *testing.T) {
-	huge := []byte{partVersion, 0, 0, 0, 0, 0xff, 0xff, 0xff, 0xff, 7, 1} // 2^31-1 rows, one column
-	huge = append(huge, 1, 'x', byte(sql.TypeBigInt), 8, 0, 0)
-	allocated := testing.AllocsPerRun(1, func() {
-		if _, err := decodePart(huge); err == nil {
-			t.Error("a part without its values was taken")
-		}
-	})
-	if allocated > 100 {
-		t.Errorf("%v allocations", allocated)
+	huge := newTable(column("x", sql.TypeBigInt))
+	huge.rows = math.MaxInt32 // the column has no values
+	message := huge.encode()
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	_, err := decodePart(message)
+	runtime.ReadMemStats(&after)
+	if allocated := after.TotalAlloc - before.TotalAlloc; err == nil || allocated > 1<<20 {
+		t.Errorf("got %v after allocating %d bytes, want an error and less than 1 MiB", err, allocated)
+	}
+}
+
+func TestPartWithAggregatesOfTheWidestTable(t *testing.T) {
+	widest := newTable(slices.Repeat([]sql.Column{column("x", sql.TypeBigInt)}, partFixed+aggWidth*vnode.MaxColumns)...)
+	if _, err := decodePart(widest.encode()); err != nil {
+		t.Error(err)
 	}
 }
 
