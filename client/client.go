@@ -234,8 +234,7 @@ func (t *tries) note(ctx context.Context, host string, err error) (_ error, over
 	if !t.patient { // otherwise the attempt is repeated and does not count
 		t.failed++
 	}
-	var refused *Error
-	said := errors.As(err, &refused)
+	refused, said := errors.AsType[*Error](err)
 	if said && refused.Code == CodeNoDnode {
 		t.outside++
 	} else {

@@ -47,8 +47,8 @@ func run(ctx context.Context, args []string) int {
 	if err == nil {
 		return 0
 	}
-	var coded *exitError
-	if !errors.As(err, &coded) {
+	coded, ok := errors.AsType[*exitError](err)
+	if !ok {
 		coded = &exitError{exitFailed, err}
 	}
 	if coded.err != nil {

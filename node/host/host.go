@@ -197,7 +197,6 @@ func New(cfg Config, record *Record, net Net, groups Groups, open func(Spec) (Sh
 	h.readiness.step(func(Readiness) Readiness { return h.firstReadiness() })
 	h.handlers.init()
 	h.flights.init()
-	h.sequence.Store(0)
 	h.registerCalls()
 	return h, nil
 }

@@ -34,6 +34,7 @@ func TestCheck(t *testing.T) {
 		{"no master, and no alarm yet", 200, client.Status{Service: "none"}, Critical, "CRITICAL"},
 		{"a host that serves nothing", 503, map[string]any{"code": 32, "desc": "this host is starting"}, Critical, "this host is starting"},
 		{"a wrong password", 401, "Authentication failure", Unknown, "UNKNOWN"},
+		{"an account without SYSINFO", 403, "Permission denied", Unknown, "UNKNOWN"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			host := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

@@ -79,9 +79,8 @@ func (v Verdict) String() string {
 func Check(ctx context.Context, config client.Config, out io.Writer) Verdict {
 	out = printable.NewWriter(out)
 	s, err := ask(ctx, config)
-	var said *client.Error
-	switch {
-	case errors.As(err, &said) && said.Code != client.CodeAuthFailure:
+	switch refusal, ok := errors.AsType[*client.Error](err); {
+	case ok && refusal.Code != client.CodeAuthFailure && refusal.Code != client.CodeDenied:
 		fmt.Fprintf(out, "%v: %v\n", Critical, err) // the host is reachable but not serving
 		return Critical
 	case err != nil:
