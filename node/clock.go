@@ -297,7 +297,8 @@ func (g *clockGuard) run(ctx context.Context) error {
 		if info, err := os.Stat(g.timesyncPath); err == nil { // the file exists only after a synchronization
 			g.Observe(info.ModTime())
 		}
-		// Save before the alarm ends, so that it does not return after a crash.
+		// Save before the alarm ends, so that it does not return after a crash. A failed save is
+		// repeated after saveClockEvery.
 		now := g.clock.Now().UTC()
 		excess := g.state.Load().Excess(g.clock.settingOf(now))
 		changed := (excess > 0) != (g.jump.Load() != nil)

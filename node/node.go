@@ -264,7 +264,7 @@ func (n *Node) start() error {
 	n.parts.start("splitter", n.splitter.Run)
 	n.parts.start("held logs", n.watchHeldLogs)
 	n.parts.start("pipes", n.streams.Run)
-	n.parts.start("purger", (&purger{now: n.guard.Now, trash: n.trash, room: n.space.room, purge: n.engine.Purge, log: n.log}).run)
+	n.parts.start("purger", (&purger{now: n.guard.Now, trash: n.trash, room: n.space.room, purge: n.engine.Purge, log: n.log, dropGrace: n.config.DropGrace}).run)
 	n.parts.start("late drops", n.watchLateDrops)
 	n.parts.start("give way", n.giveWay)
 	n.parts.start("gossip", n.runGossip)
@@ -317,12 +317,13 @@ func (n *Node) newHTTP() (err error) {
 	n.engine = query.New(query.Config{
 		Pipes:      n.streams,
 		TrustClock: n.guard.Trust,
-		GraceStart: n.guard.Trusted, ClockExcess: n.guard.Excess,
-		Memory:    memory,
-		DropGrace: c.DropGrace,
-		Pace:      n.groups.Pace,
-		Reserve:   n.reserveCatalog,
-		MaxWait:   c.MaxRetryWaitTime, Zone: c.Zone, Boot: n.host.Boot(),
+		// Excess comes first, so that a confirmation between the two calls cannot shorten a grace period.
+		GraceClock: func() (time.Duration, time.Time) { return n.guard.Excess(), n.guard.Trusted() },
+		Memory:     memory,
+		DropGrace:  c.DropGrace,
+		Pace:       n.groups.Pace,
+		Reserve:    n.reserveCatalog,
+		MaxWait:    c.MaxRetryWaitTime, Zone: c.Zone, Boot: n.host.Boot(),
 		Variables: c.Variables(), Shared: c.Shared(),
 		DatabaseDefaults: []sql.Setting{
 			{Option: "replica", Ints: []int64{int64(c.Replica)}},

@@ -11,6 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
 const (
@@ -26,6 +27,10 @@ const (
 
 // purger purges dropped databases and tables when their grace period expires, or earlier if this
 // host is low on disk space. It removes data only by issuing PURGE.
+//
+// The end of a grace period is a wall clock time, which is too early if the clock was behind at the
+// DROP. An item therefore expires only after this process has also seen it in the trash for
+// dropGrace or vnode.MinGrace, whichever is shorter, by the monotonic clock.
 type purger struct {
 	now   func() time.Time // without unconfirmed clock jumps
 	trash func() []kept    // oldest drop first
@@ -33,8 +38,10 @@ type purger struct {
 	purge func(context.Context, sql.Dropped) error
 	log   *slog.Logger
 
+	dropGrace time.Duration
+
 	// ---- owned by run ----
-	overdue map[sql.Dropped]time.Duration // how long each item has been observed as expired
+	waits   map[sql.Dropped]time.Duration // how much longer each item must be observed
 	needy   time.Duration                 // how long disk space has been low since the last purge
 	purged  int                           // items purged for space during this shortage
 	failing map[string]bool               // databases in which a purge failed in the last check
@@ -86,13 +93,15 @@ func (p *purger) look(ctx context.Context, now time.Time, elapsed time.Duration)
 		return err == nil
 	}
 	var databases, tables []kept // items that remain and use space on this host
-	overdue := map[sql.Dropped]time.Duration{}
+	waits := map[sql.Dropped]time.Duration{}
 	for _, k := range p.trash() {
-		if now.UnixMilli() >= k.until {
-			overdue[k.Dropped] = p.overdue[k.Dropped] + elapsed
+		if wait, seen := p.waits[k.Dropped]; !seen {
+			waits[k.Dropped] = max(k.doubt(), min(p.dropGrace, vnode.MinGrace))
+		} else if waits[k.Dropped] = wait - elapsed; now.UnixMilli() < k.until {
+			waits[k.Dropped] = max(k.doubt(), wait-elapsed)
 		}
 		switch {
-		case k.led && overdue[k.Dropped] > k.doubt():
+		case k.led && waits[k.Dropped] < 0:
 			purge(k, slog.LevelInfo, "dropGrace is over")
 		case k.here && k.Of.Name == "":
 			databases = append(databases, k)
@@ -108,7 +117,7 @@ func (p *purger) look(ctx context.Context, now time.Time, elapsed time.Duration)
 			p.needy, p.purged = 0, p.purged+1
 		}
 	}
-	p.overdue, p.failing = overdue, failed
+	p.waits, p.failing = waits, failed
 }
 
 // due returns how many items to purge now for disk space; here is the number of candidates. It

@@ -52,6 +52,28 @@ func TestPurger(t *testing.T) {
 	}
 }
 
+// A DROP under a clock that is behind after an outage gets a grace period that has already ended.
+func TestPurgerWaitsForRunningTime(t *testing.T) {
+	const day = 24 * time.Hour
+	for grace, want := range map[time.Duration]time.Duration{time.Minute: time.Minute, day: day, 30 * day: day} {
+		dropped, purged := time.Date(2026, 12, 24, 0, 0, 0, 0, time.UTC), false
+		p := purger{
+			log: slog.New(slog.DiscardHandler), room: func() room { return roomAmple }, dropGrace: grace,
+			trash: func() []kept {
+				return []kept{{Dropped: sql.Dropped{ID: dropped.UnixMilli()}, until: dropped.Add(grace).UnixMilli(), led: true}}
+			},
+			purge: func(context.Context, sql.Dropped) error { purged = true; return nil },
+		}
+		var waited time.Duration
+		for ; !purged && waited <= 2*want; waited += purgeEvery {
+			p.look(t.Context(), dropped.Add(grace+2*day+waited), purgeEvery)
+		}
+		if waited < want || waited > want+2*purgeEvery {
+			t.Errorf("dropGrace %v: purged after %v, want %v", grace, waited, want)
+		}
+	}
+}
+
 // Whoever drops many small tables to make room does not wait for each of them.
 func TestPurgerHurriesWhileRowsAreRefused(t *testing.T) {
 	left := 900

@@ -188,6 +188,10 @@ func (expired erasures) of(series store.Series) erasures {
 	return slices.DeleteFunc(slices.Clone(expired), func(e erasure) bool { return e.index <= dedup.Place(series).Index() })
 }
 
+// MinGrace is how much of a grace period survives an outage or a clock jump ahead. The period may
+// have begun under a clock that was behind, so such a gap does not prove that it has passed.
+const MinGrace = 24 * time.Hour
+
 // age applies the time that Age proposed.
 func (a *applier) age(d *decoder) (outcome, error) {
 	now, mode := hlc.Stamp(d.uint64()), d.byte()
@@ -195,10 +199,13 @@ func (a *applier) age(d *decoder) (outcome, error) {
 		return outcome{}, err
 	}
 	keep, retain := a.state.cfg.keep(a.at), a.state.cfg.retain(a.at)
-	if h := &a.at.horizon; mode == ageJump {
+	h, gap := &a.at.horizon, now-min(now, a.at.aged)
+	if gap > hlc.Stamp(hlc.MaxJump) && h.graceEnd > a.at.aged { // a leader logs the time more often than that
+		h.graceEnd = max(h.graceEnd, now+min(h.graceEnd-a.at.aged, hlc.Stamp(MinGrace)))
+	}
+	if mode == ageJump {
 		// The operator may have confirmed a wrong clock. So the jump only hides rows. They are
 		// deleted when steadyClock would have accepted it.
-		gap := now - min(now, a.at.aged)
 		retain = max(retain, retain+time.Duration(gap)) // the sum may overflow
 		h.graceEnd = max(h.graceEnd, now+gap/catchUpFactor)
 	} else if h.graceEnds(now, mode == ageDiskShort) {

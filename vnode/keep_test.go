@@ -389,6 +389,22 @@ func TestKeepGraceSurvivesWrongClock(t *testing.T) {
 		write(t, a.Vnode, SetKeep{Keep: time.Hour, Grace: grace})
 		wantKept(t, a.Vnode, 60)
 	})
+	for name, catchUp := range map[string]func(*aging){"by itself": func(*aging) {}, "confirmed": (*aging).confirmClock} {
+		t.Run("behind by an outage, then corrected "+name, func(t *testing.T) {
+			a := newAging(t, keptAnHour(t))
+			write(t, a.Vnode, SetKeep{Keep: 10 * time.Minute, Grace: grace})
+			a.wall = a.wall.Add(2 * grace)
+			catchUp(a)
+			a.pass(grace - time.Minute)
+			if h := a.position().horizon; h.retain == h.keep {
+				t.Error("the grace period ended early")
+			}
+			a.pass(10 * time.Minute)
+			if h := a.position().horizon; h.retain != h.keep {
+				t.Error("the grace period did not end")
+			}
+		})
+	}
 	t.Run("ahead without confirmation", func(t *testing.T) {
 		a := newAging(t, keptAnHour(t))
 		write(t, a.Vnode, SetKeep{Keep: 10 * time.Minute, Grace: grace})
@@ -424,7 +440,9 @@ func TestKeepAfterFirstRowWithClockBehind(t *testing.T) {
 	wantKept(t, a.Vnode, 60)
 	a.pass(2 * time.Minute)
 	wantKept(t, a.Vnode, 58)
-	ageTo(t, a.Vnode, testNow.AddDate(0, 0, 37))
+	for passed := time.Hour; passed <= 37*24*time.Hour; passed += hlc.MaxJump {
+		ageTo(t, a.Vnode, testNow.Add(passed))
+	}
 	if h := a.position().horizon; h.retained != h.oldest {
 		t.Errorf("hidden rows are still retained after 37 days: %+v", h)
 	}

@@ -31,9 +31,9 @@ func newSurvivor(t *testing.T) *survivor {
 	s := &survivor{laggard: newLaggard(t, nil), calls: -1}
 	s.engine.cluster = s
 	now := time.Now()
-	s.engine.config.GraceStart = func() time.Time { // each drop gets its own id
+	s.engine.config.GraceClock = func() (time.Duration, time.Time) { // each drop gets its own id
 		now = now.Add(time.Second)
-		return now
+		return 0, now
 	}
 	return s
 }

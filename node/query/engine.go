@@ -71,12 +71,9 @@ type Config struct {
 	DatabaseDefaults []sql.Setting
 	// DropGrace is how long a dropped database or table can be undropped. Default: zero.
 	DropGrace time.Duration
-	// GraceStart returns the time at which a grace period begins. It must not follow one
-	// wrong clock. Default: time.Now.
-	GraceStart func() time.Time
-	// ClockExcess returns how far the clock is ahead of GraceStart while a jump is unconfirmed.
-	// Default: zero.
-	ClockExcess func() time.Duration
+	// GraceClock returns the last trusted time, at which a grace period starts, and how far the clock
+	// is ahead of it while a jump is unconfirmed. The default is no jump and time.Now.
+	GraceClock func() (jump time.Duration, start time.Time)
 	// Pace is the rate limiter for backups: it blocks until the given number of bytes may be
 	// read. Default: no limit.
 	Pace func(ctx context.Context, bytes int) error
@@ -118,11 +115,8 @@ type Engine struct {
 func New(config Config, cluster Cluster, log *slog.Logger) *Engine {
 	config.MaxWait = cmp.Or(config.MaxWait, 20*time.Second)
 	config.Zone = cmp.Or(config.Zone, time.Local)
-	if config.GraceStart == nil {
-		config.GraceStart = time.Now
-	}
-	if config.ClockExcess == nil {
-		config.ClockExcess = func() time.Duration { return 0 }
+	if config.GraceClock == nil {
+		config.GraceClock = func() (time.Duration, time.Time) { return 0, time.Now() }
 	}
 	config.Memory = cmp.Or(config.Memory, 1<<30)
 	return &Engine{

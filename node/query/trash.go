@@ -32,9 +32,8 @@ func (e *Engine) Grace() mnode.Grace {
 // graceOf returns a grace period that begins now. An unconfirmed clock jump extends it, so
 // that it does not end early if the jump is confirmed.
 func (e *Engine) graceOf(length time.Duration) mnode.Grace {
-	excess := e.config.ClockExcess() // first: a confirmation between the two calls must not shorten the period
-	start := e.config.GraceStart()
-	return mnode.Grace{Dropped: start.UnixMilli(), Until: start.Add(excess + length).UnixMilli()}
+	jump, start := e.config.GraceClock()
+	return mnode.Grace{Dropped: start.UnixMilli(), Until: start.Add(jump + length).UnixMilli()}
 }
 
 // untrashOp returns the operation that carries out u in a vgroup.

@@ -166,7 +166,7 @@ func TestUndropAsAtCatalogLimit(t *testing.T) {
 // period of a shorter KEEP must include it.
 func TestKeepGraceIncludesClockJump(t *testing.T) {
 	const grace, jump = 20 * time.Minute, 31 * time.Minute
-	e := &Engine{config: Config{DropGrace: grace, GraceStart: time.Now, ClockExcess: func() time.Duration { return jump }}}
+	e := &Engine{config: Config{DropGrace: grace, GraceClock: func() (time.Duration, time.Time) { return jump, time.Now() }}}
 	parsed, err := sql.Parse("ALTER DATABASE d KEEP 5")
 	if err != nil {
 		t.Fatal(err)
