@@ -129,8 +129,8 @@ func (r *room) note(free uint64) {
 	}
 	r.none.Store(none)
 	if none {
-		r.log.Error("disk full: votes go on, over old records; free space on its disk, but delete nothing in the data directory", "free_mib", free>>20, "wanted_mib", leastRoom*5/4>>20)
+		r.log.Error("disk full, voting continues by overwriting old records: free space on the disk, but delete nothing in the data directory", "free_mib", free>>20, "wanted_mib", leastRoom*5/4>>20)
 	} else {
-		r.log.Info("disk has room again", "free_mib", free>>20)
+		r.log.Info("disk space available again", "free_mib", free>>20)
 	}
 }

@@ -98,7 +98,7 @@ func (m *Machine) refuseHost(c id.Cluster, from id.UUID, rep *replica, msg *peer
 	}
 	if rep.reported != why { // log once, until the record accepts a message again
 		rep.reported = why
-		m.report(false, "message refused", rep.Key, "why", why.String(), "host", from.Short())
+		m.report(false, "message refused", rep.Key, "reason", why.String(), "host", from.Short())
 	}
 	m.answer(rep, from, out)
 }
@@ -148,7 +148,7 @@ func (m *Machine) admit(key Key) (*replica, peer.Refusal) {
 	if !m.takes(c, key.Group) {
 		if !c.full { // log once, until an enrolment succeeds again
 			c.full = true
-			m.report(true, "no room for another replica of this cluster: tarbitrator status says what to do", key, "has", c.live)
+			m.report(true, "record capacity exhausted, replica not enrolled: see tarbitrator status", key, "replicas", c.live)
 		}
 		return nil, peer.Full
 	}

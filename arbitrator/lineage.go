@@ -20,7 +20,7 @@ func (s *Store) Begin(nonce uint64) error {
 	}
 	s.starts = s.starts.Next(nonce, s.generation)
 	if err := s.write([]wal.Op{{Group: s.startsSlot, Meta: appendStarts(nil, &s.starts)}}); err != nil {
-		return fmt.Errorf("count this start: %w", err)
+		return fmt.Errorf("record this start: %w", err)
 	}
 	return nil
 }
@@ -39,7 +39,7 @@ func (s *Store) Verify(c id.Cluster, u id.UUID, l peer.Lineage) (news bool, err 
 		return false, nil
 	}
 	if k.over == u && k.serves == l.Nonce && !u.IsZero() {
-		return false, errors.New(peer.GivenUp + " --other-survivor-is-lost: another host went on in its place")
+		return false, errors.New(peer.GivenUp + " --other-survivor-is-lost: another host was recovered in its place")
 	}
 	for host, m := range k.hosts {
 		if m.UUID != u {

@@ -262,7 +262,7 @@ func (m *Machine) goodbye(c id.Cluster, from id.UUID) {
 // replaces the replica (R25, R23).
 func (m *Machine) taint(rep *replica, args ...any) {
 	m.endVotes(rep)
-	m.report(true, "vote record is behind what it acknowledged: replace this replica", rep.Key, args...)
+	m.report(true, "vote record has lost acknowledged state: replace this replica", rep.Key, args...)
 }
 
 func (m *Machine) endVotes(rep *replica) {
@@ -291,7 +291,7 @@ func (m *Machine) rolledBack(c id.Cluster) {
 	}
 	if ended > 0 {
 		m.reports = append(m.reports, Report{
-			What: "this directory is an old copy: its votes for the cluster are over",
+			What: "data directory is stale: voting disabled for the cluster",
 			Args: []any{"cluster", uint64(c), "records", ended}, Bad: true,
 		})
 	}

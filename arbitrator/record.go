@@ -17,7 +17,7 @@ import (
 func (r *Record) Check() error {
 	switch {
 	case r.Cluster == 0 || r.Group == 0 || !usable(r.Replica):
-		return fmt.Errorf("record of cluster %d, group %d, replica %d: no such name", r.Cluster, r.Group, r.Replica)
+		return fmt.Errorf("record of cluster %d, group %d, replica %d: invalid ID", r.Cluster, r.Group, r.Replica)
 	case r.Commit > r.Last:
 		return fmt.Errorf("record commits %d above its last entry %d", r.Commit, r.Last)
 	case (r.Commit == 0) != (r.CommitTerm == 0) || r.CommitTerm > r.Term:

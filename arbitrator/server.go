@@ -95,7 +95,7 @@ func NewServer(store *Store, records []Record, addr string, enrol peer.Secret, l
 
 // ErrRenewed means that the data directory was stale and has been reinitialized with a new
 // identity.
-var ErrRenewed = errors.New("the data directory was an old copy: it has begun anew")
+var ErrRenewed = errors.New("the data directory was stale and has been reinitialized")
 
 // Run serves connections from l until ctx is cancelled, and then returns nil. It returns an error
 // if the disk fails; the stored state is then unknown and the process must exit. After ErrRenewed,
@@ -234,7 +234,7 @@ func (s *Server) receive(events []Event) []Event {
 			votes, noPlace = f.remote.Votes, !known
 		}
 		if known && !votes.Has(f.remote.Proved) {
-			s.log.Warn("the secret that a host has proved is not valid any more, or another cluster has this number", "cluster", uint64(f.remote.Cluster), "addr", f.remote.Source)
+			s.log.Warn("host disconnected: its secret is no longer valid, or another cluster has the same ID", "cluster", uint64(f.remote.Cluster), "addr", f.remote.Source)
 			s.net.Close(f.remote)
 			continue
 		}
@@ -286,7 +286,7 @@ func (s *Server) adopt(r peer.Remote) bool {
 	op, ok := s.store.Adopt(r.Cluster, r.Votes)
 	if !ok {
 		if !s.full {
-			s.log.Error("no place for another cluster: tarbitrator status says what to do", "cluster", uint64(r.Cluster), "addr", r.Source, "limit", MaxClusters)
+			s.log.Error("cluster limit reached, enrolment refused: see tarbitrator status", "cluster", uint64(r.Cluster), "addr", r.Source, "limit", MaxClusters)
 		}
 		s.full = true
 		return false
@@ -300,7 +300,7 @@ func (s *Server) adopt(r peer.Remote) bool {
 func (s *Server) verify(c id.Cluster, u id.UUID, l peer.Lineage) error {
 	news, err := s.store.Verify(c, u, l)
 	if news {
-		s.log.Error("a host's data directory is refused: what it offers does not continue what was seen of it",
+		s.log.Error("host refused: its data directory is stale",
 			"cluster", uint64(c), "host", u, "err", err)
 	}
 	return err
@@ -311,14 +311,14 @@ func (s *Server) heard(from peer.Remote, sequence uint64) {
 	s.store.Heard(from, sequence)
 	s.store.Lives(from, time.Now())
 	if s.store.Overruled(from) {
-		s.log.Error("a host that was called lost serves: it is refused", "cluster", uint64(from.Cluster), "host", uint32(from.Host), "addr", from.Source)
+		s.log.Error("host refused: it was declared lost but is still serving", "cluster", uint64(from.Cluster), "host", uint32(from.Host), "addr", from.Source)
 		s.net.Close(from) // on reconnecting it receives the reason and stops
 	}
 }
 
 // refusedAsCopy implements peer.Config.OnRefusedAsCopy.
 func (s *Server) refusedAsCopy(by peer.Remote, _ string) {
-	s.log.Debug("a host refuses this directory", "cluster", uint64(by.Cluster), "host", uint32(by.Host), "addr", by.Source)
+	s.log.Debug("data directory refused by a host", "cluster", uint64(by.Cluster), "host", uint32(by.Host), "addr", by.Source)
 	select {
 	case s.copied <- by:
 	default:

@@ -403,7 +403,7 @@ func TestStatusOfOldCopy(t *testing.T) {
 		t.Errorf("with open enrolment: found %+v", found)
 	}
 	st.Open = false
-	if found := st.Findings(); len(found) != 1 || found[0].Code != alarm.OldCopy || !strings.Contains(found[0].Next, "stop it, move what is in its directory aside, start it") {
+	if found := st.Findings(); len(found) != 1 || found[0].Code != alarm.OldCopy || !strings.Contains(found[0].Next, "stop the arbitrator, move the contents of its directory aside and start it again") {
 		t.Errorf("found %+v", found)
 	}
 	if c := st.Clusters; !c[0].Hosts[1].Refuses || c[0].Tainted != 1 || c[1].OldCopy || c[1].Tainted != 0 {

@@ -63,7 +63,7 @@ func (s *Server) Status(ctx context.Context) (Status, error) {
 	case s.asked <- answer:
 		return <-answer, nil
 	case <-ctx.Done():
-		return Status{}, fmt.Errorf("ask for status: %w", context.Cause(ctx))
+		return Status{}, fmt.Errorf("get status: %w", context.Cause(ctx))
 	}
 }
 
@@ -179,24 +179,24 @@ func writeMetrics(w io.Writer, st Status) {
 		{"hosts", "gauge", "Hosts of known clusters.", hosts},
 		{"hosts_connected", "gauge", "Hosts of known clusters that are connected.", connected},
 		{"replicas", "gauge", "Live vote records.", st.Counts.Replicas},
-		{"replicas_retired", "gauge", "Tombstones of replicas that are never enrolled again.", st.Counts.Retired},
-		{"replicas_tainted", "gauge", "Records that vote no more; each must be replaced.", st.Counts.Tainted},
-		{"room_bytes", "gauge", "In use of the room for records that clusters share.", st.Room.Common},
-		{"room_limit_bytes", "gauge", "That room; above it clusters enrol nothing new beyond their own share.", st.Room.Limit},
-		{"disk_ok", "gauge", "1 while the disk takes writes.", healthy},
-		{"disk_full", "gauge", "1 while the disk has no room; votes go on as long as disk_ok is 1.", full},
-		{"disk_free_bytes", "gauge", "Free on the disk of the votes; 0 if that is not known.", st.Free},
-		{"generation", "counter", "Batches of records written in the life of the directory.", st.Generation},
-		{"votes_total", "counter", "Votes and pre-votes considered.", st.Counts.Votes},
-		{"votes_leased_total", "counter", "Votes ignored because the leader is well.", st.Counts.Leased},
+		{"replicas_retired", "gauge", "Tombstones of retired replicas, which cannot be enrolled again.", st.Counts.Retired},
+		{"replicas_tainted", "gauge", "Records that can no longer vote and must be replaced.", st.Counts.Tainted},
+		{"room_bytes", "gauge", "Bytes in use of the record capacity that clusters share.", st.Room.Common},
+		{"room_limit_bytes", "gauge", "Size of the shared record capacity; once it is full, a cluster cannot enrol beyond its own quota.", st.Room.Limit},
+		{"disk_ok", "gauge", "1 while the disk accepts writes.", healthy},
+		{"disk_full", "gauge", "1 while the disk is full; voting continues as long as disk_ok is 1.", full},
+		{"disk_free_bytes", "gauge", "Available bytes on the disk of the data directory; 0 if unknown.", st.Free},
+		{"generation", "counter", "Batches of records written since the data directory was initialized.", st.Generation},
+		{"votes_total", "counter", "Vote and pre-vote requests processed.", st.Counts.Votes},
+		{"votes_leased_total", "counter", "Vote requests ignored because the master is healthy.", st.Counts.Leased},
 		{"heartbeats_total", "counter", "Heartbeats answered.", st.Counts.Heartbeats},
-		{"feeds_total", "counter", "Feeds worked on.", st.Counts.Feeds},
-		{"feeds_superseded_total", "counter", "Feeds dropped for a newer one.", st.Counts.Superseded},
+		{"feeds_total", "counter", "Log position updates from masters that were processed.", st.Counts.Feeds},
+		{"feeds_superseded_total", "counter", "Log position updates dropped in favour of a newer one.", st.Counts.Superseded},
 		{"refusals_total", "counter", "Messages refused.", st.Counts.Refusals},
-		{"answers_dropped_total", "counter", "Answers dropped while the disk was slow.", st.Counts.Dropped},
-		{"sent_bytes", "gauge", "Bytes sent over the links that exist now.", st.Sent},
-		{"received_bytes", "gauge", "Bytes received over the links that exist now.", st.Received},
-		{"start_time_seconds", "gauge", "When this process started.", st.Started.Unix()},
+		{"answers_dropped_total", "counter", "Responses dropped while the disk was slow.", st.Counts.Dropped},
+		{"sent_bytes", "gauge", "Bytes sent over the currently open connections.", st.Sent},
+		{"received_bytes", "gauge", "Bytes received over the currently open connections.", st.Received},
+		{"start_time_seconds", "gauge", "Start time of the process, in seconds since the Unix epoch.", st.Started.Unix()},
 	} {
 		name := "tarbitrator_" + m.name
 		fmt.Fprintf(w, "# HELP %s %s\n# TYPE %s %s\n%s %v\n", name, m.help, name, m.kind, name, m.value)
@@ -211,20 +211,20 @@ func (st Status) Findings() []alarm.Finding {
 	add := func(code alarm.Code, object, what, next string) {
 		out = append(out, alarm.Finding{Code: code, Object: object, What: what, Next: next})
 	}
-	const room = "free space on the disk of the data directory, but delete nothing in it, or make the disk larger; it heals by itself"
+	const room = "free space on the disk of the data directory, but delete nothing in it, or enlarge the disk; the arbitrator recovers automatically"
 	switch st.Disk.State {
 	case DiskOK:
 	case DiskFull:
-		add(alarm.DiskFull, "arbitrator", "its disk is full: it votes on, as it writes over its own old records", room)
+		add(alarm.DiskFull, "arbitrator", "disk is full: voting continues by overwriting old records", room)
 	case DiskStuck:
-		add(alarm.DiskFull, "arbitrator", "its disk is full: it answers nothing that it can't sync", room+", and clusters in sync do not need it meanwhile")
+		add(alarm.DiskFull, "arbitrator", "disk is full: requests that need a disk sync get no response", room+", and clusters in sync do not need it meanwhile")
 	default:
-		add(alarm.DiskHung, "arbitrator", "its disk does not answer: it is "+st.Disk.String(),
-			"look at dmesg and at the storage behind it; clusters in sync do not need it meanwhile")
+		add(alarm.DiskHung, "arbitrator", "disk is not responding: "+st.Disk.String(),
+			"check dmesg and the underlying storage; clusters in sync do not need the arbitrator meanwhile")
 	}
 	if full := st.full(); full != "" {
-		add(alarm.ArbitratorFull, "arbitrator", full+"; clusters keep the votes that they have",
-			"give some clusters an arbitrator of their own (ALTER CLUSTER ARBITRATOR); if strangers did this, make a key for it (tarbitrator key) and, while all data hosts are up, stop it, move what is in its directory aside and start it with --enrol-key: it is enrolled again by itself")
+		add(alarm.ArbitratorFull, "arbitrator", full+"; existing votes are not affected",
+			"move some clusters to another arbitrator (ALTER CLUSTER ARBITRATOR); if unknown clusters caused this, create an enrolment key (tarbitrator key) and, while all data hosts are up, stop the arbitrator, move the contents of its directory aside and start it with --enrol-key: it is enrolled again automatically")
 	}
 	out = append(out, st.oldCopy()...)
 	for i := range st.Clusters {
@@ -243,11 +243,11 @@ func (st *Status) oldCopy() []alarm.Finding {
 		return nil
 	case st.Open && slices.ContainsFunc(st.Clusters, func(c ClusterStatus) bool { return !c.OldCopy && c.Replicas > 0 }):
 		return []alarm.Finding{unverified("arbitrator",
-			fmt.Sprintf("cluster %d claims that this directory is an old copy, and other clusters do not", st.Clusters[first].Cluster))}
+			fmt.Sprintf("cluster %d reports this data directory as stale, but other clusters do not", st.Clusters[first].Cluster))}
 	}
 	return []alarm.Finding{{
-		Code: alarm.OldCopy, Object: "arbitrator", What: "its directory is an old copy of itself and may have forgotten votes: hosts refuse it",
-		Next: "wait until hosts of all its clusters have refused it: then it begins anew by itself; if this stays, stop it, move what is in its directory aside, start it",
+		Code: alarm.OldCopy, Object: "arbitrator", What: "data directory is stale and may have lost votes: hosts refuse it",
+		Next: "wait until hosts of all its clusters have refused it: it then reinitializes automatically; if the alarm persists, stop the arbitrator, move the contents of its directory aside and start it again",
 	}}
 }
 
@@ -255,7 +255,7 @@ func (st *Status) oldCopy() []alarm.Finding {
 func unverified(object, what string) alarm.Finding {
 	return alarm.Finding{
 		Code: alarm.UnverifiedClaim, Object: object, What: what + "; this is not verified, because enrolment is open",
-		Next: `if that cluster is yours, follow tnode status there; otherwise find its address in the log ("cluster enrolled") and close enrolment with tarbitrator key`,
+		Next: `if that cluster is yours, follow the advice of tnode status there; otherwise find its address in the log ("cluster enrolled") and close enrolment with tarbitrator key`,
 	}
 }
 
@@ -263,10 +263,10 @@ func unverified(object, what string) alarm.Finding {
 func (st *Status) full() string {
 	switch {
 	case len(st.Clusters) >= MaxClusters:
-		return fmt.Sprintf("it serves %d clusters and takes no more", len(st.Clusters))
+		return fmt.Sprintf("the limit of %d clusters is reached", len(st.Clusters))
 	case len(st.Clusters) > 0 && st.Room.Limit > 0 && st.Room.Full():
 		most := slices.MaxFunc(st.Clusters, func(a, b ClusterStatus) int { return a.Replicas + a.Retired - b.Replicas - b.Retired })
-		return fmt.Sprintf("its room for votes is used up, most of it by cluster %d: new databases get none", most.Cluster)
+		return fmt.Sprintf("the capacity for vote records is exhausted, and cluster %d uses the most: new databases get no arbitrator vote", most.Cluster)
 	}
 	return ""
 }
@@ -281,23 +281,23 @@ func (c *ClusterStatus) findings(open bool) (out []alarm.Finding) {
 	if c.Tainted > 0 && !c.OldCopy && !awaited {
 		out = append(out, alarm.Finding{
 			Code: alarm.Tainted, Object: fmt.Sprintf("cluster %d", c.Cluster),
-			What: fmt.Sprintf("%d of its records have forgotten what they acknowledged and vote no more", c.Tainted),
-			Next: "keep both data hosts of that cluster up: they enrol new ones by themselves",
+			What: fmt.Sprintf("%d of its vote records have lost acknowledged state and can no longer vote", c.Tainted),
+			Next: "keep both data hosts of that cluster up: they enrol new records automatically",
 		})
 	}
 	for _, h := range c.Hosts {
 		f := alarm.Finding{Object: fmt.Sprintf("dnode %d of cluster %d", h.Host, c.Cluster)}
 		switch {
 		case h.OldCopy && open: // an impostor may have claimed a healthy host's endpoint
-			f = unverified(f.Object, "it is refused as an old copy of its directory")
+			f = unverified(f.Object, "the host is refused because its data directory is stale")
 		case h.OldCopy:
-			f.Code, f.What = alarm.OldCopy, "the directory at "+h.EndPoint+" is an old copy of itself and is not listened to"
-			f.Next = "stop that host and put the true directory back, from whatever disk or machine has it; only if it is lost for good, see the alarms of the other host"
+			f.Code, f.What = alarm.OldCopy, "the data directory at "+h.EndPoint+" is stale and is refused"
+			f.Next = "stop that host and restore its current data directory from the disk or machine that has it; only if that is permanently lost, see the alarms of the other host"
 		case h.Connected, h.Refuses, h.Awaited:
 			continue
 		default:
 			f.Code, f.What = alarm.HostOffline, h.EndPoint+" is not connected to this arbitrator"
-			f.Next = "look at tnode status of that cluster: the host is down, or cut off from here"
+			f.Next = "check tnode status on that cluster: the host is down or cannot reach this arbitrator"
 		}
 		out = append(out, f)
 	}

@@ -111,7 +111,7 @@ func (s *Store) load() error {
 		s.next = max(s.next, g.Group+1)
 	}
 	if len(groups) > 0 && s.uuid.IsZero() {
-		return errors.New("vote store: it holds records but no identity")
+		return errors.New("vote store: found records but no identity")
 	}
 	used := make(map[id.Group]bool, len(groups))
 	for _, g := range groups {
@@ -148,7 +148,7 @@ func (s *Store) Renew() error {
 		}
 	}
 	if err := s.write(ops); err != nil {
-		return fmt.Errorf("begin anew: %w", err)
+		return fmt.Errorf("reinitialize: %w", err)
 	}
 	return nil
 }
@@ -468,7 +468,7 @@ func (s *Store) read(slot id.Group, meta []byte) error {
 	switch kind := d.Byte(); kind {
 	case slotIdentity:
 		if version := d.Byte(); version != storeVersion && d.Err() == nil {
-			return fmt.Errorf("format %d: this program reads %d", version, storeVersion)
+			return fmt.Errorf("unsupported format %d (expected %d)", version, storeVersion)
 		}
 		d.Fill(s.key[:])
 		s.uuid = s.key.UUID()
@@ -495,7 +495,7 @@ func (s *Store) read(slot id.Group, meta []byte) error {
 	case slotStarts:
 		var err error
 		if s.starts, err = peer.DecodeLineage(d.Rest()); err != nil || s.startsSlot != 0 {
-			return cmp.Or(err, errors.New("the starts stand there twice"))
+			return cmp.Or(err, errors.New("duplicate start history"))
 		}
 		s.startsSlot = slot
 		return nil

@@ -63,7 +63,7 @@ func (m *Machine) survive(now time.Duration, r *Received, ask *peer.Survive) {
 	if answer.Permission == peer.Permitted && (!c.permitted(r.From) || c.live > 0) { // a crash can leave a prefix of the Write
 		m.note(c, c.survivor.next(r, ask))
 		m.retireAll(c)
-		m.reports = append(m.reports, Report{What: "a host goes on alone", Args: []any{
+		m.reports = append(m.reports, Report{What: "forced recovery of a host permitted", Args: []any{
 			"cluster", uint64(c.id), "host", uint32(ask.Dnode), "directory", r.From.Short(), "others_lost", ask.OthersLost,
 		}})
 	}

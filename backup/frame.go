@@ -20,7 +20,7 @@ const (
 // checkMagic returns an error unless b begins with the magic of a supported version.
 func checkMagic(b []byte) error {
 	if word := string(b[:min(len(b), len(magic))]); word != magic && word != magic1 {
-		return fmt.Errorf("this is no backup, or one of a newer version: it starts with %q, want %q", word, magic)
+		return fmt.Errorf("not a backup, or written by a newer version: starts with %q, want %q", word, magic)
 	}
 	return nil
 }
@@ -80,14 +80,14 @@ func ReadFrame(from io.Reader) (Frame, error) {
 	}
 	n := binary.LittleEndian.Uint32(head[1:])
 	if n > maxPayload {
-		return Frame{}, fmt.Errorf("%w: a frame of %d bytes", ErrDamaged, n)
+		return Frame{}, fmt.Errorf("%w: frame of %d bytes exceeds the size limit", ErrDamaged, n)
 	}
 	f := Frame{Kind: Kind(head[0]), Payload: make([]byte, n)}
 	if _, err := io.ReadFull(from, f.Payload); err != nil {
 		return Frame{}, cut(err)
 	}
 	if got, want := sumOf(head[:5], f.Payload), binary.LittleEndian.Uint32(head[5:]); got != want {
-		return Frame{}, fmt.Errorf("%w: the checksum of a frame is %08x, want %08x", ErrDamaged, got, want)
+		return Frame{}, fmt.Errorf("%w: frame checksum is %08x, want %08x", ErrDamaged, got, want)
 	}
 	return f, nil
 }
@@ -113,7 +113,7 @@ func DecodeFrame(b []byte) (Frame, error) {
 	case err != nil:
 		return f, fmt.Errorf("%w: %w", ErrDamaged, err)
 	case from.Len() > 0:
-		return f, fmt.Errorf("%w: %d bytes behind a frame", ErrDamaged, from.Len())
+		return f, fmt.Errorf("%w: %d trailing bytes after a frame", ErrDamaged, from.Len())
 	}
 	return f, nil
 }
@@ -165,7 +165,7 @@ func (k Known) Append(dst []byte) []byte {
 func DecodeKnown(b []byte) (Known, error) {
 	const each = len(Digest{})
 	if len(b)%each != 0 || len(b) > MaxKnown*each {
-		return nil, fmt.Errorf("%d bytes are no list of at most %d digests", len(b), MaxKnown)
+		return nil, fmt.Errorf("invalid digest list of %d bytes; the limit is %d digests", len(b), MaxKnown)
 	}
 	k := Known{}
 	for ; len(b) > 0; b = b[each:] {

@@ -59,7 +59,7 @@ func (j *Joiner) Flush() error {
 func inflate(packed []byte) ([]byte, error) {
 	raw, err := io.ReadAll(io.LimitReader(flate.NewReader(bytes.NewReader(packed)), maxRaw+1))
 	if err != nil || len(raw) > maxRaw {
-		return nil, fmt.Errorf("%w: %d bytes unpacked: %w", ErrDamaged, len(raw), cut(err))
+		return nil, fmt.Errorf("%w: decompression failed after %d bytes: %w", ErrDamaged, len(raw), cut(err))
 	}
 	return raw, nil
 }

@@ -89,7 +89,7 @@ func (f Frame) Whole() (w Whole, err error) { return w, f.json(KindWhole, &w) }
 
 func (f Frame) json(want Kind, to any) error {
 	if f.Kind != want {
-		return fmt.Errorf("%w: a frame of kind %d, want %d", ErrDamaged, f.Kind, want)
+		return fmt.Errorf("%w: frame kind is %d, want %d", ErrDamaged, f.Kind, want)
 	}
 	if err := json.Unmarshal(f.Payload, to); err != nil {
 		return fmt.Errorf("%w: %w", ErrDamaged, err)
@@ -101,7 +101,7 @@ func (f Frame) json(want Kind, to any) error {
 func (w Whole) Append(dst []byte) ([]byte, error) {
 	payload, err := json.Marshal(w)
 	if err != nil {
-		return nil, fmt.Errorf("write the end of a backup: %w", err)
+		return nil, fmt.Errorf("write backup trailer: %w", err)
 	}
 	return Frame{KindWhole, payload}.Append(append(dst, magic...)), nil
 }
@@ -178,7 +178,7 @@ func (r *partReader) next() (Frame, error) {
 		return f, notWhole(err)
 	}
 	if !r.takes(f.Kind) {
-		return f, fmt.Errorf("%w: a frame of kind %d where none belongs", ErrDamaged, f.Kind)
+		return f, fmt.Errorf("%w: unexpected frame of kind %d", ErrDamaged, f.Kind)
 	}
 	if r.last = f.Kind; r.first == 0 {
 		r.first = f.Kind
@@ -225,10 +225,10 @@ func (r *partReader) note(f Frame) (err error) {
 		says := read(f.Payload)
 		tables, rows := says.Uvarint(), says.Uvarint()
 		if says.Err() != nil || tables != p.Tables || rows != p.Rows || !bytes.Equal(says.Rest(), p.Sum) {
-			return fmt.Errorf("%w: it is not what its end says", ErrDamaged)
+			return fmt.Errorf("%w: counts or checksum do not match the end frame", ErrDamaged)
 		}
 		if r.first == KindDay && rows != p.Day.Rows {
-			return fmt.Errorf("%w: %d rows in a day of %d", ErrDamaged, rows, p.Day.Rows)
+			return fmt.Errorf("%w: day has %d rows, want %d", ErrDamaged, rows, p.Day.Rows)
 		}
 	}
 	return err

@@ -10,12 +10,12 @@ import (
 )
 
 // ErrNotWhole means that a backup, or one of its parts, is truncated.
-var ErrNotWhole = errors.New("the backup is not whole")
+var ErrNotWhole = errors.New("the backup is truncated")
 
 // notWhole converts an end-of-file error to ErrNotWhole and returns other errors unchanged.
 func notWhole(err error) error {
 	if errors.Is(cut(err), io.ErrUnexpectedEOF) {
-		return fmt.Errorf("%w: it is cut off", ErrNotWhole)
+		return fmt.Errorf("%w: unexpected end of input", ErrNotWhole)
 	}
 	return err
 }
@@ -71,7 +71,7 @@ func (r *Reader) where() string {
 	case r.at != nil && s.Group != 0:
 		return fmt.Sprintf("vgroup %d of database %s", s.Group, s.Database)
 	}
-	return fmt.Sprintf("after %d whole vgroups", len(r.parts))
+	return fmt.Sprintf("after %d complete vgroups", len(r.parts))
 }
 
 func (r *Reader) next() (f Frame, err error) {
@@ -85,9 +85,9 @@ func (r *Reader) next() (f Frame, err error) {
 	}
 	switch day := r.at.first == KindDay; {
 	case r.ended:
-		return f, fmt.Errorf("%w: it goes on after its end", ErrDamaged)
+		return f, fmt.Errorf("%w: unexpected data after the trailer", ErrDamaged)
 	case day != (len(r.due) > 0), day && r.at.part.Day != r.due[0]:
-		return f, fmt.Errorf("%w: it has other days than the vgroup lists", ErrDamaged)
+		return f, fmt.Errorf("%w: days do not match the vgroup's list", ErrDamaged)
 	case f.Kind == KindEnd:
 		r.endPart()
 	case f.Kind == KindWhole:
@@ -115,7 +115,7 @@ func (r *Reader) endAll(f Frame) error {
 	}
 	same := func(a, b Part) bool { return a.Shard.Group == b.Shard.Group && bytes.Equal(a.Sum, b.Sum) }
 	if !slices.EqualFunc(w.Parts, r.parts, same) {
-		return fmt.Errorf("%w: it has other parts than its end says", ErrDamaged)
+		return fmt.Errorf("%w: parts do not match the trailer", ErrDamaged)
 	}
 	r.at, r.ended = nil, true
 	return nil

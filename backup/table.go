@@ -85,7 +85,7 @@ func (r *reader) columns() (list []sql.Column) {
 		c := sql.Column{Name: r.Text(maxName), Type: sql.Type(r.Byte())}
 		c.Length, c.Scale = int(r.UpTo(1<<31-1)), int(r.UpTo(1<<31-1))
 		if !c.Type.Valid() || c.Type.Storage() == sql.StoreNone {
-			r.fail(fmt.Sprintf("%s of column %s", c.Type, c.Name))
+			r.fail(fmt.Sprintf("invalid type %s for column %s", c.Type, c.Name))
 		}
 		if r.Err() != nil {
 			return nil
@@ -103,11 +103,11 @@ func (s *Stable) append(dst []byte) []byte {
 func (f Frame) Stable() (Stable, error) {
 	r := read(f.Payload)
 	if f.Kind != KindStable {
-		r.fail(fmt.Sprintf("a frame of kind %d is no super table", f.Kind))
+		r.fail(fmt.Sprintf("frame of kind %d is not a super table", f.Kind))
 	}
 	s := Stable{Name: r.Text(maxName), Columns: r.columns(), Tags: r.columns()}
 	if len(s.Columns) < 2 || s.Columns[0].Type != sql.TypeTimestamp {
-		r.fail("a super table without a timestamp and a column")
+		r.fail("super table needs a timestamp and at least one other column")
 	}
 	return s, r.end()
 }
@@ -148,7 +148,7 @@ func (r *reader) table() (t Table) {
 	}
 	columns := r.columns()
 	if len(columns) < 2 || columns[0].Type != sql.TypeTimestamp {
-		r.fail("a table without a timestamp and a column")
+		r.fail("table needs a timestamp and at least one other column")
 		return t
 	}
 	t.Time = columns[0]
@@ -185,7 +185,7 @@ func (f Frame) UnpackedBytes() int {
 func (f Frame) Tables() ([]Table, error) {
 	packed := read(f.Payload)
 	if f.Kind != KindTables {
-		packed.fail(fmt.Sprintf("a frame of kind %d has no tables", f.Kind))
+		packed.fail(fmt.Sprintf("frame of kind %d has no tables", f.Kind))
 	}
 	tables, rows := packed.UpTo(maxRaw), packed.UpTo(maxRaw)
 	if err := packed.wrong(); err != nil {
@@ -209,7 +209,7 @@ func (f Frame) Tables() ([]Table, error) {
 		list = append(list, t)
 	}
 	if tables != 0 || rows != 0 {
-		return nil, fmt.Errorf("%w: other tables or rows than a frame says", ErrDamaged)
+		return nil, fmt.Errorf("%w: table or row count does not match the frame header", ErrDamaged)
 	}
 	return list, nil
 }

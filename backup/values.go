@@ -170,7 +170,7 @@ func (r *reader) floats(rows int, single bool) []float64 {
 		return list
 	}
 	if digits > maxDigits {
-		r.fail(fmt.Sprintf("decimals of %d digits", digits))
+		r.fail(fmt.Sprintf("unsupported decimal scale of %d digits", digits))
 		return nil
 	}
 	scaled := steps[int64](r, rows)

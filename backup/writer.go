@@ -33,7 +33,7 @@ type Writer struct {
 func NewWriter(to io.Writer, s Shard) (*Writer, error) {
 	payload, err := json.Marshal(s)
 	if err != nil {
-		return nil, fmt.Errorf("begin a backup: %w", err)
+		return nil, fmt.Errorf("write backup header: %w", err)
 	}
 	w := &Writer{to: to, sum: sha256.New(), next: newPacker()}
 	return w, w.write(Frame{KindShard, payload}.Append([]byte(magic)))
@@ -42,7 +42,7 @@ func NewWriter(to io.Writer, s Shard) (*Writer, error) {
 func (w *Writer) write(b []byte) error {
 	w.sum.Write(b)
 	if _, err := w.to.Write(b); err != nil {
-		return fmt.Errorf("write a backup: %w", err)
+		return fmt.Errorf("write backup: %w", err)
 	}
 	return nil
 }
@@ -135,7 +135,7 @@ func (p *packer) write(raw []byte, rows uint64) {
 // frame returns a frame with everything added since the previous call, and resets p.
 func (p *packer) frame() (Frame, error) {
 	if err := p.flate.Close(); err != nil {
-		return Frame{}, fmt.Errorf("pack a backup: %w", err)
+		return Frame{}, fmt.Errorf("compress backup: %w", err)
 	}
 	payload := append(binary.AppendUvarint(binary.AppendUvarint(nil, p.tables), p.rows), p.packed.Bytes()...)
 	p.packed.Reset()

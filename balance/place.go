@@ -118,7 +118,7 @@ const (
 func (m Move) Why() string {
 	switch m.Reason {
 	case LeadsMore:
-		return fmt.Sprintf("dnode %d leads more than dnode %d", m.From, m.To)
+		return fmt.Sprintf("dnode %d has more master load than dnode %d", m.From, m.To)
 	case HoldsMore:
 		return fmt.Sprintf("dnode %d holds more data than dnode %d", m.From, m.To)
 	case WritesMore:

@@ -46,7 +46,7 @@ const maxValue = 64 << 20
 // maxQuoted bounds how much of a response that is not JSON appears in an error.
 const maxQuoted = 1 << 10
 
-var errAnswer = errors.New("it is no answer to a statement")
+var errAnswer = errors.New("malformed statement response")
 
 // open reads everything before the first row. It returns an error from the server as an *Error.
 func (a *answer) open(status int) error {
@@ -59,9 +59,9 @@ func (a *answer) open(status int) error {
 	case err != nil && status != http.StatusOK:
 		return fmt.Errorf("HTTP status %d: %s", status, bytes.TrimSpace(a.start.Bytes()[:min(a.start.Len(), maxQuoted)]))
 	case errors.Is(err, io.EOF):
-		return fmt.Errorf("read the answer: %w", io.ErrUnexpectedEOF)
+		return fmt.Errorf("read response: %w", io.ErrUnexpectedEOF)
 	case err != nil:
-		return fmt.Errorf("read the answer: %w", err)
+		return fmt.Errorf("read response: %w", err)
 	case status == http.StatusServiceUnavailable && o.Code != CodeNoDnode:
 		return &Error{Code: CodeOutOfService, Text: o.Desc}
 	case o.Code != 0:
@@ -171,7 +171,7 @@ func (a *answer) next() (bool, error) {
 		a.rows = nil
 	}
 	if err != nil && !errors.As(err, new(*Error)) {
-		err = fmt.Errorf("read row %d of the answer: %w", a.count+1, err)
+		err = fmt.Errorf("read row %d of the response: %w", a.count+1, err)
 	}
 	return ok, err
 }
@@ -179,7 +179,7 @@ func (a *answer) next() (bool, error) {
 func (a *answer) nextRow() (ok bool, err error) {
 	if !a.rows.Scan() {
 		if errors.Is(a.rows.Err(), bufio.ErrTooLong) {
-			return false, fmt.Errorf("a value of more than %d bytes", maxValue)
+			return false, fmt.Errorf("value exceeds %d bytes", maxValue)
 		}
 		return false, cmp.Or(a.rows.Err(), io.ErrUnexpectedEOF)
 	}
@@ -196,7 +196,7 @@ func (a *answer) nextRow() (ok bool, err error) {
 		if json.Unmarshal(token, &o) != nil || o.Code == 0 {
 			return false, errAnswer
 		}
-		return false, &Error{Code: o.Code, Text: fmt.Sprintf("the answer ends after %d rows: %s", a.count, o.Desc)}
+		return false, &Error{Code: o.Code, Text: fmt.Sprintf("result truncated after %d rows: %s", a.count, o.Desc)}
 	}
 	a.count++
 	a.row, err = appendCells(a.row[:0], token)

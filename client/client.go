@@ -52,11 +52,11 @@ func DefaultConfig() Config {
 func (c Config) Check() error {
 	wrong := []error{c.Reconnect.check()}
 	if len(c.EndPoints) == 0 {
-		wrong = append(wrong, errors.New("no end point given"))
+		wrong = append(wrong, errors.New("no endpoint given"))
 	}
 	for _, e := range slices.Concat(c.EndPoints, c.Reconnect.Secondary) {
 		if _, _, err := net.SplitHostPort(e); err != nil {
-			wrong = append(wrong, fmt.Errorf("end point %q: %w", e, err))
+			wrong = append(wrong, fmt.Errorf("endpoint %q: %w", e, err))
 		}
 	}
 	if c.TryTimeout <= 0 || c.Timeout <= 0 {
@@ -246,13 +246,13 @@ func (t *tries) note(ctx context.Context, host string, err error) (_ error, over
 			return err, true
 		}
 	case final(err) && t.unsure && firstWord(t.statement) == "INSERT":
-		return fmt.Errorf("%w at one host, and the next refused it: %w", ErrUnknownOutcome, err), true
+		return fmt.Errorf("%w on one host, and the next host rejected the statement: %w", ErrUnknownOutcome, err), true
 	case final(err):
 		return err, true
 	case !Repeatable(t.statement) && (mayHaveRun(err) || said && severalTables(t.statement)):
 		return fmt.Errorf("%w: %w", ErrUnknownOutcome, err), true
 	case t.ended(host, err) && t.lost > mostLost:
-		return fmt.Errorf("not repeated again: %d hosts went away while they ran this statement. It may be what ends them: see their logs before you run it once more: %w", t.lost, err), true
+		return fmt.Errorf("not retried: %d hosts became unreachable while running this statement, which may be crashing them; check their logs before running it again: %w", t.lost, err), true
 	}
 	if t.last == nil || ctx.Err() == nil {
 		t.last = err // prefer an earlier error to the expiry of ctx
@@ -323,9 +323,9 @@ func (t *tries) giveUp() error {
 		return t.last
 	}
 	if errors.As(t.last, new(*Error)) {
-		return fmt.Errorf("no host could run it in time: %w", t.last)
+		return fmt.Errorf("no host could run the statement in time: %w", t.last)
 	}
-	return fmt.Errorf("no host answered in time: %w", t.last)
+	return fmt.Errorf("no host responded in time: %w", t.last)
 }
 
 // mayHaveRun reports whether an attempt that failed with err may have started to run the statement.

@@ -160,7 +160,7 @@ func TestStatementThatEndsHosts(t *testing.T) {
 				}).addr())
 			}
 			_, err := dial(t, endPoints...).Query(context.Background(), "SELECT * FROM everything")
-			if err == nil || !strings.Contains(err.Error(), "not repeated again") {
+			if err == nil || !strings.Contains(err.Error(), "not retried") {
 				t.Errorf("got %v, want that it was not repeated again", err)
 			}
 			if n := asked.Load(); n != 2 {
@@ -187,7 +187,7 @@ func TestStatementThatEndsHosts(t *testing.T) {
 		c := dial(t, endPoints...)
 		c.config.TryTimeout = 50 * time.Millisecond
 		_, err := c.Query(context.Background(), "SELECT * FROM everything")
-		if err == nil || !strings.Contains(err.Error(), "not repeated again") || hosts[0].asked.Load() != 1 {
+		if err == nil || !strings.Contains(err.Error(), "not retried") || hosts[0].asked.Load() != 1 {
 			t.Errorf("got %v, want that it was not repeated again", err)
 		}
 	})
@@ -202,7 +202,7 @@ func TestStream(t *testing.T) {
 		want       string // of the error
 	}{
 		{"whole", ",[2,null]],\"rows\":2,\"timing\":5}", false, ""},
-		{"given up by the host", ",[2,null]\n{\"code\":1803,\"desc\":\"no memory\"}", true, "the answer ends after 2 rows: no memory (0x070B)"},
+		{"given up by the host", ",[2,null]\n{\"code\":1803,\"desc\":\"no memory\"}", true, "result truncated after 2 rows: no memory (0x070B)"},
 		{"cut between rows", ",[2,null]", true, "unexpected EOF"},
 		{"cut before its end", ",[2,null]]", true, "unexpected EOF"},
 	} {

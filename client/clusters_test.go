@@ -95,7 +95,7 @@ func (w *wire) exec(t *testing.T, statement, tries string, want error) {
 const (
 	insertRow = "INSERT INTO t VALUES (1, 1)"
 	insertNow = "INSERT INTO t VALUES (NOW, 1)"
-	full      = `{"code":2327,"desc":"no room for rows"}`
+	full      = `{"code":2327,"desc":"not enough disk space"}`
 )
 
 // listed is as tnode sql -h a,b has it.

@@ -30,7 +30,7 @@ type Reconnect struct {
 func (r Reconnect) check() error {
 	switch {
 	case len(r.Secondary) > 0 && !r.Enabled:
-		return errors.New("the second cluster would never be asked: set enableAutoReconnect=true")
+		return errors.New("the secondary cluster would never be used: set enableAutoReconnect=true")
 	case r.Interval < 0 || r.Retries < 0:
 		return errors.New("reconnectIntervalMs and reconnectRetryCount must not be negative")
 	}
@@ -57,12 +57,12 @@ func ParseURL(text string) (Config, error) {
 	c := DefaultConfig()
 	scheme, rest, _ := strings.Cut(text, "://")
 	if !slices.Contains([]string{"jdbc:taos-rs", "jdbc:taos-ws", "http"}, strings.ToLower(scheme)) {
-		return c, errors.New("a connection string begins with jdbc:TAOS-RS://, jdbc:TAOS-WS:// or http://")
+		return c, errors.New("connection string must begin with jdbc:TAOS-RS://, jdbc:TAOS-WS:// or http://")
 	}
 	rest, query, _ := strings.Cut(rest, "?")
 	keys, err := url.ParseQuery(query)
 	if err != nil || strings.Contains(rest, "@") { // err may quote the password
-		return c, errors.New("a connection string ends with ?user=NAME&password=TEXT&..., with values escaped as in a URL")
+		return c, errors.New("connection string must end with ?user=NAME&password=TEXT&..., with values escaped as in a URL")
 	}
 	hosts, database, _ := strings.Cut(rest, "/")
 	c.EndPoints, c.Database = EndPoints(hosts, defaultPort), database

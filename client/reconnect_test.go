@@ -33,10 +33,10 @@ func TestParseURL(t *testing.T) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 	for text, says := range map[string]string{
-		"jdbc:TAOS://a:6030?password=secret": "begins with",
-		"http://root:secret@a":               "ends with",
+		"jdbc:TAOS://a:6030?password=secret": "must begin with",
+		"http://root:secret@a":               "must end with",
 		"http://a?password=secret%":          "escaped",
-		"http://":                            "no end point",
+		"http://":                            "no endpoint",
 		"http://a?slaveClusterHost=b":        "set enableAutoReconnect=true",
 		"http://a?slaveClusterPort=70000":    "out of range",
 		"http://a?reconnectRetryCount=-1":    "reconnectRetryCount=-1",

@@ -152,7 +152,7 @@ func (c *Client) SummaryBetween(ctx context.Context, database string, oldest, be
 		err = json.NewDecoder(body).Decode(&page)
 		body.Close()
 		if err != nil {
-			return Summary{}, fmt.Errorf("read the summary of %s: %w", database, err)
+			return Summary{}, fmt.Errorf("read the checksum of %s: %w", database, err)
 		}
 		sum = Summary{sum.Tables + page.Tables, sum.Definitions + page.Definitions, sum.Rows + page.Rows, sum.Sum + page.Sum}
 		if page.Next == "" {

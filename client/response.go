@@ -34,7 +34,7 @@ func (c *Client) ask(ctx context.Context, method, host, path string, body io.Rea
 	req, err := http.NewRequestWithContext(ctx, method, c.url(host, path), body)
 	if err != nil {
 		cancel()
-		return nil, fmt.Errorf("make request to %s: %w", host, err)
+		return nil, fmt.Errorf("create request to %s: %w", host, err)
 	}
 	if c.config.User != "" {
 		req.SetBasicAuth(c.config.User, c.config.Password)
@@ -51,7 +51,7 @@ func (c *Client) ask(ctx context.Context, method, host, path string, body io.Rea
 		if untrusted(err) {
 			err = fmt.Errorf("%w: %w", ErrTLS, err)
 		}
-		return nil, r.why(fmt.Errorf("ask %s: %w", host, err))
+		return nil, r.why(fmt.Errorf("request to %s: %w", host, err))
 	}
 	r.status, r.header, r.body = resp.StatusCode, resp.Header, resp.Body
 	return r, nil
@@ -87,7 +87,7 @@ func (r *response) why(err error) error {
 	if err == nil || dialFailed(err) || !r.timedOut.Load() {
 		return err
 	}
-	return fmt.Errorf("%s does not answer: %w", r.host, context.DeadlineExceeded)
+	return fmt.Errorf("%s did not respond: %w", r.host, context.DeadlineExceeded)
 }
 
 // maxAnswer is the maximum size of a response body that readAll buffers, in bytes.
@@ -98,17 +98,17 @@ func (r *response) readAll() ([]byte, error) {
 	defer r.close()
 	b, err := io.ReadAll(io.LimitReader(r, maxAnswer+1))
 	if err != nil {
-		return nil, fmt.Errorf("read the answer of %s: %w", r.host, err)
+		return nil, fmt.Errorf("read response from %s: %w", r.host, err)
 	}
 	if len(b) > maxAnswer {
-		return nil, fmt.Errorf("answer of %s is longer than %d bytes", r.host, maxAnswer)
+		return nil, fmt.Errorf("response from %s exceeds %d bytes", r.host, maxAnswer)
 	}
 	return b, r.checkTLS(b)
 }
 
 // ErrTLS means that the client and a host disagree about using TLS, or that one does not trust the
 // other's certificate. The statement was not run.
-var ErrTLS = errors.New("no trusted connection")
+var ErrTLS = errors.New("TLS negotiation failed")
 
 // TLS returns a configuration for Config.TLS. ca names a PEM file with the trusted CA certificates or
 // a host's own certificate; if it is empty, the system CA certificates are used. cert and key name
@@ -118,17 +118,17 @@ func TLS(ca, cert, key string) (*tls.Config, error) {
 	if ca != "" {
 		pem, err := os.ReadFile(ca)
 		if err != nil {
-			return nil, fmt.Errorf("read authorities: %w", err)
+			return nil, fmt.Errorf("read CA certificates: %w", err)
 		}
 		config.RootCAs = x509.NewCertPool()
 		if !config.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, fmt.Errorf("read authorities: %s holds no certificate in PEM form", ca)
+			return nil, fmt.Errorf("read CA certificates: %s contains no PEM certificate", ca)
 		}
 	}
 	if cert != "" || key != "" {
 		pair, err := tls.LoadX509KeyPair(cert, key)
 		if err != nil {
-			return nil, fmt.Errorf("read the client's certificate: %w", err)
+			return nil, fmt.Errorf("read client certificate: %w", err)
 		}
 		config.Certificates = []tls.Certificate{pair}
 	}
@@ -153,7 +153,7 @@ func untrusted(err error) bool {
 // checkTLS returns ErrTLS if body is the response of Go's HTTPS server to a plain HTTP request.
 func (r *response) checkTLS(body []byte) error {
 	if r.status == http.StatusBadRequest && strings.Contains(string(body[:min(len(body), 100)]), "HTTP request to an HTTPS server") {
-		return fmt.Errorf("ask %s: %w: that host takes encrypted connections only", r.host, ErrTLS)
+		return fmt.Errorf("request to %s: %w: the host accepts only TLS connections", r.host, ErrTLS)
 	}
 	return nil
 }

@@ -135,7 +135,7 @@ func (c *Client) getJSON(ctx context.Context, host, path string, timeout time.Du
 	case http.StatusUnauthorized:
 		return &Error{Code: CodeAuthFailure, Text: strings.TrimSpace(string(body))}
 	default:
-		return fmt.Errorf("ask %s for its %s: HTTP status %d: %s", host, name, code, body)
+		return fmt.Errorf("query %s for its %s: HTTP status %d: %s", host, name, code, body)
 	}
 	if err := strict(body, to); err != nil {
 		return fmt.Errorf("read the %s of %s: %w", name, host, err)

@@ -46,7 +46,7 @@ func (c *Client) Stream(ctx context.Context, statement string) (*Stream, error) 
 	})
 	if !tooLate.Stop() && err == nil { // the timeout fired just as the attempt succeeded
 		s.Close()
-		err = fmt.Errorf("no host answered in time: %w", context.DeadlineExceeded)
+		err = fmt.Errorf("no host responded in time: %w", context.DeadlineExceeded)
 	}
 	if err != nil {
 		cancel(nil)

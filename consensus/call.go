@@ -91,7 +91,7 @@ func (h *Host) readReady(e core.ReadReady) {
 // ErrUnknownOutcome if ctx ends or leadership is lost while the entry is in flight.
 func (h *Host) Propose(ctx context.Context, g id.Group, data []byte) (any, error) {
 	if len(data) == 0 {
-		return nil, errors.New("an empty proposal means nothing")
+		return nil, errors.New("empty proposal")
 	}
 	r := h.replica(g)
 	if r == nil {
@@ -207,7 +207,7 @@ func (h *Host) HandOver(ctx context.Context) error {
 		return err
 	}
 	if left > 0 {
-		return fmt.Errorf("%d groups had nobody to take them over", left)
+		return fmt.Errorf("leader transfer did not complete for %d groups", left)
 	}
 	return nil
 }

@@ -13,7 +13,7 @@ import (
 )
 
 // ErrCut means that the requested entries precede the start of this replica's log.
-var ErrCut = errors.New("the log was cut")
+var ErrCut = errors.New("the entries were removed from the WAL")
 
 // A Retainer is a StateMachine that pins the log beyond its checkpoint, so that the entries can be
 // read with Committed.
@@ -70,7 +70,7 @@ func (h *Host) Committed(ctx context.Context, g id.Group, after id.Index, bytes 
 	case errors.Is(err, wal.ErrNoGroup), h.replica(g) != r: // the log may belong to a later replica
 		return nil, ErrNoGroup
 	case err != nil:
-		return nil, fmt.Errorf("read the log of group %d after entry %d: %w", g, after, err)
+		return nil, fmt.Errorf("read the WAL of group %d after entry %d: %w", g, after, err)
 	}
 	return entries, nil
 }

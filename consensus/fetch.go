@@ -57,9 +57,9 @@ func (h *Host) fetch(ctx context.Context, f core.Fetch) {
 	log := h.log.With("group", f.Group, "peer", f.From.Short())
 	image, err := h.copyFrom(ctx, f)
 	if err != nil {
-		log.Warn("copy from another host failed", "took", time.Since(begun), "err", err)
+		log.Warn("snapshot download failed", "duration", time.Since(begun), "err", err)
 	} else {
-		log.Info("copy from another host complete", "index", image.Index, "took", time.Since(begun))
+		log.Info("snapshot download complete", "index", image.Index, "duration", time.Since(begun))
 	}
 	h.inbox.put(core.Fetched{Group: f.Group, Attempt: f.Attempt, Image: image, Err: err})
 }
@@ -88,10 +88,10 @@ func (h *Host) copyFrom(ctx context.Context, f core.Fetch) (Image, error) {
 	}
 	o, err := decodeOpenedCopy(answer)
 	if err == nil && o.image.Index <= f.Above {
-		err = fmt.Errorf("it ends at entry %d, entry %d is here", o.image.Index, f.Above)
+		err = fmt.Errorf("it ends at entry %d, but this replica already has entry %d", o.image.Index, f.Above)
 	}
 	if err != nil {
-		return Image{}, fmt.Errorf("open a copy at host %s: %w", f.From.Short(), err)
+		return Image{}, fmt.Errorf("open snapshot on host %s: %w", f.From.Short(), err)
 	}
 	h.inbox.put(core.Opened{Group: f.Group, Attempt: f.Attempt, Index: o.image.Index})
 	var c Copy
@@ -100,7 +100,7 @@ func (h *Host) copyFrom(ctx context.Context, f core.Fetch) (Image, error) {
 		return err
 	})
 	if err != nil {
-		return Image{}, fmt.Errorf("receive a copy: %w", err)
+		return Image{}, fmt.Errorf("receive snapshot: %w", err)
 	}
 	err = h.receive(ctx, f, o, c)
 	if err := errors.Join(err, c.Close()); err != nil {
@@ -134,7 +134,7 @@ func (h *Host) giveUp(e core.GiveUp) {
 func (h *Host) receive(ctx context.Context, f core.Fetch, o openedCopy, c Copy) error {
 	at := atCopy{group: f.Group, snapshot: o.snapshot, after: c.After()}
 	log := h.log.With("group", f.Group, "peer", f.From.Short(), "index", o.image.Index)
-	log.Info("copy from another host begins", "bytes", o.bytes, "continued", at.after != nil)
+	log.Info("snapshot download started", "bytes", o.bytes, "resumed", at.after != nil)
 	p := h.copies.begin(f.Group, h.self, o.bytes)
 	defer p.end()
 	told := time.Now()
@@ -145,11 +145,11 @@ func (h *Host) receive(ctx context.Context, f core.Fetch, o openedCopy, c Copy) 
 		}
 		got, err := decodePieces(answer)
 		if err != nil {
-			return fmt.Errorf("read a copy: %w", err)
+			return fmt.Errorf("read snapshot: %w", err)
 		}
 		for _, x := range got.list {
 			if err := c.Write(x.data, x.next); err != nil {
-				return fmt.Errorf("write a copy: %w", err)
+				return fmt.Errorf("write snapshot: %w", err)
 			}
 			p.add(len(x.data))
 			at.after = x.next
@@ -157,7 +157,7 @@ func (h *Host) receive(ctx context.Context, f core.Fetch, o openedCopy, c Copy) 
 		end = got.end
 		if time.Since(told) >= tellEvery {
 			told = time.Now()
-			log.Info("copy from another host under way", "done", p.done.Load(), "bytes", o.bytes)
+			log.Info("snapshot download in progress", "done", p.done.Load(), "bytes", o.bytes)
 		}
 	}
 	whole := atCopy{group: f.Group, snapshot: o.snapshot}
@@ -166,7 +166,7 @@ func (h *Host) receive(ctx context.Context, f core.Fetch, o openedCopy, c Copy) 
 		return err
 	}
 	if err := h.finish(ctx, f, at, c, digest); err != nil {
-		return fmt.Errorf("finish a copy: %w", err)
+		return fmt.Errorf("finish snapshot: %w", err)
 	}
 	return nil
 }
@@ -198,8 +198,8 @@ func (h *Host) fetchCall(ctx context.Context, to id.UUID, method string, req []b
 }
 
 var (
-	errNoAnswer     = errors.New("no answer")
-	errBusyFetching = errors.New("this host still ends other copies")
+	errNoAnswer     = errors.New("no response")
+	errBusyFetching = errors.New("this host is still finishing other snapshot downloads")
 )
 
 // install replaces the state with a finished snapshot. It runs on the group's worker, with
@@ -221,7 +221,7 @@ func (w *worker) install(e core.Install) {
 	}
 	err := r.guarded(func(sm Snapshotter) error { return sm.Install(e.Index) })
 	if err != nil {
-		w.host.inbox.put(core.Failed{Group: e.Group, Err: fmt.Errorf("install a copy: %w", err)})
+		w.host.inbox.put(core.Failed{Group: e.Group, Err: fmt.Errorf("install snapshot: %w", err)})
 		r.end()
 		return
 	}
@@ -279,7 +279,7 @@ func (h *Host) CommittedAnywhere(ctx context.Context, g id.Group, after id.Index
 		if ctx.Err() != nil {
 			return nil, context.Cause(ctx)
 		}
-		h.log.Debug("a member does not give entries", "group", g, "index", after+1, "peer", member, "err", err)
+		h.log.Debug("fetching entries from a member failed", "group", g, "index", after+1, "peer", member, "err", err)
 	}
 	return nil, ErrCut
 }

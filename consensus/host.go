@@ -226,7 +226,7 @@ func (h *Host) step(events []core.Event, after []chan struct{}, ticked bool) {
 			h.report(e)
 		case core.FeedChange:
 			moved = true
-			h.log.Info("feed changed", "group", e.Group, "from", e.From.String(), "to", e.To.String(), "index", e.Index)
+			h.log.Info("arbitrator state changed", "group", e.Group, "from", e.From.String(), "to", e.To.String(), "index", e.Index)
 		case core.FailedOver:
 			moved = true
 			h.failedOver(now, e)
@@ -385,7 +385,7 @@ func (h *Host) begin(ctx context.Context, g id.Group, sm StateMachine, e core.Ev
 		if ended {
 			return core.ErrStopped
 		}
-		return fmt.Errorf("group %d runs already", g)
+		return fmt.Errorf("group %d is already running", g)
 	}
 	h.shared.replicas[g] = r
 	h.shared.Unlock()

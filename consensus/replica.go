@@ -248,7 +248,7 @@ func (r *replica) apply(entries []Entry) (results []any, err error) {
 	}()
 	results, err = r.sm.Apply(entries)
 	if err == nil && len(results) != len(entries) {
-		err = fmt.Errorf("state machine gave %d results for %d entries", len(results), len(entries))
+		err = fmt.Errorf("state machine returned %d results for %d entries", len(results), len(entries))
 	}
 	return results, err
 }

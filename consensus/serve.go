@@ -146,7 +146,7 @@ func (h *Host) Methods() map[string]peer.Handler {
 func (h *Host) serveOpen(ctx context.Context, from id.UUID, req []byte) ([]byte, error) {
 	o, err := decodeOpenCopy(req)
 	if err != nil {
-		return nil, fmt.Errorf("open a copy: %w", err)
+		return nil, fmt.Errorf("open snapshot: %w", err)
 	}
 	r := h.replica(o.group)
 	if r == nil {
@@ -218,7 +218,7 @@ func (w *worker) open(c core.Capture) (*reading, error) {
 			w.host.log.Error("snapshot did not close cleanly", "group", c.Group, "err", err)
 		}
 	}
-	w.host.log.Info("copy is read by another host", "group", c.Group, "peer", c.For.Short(), "index", c.Image.Index, "bytes", s.bytes)
+	w.host.log.Info("snapshot upload started", "group", c.Group, "peer", c.For.Short(), "index", c.Image.Index, "bytes", s.bytes)
 	return s, nil
 }
 
@@ -226,7 +226,7 @@ func (w *worker) open(c core.Capture) (*reading, error) {
 func (h *Host) readingOf(from id.UUID, req []byte) (*reading, atCopy, error) {
 	a, err := decodeAtCopy(req)
 	if err != nil {
-		return nil, a, fmt.Errorf("read a copy: %w", err)
+		return nil, a, fmt.Errorf("read snapshot: %w", err)
 	}
 	r := h.replica(a.group)
 	if r == nil {
@@ -305,11 +305,11 @@ func (h *Host) dismiss(e core.Dismiss) {
 	}
 	log := h.log.With("group", e.Group, "peer", e.For.Short(), "index", e.Index)
 	if e.Err != nil {
-		log.Warn("copy can't be read on by another host", "err", e.Err)
+		log.Warn("snapshot upload cannot continue", "err", e.Err)
 		s.end(e.Err)
 		return
 	}
-	log.Info("copy was read by another host")
+	log.Info("snapshot upload finished")
 	s.end(core.ErrNoCopy)
 }
 
@@ -328,7 +328,7 @@ func (h *Host) sweep(ctx context.Context) {
 func (h *Host) sweepOne(s *reading) {
 	ended, idle := s.state()
 	if !ended && h.tight.Load() && s.holder != nil && s.holder.HoldsRoom() {
-		h.log.Warn("copy given up, the disk needs the room of rows that are gone", "group", s.replica.group, "peer", s.by.Short(), "index", s.image.Index)
+		h.log.Warn("snapshot upload aborted to reclaim the disk space of deleted rows", "group", s.replica.group, "peer", s.by.Short(), "index", s.image.Index)
 		ended = true
 	}
 	inUse := len(s.turn) == 0
@@ -339,7 +339,7 @@ func (h *Host) sweepOne(s *reading) {
 		h.log.Error("snapshot did not close cleanly", "group", s.replica.group, "err", err)
 	}
 	if !ended {
-		h.log.Warn("copy given up, its reader gets no further", "group", s.replica.group, "peer", s.by.Short(), "index", s.image.Index)
+		h.log.Warn("snapshot upload aborted: the receiver is making no progress", "group", s.replica.group, "peer", s.by.Short(), "index", s.image.Index)
 	}
 	if s.replica.removeReading(s) {
 		h.inbox.put(core.Release{Group: s.replica.group, For: s.by, Index: s.image.Index})
@@ -505,12 +505,12 @@ func decodePieces(b []byte) (pieces, error) {
 	for len(d.Rest()) > 0 {
 		x := piece{data: d.Bytes(d.Uvarint()), next: d.Bytes(d.Uvarint())}
 		if len(x.next) == 0 {
-			d.Fail(errors.New("piece of a copy without the position after it"))
+			d.Fail(errors.New("snapshot chunk has no next position"))
 		}
 		p.list = append(p.list, x)
 	}
 	if !p.end && len(p.list) == 0 {
-		d.Fail(errors.New("neither a piece of the copy nor its end"))
+		d.Fail(errors.New("response has neither a snapshot chunk nor an end marker"))
 	}
 	return p, d.Err()
 }

@@ -73,14 +73,14 @@ func (a Enroll) key() string {
 func (a Change) key() string { return fmt.Sprintf("change members of group %d", a.Group) }
 
 func (a Transfer) key() string {
-	return fmt.Sprintf("hand group %d over to replica %d", a.Group, a.To)
+	return fmt.Sprintf("transfer leadership of group %d to replica %d", a.Group, a.To)
 }
 
 func (a Spread) key() string {
 	return fmt.Sprintf("definition %d in vgroup %d", a.Order.Number, a.Group)
 }
 
-func (a Ask) key() string { return "ask for an arbitrator at " + a.EndPoint }
+func (a Ask) key() string { return "contact arbitrator at " + a.EndPoint }
 
 // outcome is the result of one action.
 type outcome struct {
@@ -168,25 +168,25 @@ func (s *Master) act(ctx context.Context, a Action) (after func(), err error) {
 func (s *Master) logDecided(c Command) {
 	switch c := c.(type) {
 	case SetArbitrator:
-		s.log.Info("arbitrator in force", "end_point", c.EndPoint, "uuid", c.UUID)
+		s.log.Info("arbitrator set", "end_point", c.EndPoint, "uuid", c.UUID)
 	case StepSplit:
 		s.logSplit(c)
 	case NoteFailover:
 		s.logFailover(c.Failover)
 	case SetLevel:
-		s.log.Info("the cluster's level has risen: programs of an older version are not let in any more", "level", c.Level)
+		s.log.Info("cluster feature level raised: hosts with older versions are no longer admitted", "level", c.Level)
 	case BeginRound:
-		s.log.Info("balancing begins", "reason", c.Reason, "leaders_only", c.Leaders)
+		s.log.Info("balancing started", "reason", c.Reason, "leaders_only", c.Leaders)
 	case EndRound:
-		s.log.Info("balancing ends")
+		s.log.Info("balancing finished")
 	case MoveGroup:
-		s.log.Info("vgroup moves", "group", c.Group, "to", c.Hosts, "reason", c.Reason)
+		s.log.Info("vgroup move started", "group", c.Group, "to", c.Hosts, "reason", c.Reason)
 	case EndMove:
 		if c.Failure != "" {
-			s.log.Warn("move called off: the vgroup stays where it is", "group", c.Group, "reason", c.Failure)
+			s.log.Warn("vgroup move canceled", "group", c.Group, "reason", c.Failure)
 		}
 	case DropDnode:
-		s.log.Error("dnode removed: it was away for longer than offlineThreshold; its replicas are made again elsewhere", "host", c.Dnode)
+		s.log.Error("dnode removed: offline for longer than offlineThreshold; its replicas will be rebuilt on other hosts", "host", c.Dnode)
 	}
 }
 
@@ -197,7 +197,7 @@ func (s *Master) finish(o outcome) {
 	if o.err == nil {
 		s.retry[o.key] = time.Now().Add(repeatAfter)
 		if s.failed[o.key].logged {
-			s.log.Info("cluster change goes on", "what", o.key)
+			s.log.Info("cluster change resumed", "action", o.key)
 		}
 		delete(s.failed, o.key)
 		if o.after != nil {
@@ -214,7 +214,7 @@ func (s *Master) finish(o outcome) {
 	case was.err != now.err:
 		now.logged = false
 	case !was.logged:
-		s.log.Warn("cluster change waits", "what", o.key, "err", o.err)
+		s.log.Warn("cluster change failed, retrying", "action", o.key, "err", o.err)
 	}
 	s.failed[o.key] = now
 }

@@ -52,14 +52,14 @@ func (s *Master) Report(r Report) (Answer, error) {
 		if next, waits := v.DnodeAt(r.EndPoint); waits && next.UUID.IsZero() && !next.Restoring && d.Dropped {
 			s.updateFacts(func(f *Facts) { f.RefusedJoins[next.ID] = now })
 		}
-		return Answer{}, fail(CodeRefused, "dnode %d with directory %s is no member: it was %s", r.Dnode, r.UUID.Short(), v.whyNoMember(r))
+		return Answer{}, fail(CodeRefused, "dnode %d with directory %s is not a member: it was %s", r.Dnode, r.UUID.Short(), v.whyNoMember(r))
 	}
 	if refusal := s.tooOld(d.EndPoint, r.Level); refusal != nil {
 		return Answer{}, refusal
 	}
 	h := Heard{Report: r, At: now, Unready: s.mismatch(v, r)}
 	if s.hear(d, h) {
-		s.log.Warn("a host's settings have changed their fit", "host", d.ID, "reason", h.Reason)
+		s.log.Warn("host settings check result changed", "host", d.ID, "reason", h.Reason)
 	}
 	answer := Answer{Master: s.cfg.Self, Unready: h.Unready, AnswersAgo: -1, Remarks: s.Remarks(), Tasks: s.Tasks()}
 	answer.Tasks = slices.Clone(answer.Tasks[:min(len(answer.Tasks), maxTasks)])
@@ -130,7 +130,7 @@ func (s *Master) mismatch(v *View, r Report) Unready {
 	}
 	if f := s.Facts(); len(keys) == 0 {
 		if other, there := f.stillAt(time.Now(), v, r.EndPoint); there && other.ID != r.Dnode {
-			return because(OtherCause, fmt.Sprintf("fqdn and serverPort make it %s, which is dnode %d", r.EndPoint, other.ID))
+			return because(OtherCause, fmt.Sprintf("fqdn and serverPort give the endpoint %s, which belongs to dnode %d", r.EndPoint, other.ID))
 		}
 		return Unready{}
 	}
@@ -142,7 +142,7 @@ func (s *Master) mismatch(v *View, r Report) Unready {
 func (v *View) whyNoMember(r Report) string {
 	d, ok := v.Dnode(r.Dnode)
 	if ok && !d.Dropped {
-		return fmt.Sprintf("restored with another directory, this one has no place any more: dnode %d is at %s; stop tnode here, and keep the directory until you know that nothing is missing", d.ID, d.EndPoint)
+		return fmt.Sprintf("restored with another directory, which replaces this one: dnode %d is at %s; stop tnode here, and keep this directory until you have verified that no data is missing", d.ID, d.EndPoint)
 	}
 	return d.whyDropped(r.EndPoint)
 }
@@ -223,12 +223,12 @@ func (v *View) GoneText(d Dnode, by id.UUID) string {
 // GoneText is like View.GoneText, for callers that have no View. proof is the result of
 // Introduction.
 func GoneText(d id.Host, c id.Cluster, proof, helper string) string {
-	return fmt.Sprintf("this end point is dnode %d of cluster %d, and its directory is not here: is the disk of dataDir mounted, and fqdn the name of this machine? Only if the directory is lost for good, type RESTORE DNODE %d%s on %s",
+	return fmt.Sprintf("this endpoint is dnode %d of cluster %d, but its data directory is missing: check that the disk of dataDir is mounted and that fqdn names this machine. Only if the directory is permanently lost, run RESTORE DNODE %d%s on %s",
 		d, c, d, proof, helper)
 }
 
 // TakenText returns the message for a host whose end point belongs to a running member, as happens
 // when the configuration was copied from that member.
 func TakenText(d id.Host, endPoint string) string {
-	return fmt.Sprintf("dnode %d runs at %s with its own directory, on another machine than this one: set fqdn here to this machine's own name, and restart tnode", d, endPoint)
+	return fmt.Sprintf("dnode %d is already running at %s on another machine, with its own data directory: set fqdn here to this machine's own name, and restart tnode", d, endPoint)
 }

@@ -76,7 +76,7 @@ func (c BootstrapCluster) apply(v *View, now time.Time) Result {
 		if v.Cluster.ID == c.Cluster { // retried after a crash
 			return Result{Number: uint64(c.Cluster)}
 		}
-		return refuse(CodeConflict, "this is cluster %d already", v.Cluster.ID)
+		return refuse(CodeConflict, "already bootstrapped as cluster %d", v.Cluster.ID)
 	}
 	v.Level = c.Level
 	v.Cluster = Cluster{ID: c.Cluster, Name: c.Name, Secret: c.Secret, Created: now}
@@ -198,7 +198,7 @@ const (
 
 // ErrNewer indicates that a command or a View was written by a newer version. The replica stops,
 // because skipping unknown data would make it silently diverge.
-var ErrNewer = errors.New("a newer version wrote it: upgrade this host")
+var ErrNewer = errors.New("written by a newer version: upgrade this host")
 
 // Encode returns the log encoding of e. It fails if the result exceeds MaxCommand.
 func (e Envelope) Encode() ([]byte, error) {
@@ -253,7 +253,7 @@ func decodeStrict(b []byte, to any) error {
 		return err
 	}
 	if _, err := d.Token(); !errors.Is(err, io.EOF) {
-		return errors.New("bytes after the end")
+		return errors.New("unexpected trailing data")
 	}
 	return nil
 }

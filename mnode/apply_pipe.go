@@ -92,8 +92,8 @@ type PipeChange struct {
 }
 
 // NoPipes is the message for a pipe statement in a cluster without pipes.
-const NoPipes = "Replication is not enabled: no pipe leaves this cluster. " +
-	"Make one with tnode replica start, or CREATE PIPE name WITH SINK ('sink.node-urls'='host:6041')"
+const NoPipes = "Replication is not enabled: this cluster has no outgoing pipes. " +
+	"Create one with tnode replica start, or CREATE PIPE name WITH SINK ('sink.node-urls'='host:6041')"
 
 // Pipe returns the pipe with this name, or a user-facing error if there is none.
 func (v *View) Pipe(name string) (Pipe, error) {
@@ -103,7 +103,7 @@ func (v *View) Pipe(name string) (Pipe, error) {
 	case len(v.Pipes) == 0:
 		return Pipe{}, fail(CodeParameter, "Pipe does not exist: %s. %s", name, NoPipes)
 	}
-	return Pipe{}, fail(CodeParameter, "Pipe does not exist: %s. SHOW PIPES lists those that leave this cluster", name)
+	return Pipe{}, fail(CodeParameter, "Pipe does not exist: %s. SHOW PIPES lists the outgoing pipes of this cluster", name)
 }
 
 func (v *View) findPipe(name string) (int, bool) {
@@ -129,15 +129,15 @@ func (p Pipe) check() error {
 	s, unfit := p.Sink, func(name string) bool { return name == "" || len(name) > sql.MaxDatabaseName }
 	switch {
 	case unfit(p.Name) || slices.ContainsFunc(p.Databases, unfit):
-		return fail(CodeParameter, "Invalid parameters: the name of a pipe or a database has 1 to %d bytes", sql.MaxDatabaseName)
+		return fail(CodeParameter, "Invalid parameters: pipe and database names must be 1 to %d bytes long", sql.MaxDatabaseName)
 	case max(len(p.Databases), len(p.Except)) > maxPipeDatabases:
-		return fail(CodeParameter, "Invalid parameters: a pipe names %d databases at most: let it take all, and leave some out with ALTER DATABASE ... REPLICATE 0", maxPipeDatabases)
+		return fail(CodeParameter, "Invalid parameters: a pipe can list at most %d databases: replicate all databases, and exclude some with ALTER DATABASE ... REPLICATE 0", maxPipeDatabases)
 	case len(s.URLs) == 0 || len(s.URLs) > maxSinkHosts:
-		return fail(CodeParameter, "Invalid parameters: %d hosts of the sink, want 1 to %d", len(s.URLs), maxSinkHosts)
+		return fail(CodeParameter, "Invalid parameters: %d sink hosts, want 1 to %d", len(s.URLs), maxSinkHosts)
 	case len(strings.Join(s.URLs, ""))+len(s.User)+len(s.Password)+len(s.Encrypted)+len(s.CA) > maxSinkBytes:
-		return fail(CodeParameter, "Invalid parameters: hosts, account and certificates of a sink take %d bytes at most", maxSinkBytes)
+		return fail(CodeParameter, "Invalid parameters: the hosts, account and certificates of a sink must not exceed %d bytes", maxSinkBytes)
 	case s.CA != "" && slices.ContainsFunc(s.URLs, func(url string) bool { return strings.HasPrefix(url, "http://") }):
-		return fail(CodeParameter, "Invalid parameters: a pipe with 'sink.ssl.ca' would not encrypt towards a host with http://. Give 'sink.node-urls' with https:// as well, or 'sink.ssl.ca'=''")
+		return fail(CodeParameter, "Invalid parameters: 'sink.ssl.ca' is set, but connections to http:// hosts are not encrypted. Also set 'sink.node-urls' with https://, or set 'sink.ssl.ca'=''")
 	}
 	return nil
 }
@@ -148,7 +148,7 @@ func (c PipeChange) setPassword(p *Pipe, cluster Cluster) error {
 	case len(c.Encrypted) > 0:
 		password := cluster.decrypt(c.Encrypted)
 		if password == "" {
-			return fail(CodeConflict, "the secret of the cluster changed while the password of pipe %s was stored: repeat the statement", p.Name)
+			return fail(CodeConflict, "the cluster secret changed while storing the password of pipe %s: retry the statement", p.Name)
 		}
 		p.Sink.Password, p.Sink.Encrypted = "", cluster.encrypt(password)
 	case c.Password != "": // an entry from before passwords were encrypted
@@ -202,9 +202,9 @@ func (c CreatePipe) apply(v *View, now time.Time) Result {
 	case taken && c.Lenient:
 		return Result{}
 	case taken:
-		return refuse(CodeParameter, "Pipe already exists: %s. ALTER PIPE changes it", c.Name)
+		return refuse(CodeParameter, "Pipe already exists: %s. Use ALTER PIPE to change it", c.Name)
 	case len(v.Pipes) >= maxPipes:
-		return refuse(CodeParameter, "too many pipes: at most %d leave a cluster. One pipe takes many databases, and a sink can pass rows on by pipes of its own", maxPipes)
+		return refuse(CodeParameter, "too many pipes: a cluster can have at most %d outgoing pipes. One pipe can replicate many databases, and a sink can forward rows through its own pipes", maxPipes)
 	case err != nil:
 		return refuseWith(err)
 	}
@@ -243,7 +243,7 @@ func (c SwitchPipe) apply(v *View, _ time.Time) Result {
 	}
 	for _, name := range c.Databases {
 		if _, exists := v.Database(name); !p.Takes(name) || !exists && !slices.Contains(p.Databases, name) {
-			return refuse(CodeNoDatabase, "Database not exist: pipe %s has no database %s. SHOW REPLICATION STREAMS lists those that it has", p.Name, name)
+			return refuse(CodeNoDatabase, "Database not exist: pipe %s has no database %s. SHOW REPLICATION STREAMS lists its databases", p.Name, name)
 		}
 	}
 	return v.changePipe(c.Name, func(p *Pipe) {
@@ -288,7 +288,7 @@ func (c SkipEntries) apply(v *View, now time.Time) Result {
 	case slices.ContainsFunc(v.Skips, has):
 		return Result{}
 	case len(v.Skips) >= maxSkips:
-		return refuse(CodeParameter, "too many skips: the list is full with %d, and forgets none. Mend the cause at the sink instead", maxSkips)
+		return refuse(CodeParameter, "too many skips: the limit is %d, and skips never expire. Fix the cause at the sink instead", maxSkips)
 	}
 	s.At, s.Reason = now, strings.ToValidUTF8(s.Reason[:min(len(s.Reason), maxSkipReason)], "")
 	v.Skips = append(v.Skips, s)

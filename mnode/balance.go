@@ -98,7 +98,7 @@ type (
 )
 
 // tooFewHosts explains why a cluster of two hosts is not balanced (M6).
-const tooFewHosts = "there is nothing to balance with fewer than three data hosts: of two, one leads everything, so that it goes on alone when the cable between them is cut"
+const tooFewHosts = "there is nothing to balance with fewer than three data hosts: with two, one is master of all vgroups, so that it can continue alone if the link between them fails"
 
 func (c SetBalance) apply(v *View, _ time.Time) Result {
 	v.Balance = Balance{Switch: c.Switch, Round: v.Balance.Round}
@@ -118,7 +118,7 @@ func (c BeginRound) apply(v *View, now time.Time) Result {
 	case len(v.holders()) < balance.LeastHosts:
 		return refuse(CodeOutOfDnodes, "more dnodes are needed: %s", tooFewHosts)
 	case c.Reason != "" && (v.Balance.Round.Number != 0 || v.Balance.Switch == BalanceOff):
-		return refuse(CodeConflict, "balancing has just begun, or was switched off")
+		return refuse(CodeConflict, "balancing is already in progress or is disabled")
 	}
 	v.Balance = Balance{Switch: v.Balance.Switch, Round: Round{Number: uint64(v.Index), Since: now, Scope: c.Scope, Reason: c.Reason}}
 	return Result{Number: uint64(v.Index)}
@@ -204,11 +204,11 @@ func (c MoveGroup) check(v *View) error {
 	case !ok || g.State == Dropping:
 		return fail(CodeNoVgroup, "Vgroup does not exist: %d", c.Group)
 	case g.Moves():
-		return fail(CodeConflict, "vgroup %d is being moved: wait for that, or type KILL TRANSACTION %d", g.ID, g.Move.Number)
+		return fail(CodeConflict, "vgroup %d is being moved: wait for the move to finish, or run KILL TRANSACTION %d", g.ID, g.Move.Number)
 	case !v.steady(g):
-		return fail(CodeConflict, "the members of vgroup %d are changing: wait until SHOW TRANSACTIONS lists it no more", g.ID)
+		return fail(CodeConflict, "the members of vgroup %d are changing: wait until SHOW TRANSACTIONS no longer lists it", g.ID)
 	case len(c.Hosts) != len(g.Data()):
-		return fail(CodeReplica, "vgroup %d has %d replicas: name a DNODE for each, also for one that stays", g.ID, len(g.Data()))
+		return fail(CodeReplica, "vgroup %d has %d replicas: specify a DNODE for each, including those that do not move", g.ID, len(g.Data()))
 	case c.Round != 0 && (c.Round != v.Balance.Round.Number || c.As != g.NextReplica || v.moving()):
 		return fail(CodeConflict, "the plan for vgroup %d is out of date", g.ID)
 	}
@@ -217,9 +217,9 @@ func (c MoveGroup) check(v *View) error {
 		case !ok || d.Dropped:
 			return fail(CodeNoDnode, "Dnode does not exist: %d", n)
 		case !d.holds():
-			return fail(CodeConflict, "dnode %d is being dropped, or has never come in: name another", n)
+			return fail(CodeConflict, "dnode %d is being dropped or has never joined: choose another dnode", n)
 		case slices.Contains(c.Hosts[:i], n):
-			return fail(CodeParameter, "Invalid parameters: dnode %d is named twice, and can hold one replica of a vgroup", n)
+			return fail(CodeParameter, "Invalid parameters: dnode %d is listed twice, but can hold only one replica of a vgroup", n)
 		}
 	}
 	return nil
@@ -244,13 +244,13 @@ func (c MoveGroup) advisable(now time.Time, v *View, f *Facts) error {
 			return fail(CodeConflict, "dnode %d is not ready: see SHOW DNODES", n)
 		case slices.Contains(is.Hosts, n):
 		case v.Drained(n):
-			return fail(CodeConflict, "dnode %d is drained: name another, or run tnode undrain %d", n, n)
+			return fail(CodeConflict, "dnode %d is drained: choose another dnode, or run tnode undrain %d", n, n)
 		case f.disk(n).Full(is.Bytes):
-			return fail(CodeConflict, "with the %d MB of vgroup %d the disk of dnode %d would be more than %d%% full: name another", is.Bytes/1e6, g.ID, n, balance.FullPercent)
+			return fail(CodeConflict, "with the %d MB of vgroup %d the disk of dnode %d would be more than %d%% full: choose another dnode", is.Bytes/1e6, g.ID, n, balance.FullPercent)
 		}
 	}
 	if l := f.layout(v); l.Crowding(c.Hosts) > l.Crowding(is.Hosts) {
-		return fail(CodeConflict, "replicas of vgroup %d would share a rack or site, and be lost together: name other dnodes, or correct their LABELS", g.ID)
+		return fail(CodeConflict, "replicas of vgroup %d would share a rack or site and could be lost together: choose other dnodes, or correct their LABELS", g.ID)
 	}
 	return nil
 }
@@ -285,7 +285,7 @@ func (c Kill) apply(v *View, now time.Time) Result {
 		}
 	}
 	if !killed {
-		return refuse(CodeNoTransaction, "Transaction not exist: %d is over, or never was: SHOW TRANSACTIONS gives an id to what can be called off", c.Number)
+		return refuse(CodeNoTransaction, "Transaction not exist: %d has finished or never existed: SHOW TRANSACTIONS shows an id for each transaction that can be canceled", c.Number)
 	}
 	return Result{}
 }

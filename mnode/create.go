@@ -85,7 +85,7 @@ func (s *Master) awaitDnodes(ctx context.Context, c CreateDatabase) error {
 		}
 	}
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return fail(CodeOutOfDnodes, "more dnodes are needed: %d for REPLICA %d; not reported yet: %s; is tnode running there?",
+		return fail(CodeOutOfDnodes, "more dnodes are needed: %d for REPLICA %d; not reported yet: %s; check that tnode is running there",
 			c.Options.Replica, c.Options.Replica, strings.Join(absent, ", "))
 	}
 	return fmt.Errorf("create database %s: %w", c.Name, ctx.Err())
@@ -115,7 +115,7 @@ func (s *Master) awaitService(ctx context.Context, database string) error {
 		}
 	}
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return fail(CodeCreating, "Database in creating status: %s is creating, see SHOW CLUSTER DATABASES%s", database, s.obstacle(s.mnode.View(), database))
+		return fail(CodeCreating, "Database in creating status: %s is still being created, see SHOW CLUSTER DATABASES%s", database, s.obstacle(s.mnode.View(), database))
 	}
 	return fmt.Errorf("create database %s: %w", database, ctx.Err())
 }
@@ -124,7 +124,7 @@ func (s *Master) awaitService(ctx context.Context, database string) error {
 func (s *Master) obstacle(v *View, database string) string {
 	for _, t := range s.Tasks() {
 		if g, ok := v.Group(t.Group); ok && g.Database == database && t.Waiting != "" {
-			return "; it waits: " + t.Waiting
+			return "; reason: " + t.Waiting
 		}
 	}
 	return ""

@@ -161,7 +161,7 @@ func (c Define) apply(v *View, now time.Time) Result {
 		break
 	}
 	if len(v.Definitions) >= maxDefinitions || size > maxDefinitionBytes {
-		return refuse(CodeConflict, "Conflict transaction not completed: %d statements about super tables wait for vgroups without a master, see SHOW TRANSACTIONS", len(v.Definitions))
+		return refuse(CodeConflict, "Conflict transaction not completed: %d super table statements are waiting for vgroups without a master, see SHOW TRANSACTIONS", len(v.Definitions))
 	}
 	if c.KeepMinutes != 0 {
 		if err := v.alterKeep(c.Database, c.KeepMinutes); err != nil {
@@ -226,7 +226,7 @@ func (p *planner) definitions() {
 		case aligning[d.Database]:
 			p.defining(d, 0, "the vgroups are aligning their super tables after tnode recover")
 		case busy[name]:
-			p.defining(d, 0, "an earlier statement about the table is not finished")
+			p.defining(d, 0, "an earlier statement on the table is still in progress")
 		default:
 			busy[name] = true
 			p.define(d)
@@ -266,7 +266,7 @@ func (p *planner) define(d Definition) {
 func (p *planner) order(d Definition, n id.Group, first bool) {
 	g, _ := p.v.Group(n)
 	if _, _, led := p.f.leader(p.now, p.v, g); !led {
-		p.defining(d, n, "vgroup %d has no master; it goes on by itself once there is one", n)
+		p.defining(d, n, "vgroup %d has no master; the statement resumes automatically once it has one", n)
 		return
 	}
 	p.defining(d, n, "")
@@ -309,7 +309,7 @@ func (s *Master) define(ctx context.Context, request Request, c Define) (Result,
 	if ctx.Err() != nil {
 		return Result{}, fmt.Errorf("define super table %s: %w", c.Table, ctx.Err())
 	}
-	return result, fail(CodeConflict, "Conflict transaction not completed: the statement about %s is accepted and goes on by itself%s; see SHOW TRANSACTIONS",
+	return result, fail(CodeConflict, "Conflict transaction not completed: the statement on %s was accepted and continues in the background%s; see SHOW TRANSACTIONS",
 		strings.TrimSuffix(c.Database+"."+c.Table, "."), s.hindrance(c))
 }
 

@@ -14,7 +14,7 @@ import (
 func checkEndPoint(endPoint string) error {
 	i := strings.LastIndexByte(endPoint, ':')
 	if i < 1 || i == len(endPoint)-1 || len(endPoint) > maxEndPoint || strings.ContainsAny(endPoint, " \t\n\x00'\"") {
-		return fail(CodeParameter, "Invalid parameters: end point %q, want host:port", endPoint)
+		return fail(CodeParameter, "Invalid parameters: endpoint %q, want host:port", endPoint)
 	}
 	return nil
 }
@@ -46,7 +46,7 @@ func (c CreateDnode) apply(v *View, now time.Time) Result {
 
 func (c AdmitDnode) apply(v *View, _ time.Time) Result {
 	if c.UUID.IsZero() {
-		return refuse(CodeParameter, "Invalid parameters: a host without a directory")
+		return refuse(CodeParameter, "Invalid parameters: the host has no directory ID")
 	}
 	if d, ok := v.DnodeOf(c.UUID); ok {
 		switch {
@@ -59,7 +59,7 @@ func (c AdmitDnode) apply(v *View, _ time.Time) Result {
 	}
 	d, ok := v.DnodeAt(c.EndPoint)
 	if !ok {
-		return refuse(CodeNoDnode, "Dnode does not exist: type CREATE DNODE '%s'%s", c.EndPoint, Introduction(c.EndPoint, c.UUID))
+		return refuse(CodeNoDnode, "Dnode does not exist: run CREATE DNODE '%s'%s", c.EndPoint, Introduction(c.EndPoint, c.UUID))
 	}
 	if !d.UUID.IsZero() && !d.Restoring {
 		return refuse(CodeRefused, "%s", v.GoneText(d, c.UUID))
@@ -124,10 +124,10 @@ func (v *View) dispensable(d Dnode) (kept error) {
 		case len(others) < v.wanted(g) && v.InTrash(g.ID):
 			kept = v.trashedWith(g.ID).needs(d.ID)
 		case len(others) < v.wanted(g) && here:
-			return fail(CodeOutOfDnodes, "more dnodes are needed: a replica of vgroup %d on dnode %d has no place to go; if its directory is lost for good, keep the dnode and type RESTORE DNODE %d",
+			return fail(CodeOutOfDnodes, "more dnodes are needed: a replica of vgroup %d on dnode %d cannot be moved to another host; if its directory is permanently lost, keep the dnode and run RESTORE DNODE %d",
 				g.ID, d.ID, d.ID)
 		case len(others) < v.wanted(g):
-			return fail(CodeOutOfDnodes, "more dnodes are needed: %d for vgroup %d, which is to leave another dnode that is being dropped", v.wanted(g), g.ID)
+			return fail(CodeOutOfDnodes, "more dnodes are needed: %d for vgroup %d, which must move off another dnode that is being dropped", v.wanted(g), g.ID)
 		}
 	}
 	return kept // reported last, so that the operator purges only if that suffices
@@ -153,7 +153,7 @@ func (c RestoreDnode) apply(v *View, _ time.Time) Result {
 	case !ok || d.Dropped:
 		return refuse(CodeNoDnode, "Dnode does not exist: %d", c.Dnode)
 	case d.Dropping:
-		return refuse(CodeConflict, "dnode %d is being dropped: CREATE DNODE '%s' once it is gone", d.ID, d.EndPoint)
+		return refuse(CodeConflict, "dnode %d is being dropped: run CREATE DNODE '%s' after the drop has finished", d.ID, d.EndPoint)
 	case d.UUID.IsZero():
 		return refuse(CodeConflict, "dnode %d has never reported, so there is nothing to restore: start tnode at %s", d.ID, d.EndPoint)
 	}
@@ -240,9 +240,9 @@ func (v *View) acknowledgeRemovalAt(endPoint string) {
 func (d Dnode) whyDropped(endPoint string) string {
 	why := "dropped"
 	if d.Removal != RemovalNone {
-		why = "dropped after it had been away for longer than offlineThreshold"
+		why = "dropped after being offline for longer than offlineThreshold"
 	}
-	return fmt.Sprintf("%s: to let it in as another one, stop it, move what is in its dataDir aside, start it and type CREATE DNODE '%s'", why, endPoint)
+	return fmt.Sprintf("%s: to add it as a new dnode, stop it, move the contents of its dataDir aside, start it and run CREATE DNODE '%s'", why, endPoint)
 }
 
 // Labels give the location of a dnode, so that the replicas of a group can be placed in separate
@@ -317,7 +317,7 @@ func (d Drain) Refusal() string {
 	if d.Dnode != 0 {
 		argument = fmt.Sprint(d.Dnode)
 	}
-	return fmt.Sprintf("%s has been drained since %s UTC, and only one machine may be out at a time: when the work on it is done, run tnode undrain %s",
+	return fmt.Sprintf("%s has been drained since %s UTC, and only one machine can be drained at a time: when its maintenance is done, run tnode undrain %s",
 		MachineName(d.Dnode), d.Since.UTC().Format(time.DateTime), argument)
 }
 

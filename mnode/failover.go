@@ -55,7 +55,7 @@ const maxEnded = 64
 
 func (f Failover) check() error {
 	if f.Name.Group == 0 || f.Name.Term == 0 || f.To == 0 || len(f.Ended) > maxEnded {
-		return fmt.Errorf("change of master %d of group %d to dnode %d with %d ends: not one", f.Name.Term, f.Name.Group, f.To, len(f.Ended))
+		return fmt.Errorf("invalid master change: term %d, group %d, to dnode %d, %d ended terms", f.Name.Term, f.Name.Group, f.To, len(f.Ended))
 	}
 	return nil
 }
@@ -123,35 +123,35 @@ func (f Failover) Times() (well time.Time, detection, firstWrite time.Duration) 
 func (f Failover) Info() string {
 	switch f.Cause {
 	case consensus.CauseSilent:
-		return fmt.Sprintf("nothing came from dnode %d any more; it has not said why yet", f.From)
+		return fmt.Sprintf("dnode %d stopped responding; the cause is not known yet", f.From)
 	case consensus.CauseKilled:
-		return fmt.Sprintf("the process of dnode %d ended without a word", f.From)
+		return fmt.Sprintf("the process of dnode %d exited unexpectedly", f.From)
 	case consensus.CauseStopped:
-		return fmt.Sprintf("dnode %d was told to stop", f.From)
+		return fmt.Sprintf("dnode %d was shut down", f.From)
 	case consensus.CauseFrozen:
 		if f.From == f.To {
-			return fmt.Sprintf("dnode %d stood still, and leads again", f.From)
+			return fmt.Sprintf("dnode %d was paused and is master again", f.From)
 		}
-		return fmt.Sprintf("dnode %d stood still for %.1f s", f.From, f.Stood.Seconds())
+		return fmt.Sprintf("dnode %d was paused for %.1f s", f.From, f.Stood.Seconds())
 	case consensus.CauseCut:
-		return fmt.Sprintf("dnode %d was well and did not reach the others", f.From)
+		return fmt.Sprintf("dnode %d was healthy but could not reach the other hosts", f.From)
 	case consensus.CauseDiskHung:
 		if f.Stood == 0 {
 			return fmt.Sprintf("the disk of dnode %d hung", f.From)
 		}
-		return fmt.Sprintf("the disk of dnode %d had hung for %.1f s", f.From, f.Stood.Seconds())
+		return fmt.Sprintf("the disk of dnode %d hung for %.1f s", f.From, f.Stood.Seconds())
 	case consensus.CauseDiskFull:
 		return fmt.Sprintf("the disk of dnode %d was full", f.From)
 	case consensus.CauseMoved:
-		return "back to the host that leads the mnode"
+		return "moved back to the host of the mnode master"
 	case consensus.CauseAsked:
-		return "it was asked for"
+		return "a transfer was requested"
 	case consensus.CauseMembers:
-		return fmt.Sprintf("dnode %d leaves the groups", f.From)
+		return fmt.Sprintf("dnode %d was being removed from the groups", f.From)
 	case consensus.CauseStart:
 		return fmt.Sprintf("dnode %d had just started and found no master", f.To)
 	case consensus.CauseNoQuorum:
-		return fmt.Sprintf("nobody answered dnode %d for a while; it leads again", f.From)
+		return fmt.Sprintf("dnode %d temporarily lost its quorum and is master again", f.From)
 	}
 	return ""
 }
@@ -179,7 +179,7 @@ func (s *Master) logFailover(f Failover) {
 	if !well.IsZero() {
 		log = log.With("last_contact", well)
 	}
-	log.Info("change of master explained", "from", f.From, "to", f.To, "cause", f.Cause.String(), "info", f.Info(), "groups", f.Groups,
+	log.Info("master change recorded", "from", f.From, "to", f.To, "cause", f.Cause.String(), "info", f.Info(), "groups", f.Groups,
 		"detection", detection.Round(time.Millisecond), "vote", f.Vote.Round(time.Millisecond), "first_write", write.Round(time.Millisecond), "mode", f.Mode.String())
 }
 

@@ -242,7 +242,7 @@ func (c FormGroup) apply(v *View, _ time.Time) Result {
 	case g == nil || g.Epoch != c.Epoch || g.State == Dropping:
 		return refuse(CodeNoVgroup, "Vgroup does not exist: %d of epoch %d", c.Group, c.Epoch)
 	case slices.ContainsFunc(g.Members, func(m Member) bool { return m.UUID.IsZero() }):
-		return refuse(CodeConflict, "vgroup %d: the arbitrator has never answered", c.Group)
+		return refuse(CodeConflict, "vgroup %d: the arbitrator has never responded", c.Group)
 	}
 	g.State = Formed
 	if db := v.databaseNamed(g.Database); db != nil {
@@ -275,7 +275,7 @@ func (c AddMember) apply(v *View, now time.Time) Result {
 	d, known := v.Dnode(c.Dnode)
 	switch {
 	case c.As != 0 && c.As != g.NextReplica:
-		return refuse(CodeConflict, "group %d: replica %d was given out to another member", c.Group, c.As)
+		return refuse(CodeConflict, "group %d: replica %d is already assigned to another member", c.Group, c.As)
 	case c.UUID.IsZero(), witness && c.UUID != v.Arbitrator.UUID:
 		return refuse(CodeConflict, "group %d: this is not the arbitrator's directory", c.Group)
 	case !witness && (!known || d.Dropped || d.Dropping || d.UUID != c.UUID):

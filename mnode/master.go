@@ -156,7 +156,7 @@ func (s *Master) lead(ctx context.Context, term id.Term) {
 	defer func() {
 		cancel()
 		s.wait.Wait()
-		s.log.Info("mnode master no more", "term", term)
+		s.log.Info("no longer mnode master", "term", term)
 	}()
 	for {
 		changed, heard := s.mnode.Watch(), s.heard.Watch()
@@ -178,7 +178,7 @@ func (s *Master) lead(ctx context.Context, term id.Term) {
 
 // begin resets the state for a new term. Earlier reports are kept only as Hearsay.
 func (s *Master) begin(term id.Term) {
-	s.log.Info("mnode master", "term", term)
+	s.log.Info("became mnode master", "term", term)
 	s.running, s.retry, s.failed = map[string]bool{}, map[string]time.Time{}, map[string]failure{}
 	s.pushed, s.warned, s.logged = map[id.Host]id.Index{}, false, map[string]logged{}
 	s.done = make(chan outcome, maxActions) // never blocks: at most maxActions are under way
@@ -279,7 +279,7 @@ func (s *Master) leading() error {
 // consensus.ErrUnknownOutcome, because the next master completes the statement.
 func (s *Master) leadsOn() error {
 	if err := s.leading(); err != nil {
-		return fmt.Errorf("%w: it is accepted: %w", consensus.ErrUnknownOutcome, err)
+		return fmt.Errorf("%w: the statement was accepted: %w", consensus.ErrUnknownOutcome, err)
 	}
 	return nil
 }
@@ -301,11 +301,11 @@ func (s *Master) Exec(ctx context.Context, request Request, c Command) (Result, 
 		return s.define(ctx, request, x)
 	case DropDnode:
 		if d, ok := s.mnode.View().Dnode(x.Dnode); ok && d.UUID == s.cfg.Self {
-			return refuse(CodeMnodeMaster, "Cannot drop mnode which is leader: dnode %d; tnode drain %d hands that over, then type this again", d.ID, d.ID), nil
+			return refuse(CodeMnodeMaster, "Cannot drop mnode which is leader: dnode %d; run tnode drain %d to transfer leadership, then retry", d.ID, d.ID), nil
 		}
 	case RestoreDnode:
 		if d, there := s.stillThere(x.Dnode); there {
-			return refuse(CodeConflict, "dnode %d runs at %s and has its directory: there is nothing to restore. If another machine asked for this, its fqdn is wrong; for a new disk stop tnode first, and type this again", d.ID, d.EndPoint), nil
+			return refuse(CodeConflict, "dnode %d is running at %s with its data directory: there is nothing to restore. If another machine suggested this statement, its fqdn is wrong; to use a new disk, stop tnode first, then retry", d.ID, d.EndPoint), nil
 		}
 		if err := s.mnode.View().restorable(x.Dnode); err != nil {
 			return Result{Err: err}, nil
@@ -319,7 +319,7 @@ func (s *Master) Exec(ctx context.Context, request Request, c Command) (Result, 
 	case SetArbitrator:
 		return s.setArbitrator(ctx, request, x.EndPoint)
 	case BootstrapCluster, AddMember, SetVoters, ForgetMember, FormGroup, PlaceGroup, EndDefinition, StepSplit, RemoveGroup, RemoveDnode, KeepDnode, MarkOffline, NoteFailover, Recover, EndSecret, SetLevel, EndMove, EndRound:
-		return refuse(CodeParameter, "Invalid parameters: %T is the master's own", c), nil
+		return refuse(CodeParameter, "Invalid parameters: %T is an internal command", c), nil
 	}
 	return s.propose(ctx, request, s.mnode.View().Cluster.encryptPassword(c))
 }
@@ -342,7 +342,7 @@ func (s *Master) warnEven(v *View) {
 	even := slices.ContainsFunc(v.Groups, func(g Group) bool { return len(g.Data())%2 == 0 })
 	if even && v.Arbitrator.EndPoint == "" && !s.warned {
 		s.warned = true
-		s.log.Warn("groups with an even number of replicas have no arbitrator: half of the hosts down stops them; set arbitrator in every host's configuration")
+		s.log.Warn("groups with an even number of replicas have no arbitrator: they become unavailable if half of their hosts are down; set arbitrator in every host's configuration")
 	}
 }
 
@@ -362,7 +362,7 @@ func (s *Master) findArbitrator(ctx context.Context, now time.Time, v *View) {
 	if !v.NeedsArbitrator() && !unknown && !s.cfg.Survivor {
 		return
 	}
-	const key = "ask the arbitrator"
+	const key = "contact the arbitrator"
 	s.start(ctx, now, key, func(ctx context.Context) (func(), error) {
 		u, err := s.executor.AskArbitrator(ctx, arb.EndPoint)
 		return func() {
@@ -388,7 +388,7 @@ func (s *Master) setArbitrator(ctx context.Context, request Request, endPoint st
 		defer cancel()
 		u, err := s.executor.AskArbitrator(ctx, endPoint)
 		if err != nil {
-			return refuse(CodeConflict, "no arbitrator answers at %s, the old one stays: is tarbitrator running there? (%v)", endPoint, err), nil
+			return refuse(CodeConflict, "no arbitrator responds at %s, so the arbitrator was not changed: check that tarbitrator is running there (%v)", endPoint, err), nil
 		}
 		set.UUID = u
 	}

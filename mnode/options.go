@@ -105,7 +105,7 @@ func checkDatabaseName(name string) error {
 		return fail(CodeOptions, "Invalid database options: name %s is reserved", name)
 	}
 	if name == "" || len(name) > maxDatabase || strings.ContainsAny(name, "./`\x00") {
-		return fail(CodeOptions, "Invalid database options: name %q, want 1 to %d bytes without . / and back quote", name, maxDatabase)
+		return fail(CodeOptions, "Invalid database options: name %q, want 1 to %d bytes without dots, slashes or backquotes", name, maxDatabase)
 	}
 	return nil
 }
@@ -168,7 +168,7 @@ func (v *View) alterKeep(database string, minutes int64) error {
 	db := v.databaseNamed(database)
 	o := db.Options
 	if minutes < minutesPerDay && o.KeepMinutes >= minutesPerDay { // "6m" meant as six months would delete everything
-		return fail(CodeOptions, "Invalid database options: KEEP of %d minutes would remove nearly all rows of %s: give days, at least 1", minutes, database)
+		return fail(CodeOptions, "Invalid database options: KEEP of %d minutes would remove nearly all rows of %s: specify at least 1 day", minutes, database)
 	}
 	o.FirstKeepMinutes = cmp.Or(o.FirstKeepMinutes, o.KeepMinutes)
 	o.KeepMinutes, o.DurationMinutes = minutes, min(o.DurationMinutes, minutes) // CREATE DATABASE requires DURATION <= KEEP

@@ -114,8 +114,8 @@ func TestWhichDatabasesAPipeShips(t *testing.T) {
 func TestPipesAreBounded(t *testing.T) {
 	c := newPiped(t, t0)
 	c.refuses(CreatePipe{Name: "ab", Change: toB}, "already exists")
-	c.refuses(CreatePipe{Name: "ac"}, "0 hosts")
-	c.refuses(AlterPipe{"ab", PipeChange{Password: strings.Repeat("x", maxSinkBytes)}}, "bytes at most")
+	c.refuses(CreatePipe{Name: "ac"}, "0 sink hosts")
+	c.refuses(AlterPipe{"ab", PipeChange{Password: strings.Repeat("x", maxSinkBytes)}}, "of a sink must not exceed")
 	c.refuses(SwitchPipe{"ab", true, []string{"a", "typo"}}, "no database typo")
 	numbers := map[uint64]bool{}
 	for i := 1; i < maxPipes; i++ { // all at one index, as after tnode recover
@@ -197,7 +197,7 @@ func TestPipesBringNoUserOrGrantBack(t *testing.T) {
 			t.Fatalf("after %#v: got %q and %q, want %q and %q", step.command, a.rights(), b.rights(), step.atA, step.atB)
 		}
 	}
-	b.refuses(AdoptUser{User{Name: "v", Hash: testHash, Grants: []Grant{{Table: "t", Read: true}}}}, "a grant of nothing")
+	b.refuses(AdoptUser{User{Name: "v", Hash: testHash, Grants: []Grant{{Table: "t", Read: true}}}}, "the grant has no privileges")
 	for i := range maxWithdrawals + 1 {
 		b.withdraw(User{Name: fmt.Sprint(i)}, Grant{}, b.now)
 	}
@@ -217,9 +217,9 @@ func TestNoGrantIsAdoptedOnAnUnpipedDatabase(t *testing.T) {
 
 func TestPipeWithACAHasNoPlainHost(t *testing.T) {
 	c := newPiped(t, t0)
-	c.refuses(AlterPipe{"ab", PipeChange{CA: new("pem"), Password: "p"}}, "would not encrypt")
+	c.refuses(AlterPipe{"ab", PipeChange{CA: new("pem"), Password: "p"}}, "are not encrypted")
 	c.do(AlterPipe{"ab", PipeChange{CA: new("pem"), Hosts: toB.Hosts, Password: "p"}})
-	c.refuses(AlterPipe{"ab", PipeChange{Hosts: []string{"http://b1:6041"}, Password: "p"}}, "would not encrypt")
+	c.refuses(AlterPipe{"ab", PipeChange{Hosts: []string{"http://b1:6041"}, Password: "p"}}, "are not encrypted")
 }
 
 // onFirstDnode returns the command that creates a default database with all its vgroups on dnode 1.

@@ -33,7 +33,7 @@ func TestPipePasswordIsEncrypted(t *testing.T) {
 	want("first password")
 	c.do(concurrent, EndSecret{1})
 	want("second password")
-	c.refuses(late, "repeat the statement")
+	c.refuses(late, "retry the statement")
 
 	c.do(ChangeSecret{peer.Secret{3}}, EndSecret{2})
 	recovery, err := c.Survive(uuidA)

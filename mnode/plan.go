@@ -73,7 +73,7 @@ func (p *planner) create(g Group) {
 	if slices.ContainsFunc(g.Members, p.missed) {
 		hosts, _ := p.f.answering(p.now, p.v)
 		if len(hosts) == 0 {
-			p.task(g, "create vgroup", "no data host answers")
+			p.task(g, "create vgroup", "no data host is reachable")
 			return
 		}
 		p.task(g, "create vgroup", "")
@@ -83,13 +83,13 @@ func (p *planner) create(g Group) {
 	for _, m := range g.Members {
 		switch {
 		case m.UUID.IsZero():
-			p.task(g, "create vgroup", "the arbitrator %s has never answered", p.v.Arbitrator.EndPoint)
+			p.task(g, "create vgroup", "the arbitrator %s has never responded", p.v.Arbitrator.EndPoint)
 			return
 		case m.Witness && !p.f.Enrolled[Enrolment{g.ID, m.Replica, m.UUID}]:
 			p.enrol(g, "create vgroup", Enrolment{g.ID, m.Replica, m.UUID})
 			return
 		case !m.Witness && !p.confirmed(g, m):
-			p.task(g, "create vgroup", "dnode %d is to create its replica", m.Dnode)
+			p.task(g, "create vgroup", "waiting for dnode %d to create its replica", m.Dnode)
 			return
 		}
 	}
@@ -137,13 +137,13 @@ func (p *planner) confirmed(g Group, m Member) bool {
 func (p *planner) drop(g Group) {
 	for _, m := range g.Members {
 		if !m.Witness && !p.lost(m) && !p.removed(g, m) {
-			p.task(g, "drop vgroup", "dnode %d is to remove its replica", m.Dnode)
+			p.task(g, "drop vgroup", "waiting for dnode %d to remove its replica", m.Dnode)
 			return
 		}
 	}
 	for _, m := range g.Members {
 		if m.Witness && !p.retired(g, m) {
-			p.task(g, "drop vgroup", "the arbitrator %s is to forget it", p.v.Arbitrator.EndPoint)
+			p.task(g, "drop vgroup", "waiting for the arbitrator %s to remove its record", p.v.Arbitrator.EndPoint)
 			return
 		}
 	}
@@ -174,7 +174,7 @@ func (p *planner) removed(g Group, m Member) bool {
 
 // errStale rejects a placement that is no longer valid. The master chooses again and retries with
 // the same Request, so clients never see this error.
-var errStale = fail(1, "a host that was to hold a vgroup can't any more")
+var errStale = fail(1, "a host chosen for a vgroup is no longer eligible")
 
 func candidates(hosts []id.Host) []balance.Candidate {
 	list := make([]balance.Candidate, len(hosts))

@@ -28,7 +28,7 @@ func (p *planner) balance() {
 	}
 	task := Task{ID: round.Number, What: taskBalance, Waiting: p.unrest()}
 	if task.Waiting == "" && round.Reason != "" && p.f.Balance.pauses(p.now) {
-		task.Waiting = "it pauses after a move"
+		task.Waiting = "pausing after a move"
 	}
 	p.tasks = append(p.tasks, task)
 	if len(p.v.holders()) < balance.LeastHosts || round.Reason != "" && p.switchedOff() != "" {
@@ -93,7 +93,7 @@ func (p *planner) switchedOff() string {
 // cluster needs its resources for recovery.
 func (p *planner) unrest() string {
 	if slices.ContainsFunc(p.v.Databases, func(d Database) bool { return d.Split.Phase != NoSplit }) {
-		return "a database is getting more vgroups"
+		return "a database is being split"
 	}
 	for _, d := range p.v.Live() {
 		switch {
@@ -103,7 +103,7 @@ func (p *planner) unrest() string {
 		case !p.f.usable(p.now, d):
 			return fmt.Sprintf("dnode %d is not ready", d.ID)
 		case slices.ContainsFunc(p.f.Hosts[d.ID].Report.Findings, alarm.Finding.DiskFails):
-			return fmt.Sprintf("the disk of dnode %d fails: see SHOW ALARMS", d.ID)
+			return fmt.Sprintf("the disk of dnode %d is failing: see SHOW ALARMS", d.ID)
 		}
 	}
 	for _, g := range p.v.Groups {
@@ -122,11 +122,11 @@ func (p *planner) restless(g Group) string {
 	case g.Moves():
 		return "is being moved"
 	case !p.v.steady(g):
-		return "changes its members"
+		return "is changing members"
 	case !led || p.now.Sub(p.f.Balance.unfollowed(line)) < actionTimeout:
-		return "changes its master"
+		return "is changing its master"
 	case arbitrated && (!p.arbitratorAnswers(w) || p.v.Drained(0)):
-		return "lacks the arbitrator"
+		return "has no available arbitrator"
 	case line.Feed > consensus.FeedShut, slices.ContainsFunc(g.Data(), func(m Member) bool { return !inSync(line, m) }):
 		return "is not in sync"
 	}
@@ -176,7 +176,7 @@ func (p *planner) nextHost(g Group) bool {
 // the balancer could not detect the cause itself and would plan the same move again.
 func (p *planner) hopeless(g Group) (failure string, lasting bool) {
 	if n := p.v.wanted(g); n != 0 && n != len(g.Move.Hosts) {
-		return fmt.Sprintf("its database has REPLICA %d now", n), false
+		return fmt.Sprintf("the database was changed to REPLICA %d", n), false
 	}
 	for _, n := range g.Move.Hosts {
 		d, _ := p.v.Dnode(n)
@@ -189,11 +189,11 @@ func (p *planner) hopeless(g Group) (failure string, lasting bool) {
 		case p.v.Drained(n) && (!there || m.Joining):
 			return fmt.Sprintf("dnode %d is drained", n), false
 		case p.f.silent(p.now, d) > giveUpAfter:
-			return fmt.Sprintf("dnode %d has been silent for a minute", n), false
+			return fmt.Sprintf("dnode %d has been unreachable for a minute", n), false
 		case m.Joining && p.f.disk(n).Full(0):
 			return fmt.Sprintf("the disk of dnode %d is more than %d%% full", n, balance.FullPercent), true
 		case m.Joining && p.answers(m) && !p.confirmed(g, m) && p.now.Sub(m.Created).Abs() > giveUpAfter:
-			return fmt.Sprintf("the new replica on dnode %d does not run: %s", n, cmp.Or(line.Fault, "see the log there")), true
+			return fmt.Sprintf("the new replica on dnode %d is not running: %s", n, cmp.Or(line.Fault, "see the log of that host")), true
 		}
 	}
 	return "", false
@@ -204,7 +204,7 @@ func (p *planner) hopeless(g Group) (failure string, lasting bool) {
 func (p *planner) sound(g Group, line GroupReport, keep []Member) bool {
 	i := slices.IndexFunc(keep, func(m Member) bool { return !m.Joining && (!p.answers(m) || !inSync(line, m)) })
 	if i >= 0 {
-		p.task(g, taskMove, "the replica on dnode %d, which stays, is not in sync", keep[i].Dnode)
+		p.task(g, taskMove, "the remaining replica on dnode %d is not in sync", keep[i].Dnode)
 	}
 	return i < 0
 }
@@ -259,7 +259,7 @@ func (p *planner) movingRows(g Group) (rows []PlanRow) {
 		if m, there := g.at(n); (!there || m.Joining) && len(rows) < len(leaves) {
 			rows = append(rows, PlanRow{
 				Kind: balance.Replica.String(), Group: g.ID, From: leaves[len(rows)].Dnode, To: n, Bytes: p.f.weigh(p.v, g).Bytes,
-				Reason: g.Move.Reason, Status: fmt.Sprintf("under way: transaction %d", g.Move.Number),
+				Reason: g.Move.Reason, Status: fmt.Sprintf("in progress: transaction %d", g.Move.Number),
 			})
 		}
 	}
@@ -279,15 +279,15 @@ func (p *planner) outlook() (Round, string) {
 	case unrest != "":
 		round = Round{Since: p.now}
 	default:
-		return Round{Since: p.now}, "only by BALANCE VGROUP: it gains little, or these replicas have just moved"
+		return Round{Since: p.now}, "only by BALANCE VGROUP: the gain is small, or these replicas moved recently"
 	}
 	switch wait = wait.Round(time.Second); {
 	case unrest != "":
-		return round, "waits: " + unrest
+		return round, "waiting: " + unrest
 	case round.Number != 0 || wait <= 0:
 		return round, "next"
 	case p.f.Balance.recent(p.now, p.v.Balance.Stopped):
-		return round, fmt.Sprintf("in %s, or by BALANCE VGROUP; stopped as %s", wait, p.v.Balance.Why)
+		return round, fmt.Sprintf("in %s, or by BALANCE VGROUP; stopped because %s", wait, p.v.Balance.Why)
 	}
 	return round, fmt.Sprintf("in %s, or by BALANCE VGROUP", wait)
 }
@@ -301,13 +301,13 @@ func (p *planner) whyEmpty() string {
 	var loads []string
 	for _, n := range hosts {
 		if p.v.Drained(n) {
-			return fmt.Sprintf("dnode %d is drained, and holds nothing that has another place", n)
+			return fmt.Sprintf("dnode %d is drained and has no replicas that can be moved elsewhere", n)
 		}
 		load := fmt.Sprintf("dnode %d %.0f%%", n, 100*p.layout().Load(n))
 		if !p.f.disk(n).Takes(0) {
-			load += " (no room)"
+			load += " (low disk space)"
 		}
 		loads = append(loads, load)
 	}
-	return "no move makes the load more even: " + strings.Join(loads, ", ")
+	return "no move improves the load balance: " + strings.Join(loads, ", ")
 }

@@ -35,7 +35,7 @@ func (p *planner) restoreDnodes() {
 			p.do(Decide{KeepDnode{Dnode: d.ID}})
 			continue
 		}
-		p.tasks = append(p.tasks, Task{Dnode: d.ID, What: taskRestore, Waiting: "an empty directory is to report from " + d.EndPoint})
+		p.tasks = append(p.tasks, Task{Dnode: d.ID, What: taskRestore, Waiting: "waiting for a host with an empty directory to report from " + d.EndPoint})
 	}
 }
 
@@ -112,7 +112,7 @@ func (p *planner) unremovable(d Dnode) string {
 		}
 	}
 	if others < 2 {
-		return "no two other hosts are there to hold its replicas"
+		return "fewer than two other hosts are available to hold its replicas"
 	}
 	for _, g := range p.v.Groups {
 		m, on := g.at(d.ID)
@@ -120,14 +120,14 @@ func (p *planner) unremovable(d Dnode) string {
 			continue
 		}
 		if others < p.v.wanted(g) {
-			return fmt.Sprintf("its replica of vgroup %d has no place to go", g.ID)
+			return fmt.Sprintf("its replica of vgroup %d cannot be moved to another host", g.ID)
 		}
 		if _, _, led := p.f.leader(p.now, p.v, g); !led {
 			return p.v.masterless(g.ID) + " without it"
 		}
 	}
 	if p.v.dispensable(d) != nil {
-		return "the other hosts are too few for the replicas that a database is to have"
+		return "too few hosts would remain for the REPLICA setting of a database"
 	}
 	return ""
 }
@@ -171,14 +171,14 @@ func (p *planner) handAway(g Group, leads map[id.Host]int) (waiting string) {
 	line, from, _ := p.f.leader(p.now, p.v, g)
 	fit := slices.DeleteFunc(g.Data(), func(m Member) bool { return m.Dnode == from.ID || !p.relieves(line, m) })
 	if len(fit) == 0 || line.Feed > consensus.FeedShut {
-		return fmt.Sprintf("no other replica is in sync and on a host that is well: tnode safe %d says more", from.ID)
+		return fmt.Sprintf("no other replica is in sync on a healthy host: run tnode safe %d for details", from.ID)
 	}
 	to := slices.MinFunc(fit, func(a, b Member) int { return leads[a.Dnode] - leads[b.Dnode] })
 	leads[to.Dnode]++
 	if p.now.Sub(p.f.Transferred[g.ID]) >= drainRetry {
 		p.do(Transfer{Group: g.ID, Leader: from.UUID, To: to.Replica})
 	}
-	return fmt.Sprintf("dnode %d is to take it over", to.Dnode)
+	return fmt.Sprintf("waiting for dnode %d to become master", to.Dnode)
 }
 
 // relieves reports whether m can take over leadership and keep it.
@@ -191,7 +191,7 @@ func (p *planner) relieves(line GroupReport, m Member) bool {
 // A healthy dnode that is being dropped is evacuated at the same throttled rate as balancing. The
 // throttle does not apply to a group with a missing replica or an offline host.
 
-const awaitsItsTurn = "vgroups leave a dnode that is well one at a time, with a pause after each"
+const awaitsItsTurn = "vgroups are moved off a healthy dnode one at a time, with a pause after each"
 
 // unhurried reports whether a vgroup has all t replicas and needs another only because a dnode is
 // being dropped.

@@ -32,7 +32,7 @@ func (p *planner) members(g Group) {
 		p.unneeded(g, line)
 	case !differs:
 	case !p.carried(want):
-		p.task(g, "change members", "too few of the members that vote then answer now")
+		p.task(g, "change members", "too few voters of the new configuration are reachable")
 	default:
 		p.task(g, "change members", "")
 		p.do(Change{Group: g.ID, Leader: host.UUID, Change: change})
@@ -49,7 +49,7 @@ func (p *planner) unneeded(g Group, line GroupReport) {
 			continue
 		}
 		if !p.calm(g) || !p.retired(g, m) {
-			p.task(g, "remove replica", "the arbitrator %s is to forget it", p.v.at(m.UUID))
+			p.task(g, "remove replica", "waiting for the arbitrator %s to remove its record", p.v.at(m.UUID))
 			return
 		}
 		p.do(Decide{ForgetMember{Group: g.ID, Replica: m.Replica}})
@@ -85,7 +85,7 @@ func (p *planner) headless(g Group) {
 	data := g.Data()
 	switch {
 	case !p.v.InTrash(g.ID) && !slices.ContainsFunc(data, func(m Member) bool { return !m.Joining && !p.v.gone(m) }):
-		p.task(g, "change members", "every replica of vgroup %d was in a directory that was given up: keep that directory, its rows are nowhere else. The other vgroups of %s still serve: copy their rows before you DROP DATABASE", g.ID, g.Database)
+		p.task(g, "change members", "every replica of vgroup %d was in an abandoned data directory: keep that directory, it has the only copy of the rows. The other vgroups of %s are still available: copy their rows before you run DROP DATABASE", g.ID, g.Database)
 	case slices.ContainsFunc(g.Members, func(m Member) bool { return m.Joining || m.Leaving || p.v.departs(m) }):
 		p.task(g, "change members", "%s", p.v.masterless(g.ID))
 	}
@@ -138,7 +138,7 @@ func (p *planner) takeBack(g Group, line GroupReport, leader Dnode, t int) bool 
 			continue
 		}
 		if !p.calm(g) {
-			p.task(g, "remove replica", "replica %d was to join and is taken back in a moment", m.Replica)
+			p.task(g, "remove replica", "canceling the addition of replica %d", m.Replica)
 			return true
 		}
 		if _, known := line.member(m.Replica); known {
@@ -169,12 +169,12 @@ func (p *planner) clear(g Group) bool {
 		}
 		for _, other := range p.staying(g) {
 			if !other.Joining && !p.appliedRemoval(g, other, m) {
-				p.task(g, "remove replica", "dnode %d is to apply the change", other.Dnode)
+				p.task(g, "remove replica", "waiting for dnode %d to apply the change", other.Dnode)
 				return true
 			}
 		}
 		if m.Witness && !p.retired(g, m) {
-			p.task(g, "remove replica", "the arbitrator %s is to forget it", p.v.at(m.UUID))
+			p.task(g, "remove replica", "waiting for the arbitrator %s to remove its record", p.v.at(m.UUID))
 			continue
 		}
 		p.do(Decide{ForgetMember{Group: g.ID, Replica: m.Replica}})
@@ -234,7 +234,7 @@ func (p *planner) follow(endPoint string) {
 	if known := p.v.Arbitrator; endPoint != "" && endPoint != known.EndPoint {
 		a, ok := p.f.Asked[endPoint]
 		if !ok || p.now.Sub(a.At) > quietIntervals*p.f.Interval {
-			p.tasks = append(p.tasks, Task{What: "change arbitrator", Waiting: "the arbitrator " + endPoint + " does not answer"})
+			p.tasks = append(p.tasks, Task{What: "change arbitrator", Waiting: "the arbitrator " + endPoint + " is unreachable"})
 			p.do(Ask{endPoint})
 			return
 		}
@@ -248,7 +248,7 @@ func (p *planner) follow(endPoint string) {
 func (p *planner) witness(g Group) (Member, bool) {
 	arb := p.v.Arbitrator
 	if arb.UUID.IsZero() {
-		p.task(g, "add arbitrator", "the arbitrator %s has never answered", arb.EndPoint)
+		p.task(g, "add arbitrator", "the arbitrator %s has never responded", arb.EndPoint)
 		return Member{}, false
 	}
 	w, has := g.Witness()
@@ -269,10 +269,10 @@ func (p *planner) witness(g Group) (Member, bool) {
 
 // enrol asks the arbitrator to enroll e and adds the task that waits for the confirmation.
 func (p *planner) enrol(g Group, what string, e Enrolment) {
-	p.task(g, what, "the arbitrator %s is to confirm", p.v.Arbitrator.EndPoint)
+	p.task(g, what, "waiting for the arbitrator %s to confirm", p.v.Arbitrator.EndPoint)
 	if p.f.NoRoom[e] {
 		t := &p.tasks[len(p.tasks)-1]
-		t.NoRoom, t.Waiting = true, fmt.Sprintf("the arbitrator %s has no room for it: tarbitrator status there says what to do", p.v.Arbitrator.EndPoint)
+		t.NoRoom, t.Waiting = true, fmt.Sprintf("the arbitrator %s is full: run tarbitrator status on its machine for the remedy", p.v.Arbitrator.EndPoint)
 	}
 	p.do(Enroll{Enrolment: e})
 }

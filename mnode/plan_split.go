@@ -63,13 +63,13 @@ func (p *planner) split(db Database) (waits string) {
 	if s.Phase == Switched {
 		for _, n := range db.Groups {
 			if _, _, led := p.f.leader(p.now, p.v, *p.v.group(n)); !led {
-				return fmt.Sprintf("the new vgroup %d has no master: until it has, the old ones are kept", n)
+				return fmt.Sprintf("the new vgroup %d has no master: the old vgroups are kept until it has one", n)
 			}
 		}
 		if min(lasted, p.now.Sub(p.f.Began)) >= supersededFor {
 			step(NoSplit, "")
 		}
-		return fmt.Sprintf("%d new vgroups serve; the old ones are dropped after a minute", len(db.Groups))
+		return fmt.Sprintf("%d new vgroups are in service; the old ones are dropped after a minute", len(db.Groups))
 	}
 	if why := p.runsFull(db); why != "" {
 		step(NoSplit, why)
@@ -84,9 +84,9 @@ func (p *planner) split(db Database) (waits string) {
 		case final:
 			step(Switched, "")
 		case lasted > sealLimit:
-			step(Shipping, "the last changes took too long")
+			step(Shipping, "copying the final changes timed out")
 		}
-		return "clients wait while the last changes are shipped"
+		return "clients are blocked while the final changes are copied"
 	}
 	switch pause := sealLimit << min(s.Seals, sealDoublings); {
 	case unfit != "", behind != "":
@@ -94,9 +94,9 @@ func (p *planner) split(db Database) (waits string) {
 	case p.v.Drain != Drain{}:
 		return "a machine is drained: the switch waits for tnode undrain"
 	case p.v.defines(db.Name):
-		return "a statement about a super table is not finished"
+		return "a super table statement is still in progress"
 	case s.Seals > 0 && lasted < pause:
-		return fmt.Sprintf("try %d to switch was given up; the next follows %s after it", s.Seals, pause)
+		return fmt.Sprintf("switch attempt %d was aborted; retrying after %s", s.Seals, pause)
 	}
 	step(Sealed, "")
 	return ""
@@ -112,11 +112,11 @@ func (p *planner) shipped(db Database) (behind string, final bool) {
 		final = final && s.Final && s.Round == db.Split.Round
 		switch {
 		case s.Fault != "":
-			behind = fmt.Sprintf("vgroup %d tries again after: %s", n, s.Fault)
+			behind = fmt.Sprintf("vgroup %d is retrying after an error: %s", n, s.Fault)
 		case behind == "" && (s.Round != db.Split.Round || s.Took > ShortPass):
-			behind = fmt.Sprintf("vgroup %d, pass %d: %d of %d tables, %d MiB shipped", n, s.Pass, s.Done, s.Tables, s.Bytes>>20)
+			behind = fmt.Sprintf("vgroup %d, pass %d: %d of %d tables, %d MiB copied", n, s.Pass, s.Done, s.Tables, s.Bytes>>20)
 			if s.Took > ShortPass && s.Pass > 1 {
-				behind += fmt.Sprintf("; a pass takes %s, the switch needs one within %s", s.Took.Round(time.Millisecond), ShortPass)
+				behind += fmt.Sprintf("; a pass takes %s, and the switch requires at most %s", s.Took.Round(time.Millisecond), ShortPass)
 			}
 		}
 	}
@@ -136,10 +136,10 @@ func (p *planner) unfit(db Database) string {
 			return fmt.Sprintf("vgroup %d has no master yet", n)
 		}
 		if len(g.Data()) < p.v.wanted(g) {
-			return fmt.Sprintf("vgroup %d lacks a replica", n)
+			return fmt.Sprintf("vgroup %d is missing a replica", n)
 		}
 		if w, has := g.Witness(); len(g.Data())%2 == 0 && p.v.Arbitrator.EndPoint != "" && (!has || w.Joining || !p.arbitratorAnswers(w)) {
-			return fmt.Sprintf("vgroup %d lacks the arbitrator", n)
+			return fmt.Sprintf("vgroup %d has no available arbitrator", n)
 		}
 		for _, m := range g.Data() {
 			if m.Joining || !inSync(line, m) {
@@ -155,7 +155,7 @@ func (p *planner) unfit(db Database) string {
 func (v *View) sealsForGood(db Database) string {
 	const outlives = 3 // voters needed to survive one failure
 	if len(v.group(id.Mnode).Members) < outlives && len(v.group(db.Groups[0]).Members) >= outlives {
-		return "the metadata would not outlive the loss of a host, and the database would stand still with it: set numOfMnodes 3 on all hosts"
+		return "the mnode would not survive the loss of a host, which would also block the database: set numOfMnodes 3 on all hosts"
 	}
 	return ""
 }

@@ -70,7 +70,7 @@ func (p *planner) fill(g Group, t int) bool {
 	for _, d := range p.v.Live() {
 		again := p.again(g, d)
 		if again && !p.free(g, d) {
-			p.task(g, "add replica", "dnode %d is to report", d.ID)
+			p.task(g, "add replica", "waiting for dnode %d to report", d.ID)
 			return false // it has only just joined
 		}
 		if again {
@@ -84,10 +84,10 @@ func (p *planner) fill(g Group, t int) bool {
 	if len(hosts) == 0 {
 		if away := slices.IndexFunc(p.v.Live(), func(d Dnode) bool { return p.awaited(g, d) }); away >= 0 {
 			d := p.v.Live()[away]
-			p.task(g, "add replica", "dnode %d (%s) is away: group %d gets its replica there as soon as it is back", d.ID, d.EndPoint, g.ID)
+			p.task(g, "add replica", "dnode %d (%s) is offline: the replica of group %d will be added when it is back online", d.ID, d.EndPoint, g.ID)
 			return false
 		}
-		p.task(g, "add replica", "no other dnode is there for a replica of group %d: bring one back, or CREATE DNODE another; RESTORE DNODE is for one whose directory is lost for good", g.ID)
+		p.task(g, "add replica", "no other dnode is available for a replica of group %d: bring one back online, or add one with CREATE DNODE; use RESTORE DNODE only if a directory is permanently lost", g.ID)
 		return false
 	}
 	if p.unhurried(g, t) && !p.takeTurn() {
@@ -114,7 +114,7 @@ func (p *planner) voters(g Group, line GroupReport, leader Dnode, t int) (want [
 	led := func(m Member) bool { return m.UUID == leader.UUID }
 	if i := slices.IndexFunc(leave, led); i >= 0 { // R21: never remove the leader
 		if to, ok := p.successor(keep, line); ok {
-			p.task(g, "remove replica", "dnode %d is to hand group %d over", leader.ID, g.ID)
+			p.task(g, "remove replica", "waiting for dnode %d to transfer leadership of group %d", leader.ID, g.ID)
 			p.do(Transfer{Group: g.ID, Leader: leader.UUID, To: to.Replica})
 			return nil, false
 		}
@@ -220,10 +220,10 @@ func (p *planner) caughtUp(g Group, line GroupReport, leader Dnode, m Member) bo
 	status, known := line.member(m.Replica)
 	switch {
 	case !p.confirmed(g, m):
-		p.task(g, "add replica", "dnode %d is to create its replica", m.Dnode)
+		p.task(g, "add replica", "waiting for dnode %d to create its replica", m.Dnode)
 	case !known:
 		learner := consensus.Member{Replica: m.Replica, UUID: m.UUID, Learner: true}
-		p.task(g, "add replica", "dnode %d is to become a learner", m.Dnode)
+		p.task(g, "add replica", "waiting for dnode %d to become a learner", m.Dnode)
 		p.do(Change{Group: g.ID, Leader: leader.UUID, Change: consensus.Change{AddLearner: []consensus.Member{learner}}})
 	case status.CopyBytes > 0 && status.Match == 0:
 		p.task(g, "add replica", "dnode %d has %d%% of %d MB", m.Dnode, 100*status.CopyDone/status.CopyBytes, (status.CopyBytes+999_999)/1_000_000)

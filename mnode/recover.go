@@ -115,11 +115,11 @@ func (p *planner) align(d Definition) {
 func (v *View) renumbers(survivor id.Host, r Renumbered) error {
 	g := v.group(r.Group)
 	if g == nil {
-		return fmt.Errorf("group %d is not known", r.Group)
+		return fmt.Errorf("unknown group %d", r.Group)
 	}
 	mine := slices.ContainsFunc(g.Members, func(m Member) bool { return m.Replica == r.From && m.Dnode == survivor && !m.Witness })
 	if !mine || r.To < g.NextReplica {
-		return fmt.Errorf("replica %d of group %d can't become replica %d, next is %d", r.From, r.Group, r.To, g.NextReplica)
+		return fmt.Errorf("replica %d of group %d cannot become replica %d, next is %d", r.From, r.Group, r.To, g.NextReplica)
 	}
 	return nil
 }
@@ -133,7 +133,7 @@ const beyond = 1000
 func (v *View) Survive(directory id.UUID) (Recover, error) {
 	d, ok := v.DnodeOf(directory)
 	if !ok || d.Dropped {
-		return Recover{}, fmt.Errorf("the metadata knows no dnode with this directory (%s)", directory.Short())
+		return Recover{}, fmt.Errorf("the metadata has no dnode with this data directory (%s)", directory.Short())
 	}
 	c := Recover{Survivor: d.ID}
 	for _, g := range v.Groups {

@@ -161,7 +161,7 @@ func (c GrantRights) apply(v *View, _ time.Time) Result {
 	case u == nil:
 		return refuse(CodeInvalidUser, "Invalid user: %s", c.User)
 	case c.privileges() == 0, at.Table != "" && (at.Database == "" || c.Replicate), strings.ContainsRune(c.Database+c.Table, 0):
-		return refuse(CodeParameter, "Invalid parameters: a grant of nothing, or on %s", at)
+		return refuse(CodeParameter, "Invalid parameters: the grant has no privileges, or is not valid on %s", at)
 	case c.Database != "" && !known:
 		return refuse(CodeNoDatabase, "Database not exist: %s", c.Database)
 	case u.Super:
@@ -194,13 +194,13 @@ func (c RevokeRights) apply(v *View, now time.Time) Result {
 	case u == nil:
 		return refuse(CodeInvalidUser, "Invalid user: %s", c.User)
 	case u.Super:
-		return refuse(CodeInvalidUser, "Invalid user: %s is a super user and may do everything", c.User)
+		return refuse(CodeInvalidUser, "Invalid user: %s is a super user and always has all privileges", c.User)
 	}
 	from := Grant{Database: c.Database, Table: c.Table}
 	for _, g := range u.Grants {
 		wider := !g.within(from) && g.covers(c.Database, c.Table, c.Of)
 		if wider && g.allows()&c.privileges() != 0 {
-			return refuse(CodeConflict, "user %s would keep it through the grant on %s: revoke that, and grant what is to stay", c.User, g)
+			return refuse(CodeConflict, "user %s would keep the privilege through the grant on %s: revoke that grant, then grant the privileges to keep", c.User, g)
 		}
 	}
 	for i := range u.Grants {

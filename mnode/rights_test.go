@@ -165,7 +165,7 @@ func TestReplicatePrivilege(t *testing.T) {
 	c.refuses(GrantRights{"u", Grant{Database: "b", Table: "t", Replicate: true}}, "on b.t")
 	c.do(GrantRights{"u", Grant{Database: "b", Replicate: true}})
 	want("b", true, true, true)
-	c.refuses(RevokeRights{"u", Grant{Database: "b", Table: "t", Read: true}}, "would keep it")
+	c.refuses(RevokeRights{"u", Grant{Database: "b", Table: "t", Read: true}}, "would keep the privilege")
 
 	// The creator gets it, and must not read through it after REVOKE READ.
 	c.do(onFirstDnode("own", "u"))

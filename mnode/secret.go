@@ -32,9 +32,9 @@ type EndSecret struct{ Number uint32 }
 func (c ChangeSecret) apply(v *View, _ time.Time) Result {
 	switch now := &v.Cluster; {
 	case c.Secret == peer.Secret{}:
-		return refuse(CodeParameter, "Invalid parameters: a secret of zeros")
+		return refuse(CodeParameter, "Invalid parameters: the secret must not be all zeros")
 	case now.Former != peer.Secret{}:
-		return refuse(CodeConflict, "the secret is being changed already: SHOW TRANSACTIONS says whom that waits for")
+		return refuse(CodeConflict, "a secret change is already in progress: SHOW TRANSACTIONS shows what it is waiting for")
 	default:
 		now.Secret, now.Former = c.Secret, now.Secret
 		now.SecretNumber++
@@ -65,17 +65,17 @@ func (p *planner) secret() {
 			continue // it receives the new secret when it joins
 		}
 		if r, ok := p.f.Fresh(p.now, d.ID); !ok || r.UUID != d.UUID || r.Secret != c.SecretNumber {
-			wait("dnode %d has not heard of the new one: bring it back; if it is lost for good, RESTORE or DROP DNODE %d", d.ID, d.ID)
+			wait("dnode %d has not received the new secret: bring it back online; if it is permanently lost, run RESTORE or DROP DNODE %d", d.ID, d.ID)
 			return
 		}
 	}
 	// Wait even for an unused arbitrator: it must recognize the cluster when it is needed again.
 	if arb := p.v.Arbitrator; !arb.UUID.IsZero() && !p.arbitratorKnows() {
-		wait("the arbitrator %s has not heard of the new one: start it, or name another one with ALTER CLUSTER ARBITRATOR", arb.EndPoint)
+		wait("the arbitrator %s has not received the new secret: start it, or replace it with ALTER CLUSTER ARBITRATOR", arb.EndPoint)
 		return
 	}
 	if len(p.v.Former) > 0 {
-		wait("the cluster is leaving the arbitrator %s", p.v.Former[0].EndPoint)
+		wait("the former arbitrator %s is still being removed", p.v.Former[0].EndPoint)
 		return
 	}
 	p.do(Decide{EndSecret{Number: c.SecretNumber}})
@@ -115,7 +115,7 @@ func Proof(u id.UUID) string {
 func readProof(typed string) (digits string, err error) {
 	digits = strings.ToLower(strings.NewReplacer("-", "", " ", "", ":", "").Replace(typed))
 	if len(digits) < leastDigits || len(digits) > 2*len(id.UUID{}) || strings.Trim(digits, "0123456789abcdef") != "" {
-		return "", fail(CodeParameter, "Invalid parameters: PROOF '%s' is none: type it as the new host prints it, in its log and in tnode status there", typed)
+		return "", fail(CodeParameter, "Invalid parameters: PROOF '%s' is malformed: enter it as shown in the log of the new host, or by tnode status on that host", typed)
 	}
 	return digits, nil
 }
@@ -143,7 +143,7 @@ func Introduction(endPoint string, u id.UUID) string {
 func (d *Dnode) admits(u id.UUID, vouched bool) error {
 	switch {
 	case d.Proof != "" && !strings.HasPrefix(u.String(), d.Proof):
-		return fail(CodeRefused, "dnode %d is to be another directory than the one at %s: compare the proof there (%s) with the one that was typed", d.ID, d.EndPoint, Proof(u))
+		return fail(CodeRefused, "dnode %d expects a different directory than the one at %s: compare the proof of that host (%s) with the PROOF in the statement", d.ID, d.EndPoint, Proof(u))
 	case d.Proof == "" && !vouched:
 		return fail(CodeNoDnode, "dnode %d was created without the proof of its directory", d.ID)
 	}

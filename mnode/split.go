@@ -101,20 +101,20 @@ func (c SplitDatabase) check(v *View) (needed bool, err *Error) {
 	case !ok:
 		return false, fail(CodeNoDatabase, "Database not exist: %s", c.Name)
 	case db.Split.Filling() && c.Vgroups != len(db.Split.Groups):
-		return false, fail(CodeConflict, "Conflict transaction not completed: %s is on its way to %d vgroups; see SHOW TRANSACTIONS, and wait or KILL TRANSACTION", c.Name, len(db.Split.Groups))
+		return false, fail(CodeConflict, "Conflict transaction not completed: %s is being split into %d vgroups; see SHOW TRANSACTIONS, and wait or run KILL TRANSACTION", c.Name, len(db.Split.Groups))
 	case db.Split.Filling(), c.Vgroups == now:
 		return false, nil
 	case c.Vgroups < now || c.Vgroups%now != 0 || c.Vgroups > MaxVgroups:
 		return false, fail(CodeOptions, "Invalid database options: VGROUPS %d, want a multiple of the %d that %s has, up to %d", c.Vgroups, now, c.Name, MaxVgroups)
 	case db.Split.Phase == Switched:
-		return false, fail(CodeConflict, "Conflict transaction not completed: %s has just got new vgroups; type this again when SHOW TRANSACTIONS is empty", c.Name)
+		return false, fail(CodeConflict, "Conflict transaction not completed: %s has just been split; retry when SHOW TRANSACTIONS is empty", c.Name)
 	case !db.Ready:
 		return false, fail(CodeCreating, "Database in creating status: %s", c.Name)
 	case len(v.Groups)+c.Vgroups > maxGroups:
 		return false, fail(CodeOptions, "Invalid database options: too many vgroups")
 	}
 	if i := slices.IndexFunc(v.Databases, func(d Database) bool { return d.Split.Filling() }); i >= 0 { // two splits would count on the same disk space
-		return false, fail(CodeConflict, "Conflict transaction not completed: %s is getting more vgroups, and one database does at a time; see SHOW TRANSACTIONS", v.Databases[i].Name)
+		return false, fail(CodeConflict, "Conflict transaction not completed: %s is being split, and only one database can be split at a time; see SHOW TRANSACTIONS", v.Databases[i].Name)
 	}
 	return true, nil
 }
@@ -156,7 +156,7 @@ func (c StepSplit) apply(v *View, now time.Time) Result {
 			}
 		}
 	default:
-		return refuse(CodeConflict, "the split of %s can't go from phase %d to %d now", c.Name, from, c.To)
+		return refuse(CodeConflict, "the split of %s cannot go from phase %d to %d now", c.Name, from, c.To)
 	}
 	v.nextRound(db, c.To, now)
 	return Result{}
@@ -227,7 +227,7 @@ func (c SplitDatabase) place(v *View, f *Facts, hosts []id.Host) ([][]id.Host, e
 		}
 	}
 	if why != "" {
-		return nil, fail(CodeConflict, "Conflict transaction not completed: %s can't get more vgroups now: %s", c.Name, why)
+		return nil, fail(CodeConflict, "Conflict transaction not completed: %s cannot be split now: %s", c.Name, why)
 	}
 	p, parts := f.placer(v, hosts), uint64(c.Vgroups/len(db.Groups))
 	var shares []balance.Size
@@ -251,7 +251,7 @@ func (c SplitDatabase) place(v *View, f *Facts, hosts []id.Host) ([][]id.Host, e
 		share, gets := bytes[n]
 		need := share*3/2 + splitReserve(f.Hosts[n].Report.Room, p.load[n]) // headroom for uneven tables and compaction
 		if free := f.Hosts[n].Report.FreeBytes; gets && free > 0 && free < need {
-			return nil, fail(CodeConflict, "for the new vgroups of %s beside the old ones dnode %d needs %d MiB on its disk, and has %d: make room there or add a host, and type this again",
+			return nil, fail(CodeConflict, "not enough disk space to split %s: dnode %d needs %d MiB for the new vgroups and has %d MiB free: free up disk space there or add a host, then retry",
 				c.Name, n, need>>20, free>>20)
 		}
 	}
@@ -276,11 +276,11 @@ func (p *planner) runsFull(db Database) string {
 func (s *Master) logSplit(c StepSplit) {
 	switch {
 	case c.Why == "":
-		s.log.Info("split of a database goes on", "database", c.Name, "phase", c.To.String())
+		s.log.Info("database split changed phase", "database", c.Name, "phase", c.To.String())
 	case c.To == NoSplit:
-		s.log.Error("split of a database is called off: make room, and type ALTER DATABASE again", "database", c.Name, "reason", c.Why)
+		s.log.Error("database split canceled: provide more disk space or catalogMemory, then run ALTER DATABASE again", "database", c.Name, "reason", c.Why)
 	default:
-		s.log.Warn("switch to new vgroups is put off", "database", c.Name, "reason", c.Why)
+		s.log.Warn("switch to new vgroups postponed", "database", c.Name, "reason", c.Why)
 	}
 }
 

@@ -181,14 +181,14 @@ func TestSplitIsRefused(t *testing.T) {
 	w.reconcile()
 	want(4, "<nil>")
 	want(4, "<nil>")
-	want(8, "on its way to 4")
+	want(8, "being split into 4")
 	w.reach(Switched, nil)
 	if w.commit(Kill{w.d().Split.Epoch}).Err == nil {
 		t.Error("it is called off after the switch")
 	}
 	w.now = w.now.Add(supersededFor - 2*time.Second)
 	w.rounds(1, nil)
-	want(8, "has just got new vgroups")
+	want(8, "has just been split")
 }
 
 // New vgroups that began without the arbitrator do not take over before they have its vote.

@@ -63,14 +63,14 @@ func (v *View) check() error {
 		!rising(v.Groups, func(a, b Group) int { return cmp.Compare(a.ID, b.ID) }) ||
 		!rising(v.Pipes, func(a, b Pipe) int { return cmp.Compare(a.Name, b.Name) }) ||
 		!rising(v.Definitions, func(a, b Definition) int { return cmp.Compare(a.Number, b.Number) }) {
-		return errors.New("not in order")
+		return errors.New("entries are not sorted")
 	}
 	if slices.ContainsFunc(v.Pipes, func(p Pipe) bool { return len(p.Sink.URLs) == 0 }) {
 		return errors.New("a pipe has no sink")
 	}
 	for _, u := range v.Users {
 		if !rising(u.Grants, compareGrants) {
-			return fmt.Errorf("grants of user %s: not in order", u.Name)
+			return fmt.Errorf("grants of user %s: not sorted", u.Name)
 		}
 	}
 	for _, d := range v.Dnodes {
@@ -90,13 +90,13 @@ func (v *View) check() error {
 	}
 	for _, d := range v.Definitions {
 		if db, ok := v.Database(d.Database); !ok || d.First < 0 || d.First >= len(db.Groups) || d.Number > v.LastDefinition {
-			return fmt.Errorf("definition %d of %s.%s fits no database, the last is %d", d.Number, d.Database, d.Table, v.LastDefinition)
+			return fmt.Errorf("definition %d of %s.%s matches no database, last definition is %d", d.Number, d.Database, d.Table, v.LastDefinition)
 		}
 	}
 	databases := slices.Clone(v.Databases)
 	for _, t := range v.Trash {
 		if slices.ContainsFunc(t.Definitions, func(d Definition) bool { return d.First < 0 || d.First >= len(t.Groups) }) {
-			return fmt.Errorf("a definition does not fit the dropped database %s", t.Name)
+			return fmt.Errorf("a definition does not match the dropped database %s", t.Name)
 		}
 		databases = append(databases, t.Database)
 	}
@@ -109,7 +109,7 @@ func (v *View) check() error {
 		}
 		for _, n := range slices.Concat(db.Groups, db.Split.Groups) {
 			if g, ok := v.Group(n); !ok || g.Database != db.Name {
-				return fmt.Errorf("database %s: group %d is not its own", db.Name, n)
+				return fmt.Errorf("database %s: group %d does not belong to it", db.Name, n)
 			}
 		}
 	}
@@ -221,7 +221,7 @@ func (c *incoming) Close() error  { return nil }
 // Write implements consensus.Copy.
 func (c *incoming) Write(piece, next []byte) error {
 	if len(c.encoded)+len(piece) > checkfile.MaxBytes {
-		return fmt.Errorf("copy of metadata at entry %d: larger than %d bytes", c.index, checkfile.MaxBytes)
+		return fmt.Errorf("metadata snapshot at entry %d: larger than %d bytes", c.index, checkfile.MaxBytes)
 	}
 	c.encoded = append(c.encoded, piece...)
 	c.after = bytes.Clone(next)
@@ -231,18 +231,18 @@ func (c *incoming) Write(piece, next []byte) error {
 // Finish implements consensus.Copy.
 func (c *incoming) Finish(_ context.Context, digest []byte) error {
 	if sum := sha256.Sum256(c.encoded); !bytes.Equal(sum[:], digest) {
-		return fmt.Errorf("copy of metadata at entry %d: it has digest %x, the original %x", c.index, sum, digest)
+		return fmt.Errorf("metadata snapshot at entry %d: checksum is %x, want %x", c.index, sum, digest)
 	}
 	v, err := DecodeView(c.encoded)
 	if err != nil {
-		return fmt.Errorf("copy of metadata at entry %d: %w", c.index, err)
+		return fmt.Errorf("metadata snapshot at entry %d: %w", c.index, err)
 	}
 	if v.Index > c.index {
-		return fmt.Errorf("copy of metadata at entry %d: it holds entry %d", c.index, v.Index)
+		return fmt.Errorf("metadata snapshot at entry %d: contains later entry %d", c.index, v.Index)
 	}
 	v.Index = c.index // the entries in between contain no commands
 	if err := save(c.m.copyPath(c.index), v); err != nil {
-		return fmt.Errorf("copy of metadata at entry %d: %w", c.index, err)
+		return fmt.Errorf("metadata snapshot at entry %d: %w", c.index, err)
 	}
 	return nil
 }
@@ -258,7 +258,7 @@ func (m *Mnode) Install(index id.Index) error {
 		v, err = load(m.dir)
 	}
 	if err != nil {
-		return fmt.Errorf("install metadata of entry %d: %w (the log goes on behind it: restart this host, and if that does not help the replica must be replaced)", index, err)
+		return fmt.Errorf("install metadata snapshot at entry %d: %w (the WAL already continues from it: restart this host; if that does not help, replace the replica)", index, err)
 	}
 	m.saved.Store(uint64(v.Index))
 	m.publish(v)

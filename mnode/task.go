@@ -92,7 +92,7 @@ func (s *Master) keepTasks(now time.Time, tasks []Task) {
 			if t.What == taskRemove {
 				say = s.log.Error
 			}
-			say("cluster change under way", "what", t.What, "group", t.Group, "host", t.Dnode, "waits", t.Waiting)
+			say("cluster change in progress", "task", t.What, "group", t.Group, "host", t.Dnode, "reason", t.Waiting)
 		}
 		s.logged[key] = was
 	}
@@ -100,7 +100,7 @@ func (s *Master) keepTasks(now time.Time, tasks []Task) {
 		if !open[key] {
 			delete(s.logged, key)
 			if was.waiting != "" {
-				s.log.Info("cluster change done", "what", key)
+				s.log.Info("cluster change done", "task", key)
 			}
 		}
 	}

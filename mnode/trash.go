@@ -82,7 +82,7 @@ func (v *View) trashed(name string, dropped int64) int {
 
 // NotInTrash returns the error for an UNDROP or PURGE of a database that is not in the trash.
 func NotInTrash(name string) *Error {
-	return fail(CodeNoDatabase, "Database not exist: no such dropped database %s is kept: see SHOW DROPPED DATABASES", name)
+	return fail(CodeNoDatabase, "Database not exist: no matching dropped database %s is in the trash: see SHOW DROPPED DATABASES", name)
 }
 
 func (c UndropDatabase) apply(v *View, now time.Time) Result {
@@ -94,7 +94,7 @@ func (c UndropDatabase) apply(v *View, now time.Time) Result {
 		return refuseWith(err)
 	}
 	if _, taken := v.Database(c.As); taken {
-		return refuse(CodeDatabaseExists, "Database already exists: %s; put the dropped one beside it: UNDROP DATABASE %s AS %s_old", c.As, c.Name, c.As)
+		return refuse(CodeDatabaseExists, "Database already exists: %s; restore the dropped database under another name: UNDROP DATABASE %s AS %s_old", c.As, c.Name, c.As)
 	}
 	t := v.Trash[i]
 	v.Trash = slices.Delete(v.Trash, i, i+1)
@@ -153,7 +153,7 @@ func (v *View) DatabaseOf(g Group) (Database, bool) {
 // trash, so for those it also explains how to end the wait.
 func (v *View) masterless(g id.Group) string {
 	if t := v.trashedWith(g); t != nil {
-		return fmt.Sprintf("group %d of the dropped database %s (if nobody will want it back type PURGE DATABASE %[2]s ID %d) has no master", g, t.Name, t.Dropped)
+		return fmt.Sprintf("group %d of the dropped database %s (if it is no longer needed, run PURGE DATABASE %[2]s ID %d) has no master", g, t.Name, t.Dropped)
 	}
 	return fmt.Sprintf("group %d has no master", g)
 }
@@ -161,6 +161,6 @@ func (v *View) masterless(g id.Group) string {
 // needs returns the error for dropping or restoring a dnode that t depends on. The message includes
 // the ID of the drop, because a live database may have the same name.
 func (t *Trashed) needs(n id.Host) *Error {
-	return fail(CodeConflict, "dnode %d is needed for the dropped database %s, which is kept until %s: wait, or if nobody will want it back type PURGE DATABASE %s ID %d",
+	return fail(CodeConflict, "dnode %d is needed for the dropped database %s, which is kept until %s: wait, or if it is no longer needed, run PURGE DATABASE %s ID %d",
 		n, t.Name, time.UnixMilli(t.Until).UTC().Format(time.RFC3339), t.Name, t.Dropped)
 }

@@ -57,7 +57,7 @@ func (c AlterUser) apply(v *View, _ time.Time) Result {
 		return refuse(CodeInvalidUser, "Invalid user: %s", c.Name)
 	}
 	if u.Super && c.Account != (Account{}) {
-		return refuse(CodeInvalidUser, "Invalid user: %s is a super user, who may always do everything", c.Name)
+		return refuse(CodeInvalidUser, "Invalid user: %s is a super user and always has all privileges", c.Name)
 	}
 	if c.Hash != "" {
 		if _, err := parseHash(c.Hash); err != nil {
@@ -78,7 +78,7 @@ func (c DropUser) apply(v *View, now time.Time) Result {
 	case i < 0:
 		return refuse(CodeInvalidUser, "Invalid user: %s", c.Name)
 	case v.Users[i].Super:
-		return refuse(CodeInvalidUser, "Invalid user: %s can't be dropped", c.Name)
+		return refuse(CodeInvalidUser, "Invalid user: %s cannot be dropped", c.Name)
 	}
 	v.withdraw(v.Users[i], Grant{}, now)
 	v.Users = slices.Delete(v.Users, i, i+1)
@@ -156,7 +156,7 @@ func parseHash(s string) (hash, error) {
 		return h, fmt.Errorf("password hash: salt of %d and key of %d bytes are too short", len(h.salt), len(h.key))
 	}
 	if h.String() != s {
-		return h, errors.New("password hash: something stands in it that belongs to none")
+		return h, errors.New("password hash: not in canonical form")
 	}
 	return h, nil
 }

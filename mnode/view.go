@@ -350,7 +350,7 @@ func needs(c Command) level.Level {
 // propose appends c to the log. It rejects c if the cluster's feature level is too low for it.
 func (s *Master) propose(ctx context.Context, request Request, c Command) (Result, error) {
 	if now, need := s.mnode.View().Level, needs(c); !now.Has(need) {
-		return refuse(CodeConflict, "not before all hosts run the new version: this needs level %d, and the cluster has %d; SHOW TRANSACTIONS says whom that waits for", need, now), nil
+		return refuse(CodeConflict, "all hosts must be upgraded first: this requires feature level %d, and the cluster is at level %d; SHOW TRANSACTIONS shows the blocking host", need, now), nil
 	}
 	return propose(ctx, s.executor, Envelope{Request: request, At: s.timeOf(c).UTC(), Command: c})
 }
@@ -380,7 +380,7 @@ func (p *planner) level() {
 		case !away && (!ok || r.UUID != d.UUID): // a report is expected shortly
 			next = level.None
 		case away:
-			next, waits = level.None, fmt.Sprintf("dnode %d is away: bring it back; if it is lost for good, RESTORE or DROP DNODE %d", d.ID, d.ID)
+			next, waits = level.None, fmt.Sprintf("dnode %d is offline: bring it back online; if it is permanently lost, run RESTORE or DROP DNODE %d", d.ID, d.ID)
 		case r.Level < next:
 			next, waits = r.Level, fmt.Sprintf("dnode %d runs an older version: %s", d.ID, r.Version)
 		}
@@ -393,7 +393,7 @@ func (p *planner) level() {
 }
 
 // olderProgram is the offline reason for a dnode whose binary is below the cluster's feature level.
-const olderProgram = "its program is too old: install the version that the other hosts run"
+const olderProgram = "its tnode version is too old: install the version that the other hosts run"
 
 // tooOld returns an error if a host's feature level is below the cluster's. It logs the rejection
 // only once, until the host has been upgraded.
@@ -407,7 +407,7 @@ func (s *Master) tooOld(endPoint string, reads level.Level) *Error {
 		return nil
 	}
 	if !said {
-		s.log.Error("a host is not let in: "+olderProgram+", and start it again", "end_point", endPoint, "reads_level", reads, "cluster_level", now)
+		s.log.Error("host rejected: "+olderProgram+", and restart it", "end_point", endPoint, "host_level", reads, "cluster_level", now)
 	}
-	return fail(CodeRefused, "the program at %s is too old: it reads level %d, and the cluster has level %d; install the version that the other hosts run, and start it again", endPoint, reads, now)
+	return fail(CodeRefused, "tnode at %s is too old: it supports feature level %d, and the cluster is at level %d; install the version that the other hosts run, and restart it", endPoint, reads, now)
 }

@@ -79,7 +79,7 @@ func (a *alarms) run(ctx context.Context) error {
 // say logs that an alarm was raised or cleared.
 func (a *alarms) say(now time.Time, c alarm.Change) {
 	if !c.Raised {
-		a.log.Info("alarm cleared", "code", c.Code, "object", c.Object, "took", now.Sub(c.Since).Round(time.Second))
+		a.log.Info("alarm cleared", "code", c.Code, "object", c.Object, "duration", now.Sub(c.Since).Round(time.Second))
 		return
 	}
 	log := a.log.Info
@@ -89,19 +89,19 @@ func (a *alarms) say(now time.Time, c alarm.Change) {
 	case alarm.Warning:
 		log = a.log.Warn
 	}
-	log("alarm raised", "code", c.Code, "object", c.Object, "what", c.What, "next", c.Next)
+	log("alarm raised", "code", c.Code, "object", c.Object, "detail", c.What, "action", c.Next)
 }
 
 // collect writes the alarms as metrics.
 func (a *alarms) collect(t *api.MetricText) {
 	list := a.Alarms()
-	t.Family("tnode_alarm", "gauge", "1 for each alarm that holds; docs/operate/alerts.md explains the codes.")
+	t.Family("tnode_alarm", "gauge", "1 for each active alarm; docs/operate/alerts.md explains the codes.")
 	count := map[alarm.Level]int{}
 	for _, x := range list {
 		count[x.Level]++
 		t.Sample(1, "code", string(x.Code), "level", x.Level.String(), "object", x.Object)
 	}
-	t.Family("tnode_alarms", "gauge", "Alarms that hold, by level.")
+	t.Family("tnode_alarms", "gauge", "Active alarms, by level.")
 	for _, level := range []alarm.Level{alarm.Critical, alarm.Warning, alarm.Notice} {
 		t.Sample(float64(count[level]), "level", level.String())
 	}
@@ -114,7 +114,7 @@ func (n *Node) findings() ([]alarm.Finding, consensus.Mode) {
 	case host.OldCopy:
 		return []alarm.Finding{{Code: alarm.OldCopy, Object: n.name(), What: r.What, Next: r.Next}}, consensus.ModeUnknown
 	case host.Dropped:
-		return []alarm.Finding{{Code: alarm.HostRemoved, Object: n.name(), What: r.What, Next: "do as that says: until then this host serves nobody"}}, consensus.ModeUnknown
+		return []alarm.Finding{{Code: alarm.HostRemoved, Object: n.name(), What: r.What, Next: "follow the instructions in the alarm text: until then this host does not serve clients"}}, consensus.ModeUnknown
 	}
 	o := n.host.Overview()
 	return append(o.Findings(), backupFindings(o.View.Databases, n.config.BackupMaxAge, time.Now())...), o.Mode()
@@ -142,15 +142,15 @@ func (n *Node) ownFindings() []alarm.Finding {
 	}
 	if n.groups.DiskHung() > 0 {
 		found = append(found, alarm.Finding{
-			Code: alarm.DiskHung, Object: n.name(), What: "its disk does not answer: the log of " + n.config.DataDir + " can't be synced",
-			Next: "look at dmesg and at the storage behind it; if it never answers and the other host is well, kill this one: the other serves on",
+			Code: alarm.DiskHung, Object: n.name(), What: "its disk is not responding: the WAL in " + n.config.DataDir + " cannot be synced",
+			Next: "check dmesg and the underlying storage; if the disk does not recover and the other host is healthy, kill this one: the other continues to serve",
 		})
 	}
 	if n.groups.WitnessTooFar() {
 		found = append(found, alarm.Finding{
 			Code: alarm.ArbitratorFar, Object: "arbitrator",
-			What: "its answers take more than a second to " + n.name() + ": it can't be counted on there when the other host dies",
-			Next: "look at the network between them, and at the load of the arbitrator's machine; or run tarbitrator on a nearer one",
+			What: "its responses take more than a second to reach " + n.name() + ": failover to that host is unreliable",
+			Next: "check the network between them and the load on the arbitrator's machine, or run tarbitrator on a closer machine",
 		})
 	}
 	return found
@@ -253,11 +253,11 @@ func (t *teller) tell(ctx context.Context, l *alarm.Ledger, raised []alarm.Alarm
 		if t.trouble.Load() == nil {
 			why := err.Error()
 			t.trouble.Store(&why)
-			t.log.Error("nobody was told of an alarm: alertCommand failed, and is tried again", "command", t.command, "code", next[0].Code, "err", err, "output", output)
+			t.log.Error("alert not sent: alertCommand failed; retrying", "command", t.command, "code", next[0].Code, "err", err, "output", output)
 		}
 	default:
 		l.Done(next)
-		t.log.Info("people were told", "code", next[0].Code, "object", objects(next), "raised", next[0].Raised)
+		t.log.Info("alert sent", "code", next[0].Code, "object", objects(next), "raised", next[0].Raised)
 	}
 	return true
 }
@@ -266,14 +266,14 @@ func (t *teller) tell(ctx context.Context, l *alarm.Ledger, raised []alarm.Alarm
 // problem shows before the host has to send an alert.
 func (t *teller) check() {
 	if err := unix.Access(string(t.command), unix.X_OK); err != nil {
-		why := "can't be run: " + err.Error()
+		why := "cannot be run: " + err.Error()
 		if was := t.trouble.Swap(&why); was == nil {
-			t.log.Error("nobody will be told of alarms: alertCommand can't be run", "command", t.command, "err", err)
+			t.log.Error("alerts cannot be sent: alertCommand cannot be run", "command", t.command, "err", err)
 		}
 		return
 	}
 	if !t.ledger.Owes() && !t.alone.Owes() && t.trouble.Swap(nil) != nil {
-		t.log.Info("no alarm waits for alertCommand any more", "command", t.command)
+		t.log.Info("alertCommand problem cleared; no alerts are pending", "command", t.command)
 	}
 }
 
@@ -284,8 +284,8 @@ func (t *teller) findings(host string) []alarm.Finding {
 		return nil
 	}
 	return []alarm.Finding{{
-		Code: alarm.AlertFails, Object: host, What: "nobody is told of alarms by this host: alertCommand " + string(t.command) + " " + *why,
-		Next: "look at the log of that host, and run the program by hand as the user of tnode",
+		Code: alarm.AlertFails, Object: host, What: "this host cannot send alerts: alertCommand " + string(t.command) + " " + *why,
+		Next: "check the log of that host, and run the command manually as the user that runs tnode",
 	}}
 }
 
@@ -322,7 +322,7 @@ func newMessage(changes []alarm.Change, from id.Host) message {
 	c := changes[0]
 	m := message{
 		State: "cleared", Code: string(c.Code), Object: plain(objects(changes)), Level: c.Level.String(), Since: c.Since.UTC().Truncate(time.Second),
-		Text: "it is over", Next: "nothing", From: name(from),
+		Text: "the alarm has cleared", Next: "nothing", From: name(from),
 	}
 	if c.Raised {
 		m.State, m.Text, m.Next = "raised", plain(c.What), plain(c.Next)
@@ -365,7 +365,7 @@ func (m message) environment() []string {
 
 // String returns the message as readable text.
 func (m message) String() string {
-	return fmt.Sprintf("%s\n\n%s\nWhat to do: %s\n\nSince %s. Told by %s.\n", m.Subject, m.Text, m.Next, m.Since.Format(time.RFC3339), m.From)
+	return fmt.Sprintf("%s\n\n%s\nWhat to do: %s\n\nSince %s. Sent by %s.\n", m.Subject, m.Text, m.Next, m.Since.Format(time.RFC3339), m.From)
 }
 
 // run sends one notification for changes, which must share the same text. It returns the end of
@@ -390,7 +390,7 @@ func (c alertCommand) say(ctx context.Context, m message, within time.Duration) 
 	case errors.Is(err, exec.ErrWaitDelay): // the command succeeded but left a child running
 		err = nil
 	case ctx.Err() != nil:
-		err = fmt.Errorf("has not ended within %v", within)
+		err = fmt.Errorf("timed out after %v", within)
 	case err != nil:
 		err = fmt.Errorf("failed: %w", err)
 	}

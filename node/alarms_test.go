@@ -59,7 +59,7 @@ func TestAlarmsAreSaidOnce(t *testing.T) {
 		}
 		lines := strings.Split(strings.TrimSpace(log.String()), "\n")
 		if len(lines) != 2 || !strings.Contains(lines[0], `level=WARN msg="alarm raised" code=HOST_OFFLINE object="dnode 2"`) ||
-			!strings.Contains(lines[1], `level=INFO msg="alarm cleared" code=HOST_OFFLINE object="dnode 2" took=1h0m0s`) {
+			!strings.Contains(lines[1], `level=INFO msg="alarm cleared" code=HOST_OFFLINE object="dnode 2" duration=1h0m0s`) {
 			t.Errorf("the log says\n%s", log.String())
 		}
 		if len(a.Alarms()) != 0 {

@@ -54,7 +54,7 @@ func backupFindings(databases []mnode.Database, maxAge time.Duration, now time.T
 	}
 	return []alarm.Finding{{
 		Code: alarm.BackupOverdue, Object: "cluster",
-		What: "no complete backup within backupMaxAge of: " + strings.Join(overdue, ", "),
+		What: "no complete backup within backupMaxAge for: " + strings.Join(overdue, ", "),
 		Next: "find out why the scheduled backup fails (journalctl -u tnode-backup), then run tnode backup; see docs/operate/backup.md",
 	}}
 }
@@ -67,6 +67,6 @@ func (n *Node) collectBackups(t *api.MetricText) {
 		return
 	}
 	oldest := slices.MinFunc(databases, func(a, b mnode.Database) int { return a.BackedUp.Compare(b.BackedUp) })
-	t.Family("tnode_backup_end_time_seconds", "gauge", "When the least recently saved database was last backed up; 0: some database has no backup.")
+	t.Family("tnode_backup_end_time_seconds", "gauge", "Time of the last backup of the least recently backed up database; 0 if a database has no backup.")
 	t.Sample(float64(max(0, oldest.BackedUp.Unix())))
 }

@@ -125,9 +125,9 @@ func (c *clock) step(others []hlc.Reading, elapsed time.Duration) {
 	c.median.Store(&median)
 	switch by := median.Correction(own); {
 	case by != 0 && !c.doubted:
-		c.log.Warn("stamps do not follow the clock of this host: it has leapt, or the others show another time; run a time service on all machines", "ahead", -by.Round(time.Second))
+		c.log.Warn("HLC timestamps no longer follow the local clock, which has jumped or differs from the other clocks; run NTP on all machines", "ahead", -by.Round(time.Second))
 	case by == 0 && c.doubted:
-		c.log.Info("stamps follow the clock of this host again")
+		c.log.Info("HLC timestamps follow the local clock again")
 	}
 	c.doubted = median.Correction(own) != 0
 }
@@ -347,7 +347,7 @@ func Zone(c conf.Config) (*time.Location, error) {
 	}
 	zone, err := time.LoadLocation(c.Timezone)
 	if err != nil {
-		return nil, fmt.Errorf("timezone %s is not known (a name such as Europe/Berlin): %w", c.Timezone, err)
+		return nil, fmt.Errorf("unknown timezone %s (expected a name such as Europe/Berlin): %w", c.Timezone, err)
 	}
 	return zone, nil
 }

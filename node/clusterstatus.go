@@ -160,7 +160,7 @@ func diskReason(d host.DnodeRow) string {
 		case alarm.DiskFull:
 			return "disk full: see the alarms"
 		case alarm.DiskHung:
-			return "disk does not answer: look at its storage"
+			return "disk not responding: check its storage"
 		case alarm.DiskDamaged:
 			return "disk damaged: see the alarms"
 		}

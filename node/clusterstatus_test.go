@@ -147,7 +147,7 @@ func TestDescribe(t *testing.T) {
    "from": "dnode 2",
    "to": "dnode 1",
    "cause": "killed",
-   "info": "the process of dnode 2 ended without a word",
+   "info": "the process of dnode 2 exited unexpectedly",
    "ms": 130
   }
  ]

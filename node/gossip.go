@@ -88,7 +88,7 @@ func (g *gossip) Gone(u id.UUID) (since time.Time, why string) {
 	since, refuses := g.mu.refused[u]
 	g.mu.Unlock()
 	if refuses {
-		return since, "its process has ended"
+		return since, "its process has exited"
 	}
 	if m := g.heard.Load(); m != nil {
 		h := m.Host(u)
@@ -104,7 +104,7 @@ func (g *gossip) missed(h membership.Host) string {
 	switch start, linked := g.mu.starts[h.UUID]; {
 	case linked && start != h.Start: // h is a clone, which gossips until it is rejected
 	case h.State == membership.Silent:
-		return "it does not answer"
+		return "it is unreachable"
 	case h.State == membership.Left:
 		return "it was stopped"
 	}
@@ -130,7 +130,7 @@ func (g *gossip) linked(r peer.Remote, s peer.LinkState) {
 func (g *gossip) answer(context.Context, id.UUID, []byte) ([]byte, error) {
 	keys := g.keys.Load()
 	if keys == nil {
-		return nil, fmt.Errorf("this host does not gossip yet")
+		return nil, fmt.Errorf("gossip has not started on this host yet")
 	}
 	return json.Marshal(gossipPlace{Port: g.config.GossipPort, Print: keys.newest.Print()})
 }
@@ -158,7 +158,7 @@ func (n *Node) runGossip(ctx context.Context) error {
 		defer parts.Wait()
 	}
 	if err != nil && ctx.Err() == nil {
-		n.log.Error("gossip does not run: this host serves on without it, what SHOW DNODES says is older", "err", err)
+		n.log.Error("gossip failed; this host continues to serve, but SHOW DNODES may lag", "err", err)
 	}
 	<-ctx.Done()
 	return nil
@@ -236,7 +236,7 @@ func (g *gossip) keysOf(secret, former peer.Secret) *gossipKeys {
 // key are asked again.
 func (g *gossip) followKeys(m *membership.Gossip, keys *gossipKeys) {
 	if err := m.UseKeys(keys.newest, keys.others...); err != nil {
-		g.log.Error("the new key of gossip is not in use: what SHOW DNODES says is older", "err", err)
+		g.log.Error("switching to the new gossip key failed; SHOW DNODES may lag", "err", err)
 	}
 	if was := g.keys.Swap(keys); was.newest != keys.newest {
 		g.mu.Lock()
@@ -255,7 +255,7 @@ func (n *Node) askGossip(ctx context.Context, r peer.Remote) {
 	}
 	var place gossipPlace
 	if err := json.Unmarshal(reply, &place); err != nil {
-		n.log.Warn("a host does not say where it gossips", "host", r.Host, "err", err)
+		n.log.Warn("decoding a host's gossip port failed", "host", r.Host, "err", err)
 	}
 	n.gossip.noteAnswer(r, place)
 }
@@ -270,9 +270,9 @@ func (g *gossip) noteAnswer(r peer.Remote, place gossipPlace) {
 	g.wake.Ring()
 	switch {
 	case now.other && !was.other:
-		g.log.Warn("gossip: this host and another have different keys and do not hear each other: set the same gossipKey on all hosts, or on none", "host", r.Host, "addr", r.Addr)
+		g.log.Warn("gossip: key mismatch prevents gossip with another host; set the same gossipKey on all hosts, or on none", "host", r.Host, "addr", r.Addr)
 	case was.other && !now.other:
-		g.log.Info("gossip: the keys are the same again", "host", r.Host)
+		g.log.Info("gossip: keys match again", "host", r.Host)
 	}
 }
 

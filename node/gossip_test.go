@@ -76,7 +76,7 @@ func TestOtherKeyIsSaidOnce(t *testing.T) {
 		g.noteAnswer(r, gossipPlace{Port: 9, Print: key.Print()})
 	}
 	if lines := strings.Split(strings.TrimSpace(log.String()), "\n"); len(lines) != 2 ||
-		!strings.Contains(lines[0], "different keys") || !strings.Contains(lines[1], "same again") {
+		!strings.Contains(lines[0], "key mismatch") || !strings.Contains(lines[1], "keys match again") {
 		t.Errorf("the log says\n%s", &log)
 	}
 }
@@ -89,7 +89,7 @@ func TestGoneByConnection(t *testing.T) {
 	for _, step := range []struct {
 		state peer.LinkState
 		want  string
-	}{{peer.LinkUp, ""}, {peer.LinkDown, ""}, {peer.LinkRefused, "its process has ended"}, {peer.LinkUp, ""}} {
+	}{{peer.LinkUp, ""}, {peer.LinkDown, ""}, {peer.LinkRefused, "its process has exited"}, {peer.LinkUp, ""}} {
 		g.linked(r, step.state)
 		since, why := g.Gone(r.UUID)
 		if why != step.want || since.IsZero() != (why == "") {

@@ -43,12 +43,12 @@ func (l *layers) start(name string, run func(context.Context) error) {
 			return
 		}
 		if err == nil {
-			err = errors.New("ended by itself")
+			err = errors.New("exited unexpectedly")
 		}
 		select {
 		case l.failed <- fmt.Errorf("%s: %w", name, err):
 		default:
-			l.log.Error("part failed", "part", name, "err", err)
+			l.log.Error("component failed", "component", name, "err", err)
 		}
 	})
 	l.list = append(l.list, layer{name, stop})
@@ -130,7 +130,7 @@ func (n *Node) activity() string {
 			leads++
 		}
 	}
-	line := fmt.Sprintf("dnode %d serves: master of %d of its %d groups", n.host.Dnode(), leads, len(statuses))
+	line := fmt.Sprintf("dnode %d is serving: master of %d of its %d groups", n.host.Dnode(), leads, len(statuses))
 	if found := len(n.alarms.Alarms()); found > 0 {
 		line += fmt.Sprintf("; alarms: %d (tnode status)", found)
 	}

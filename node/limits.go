@@ -115,7 +115,7 @@ func clients(wanted int, log *slog.Logger) int {
 		return wanted
 	}
 	allowed := max(int(limit.Cur/2), leastClients)
-	log.Warn("few open files are allowed, so few clients may be connected at once: raise the limit (ulimit -n, LimitNOFILE of systemd)",
+	log.Warn("low open file limit reduces the number of client connections; raise it (ulimit -n, or LimitNOFILE in systemd)",
 		"open_files", limit.Cur, "clients", allowed, "wanted", wanted)
 	return allowed
 }

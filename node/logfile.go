@@ -35,7 +35,7 @@ func OpenLog(dir string) (l *LogFile, late bool, err error) {
 	l = &LogFile{path: filepath.Join(dir, logName)}
 	l.ready = sync.OnceValue(func() error {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
-			return fmt.Errorf("make logDir: %w", err)
+			return fmt.Errorf("create logDir: %w", err)
 		}
 		return l.open()
 	})

@@ -96,7 +96,7 @@ type Node struct {
 func Run(ctx context.Context, config Config, log *slog.Logger) error {
 	n := &Node{config: config, log: log, began: time.Now(), parts: newLayers(log, config.Flush), refused: make(chan refusal, 1)}
 	if err := n.open(); err != nil {
-		log.Error("this host does not start", "err", err)
+		log.Error("startup failed", "err", err)
 		n.close()
 		return err
 	}
@@ -108,10 +108,10 @@ func Run(ctx context.Context, config Config, log *slog.Logger) error {
 		err = n.serve(ctx)
 	}
 	if err != nil {
-		log.Error("this host stops", "err", err)
+		log.Error("stopping after an error", "err", err)
 	}
 	if !within(stopWithin, func() { n.shutDown(ctx) }) {
-		log.Error("parts do not stop, the process ends without them: nothing that was acknowledged is lost", "waited", stopWithin)
+		log.Error("shutdown timed out; exiting with components still running; no acknowledged write is lost", "waited", stopWithin)
 	}
 	return err
 }
@@ -144,7 +144,7 @@ func (n *Node) open() error {
 		return err
 	}
 	if n.socket, err = api.ListenSocket(c.DataDir); err != nil {
-		n.log.Warn("tools on this machine have to give a password: there is no socket for them", "err", err)
+		n.log.Warn("cannot listen on the local socket; tools on this machine need a password", "err", err)
 	}
 	fs, err := wal.DirFS(filepath.Join(c.DataDir, "wal"))
 	if err != nil {
@@ -171,7 +171,7 @@ func (n *Node) close() {
 	if n.socket != nil {
 		n.socket.Close()
 		if err := n.socket.Remove(); err != nil {
-			n.log.Info("the socket in the data directory stays there until the next start", "err", err)
+			n.log.Info("removing the local socket failed; it remains in the data directory until the next start", "err", err)
 		}
 	}
 	if n.gossip != nil {
@@ -179,7 +179,7 @@ func (n *Node) close() {
 	}
 	if n.wal != nil {
 		if err := n.wal.Close(); err != nil {
-			n.log.Error("the log did not close well", "err", err)
+			n.log.Error("closing the WAL failed", "err", err)
 		}
 	}
 	if n.record != nil {
@@ -246,7 +246,7 @@ func (n *Node) start() error {
 		return nil
 	}
 	n.space.look(n.space.measure()) // measure before the first row is accepted
-	n.parts.start("log", n.writer.Run)
+	n.parts.start("WAL", n.writer.Run)
 	n.parts.start("address book", n.book.run)
 	n.parts.start("network", n.runNet)
 	n.parts.start("lineages", func(ctx context.Context) error { return n.lineages.Run(ctx, n.wal.Changed, n.net.TellSequence) })
@@ -255,21 +255,21 @@ func (n *Node) start() error {
 	n.parts.start("groups", n.groups.Run)
 	n.parts.start("disk space", n.space.run)
 	n.parts.start("host", n.host.Run)
-	n.parts.start("disks of others", n.watchOthers)
+	n.parts.start("peer disk space", n.watchOthers)
 	n.parts.start("quotas", n.watchQuotas)
 	n.parts.start("orphans", n.deleteOrphans)
 	n.parts.start("keep", n.ageRows)
 	n.parts.start("last holder", n.last.run)
 	n.parts.start("scrub", n.scrubber.run)
 	n.parts.start("splitter", n.splitter.Run)
-	n.parts.start("held logs", n.watchHeldLogs)
+	n.parts.start("WAL retention", n.watchHeldLogs)
 	n.parts.start("pipes", n.streams.Run)
 	n.parts.start("purger", (&purger{now: n.guard.Now, trash: n.trash, room: n.space.room, purge: n.engine.Purge, log: n.log, dropGrace: n.config.DropGrace}).run)
 	n.parts.start("late drops", n.watchLateDrops)
-	n.parts.start("give way", n.giveWay)
+	n.parts.start("leader transfer", n.giveWay)
 	n.parts.start("gossip", n.runGossip)
 	n.parts.start("alarms", n.alarms.run)
-	n.parts.start("teller", n.teller.run)
+	n.parts.start("notifier", n.teller.run)
 	n.parts.start("http", n.runHTTP)
 	return nil
 }
@@ -399,7 +399,7 @@ func (n *Node) shutDown(ctx context.Context) {
 		n.parts.stopOnly("network")
 	} else if n.host != nil && !n.isOldCopy() {
 		if err := n.groups.HandOver(context.WithoutCancel(ctx)); err != nil {
-			n.log.Info("groups stay without a master until another host is back", "err", err)
+			n.log.Info("leader transfer failed at shutdown; some groups have no master until another host is back", "err", err)
 		}
 		n.last.say(n.log, n.nameOf)
 	}

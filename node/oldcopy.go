@@ -36,7 +36,7 @@ func (n *Node) noteRefusal(by peer.Remote, why string) {
 	if by.Host == 0 {
 		if in := n.letIn.Load(); in != nil && *in == by.UUID && peer.CauseOf(why) != peer.Abandoned {
 			n.unheeded.Do(func() {
-				n.log.Error("the arbitrator calls this directory an old copy, and has let it in before: it is not believed; look who runs it, and replace it if that is not you", "arbitrator", by.UUID.Short(), "why", why)
+				n.log.Error("ignoring the arbitrator's report of a stale data directory, because it admitted this process earlier; replace the arbitrator if you do not control it", "arbitrator", by.UUID.Short(), "reason", why)
 			})
 			return
 		}
@@ -64,9 +64,9 @@ func (n *Node) becomeOldCopy(r refusal) {
 	n.net.MarkOldCopy()
 	n.net.SetPeers(nil)
 	if err := n.record.MarkOldCopy(r.why, r.arbitrator); err != nil {
-		n.log.Error("the next start will not know that this directory is an old copy", "err", err)
+		n.log.Error("marking the data directory as stale failed; the mark will be missing at the next start", "err", err)
 	}
-	n.log.Error("this host has stopped: its data directory is an old copy", "text", n.host.Readiness().Err().Error())
+	n.log.Error("stopped serving: stale data directory", "text", n.host.Readiness().Err().Error())
 	n.parts.stopOnly("gossip", "host", "groups")
 }
 
@@ -78,15 +78,15 @@ func (n *Node) isOldCopy() bool { return n.host.Readiness().State == host.OldCop
 // whether the current one is lost.
 func oldCopyTexts(d id.Host, r refusal) (what, next string) {
 	if peer.CauseOf(r.why) == peer.Cloned {
-		return fmt.Sprintf("dnode %d runs on two machines, and this is the second (%s): it serves and votes nothing", d, r.why),
-			fmt.Sprintf("stop tnode here; if dnode %d is to be on this machine, stop the other one first, move what is in dataDir here aside and copy the directory from there", d)
+		return fmt.Sprintf("dnode %d runs on two machines, and this is the second (%s): it does not serve or vote", d, r.why),
+			fmt.Sprintf("stop tnode here; if dnode %d should run on this machine, stop the other one first, move the contents of dataDir here aside and copy the directory from there", d)
 	}
 	takeBack := ""
 	if !r.arbitrator.IsZero() { // an operator may override the arbitrator
-		takeBack = "; if you know that it is the true directory, and nothing newer is anywhere: tnode start --trust-directory"
+		takeBack = "; if you are sure that this directory is current and no newer data exists anywhere: tnode start --trust-directory"
 	}
-	return fmt.Sprintf("this directory is an old copy of dnode %d (%s): it serves and votes nothing", d, r.why),
-		fmt.Sprintf("stop tnode here and put the true directory back, from whatever disk or machine has it; only if it is lost for good, move what is in dataDir aside, start tnode and type RESTORE DNODE %d on another host%s", d, takeBack)
+	return fmt.Sprintf("this is a stale data directory of dnode %d (%s): it does not serve or vote", d, r.why),
+		fmt.Sprintf("stop tnode here and restore the current data directory from the disk or machine that has it; only if that is permanently lost, move the contents of dataDir aside, start tnode and run RESTORE DNODE %d on another host%s", d, takeBack)
 }
 
 // receive handles a frame from the network.
@@ -118,11 +118,11 @@ func (n *Node) linked(r peer.Remote, s peer.LinkState) {
 func (n *Node) startMarked(r refusal) {
 	n.host.BecomeOldCopy(oldCopyTexts(n.host.Dnode(), r))
 	n.net.MarkOldCopy()
-	n.log.Error("this host does not start: its data directory is an old copy", "text", n.host.Readiness().Err().Error())
+	n.log.Error("not serving: stale data directory", "text", n.host.Readiness().Err().Error())
 	n.parts.start("network", n.runNet)
 	n.parts.start("clock", n.clock.run)
 	n.parts.start("alarms", n.alarms.run)
-	n.parts.start("teller", n.teller.run)
+	n.parts.start("notifier", n.teller.run)
 	n.parts.start("http", n.runHTTP)
 	n.config.Ready() // there is nothing to wait for, and a restart would not help
 }

@@ -56,7 +56,7 @@ func TestTrustDirectory(t *testing.T) {
 		}
 		err = record.Trust()
 		if arbitrator.IsZero() {
-			if err == nil || record.OldCopy() == "" || !strings.Contains(err.Error(), "a data host has found") {
+			if err == nil || record.OldCopy() == "" || !strings.Contains(err.Error(), "a data host found") {
 				t.Errorf("the word of a data host was taken back: %v", err)
 			}
 		} else if err != nil || record.OldCopy() != "" || !record.Overrules(arbitrator) || record.Overrules(id.UUID{8}) {

@@ -74,7 +74,7 @@ func (h pipeHost) Pace(ctx context.Context, bytes int) error { return h.node.gro
 func (h pipeHost) Committed(ctx context.Context, g id.Group, after id.Index, bytes int) ([]consensus.Entry, error) {
 	entries, err := h.node.groups.CommittedAnywhere(ctx, g, after, bytes)
 	if errors.Is(err, consensus.ErrCut) {
-		return nil, fmt.Errorf("%w: it was cut at its budget (WAL_RETENTION_SIZE) or for room on the disk, or no host that has it answers", vnode.ErrGap)
+		return nil, fmt.Errorf("%w: the WAL was truncated at its size limit (WAL_RETENTION_SIZE) or to reclaim disk space, or no host that has the entries is reachable", vnode.ErrGap)
 	}
 	return entries, err
 }
@@ -155,7 +155,7 @@ func createdIn(v *vnode.Vnode, name string) time.Time {
 // collectPipes writes the cluster-wide pipe metrics.
 func (n *Node) collectPipes(t *api.MetricText) {
 	o := n.streams.Outlook()
-	t.Family("tnode_pipe_info", "gauge", "1 for each pipe that leaves the cluster, with what SHOW PIPES says of it.")
+	t.Family("tnode_pipe_info", "gauge", "1 for each outgoing pipe, with its state and status as in SHOW PIPES.")
 	for _, p := range o.Pipes {
 		t.Sample(1, "pipe", p.Name, "state", p.State, "status", p.Status)
 	}
@@ -174,9 +174,9 @@ func (n *Node) collectPipes(t *api.MetricText) {
 		}
 	}
 	per("tnode_pipe_diff_entries", "Entries of a vgroup's log that the sink lacks.", func(x client.PipeStream) *int64 { return new(int64(x.Diff)) })
-	per("tnode_pipe_refusals", "Refusals of the sink in a row; at 30 the stream is stopped.", func(x client.PipeStream) *int64 { return new(int64(x.Refusals)) })
-	per("tnode_pipe_runway_seconds", "For how long the log can be held at the present rate of writes.", func(x client.PipeStream) *int64 { return x.RunwaySeconds })
-	per("tnode_pipe_repair_percent", "How far the pass of a repair is, while one is under way.", func(x client.PipeStream) *int64 { return x.RepairPercent })
+	per("tnode_pipe_refusals", "Consecutive refusals by the sink; at 30 the stream is stopped.", func(x client.PipeStream) *int64 { return new(int64(x.Refusals)) })
+	per("tnode_pipe_runway_seconds", "How long the WAL can be retained at the current write rate.", func(x client.PipeStream) *int64 { return x.RunwaySeconds })
+	per("tnode_pipe_repair_percent", "Progress of the current resync pass, while one is running.", func(x client.PipeStream) *int64 { return x.RepairPercent })
 	connected := 0
 	for _, x := range o.Sources {
 		if x.Connected {
@@ -196,12 +196,12 @@ func (n *Node) collectShipped(t *api.MetricText) {
 			t.Sample(of(o.Totals[p.Name]), "pipe", p.Name)
 		}
 	}
-	per("tnode_pipe_tasks_total", "Batches that this host has brought to the sink.", func(x pipes.Totals) float64 { return float64(x.Tasks) })
-	per("tnode_pipe_task_seconds_total", "Time that they have taken.", func(x pipes.Totals) float64 { return x.Seconds })
-	per("tnode_pipe_bytes_total", "Their bytes, before they are compressed.", func(x pipes.Totals) float64 { return float64(x.Bytes) })
-	per("tnode_pipe_shipped_tasks_total", "Batches that came from the log, not from a repair.", func(x pipes.Totals) float64 { return float64(x.Shipped) })
-	per("tnode_pipe_lag_seconds_total", "Time from the first write of each such batch until the sink had it.", func(x pipes.Totals) float64 { return x.LagSeconds })
-	t.Family("tnode_pipe_rows_total", "counter", "Rows by what has become of them, as in SHOW REPLICATION METRICS.")
+	per("tnode_pipe_tasks_total", "Batches that this host has delivered to the sink.", func(x pipes.Totals) float64 { return float64(x.Tasks) })
+	per("tnode_pipe_task_seconds_total", "Time spent delivering batches to the sink.", func(x pipes.Totals) float64 { return x.Seconds })
+	per("tnode_pipe_bytes_total", "Bytes of delivered batches, before compression.", func(x pipes.Totals) float64 { return float64(x.Bytes) })
+	per("tnode_pipe_shipped_tasks_total", "Batches that came from the WAL, not from a resync.", func(x pipes.Totals) float64 { return float64(x.Shipped) })
+	per("tnode_pipe_lag_seconds_total", "Time from the first write of each batch from the WAL until the sink had it.", func(x pipes.Totals) float64 { return x.LagSeconds })
+	t.Family("tnode_pipe_rows_total", "counter", "Rows by outcome, as in SHOW REPLICATION METRICS.")
 	for _, p := range o.Pipes {
 		x, add := o.Totals[p.Name], func(outcome string, rows int64) { t.Sample(float64(rows), "pipe", p.Name, "outcome", outcome) }
 		add("sent", x.Sent)

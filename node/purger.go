@@ -86,9 +86,9 @@ func (p *purger) look(ctx context.Context, now time.Time, elapsed time.Duration)
 		}
 		err := p.purge(ctx, k.Dropped)
 		if failed[k.Of.Database] = err != nil; err == nil {
-			p.log.Log(ctx, level, "dropped data is removed for good", "what", k.Dropped, "reason", why)
+			p.log.Log(ctx, level, "dropped data purged", "object", k.Dropped, "reason", why)
 		} else if !p.failing[k.Of.Database] && ctx.Err() == nil {
-			p.log.Warn("dropped data can't be removed now", "what", k.Dropped, "err", err)
+			p.log.Warn("purging dropped data failed", "object", k.Dropped, "err", err)
 		}
 		return err == nil
 	}
@@ -102,7 +102,7 @@ func (p *purger) look(ctx context.Context, now time.Time, elapsed time.Duration)
 		}
 		switch {
 		case k.led && waits[k.Dropped] < 0:
-			purge(k, slog.LevelInfo, "dropGrace is over")
+			purge(k, slog.LevelInfo, "dropGrace expired")
 		case k.here && k.Of.Name == "":
 			databases = append(databases, k)
 		case k.here:
@@ -112,7 +112,7 @@ func (p *purger) look(ctx context.Context, now time.Time, elapsed time.Duration)
 	here := slices.Concat(databases, tables) // databases free their space soonest
 	due := p.due(elapsed, len(here))
 	for _, k := range here {
-		if due > 0 && purge(k, slog.LevelWarn, "the disk needs the room") {
+		if due > 0 && purge(k, slog.LevelWarn, "low disk space") {
 			due--
 			p.needy, p.purged = 0, p.purged+1
 		}

@@ -76,25 +76,25 @@ func (n *Node) damageFindings() (found []alarm.Finding) {
 // only if there is no other replica, because a DELETE applies to all replicas.
 func explainDamage(d vnode.Damage, database string, alone bool) (what, next string) {
 	if d.Ranges == 0 {
-		return d.What, "nothing yet: the file is being repaired. If this stays, the log of that host says why; if it comes again, have the disk checked"
+		return d.What, "nothing yet: the file is being repaired. If this persists, see the log of that host for the reason; if it recurs, check the disk"
 	}
 	l := d.First
 	what = l.String()
 	if d.Ranges > 1 {
 		what += fmt.Sprintf(", and %d more such ranges,", d.Ranges-1)
 	}
-	what += fmt.Sprintf(" can't be read or fetched (%s); all others are served. %s", d.Why, d.What)
+	what += fmt.Sprintf(" cannot be read or fetched (%s); all others are served. %s", d.Why, d.What)
 	switch {
 	case !alone && d.CopyWanted:
-		next = "the other host waits for a copy from this one, so waiting does not help. It may have the only good rows, and that copy will replace them: " +
+		next = "the other host is waiting for a snapshot from this one, so waiting does not help. It may have the only good rows, and the snapshot will replace them: " +
 			"save its data directory before you delete anything; see docs/operate/damaged-files.md#each-host-waits-for-the-other"
 	case !alone:
-		next = "keep this disk, and bring back the other host if it is away: the rows are then fetched from there. " +
+		next = "keep this disk, and bring back the other host if it is offline: the rows are then fetched from there. " +
 			"If no host has them, see docs/operate/damaged-files.md"
 	case l.Dropped:
-		next = "nothing: the table is dropped, and this ends when it is purged (SHOW DROPPED TABLES)"
+		next = "nothing: the table is dropped, and this alarm clears when it is purged (SHOW DROPPED TABLES)"
 	default:
-		next = fmt.Sprintf("there is no other copy of this vgroup. If the disk does not come back, give up that range, and get it from a backup "+
+		next = fmt.Sprintf("there is no other replica of this vgroup. If the disk does not recover, give up that range and restore it from a backup "+
 			"(docs/operate/damaged-files.md): DELETE FROM `%s`.`%s` WHERE `%s` >= '%s' AND `%s` <= '%s'", database, l.Table, l.Time, l.First, l.Time, l.Last)
 	}
 	return what, next
@@ -150,7 +150,7 @@ func (s *scrubber) scrub(ctx context.Context) {
 			return
 		}
 		if err != nil && !errors.Is(err, vnode.ErrClosed) && !errors.Is(err, vnode.ErrReplaced) {
-			s.log.Warn("what is stored is not checked to the end", "group", v.Group(), "err", err)
+			s.log.Warn("scrub did not complete", "group", v.Group(), "err", err)
 			whole = false
 		}
 	}
@@ -178,13 +178,13 @@ func (n *Node) scrubbed() mnode.Scrub {
 
 func (n *Node) collectScrub(t *api.MetricText) {
 	p := n.scrubbed()
-	t.Family("tnode_scrub_bytes", "gauge", "About how much the scrub under way has to read; 0: none is.")
+	t.Family("tnode_scrub_bytes", "gauge", "Approximate total bytes that the running scrub has to read; 0 if none is running.")
 	t.Sample(float64(p.Bytes))
-	t.Family("tnode_scrub_done_bytes", "gauge", "How much of that it has read.")
+	t.Family("tnode_scrub_done_bytes", "gauge", "Bytes that the running scrub has read.")
 	t.Sample(float64(p.Done))
-	t.Family("tnode_scrub_end_time_seconds", "gauge", "When a scrub last read everything; 0: not since this process started.")
+	t.Family("tnode_scrub_end_time_seconds", "gauge", "End time of the last complete scrub; 0 if none has completed since this process started.")
 	t.Sample(float64(max(0, p.Ended.Unix())))
-	t.Family("tnode_repaired_files_total", "counter", "Files that the disk had damaged, and that were written again.")
+	t.Family("tnode_repaired_files_total", "counter", "Damaged files that were rewritten.")
 	t.Sample(float64(p.Repaired))
 }
 

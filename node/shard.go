@@ -67,7 +67,7 @@ func (n *Node) ageRows(ctx context.Context) error {
 			}
 			all.Go(func() {
 				if err := shard.(*vnode.Vnode).Age(round, elapsed); err != nil {
-					n.log.Debug("the time of KEEP is not written: the next round tries again", "group", number, "err", err)
+					n.log.Debug("advancing the retention (KEEP) time failed; retrying in the next round", "group", number, "err", err)
 				}
 			})
 		}

@@ -29,9 +29,9 @@ func (n *Node) giveWay(ctx context.Context) error {
 			continue
 		}
 		for _, t := range toGive(damaged, n.groups.Statuses(), n.well()) {
-			n.log.Warn("this host's disk is damaged: another one is to lead", "group", t.Group, "to", t.to.UUID.Short())
+			n.log.Warn("disk damaged; transferring leadership to another host", "group", t.Group, "to", t.to.UUID.Short())
 			if err := n.groups.Transfer(ctx, t.Group, t.to.Replica); err != nil && ctx.Err() == nil {
-				n.log.Warn("it can't be handed over now", "group", t.Group, "err", err)
+				n.log.Warn("leader transfer failed", "group", t.Group, "err", err)
 			}
 		}
 	}
@@ -160,7 +160,7 @@ func (l *lastHolder) say(log *slog.Logger, name func(id.UUID) string) {
 	if len(names) == 0 {
 		return
 	}
-	log.Warn("start this host first: it holds rows that others lack, they will wait for it",
+	log.Warn("start this host first: it has rows that other hosts lack, and they will wait for it",
 		"others", strings.Join(names, ", "), "groups", groups)
 }
 

@@ -84,7 +84,7 @@ const (
 // Remedies for a full disk, used in alarms and errors.
 const (
 	freeOthers = "make the disk larger, or free space on it, but delete nothing in dataDir itself"
-	freeRows   = freeOthers + "; or give up rows for good: ALTER DATABASE db KEEP days, DELETE FROM tb WHERE ts < time, " +
+	freeRows   = freeOthers + "; or delete rows permanently: ALTER DATABASE db KEEP days, DELETE FROM tb WHERE ts < time, " +
 		"DROP TABLE or DROP DATABASE; see docs/operate/disk-full.md"
 )
 
@@ -177,13 +177,13 @@ func (s *space) say(was room, st standing) {
 	log := s.log.With("data_dir", s.dir, "free", mib(st.disk.FreeBytes))
 	switch now := st.room(); {
 	case now == roomNone:
-		log.Error("disk full: this host stores nothing more; "+freeOthers, "wanted", mib(st.marks.ends(roomFull)))
+		log.Error("disk full: this host has stopped all writes; "+freeOthers, "needed", mib(st.marks.ends(roomFull)))
 	case now == roomFull:
-		log.Error("disk full: rows are refused; "+freeRows, "wanted", mib(st.marks.ends(roomFull)))
+		log.Error("disk full: rows are refused; "+freeRows, "needed", mib(st.marks.ends(roomFull)))
 	case was >= roomFull:
-		log.Info("disk has room again: rows are taken")
+		log.Info("disk space recovered: rows are accepted again")
 	case now == roomTight:
-		log.Warn("disk nearly full: the log that is kept for absent hosts and for pipes goes, then the trash")
+		log.Warn("disk nearly full: deleting WAL retained for offline hosts and pipes, then the trash")
 	}
 }
 
@@ -214,10 +214,10 @@ func (s *space) findings(host string) []alarm.Finding {
 	case roomFull:
 		f.What += " is full: rows are refused"
 	case roomNone:
-		f.What, f.Next = f.What+" is full: this host stores nothing more", freeOthers+"; see docs/operate/disk-full.md"
+		f.What, f.Next = f.What+" is full: this host has stopped all writes", freeOthers+"; see docs/operate/disk-full.md"
 	}
 	if time.Since(st.copyRefused) < copyRetriedWithin {
-		f.What += ", and a copy that this host needs to catch up finds no room"
+		f.What += ", and there is no space for a snapshot that this host needs to catch up"
 		f.Next = freeOthers + "; or see docs/operate/disk-full.md#a-host-that-was-away"
 	}
 	return []alarm.Finding{f}
@@ -229,11 +229,11 @@ func (s *space) collect(t *api.MetricText) {
 	if st.disk.DiskBytes == 0 {
 		return
 	}
-	t.Family("tnode_disk_free_bytes", "gauge", "Free on the disk of dataDir.")
+	t.Family("tnode_disk_free_bytes", "gauge", "Free space on the disk of dataDir.")
 	t.Sample(float64(st.disk.FreeBytes))
-	t.Family("tnode_disk_size_bytes", "gauge", "Size of that disk.")
+	t.Family("tnode_disk_size_bytes", "gauge", "Size of the disk of dataDir.")
 	t.Sample(float64(st.disk.DiskBytes))
-	t.Family("tnode_disk_needed_bytes", "gauge", "With less free than this the host takes no more rows.")
+	t.Family("tnode_disk_needed_bytes", "gauge", "Free space below which this host refuses rows.")
 	t.Sample(float64(st.marks.below[roomFull]))
 }
 
@@ -243,7 +243,7 @@ func (s *space) roomForCopy() (err error) {
 		st.copyRefused = time.Time{}
 		if free, want := st.disk.FreeBytes, st.marks.forCopy(); free < want {
 			st.copyRefused = time.Now()
-			err = fmt.Errorf("disk nearly full: %s free in %s, %s wanted: %s", mib(free), s.dir, mib(want), freeOthers)
+			err = fmt.Errorf("disk nearly full: %s free in %s, %s needed: %s", mib(free), s.dir, mib(want), freeOthers)
 		}
 	})
 	return err

@@ -89,11 +89,11 @@ func (n vnodes) Vnodes(ctx context.Context, user string, digest bool) ([]api.Vno
 
 // collect writes the metrics of this host.
 func (n *Node) collect(t *api.MetricText) {
-	t.Family("tnode_http_connections", "gauge", "Open connections of clients.")
+	t.Family("tnode_http_connections", "gauge", "Open client connections.")
 	t.Sample(float64(n.server.Connections()))
 	t.Family("tnode_goroutines", "gauge", "Goroutines of this process.")
 	t.Sample(float64(runtime.NumGoroutine()))
-	t.Family("tnode_old_copy", "gauge", "1 if the data directory is an old copy: this host serves and votes nothing, and someone must come.")
+	t.Family("tnode_old_copy", "gauge", "1 if the data directory is stale: this host does not serve or vote, and needs operator action.")
 	t.Sample(oneIf(n.isOldCopy()))
 	statuses := n.groups.Statuses()
 	per := func(name, kind, help string, of func(i int) float64) {
@@ -107,7 +107,7 @@ func (n *Node) collect(t *api.MetricText) {
 	per("tnode_group_commit_index", "counter", "Last log entry known to be committed.", func(i int) float64 { return float64(statuses[i].Commit) })
 	per("tnode_group_applied_index", "counter", "Last log entry applied to the replica.", func(i int) float64 { return float64(statuses[i].Applied) })
 	per("tnode_group_last_index", "counter", "Last log entry of this host's log.", func(i int) float64 { return float64(statuses[i].Last) })
-	per("tnode_group_faulty", "gauge", "1 if the replica is stopped and someone must come.", func(i int) float64 { return oneIf(statuses[i].Faulty != nil) })
+	per("tnode_group_faulty", "gauge", "1 if the replica is stopped and needs operator action.", func(i int) float64 { return oneIf(statuses[i].Faulty != nil) })
 }
 
 // collectRisk writes the metrics about the effect of the next failure.
@@ -117,11 +117,11 @@ func (n *Node) collectRisk(t *api.MetricText) {
 	if n.isOldCopy() {
 		return // it has no information about the other hosts
 	}
-	t.Family("tnode_next_failure_stops_service", "gauge", "1 if something would have no master once this machine, which is up, failed next.")
+	t.Family("tnode_next_failure_stops_service", "gauge", "1 if a failure of this machine, which is up, would leave a group without a master.")
 	for _, l := range n.host.Overview().Losses() {
 		t.Sample(oneIf(len(l.Stops) > 0), "machine", l.Name())
 	}
-	t.Family("tnode_group_lag_entries", "gauge", "Committed entries that the furthest replica lacks; of groups that this host leads.")
+	t.Family("tnode_group_lag_entries", "gauge", "Committed entries that the most lagging replica lacks, for groups that this host leads.")
 	for _, s := range n.groups.Statuses() {
 		if s.Role == consensus.RoleMaster {
 			t.Sample(float64(lag(s)), "group", group(s.Group))
@@ -195,7 +195,7 @@ func (t *timed) Run(ctx context.Context, s query.Session, statement []byte) (*qu
 
 // collect writes the latency histograms that have samples.
 func (t *timed) collect(text *api.MetricText) {
-	text.Family("tnode_statement_seconds", "histogram", "Time that statements took on this host, by their first word and outcome.")
+	text.Family("tnode_statement_seconds", "histogram", "Statement duration on this host, by first keyword and outcome.")
 	for i := range t.kinds {
 		for _, x := range []struct {
 			outcome string
@@ -214,8 +214,8 @@ func (t *timed) collectTotals(text *api.MetricText) {
 	text.Sample(float64(t.rows.Load()))
 	text.Family("tnode_statement_bytes_total", "counter", "Bytes of the statements that clients sent.")
 	text.Sample(float64(t.bytes.Load()))
-	text.Family("tnode_statements_unserved_total", "counter", "Statements that ended without a master, room or an answer in time: the cluster's failure, not the client's.")
+	text.Family("tnode_statements_unserved_total", "counter", "Statements that failed because of the cluster, not the client: no master, no capacity, or a timeout.")
 	text.Sample(float64(t.unserved.Load()))
-	text.Family("tnode_last_unserved_time_seconds", "gauge", "When the last of them ended; 0 if there was none since the start.")
+	text.Family("tnode_last_unserved_time_seconds", "gauge", "When the last unserved statement ended; 0 if there was none since this process started.")
 	text.Sample(float64(t.lastUnserved.Load()))
 }

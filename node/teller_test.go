@@ -161,7 +161,7 @@ func TestAlertCommandIsNoShell(t *testing.T) {
 	if m := newMessage([]alarm.Change{long}, 1); len(m.Text) != tellText || strings.Contains(m.Subject, "\n") {
 		t.Errorf("a text of %d bytes about %q", len(m.Text), m.Subject)
 	}
-	for _, want := range []string{"0|" + evil + "|wait|{", `"code":"ASYNC"`, "raised: ASYNC database a, ", "and 5 more (warning)\n\n" + evil + "\nWhat to do: wait\n", "Told by dnode 1."} {
+	for _, want := range []string{"0|" + evil + "|wait|{", `"code":"ASYNC"`, "raised: ASYNC database a, ", "and 5 more (warning)\n\n" + evil + "\nWhat to do: wait\n", "Sent by dnode 1."} {
 		if !strings.Contains(said(), want) {
 			t.Errorf("%q is not in\n%s", want, said())
 		}
@@ -173,7 +173,7 @@ func TestAlertCommandIsNoShell(t *testing.T) {
 func TestAlertCommandHangs(t *testing.T) {
 	command, said := script(t, `echo $$ >"$out"; sleep 600 & sleep 600`)
 	_, err := command.say(t.Context(), message{}, 300*time.Millisecond)
-	if err == nil || !strings.Contains(err.Error(), "has not ended within") {
+	if err == nil || !strings.Contains(err.Error(), "timed out after") {
 		t.Errorf("got %v", err)
 	}
 	for end := time.Now().Add(10 * time.Second); runs(said()); time.Sleep(10 * time.Millisecond) {

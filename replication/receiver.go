@@ -73,7 +73,7 @@ func (r Receiver) Greet(ctx context.Context, h Hello) (Welcome, error) {
 		return Welcome{}, &Failure{Cause: Stale, Text: "the sink has no database " + h.Database}
 	case db.Options.Precision != h.Options.Precision:
 		return Welcome{}, &Failure{Cause: Refused, Text: fmt.Sprintf(
-			"database %s has PRECISION '%s' at the source and '%s' at the sink, so they can't be joined: ALTER DATABASE %[1]s REPLICATE 0 leaves it out",
+			"database %s has PRECISION '%s' at the source and '%s' at the sink, so it cannot be replicated: to exclude it, run ALTER DATABASE %[1]s REPLICATE 0",
 			db.Name, h.Options.Precision, db.Options.Precision)}
 	}
 	w := Welcome{Cluster: view.Cluster.ID, Origin: r.Host.Origin(), Groups: db.Groups, Oldest: math.MinInt64, OneWay: len(view.PipesOf(db.Name)) == 0}
@@ -215,7 +215,7 @@ func (f *OverruledFile) keep(ctx context.Context, database string, rows []vnode.
 	}
 	if err := appendWhole(f.path, text); err != nil {
 		return &Failure{Cause: Refused, Text: fmt.Sprintf(
-			"the sink can't keep overruled rows: %v; make its overruledFile writable, or take that key out and restart it", err)}
+			"the sink cannot save conflicting rows: %v; make its overruledFile writable, or remove that setting and restart the sink", err)}
 	}
 	return nil
 }

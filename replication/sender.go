@@ -129,7 +129,7 @@ func (s *Sender) greet(ctx context.Context) (g Greeted, _ error) {
 	}
 	s.skew = min(w.Clock.Sub(asked), max(w.Clock.Sub(s.cfg.Now()), 0))
 	if len(w.Groups) == 0 || len(w.Groups) != len(w.Receipts) {
-		return g, fmt.Errorf("the sink has %d receipts for %d vgroups", len(w.Receipts), len(w.Groups))
+		return g, fmt.Errorf("the sink returned %d stream checkpoints for %d vgroups", len(w.Receipts), len(w.Groups))
 	}
 	// Confirm leadership after the response. Otherwise a deposed leader would treat the positions
 	// shipped by its successor as unknown.
@@ -193,7 +193,7 @@ func (s *Sender) anchor(ctx context.Context, doubt bool) (Anchored, error) {
 func (s *Sender) note(ctx context.Context) (Noted, error) {
 	note, err := json.Marshal(s.stream.Progress)
 	if err != nil {
-		return Noted{}, fmt.Errorf("note the progress: %w", err)
+		return Noted{}, fmt.Errorf("encode stream progress: %w", err)
 	}
 	return Noted{}, s.cfg.Vnode.Advance(ctx, s.cfg.Pipe.Number, s.stream.At, note)
 }
@@ -277,17 +277,17 @@ func (s *Sender) tell(now Status) {
 	}
 	switch was := s.said; {
 	case now.Stopped() && !was.Stopped():
-		s.cfg.Log.Error("stream is stopped, and tries once a minute: see SHOW PIPES", "refusals", now.Refusals, "err", now.Failure.Text)
+		s.cfg.Log.Error("stream stopped, retrying once a minute: see SHOW PIPES", "refusals", now.Refusals, "err", now.Failure.Text)
 	case now.Failure.Cause != "" && now.Failure.Cause != was.Failure.Cause:
-		s.cfg.Log.Warn("stream is interrupted", "index", now.Current, "err", now.Failure.Text)
+		s.cfg.Log.Warn("stream interrupted", "index", now.Current, "err", now.Failure.Text)
 	case now.Failure.Cause == "" && was.Failure.Cause != "":
-		s.cfg.Log.Info("stream goes on", "index", now.Current)
+		s.cfg.Log.Info("stream resumed", "index", now.Current)
 	}
 	switch was := s.said.Repair; {
 	case now.Repair.Pass > 0 && was.Pass == 0:
-		s.cfg.Log.Info("stream compares all rows", "reason", now.Repair.Why)
+		s.cfg.Log.Info("stream resync started", "reason", now.Repair.Why)
 	case now.Repair.Pass == 0 && was.Pass > 0:
-		s.cfg.Log.Info("stream has compared all rows: the sink lacks none", "mended_rows", now.Repair.Mended)
+		s.cfg.Log.Info("stream resync finished", "mended_rows", now.Repair.Mended)
 	}
 	s.said = now
 }

@@ -171,24 +171,24 @@ func (s *Stream) greeted(now time.Duration, g Greeted) {
 func (s *Stream) lacks(g *Greeted) string {
 	switch {
 	case g.Unknown:
-		return "the log does not have the sink's position: it was cut at its budget, or has lost its end"
+		return "the sink's position is not in the WAL: the WAL was truncated at its retention limit, or lost its newest entries"
 	case s.Sink == "":
-		return cmp.Or(s.why, "first copy")
+		return cmp.Or(s.why, "initial sync")
 	case s.Sink != g.Sink || len(s.Counts) != len(g.Receipts):
-		return "one side was recovered, or has other vgroups"
+		return "the source or the sink was recovered, or its vgroups changed"
 	case s.Resyncs != g.Resyncs:
-		return "an operator has asked for it"
+		return "requested by an operator"
 	}
 	for i, r := range g.Receipts {
 		if r.Index == 0 {
-			return "the sink has asked for it"
+			return "requested by the sink"
 		}
 		if r.Count < s.Counts[i] || r.Index < g.Hold.At.Index {
-			return "the sink has less than it had"
+			return "the sink has lost data that it had received"
 		}
 	}
 	if slices.ContainsFunc(s.Omitted, func(c id.Cluster) bool { return !slices.Contains(g.Direct, c) }) {
-		return "a third cluster no longer reaches the sink"
+		return "a third cluster no longer replicates directly to the sink"
 	}
 	return ""
 }

@@ -83,7 +83,7 @@ func (r *Request) Encode() ([]byte, error) {
 func DecodeRequest(b []byte) (r Request, err error) {
 	head, parcel, _ := bytes.Cut(b, []byte{'\n'})
 	if err := decodeHead(head, &r); err != nil {
-		return Request{}, fmt.Errorf("read a delivery: %w", err)
+		return Request{}, fmt.Errorf("decode delivery: %w", err)
 	}
 	r.Parcel = parcel
 	return r, nil
@@ -92,7 +92,7 @@ func DecodeRequest(b []byte) (r Request, err error) {
 // DecodeHello decodes a JSON-encoded Hello.
 func DecodeHello(b []byte) (h Hello, _ error) {
 	if err := decodeHead(b, &h); err != nil {
-		return Hello{}, fmt.Errorf("read a greeting: %w", err)
+		return Hello{}, fmt.Errorf("decode handshake: %w", err)
 	}
 	return h, nil
 }
@@ -102,7 +102,7 @@ const maxHeadBytes = 64 << 10
 
 func decodeHead(b []byte, into any) error {
 	if len(b) > maxHeadBytes {
-		return fmt.Errorf("%d bytes of JSON, want %d at most", len(b), maxHeadBytes)
+		return fmt.Errorf("JSON header has %d bytes, the limit is %d", len(b), maxHeadBytes)
 	}
 	return json.Unmarshal(b, into)
 }
@@ -147,7 +147,7 @@ func DecodeAnswer[T any](b []byte) (result T, _ error) {
 	case err == nil && a.Failure != nil:
 		return result, a.Failure
 	case err != nil || a.Result == nil:
-		return result, &Failure{Cause: Silent, Text: fmt.Sprintf("that is no answer of a tnode: %.100q", b)}
+		return result, &Failure{Cause: Silent, Text: fmt.Sprintf("not a valid tnode response: %.100q", b)}
 	}
 	return *a.Result, nil
 }

@@ -176,7 +176,7 @@ func (a *aggregation) window(ts int64) error {
 	if a.req.Window != nil {
 		start, end = a.req.Window(ts)
 		if ts < start || ts >= end {
-			return fmt.Errorf("%w: timestamp %d in window %d to %d", ErrBadStatement, ts, start, end)
+			return fmt.Errorf("%w: timestamp %d is outside its window %d to %d", ErrBadStatement, ts, start, end)
 		}
 	}
 	if a.now = a.windows[start]; a.now != nil {

@@ -31,7 +31,7 @@ func parseStableState(src []byte) (r dropRecord, o object, err error) {
 		return r, o, d.end()
 	}
 	if o, err = parseObject(src); err == nil && o.kind != objectStable {
-		err = corruptf("record of %s is not that of a super table", o.name)
+		err = corruptf("record of %s is not a super table record", o.name)
 	}
 	return r, o, err
 }

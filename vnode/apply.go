@@ -271,7 +271,7 @@ func (a *applier) op(op Op) outcome {
 	case SetKeep:
 		return a.once(op.Numbered, func() outcome { return a.setKeep(op) })
 	}
-	panic("vnode: statement of an unknown kind")
+	panic("vnode: unknown statement kind")
 }
 
 // position describes how far the log has been applied.

@@ -93,10 +93,10 @@ func (a *applier) block(t *Table, in *insertTable, block []byte) (rows int, err 
 		return 0, err
 	}
 	if h.stamped {
-		return 0, corruptf("merged block in the log")
+		return 0, corruptf("compacted block in a log entry")
 	}
 	if h.schema > t.Schema().Version {
-		return 0, corruptf("block of schema version %d of table %d, which is at %d", h.schema, t.id, t.Schema().Version)
+		return 0, corruptf("block has schema version %d, but table %d is at version %d", h.schema, t.id, t.Schema().Version)
 	}
 	v := a.me
 	if in.foreign {

@@ -131,7 +131,7 @@ func (d *decoder) alter() Alter {
 	op := Alter{Name: d.name(), Stable: d.byte() != 0, Numbered: d.numbered()}
 	op.Action, op.Tag, op.Column, op.NewName = sql.AlterAction(d.byte()), d.byte() != 0, d.column(), d.text()
 	if op.check() != nil {
-		d.fail("bad alteration")
+		d.fail("invalid ALTER statement")
 	}
 	return op
 }

@@ -220,7 +220,7 @@ func (b *batcher) propose(ctx context.Context, waiters []*waiter) {
 	if err == nil && (!ok || len(outcomes) != len(waiters)) {
 		// The log has passed the entry's index, but Apply did not see the entry on this host.
 		// A snapshot or another leader's empty entry has replaced it.
-		err = fmt.Errorf("%w: the entry of %d statements has result %T", consensus.ErrUnknownOutcome, len(waiters), result)
+		err = fmt.Errorf("%w: entry with %d statements has an unexpected result of type %T", consensus.ErrUnknownOutcome, len(waiters), result)
 	}
 	if err != nil {
 		err = fmt.Errorf("propose to group %d: %w", b.v.cfg.Group, notCanceled(ctx, err))

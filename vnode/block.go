@@ -86,7 +86,7 @@ func parseHead(src []byte) (blockHead, error) {
 		nulls:   flags&flagNulls != 0,
 	}
 	if h.oneRow && h.stamped { // never written: the format has no field for the version
-		return blockHead{}, corruptf("merged block of the short form")
+		return blockHead{}, corruptf("compacted block in the one-row format")
 	}
 	schema := d.uvarint()
 	h.schema = uint32(schema)
@@ -96,7 +96,7 @@ func parseHead(src []byte) (blockHead, error) {
 	} else {
 		rows := d.uvarint()
 		if rows == 0 || rows > maxBlockRows {
-			return blockHead{}, corruptf("block of %d rows", rows)
+			return blockHead{}, corruptf("invalid block row count %d", rows)
 		}
 		h.rows = int(rows)
 		h.first = d.varint()
@@ -107,7 +107,7 @@ func parseHead(src []byte) (blockHead, error) {
 		}
 	}
 	if d.err() == nil && (h.last < h.first || schema == 0 || schema > 1<<31) {
-		return blockHead{}, corruptf("block of schema version %d from %d to %d", schema, h.first, h.last)
+		return blockHead{}, corruptf("invalid block header: schema version %d, timestamps %d to %d", schema, h.first, h.last)
 	}
 	h.size, h.body = len(src), d.rest()
 	return h, d.err()
@@ -142,7 +142,7 @@ type directory struct {
 func (dir *directory) parse(h *blockHead, columns []sql.Column) error {
 	d := newDecoder(h.body)
 	if n := d.uvarint(); n != uint64(len(columns)) {
-		return corruptf("block of %d columns in a table of %d", n, len(columns))
+		return corruptf("block has %d columns, but its schema has %d", n, len(columns))
 	}
 	if cap(dir.columns) < len(columns) {
 		dir.columns = make([]columnHead, len(columns))
@@ -191,7 +191,7 @@ func (d *decoder) aggregate(c *columnHead, t sql.Type) {
 		c.first.float, c.lastValue.float = d.number(), d.number()
 		c.sum.float = d.number()
 	default:
-		d.fail("aggregates of a text column")
+		d.fail("unexpected aggregates for a text column")
 	}
 }
 
@@ -251,7 +251,7 @@ func (s *Schema) columnsAt(version uint32) (columns []sql.Column, err error) {
 	case version == s.Version:
 		return s.Live(), nil
 	case version > s.Version:
-		return nil, corruptf("schema version %d", version)
+		return nil, corruptf("unknown schema version %d", version)
 	}
 	for c := range s.of(version) {
 		columns = append(columns, c.Column)
@@ -326,7 +326,7 @@ func (b *blockDecoder) dictionaryBytes(c *columnHead, rows int) (total int, err 
 	d.ints(numbers)
 	for _, n := range numbers {
 		if d.err() != nil || uint64(n) >= uint64(len(b.texts)) {
-			d.fail("bad number of a text")
+			d.fail("dictionary index out of range")
 			break
 		}
 		total += len(b.texts[n])

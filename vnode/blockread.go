@@ -85,7 +85,7 @@ func (b *blockDecoder) times(dst []int64, h *blockHead) error {
 	d := newDecoder(b.dir.times)
 	d.steps(dst, h.first)
 	if len(dst) > 1 && dst[len(dst)-1] != h.last {
-		d.fail("last timestamp is not that of the head")
+		d.fail("last timestamp does not match the block header")
 	}
 	return d.end()
 }
@@ -121,7 +121,7 @@ func (b *blockDecoder) values(v *sql.Values, d decoder, c *columnHead, stored sq
 			}
 		}
 		if d.err() == nil && countNulls(v.Nulls, 0, rows) != c.nulls {
-			d.fail("as many NULLs as the directory says are not there")
+			d.fail("NULL count does not match the column directory")
 		}
 	}
 	present := rows - c.nulls
@@ -151,7 +151,7 @@ func (d *decoder) intColumn(dst []int64, codec uint8) {
 	case codecSteps:
 		d.steps(dst, d.varint())
 	default:
-		d.fail("bad codec of integers")
+		d.fail("unknown integer codec")
 	}
 }
 
@@ -164,7 +164,7 @@ func (b *blockDecoder) floatColumn(d *decoder, dst []float64, codec uint8, t sql
 			d.fail(err.Error())
 		}
 	default:
-		d.fail("bad codec of doubles")
+		d.fail("unknown floating-point codec")
 	}
 }
 
@@ -207,7 +207,7 @@ func (b *blockDecoder) decimals(d *decoder, dst []float64, single bool) {
 	for n := d.count(9); n > 0; n-- {
 		gap, value := d.uvarint(), d.uint64()
 		if d.err() != nil || gap >= uint64(len(dst)-at) {
-			d.fail("bad stray double")
+			d.fail("invalid floating-point exception value")
 			return
 		}
 		at += int(gap)
@@ -227,7 +227,7 @@ func (b *blockDecoder) textColumn(d *decoder, v *sql.Values, codec uint8, rows, 
 		d.ints(b.ints)
 		for _, n := range b.ints {
 			if n < 0 || n > int64(len(d.rest())) {
-				d.fail("text reaches past the end")
+				d.fail("text length exceeds the remaining data")
 				return
 			}
 			b.texts = append(b.texts, d.take(int(n)))
@@ -240,14 +240,14 @@ func (b *blockDecoder) textColumn(d *decoder, v *sql.Values, codec uint8, rows, 
 		d.ints(b.ints)
 		for _, n := range b.ints {
 			if n < 0 || n >= int64(len(distinct)) || b.unpacked > maxTextBytes {
-				d.fail("bad number of a text")
+				d.fail("dictionary index out of range, or decoded text too large")
 				return
 			}
 			b.texts = append(b.texts, distinct[n])
 			b.unpacked += len(distinct[n])
 		}
 	default:
-		d.fail("bad codec of texts")
+		d.fail("unknown text codec")
 		return
 	}
 	next := 0

@@ -19,7 +19,7 @@ type decoder struct{ r unpack.Reader }
 
 func newDecoder(src []byte) decoder { return decoder{unpack.From(src)} }
 
-var errTruncated = corruptf("ends in the middle")
+var errTruncated = corruptf("unexpected end of data")
 
 // err returns the first error.
 func (d *decoder) err() error {
@@ -58,7 +58,7 @@ func (d *decoder) varint() int64   { return d.r.Varint() }
 func (d *decoder) count(size int) int {
 	n := d.uvarint()
 	if n > uint64(len(d.rest())/size) {
-		d.fail("count exceeds what is there")
+		d.fail("count exceeds the remaining data")
 		return 0
 	}
 	return int(n)
@@ -77,7 +77,7 @@ func (d *decoder) countUpTo(limit, size int) int {
 func (d *decoder) size() int {
 	n := d.uvarint()
 	if n > maxBlockBytes {
-		d.fail("part of a block is too long")
+		d.fail("block section is too long")
 		return 0
 	}
 	return int(n)
@@ -91,7 +91,7 @@ func (d *decoder) text() string { return string(d.bytes()) }
 // end returns the first error, or an ErrCorrupt if unread input remains.
 func (d *decoder) end() error {
 	if d.err() == nil && len(d.rest()) > 0 {
-		d.fail("has a tail")
+		d.fail("trailing bytes")
 	}
 	return d.err()
 }

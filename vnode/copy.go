@@ -72,7 +72,7 @@ func readProgress(dir string) (progress, error) {
 }
 
 // errNoCopy means that there is no partial snapshot to resume.
-var errNoCopy = errors.New("no such copy here")
+var errNoCopy = errors.New("no partial snapshot to resume")
 
 // incoming is a snapshot that is being received. It builds a separate store next to the store of
 // the current state.
@@ -98,7 +98,7 @@ func (v *Vnode) Finished() (consensus.Image, bool) { return v.dirs.finishedCopy(
 // Receive implements consensus.Snapshotter.
 func (v *Vnode) Receive(snapshot consensus.SnapshotID, image consensus.Image) (consensus.Copy, error) {
 	if err := v.dirs.receive(image.Index); err != nil {
-		return nil, fmt.Errorf("receive copy of group %d at entry %d: %w", v.cfg.Group, image.Index, err)
+		return nil, fmt.Errorf("receive snapshot of group %d at entry %d: %w", v.cfg.Group, image.Index, err)
 	}
 	c := &incoming{v: v, dir: v.dirs.copy(), progress: progress{snapshot: snapshot, image: image}, hash: sha256.New().(resumableHash)}
 	err := c.resume()
@@ -107,7 +107,7 @@ func (v *Vnode) Receive(snapshot consensus.SnapshotID, image consensus.Image) (c
 	}
 	if err != nil {
 		err = errors.Join(err, v.dirs.closeCopy())
-		return nil, fmt.Errorf("receive copy of group %d at entry %d: %w", v.cfg.Group, image.Index, err)
+		return nil, fmt.Errorf("receive snapshot of group %d at entry %d: %w", v.cfg.Group, image.Index, err)
 	}
 	return c, nil
 }
@@ -124,7 +124,7 @@ func (c *incoming) resume() error {
 	}
 	c.load, err = store.NewLoader(c.dir, c.v.cfg.Disk, p.files)
 	if err = errors.Join(err, c.hash.UnmarshalBinary(p.hashed)); err != nil { // not worth repairing: fetch it again
-		c.v.log.Warn("copy can't go on and begins again", "index", c.image.Index, "err", err)
+		c.v.log.Warn("resuming snapshot transfer failed, restarting it", "index", c.image.Index, "err", err)
 		return errNoCopy
 	}
 	c.progress, c.kept = p, p.after
@@ -177,7 +177,7 @@ func (c *incoming) fail(err error) error {
 	if err == nil {
 		return nil
 	}
-	c.failed = fmt.Errorf("copy of group %d at entry %d: %w", c.v.cfg.Group, c.image.Index, err)
+	c.failed = fmt.Errorf("snapshot of group %d at entry %d: %w", c.v.cfg.Group, c.image.Index, err)
 	return c.failed
 }
 
@@ -212,7 +212,7 @@ func (c *incoming) Finish(ctx context.Context, digest []byte) error {
 // as finished.
 func (c *incoming) complete(ctx context.Context, digest []byte) error {
 	if got := c.hash.Sum(nil); !bytes.Equal(got, digest) {
-		return corruptf("the copy has digest %x, the original %x", got, digest)
+		return corruptf("snapshot checksum mismatch: got %x, want %x", got, digest)
 	}
 	if err := c.sync(); err != nil { // the progress file identifies a finished snapshot too
 		return err
@@ -222,7 +222,7 @@ func (c *incoming) complete(ctx context.Context, digest []byte) error {
 		err = c.check()
 	}
 	if errors.Is(err, ErrDamaged) {
-		return corruptf("read it back: %v", err)
+		return corruptf("verify received snapshot: %v", err)
 	} else if err != nil {
 		return err
 	}
@@ -238,7 +238,7 @@ func (c *incoming) check() error {
 	}
 	defer s.close()
 	if at := s.position().index; at > c.image.Index {
-		return corruptf("a copy at entry %d holds entry %d", c.image.Index, at)
+		return corruptf("snapshot at entry %d contains entry %d", c.image.Index, at)
 	}
 	return nil
 }
@@ -250,7 +250,7 @@ func (c *incoming) Close() error {
 		err = c.sync()
 	}
 	if err = errors.Join(err, c.end(), c.v.dirs.closeCopy()); err != nil {
-		return fmt.Errorf("close copy of group %d: %w", c.v.cfg.Group, err)
+		return fmt.Errorf("close snapshot of group %d: %w", c.v.cfg.Group, err)
 	}
 	return nil
 }

@@ -76,7 +76,7 @@ func (r *reader) planOf(version uint32) (*plan, error) {
 		}
 	}
 	if version > r.schema.Version {
-		return nil, corruptf("schema version %d", version)
+		return nil, corruptf("unknown schema version %d", version)
 	}
 	p, from := &plan{version: version}, slices.Repeat([]int{-1}, len(r.ids))
 	var ids []uint16 // ascending
@@ -190,7 +190,7 @@ func (r *reader) load(c *cursor) error {
 		c.head, err = parseHead(c.Data)
 	}
 	if err == nil && c.head.rows != c.Rows {
-		err = corruptf("%d rows, the index says %d", c.head.rows, c.Rows)
+		err = corruptf("block has %d rows, but the index lists %d", c.head.rows, c.Rows)
 	}
 	if err == nil {
 		c.from, err = r.planOf(c.head.schema)

@@ -75,7 +75,7 @@ func loadOutcomes(w *dedupWindow, index id.Index, record []byte) error {
 		pos := d.uvarint()
 		rows := d.uvarint()
 		if d.err() == nil && (pos >= 1<<positionBits || rows > math.MaxUint32) {
-			d.fail("bad outcome of a statement")
+			d.fail("invalid statement outcome")
 		}
 		if d.err() != nil {
 			break
@@ -117,7 +117,7 @@ func (d *executed) append(dst []byte) []byte {
 
 func parseExecuted(number uint64, src []byte) (executed, error) {
 	d := newDecoder(src)
-	d.stop(checkVersion("record of a numbered statement", d.byte(), executedVersion))
+	d.stop(checkVersion("numbered statement record", d.byte(), executedVersion))
 	x := executed{Numbered: Numbered{Number: number, Floor: d.uvarint()}, place: objectID(d.uvarint())}
 	x.fault, x.result.Existed = fault(d.byte()), d.byte() != 0
 	return x, d.end()

@@ -133,7 +133,7 @@ func (in *intake) open(ctx context.Context) error {
 		return ErrStaleDelivery
 	}
 	if len(in.Omitted) > MaxClusters {
-		return corruptf("%d origins are omitted", len(in.Omitted))
+		return corruptf("too many omitted origins: %d", len(in.Omitted))
 	}
 	if len(in.Parcel) > 0 {
 		if err := in.unpack(); err != nil {
@@ -154,12 +154,12 @@ func (in *intake) unpack() error {
 	}
 	for i := range in.tables {
 		if !in.Owns(in.tables[i].name) {
-			return corruptf("table %s is of another vgroup", in.tables[i].name)
+			return corruptf("table %s belongs to another vgroup", in.tables[i].name)
 		}
 	}
 	newest, now := in.newest(), in.v.now()
 	if newest > in.v.Newest() && newest.Ahead(now.UnixNano()) > maxAhead {
-		return fmt.Errorf("%w: %s there, %s here", ErrAhead, newest.Time().Format(time.RFC3339), now.UTC().Format(time.RFC3339))
+		return fmt.Errorf("%w: %s at the source, %s at the sink", ErrAhead, newest.Time().Format(time.RFC3339), now.UTC().Format(time.RFC3339))
 	}
 	in.v.batcher.lift(newest)
 	return nil

@@ -45,7 +45,7 @@ func (v *Vnode) digest(ctx context.Context) (sum Digest, err error) {
 		for _, t := range e.Tables {
 			rows, err := e.checksum(ctx, t, e.span)
 			if err != nil {
-				return fmt.Errorf("digest of group %d: %w", v.cfg.Group, err)
+				return fmt.Errorf("checksum of group %d: %w", v.cfg.Group, err)
 			}
 			hash.Write(appendBytes(rows.append(nil), appendDefinition(nil, t, t.Schema())))
 			sum.Rows += int64(rows.rows)

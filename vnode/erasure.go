@@ -41,12 +41,12 @@ func (list erasures) append(dst []byte) []byte {
 func parseErasures(src []byte) (list erasures, err error) {
 	d := newDecoder(src)
 	if len(src) > 0 {
-		d.stop(checkVersion("record of erasures", d.byte(), erasuresVersion))
+		d.stop(checkVersion("range tombstone record", d.byte(), erasuresVersion))
 	}
 	for len(d.rest()) > 0 {
 		e := erasure{Range{d.varint(), d.varint()}, version{hlc.Stamp(d.uint64()), id.Cluster(d.uint64())}, id.Index(d.uvarint())}
 		if e.From >= e.To || len(list) > 0 && e.From < list[len(list)-1].To {
-			d.fail("erasures out of order")
+			d.fail("range tombstones out of order")
 		}
 		list = append(list, e)
 	}

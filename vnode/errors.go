@@ -19,51 +19,51 @@ var (
 	// ErrOtherStable means that USING names a super table that an existing table does not belong to.
 	ErrOtherStable = errors.New("table already exists and does not belong to that super table: correct USING, or choose another table name")
 	// Errors of Alter.
-	ErrMustStay   = errors.New("the timestamp, the only other column and the only tag can't be dropped: ADD another one first, or RENAME it")
-	ErrNotWider   = errors.New("MODIFY only makes a text longer: for another type or a shorter text, ADD a new column or tag")
-	ErrTableLimit = errors.New("a table has at most 4096 columns, dropped ones included, of 64 KiB together, " +
-		"and 128 tags (1024 with dropped ones) of 16 KiB; JSON is for a single tag only")
+	ErrMustStay   = errors.New("cannot drop the timestamp column, the only other column or the only tag: ADD another one first, or RENAME it")
+	ErrNotWider   = errors.New("MODIFY can only increase the length of a text type: for another type or a shorter length, ADD a new column or tag")
+	ErrTableLimit = errors.New("a table is limited to 4096 columns (including dropped ones) totaling 64 KiB, " +
+		"and 128 tags (1024 including dropped ones) totaling 16 KiB; JSON is allowed only as the sole tag")
 	// Errors of Undrop and Purge.
-	ErrNotInTrash    = errors.New("no such dropped table is kept: see SHOW DROPPED TABLES; the children of a dropped super table return with UNDROP STABLE")
-	ErrStableInTrash = errors.New("its super table is dropped, too: UNDROP that first")
+	ErrNotInTrash    = errors.New("table is not in the trash: see SHOW DROPPED TABLES; use UNDROP STABLE to restore the child tables of a dropped super table")
+	ErrStableInTrash = errors.New("its super table is also dropped: UNDROP the super table first")
 	ErrNameTaken     = errors.New("another table has that name now: copy the dropped table with UNDROP TABLE ... AS; for a super table, see docs/operate/undo.md")
 	// ErrExpiredHere is returned by Restore for rows that expired here under a shorter KEEP.
-	ErrExpiredHere = errors.New("these rows expired here under a shorter KEEP, and a pipe would carry the restored values over newer ones " +
+	ErrExpiredHere = errors.New("these rows expired here under a shorter KEEP, and a pipe would overwrite newer values with the restored ones " +
 		"on the other cluster. A pipe from that cluster refills them; otherwise restore with --as, or leave them out with --from")
 	// ErrSchemaChanged means that the table's columns were altered while the statement was in
 	// flight. It is safe to retry.
-	ErrSchemaChanged = errors.New("table was altered meanwhile")
+	ErrSchemaChanged = errors.New("table was altered concurrently")
 	ErrOutOfRange    = errors.New("timestamp out of range")
 	ErrTooLong       = errors.New("value too long")
-	ErrWrongType     = errors.New("value of a wrong type")
-	ErrBadStatement  = errors.New("statement can't be carried out")
+	ErrWrongType     = errors.New("wrong value type")
+	ErrBadStatement  = errors.New("invalid statement")
 	// ErrTooLarge means that the statement exceeds MaxStatementBytes.
 	ErrTooLarge = errors.New("statement too large")
 	// ErrNoRoom means that a disk is low on space, so statements that add data are refused.
-	ErrNoRoom = errors.New("no room for rows")
+	ErrNoRoom = errors.New("not enough disk space")
 	// ErrCatalogFull means that a host has no memory left for more tables, columns or tags.
 	ErrCatalogFull = errors.New("not enough memory for tables")
 	// ErrClosed means that the replica was closed. Nothing was proposed.
 	ErrClosed = errors.New("replica closed")
 	// ErrReplaced means that a snapshot from another replica replaced the state during a read.
 	// The read can be retried.
-	ErrReplaced = errors.New("state was replaced while it was read")
+	ErrReplaced = errors.New("replica state was replaced by a snapshot during the read")
 	// ErrSuperseded means that the vgroup was split. Send the statement to its successors.
 	ErrSuperseded = errors.New("the database has new vgroups")
 	// ErrSealed means that a split is about to supersede the vgroup. Retry the statement on this
 	// vgroup with the same ID.
 	ErrSealed       = errors.New("the database is switching to new vgroups: see SHOW TRANSACTIONS")
-	errLateShipment = errors.New("shipment was overtaken by a later one")
+	errLateShipment = errors.New("split batch was superseded by a later one")
 	// ErrGap means that the log lacks some changes that a pipe has missed. The pipe must resync.
-	ErrGap = errors.New("the log has a gap, or a statement requires a comparison of all rows")
+	ErrGap = errors.New("the log has a gap, or a statement requires a full resync")
 	// ErrStaleDelivery means that the stream checkpoint or the tables have changed since the
 	// delivery was built.
-	ErrStaleDelivery = errors.New("the delivery was overtaken")
+	ErrStaleDelivery = errors.New("the delivery is stale")
 	// ErrUndescribed means that a delivery has rows of an unknown table. See Sink.Describe.
-	ErrUndescribed = errors.New("rows of a table that was not described")
+	ErrUndescribed = errors.New("rows were sent without their table definition")
 	// ErrAhead means that a delivery must wait, because its HLC timestamps are too far in the
 	// future and later local writes would inherit them.
-	ErrAhead = errors.New("the stamps of the source are more than an hour ahead")
+	ErrAhead = errors.New("the source's HLC timestamps are more than an hour ahead")
 
 	// ErrCorrupt means that stored or received bytes are malformed.
 	ErrCorrupt = store.ErrCorrupt
@@ -71,10 +71,10 @@ var (
 	ErrDamaged = store.ErrDamaged
 	// ErrDiskFails means that a read failed because the whole file system is failing. The rows
 	// are not necessarily lost. Retry the read, on another host if there is one.
-	ErrDiskFails = errors.New("the file system of a replica fails: see SHOW ALARMS")
+	ErrDiskFails = errors.New("a replica's file system is failing: see SHOW ALARMS")
 	// ErrNewer means that the data was written by a newer version in a format that this version
 	// cannot read. The replica stops, because skipping the data would make it diverge.
-	ErrNewer = errors.New("a newer version of tnode wrote it: upgrade this host")
+	ErrNewer = errors.New("written by a newer version of tnode: upgrade this host")
 )
 
 // OtherStableError returns an ErrOtherStable that names the table and the super table of USING.
@@ -146,9 +146,9 @@ func checkVersion(what string, got, known byte) error {
 	case got == known:
 		return nil
 	case got > known:
-		return fmt.Errorf("%s of version %d: %w", what, got, ErrNewer)
+		return fmt.Errorf("%s has format version %d: %w", what, got, ErrNewer)
 	}
-	return corruptf("%s of version %d", what, got)
+	return corruptf("%s has unsupported format version %d", what, got)
 }
 
 // corruptf returns an error that wraps ErrCorrupt, with a formatted description.

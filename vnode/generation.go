@@ -99,7 +99,7 @@ func (d *decoder) incarnation() incarnation {
 		i.span = hlc.Stamp(d.uvarint())
 	}
 	if i.span > i.generation {
-		d.fail("impossible generations of a table")
+		d.fail("invalid table generations")
 	}
 	return i
 }
@@ -170,7 +170,7 @@ func (d *decoder) lastDrop() (l lastDrop) {
 	}
 	l.of, l.at = hlc.Stamp(d.uvarint()), hlc.Stamp(d.uvarint())
 	if l.of > l.at || l.of == 0 && l.at != 0 || l.undone.generation > l.undone.since {
-		d.fail("impossible times of a drop")
+		d.fail("invalid timestamps in a table tombstone")
 	}
 	return l
 }

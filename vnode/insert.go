@@ -136,7 +136,7 @@ func (in *inserter) repeatedly(p *target, first int) error {
 	for i := first; i != 0 || list == nil; i = in.mentions[i].next {
 		t := &in.tables[i]
 		if p.own != (version{t.Stamp, t.Origin}) {
-			return fmt.Errorf("twice in one statement: %w", ErrBadStatement)
+			return fmt.Errorf("appears twice in one statement with different versions: %w", ErrBadStatement)
 		}
 		if err := p.checkUsing(t); err != nil {
 			return err

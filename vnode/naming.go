@@ -243,7 +243,7 @@ func (d *decoder) naming(s *Schema) {
 	for range count {
 		r := retirement{field{d.column(), role(d.byte()), d.incarnation()}, d.text(), d.incarnation()}
 		if r.to != "" && checkColumnName(r.to) != nil || r.role == roleTime && r.to == "" || r.next.undropped {
-			d.fail("bad retirement")
+			d.fail("invalid record of a dropped or renamed column")
 		}
 		n.retired = append(n.retired, r)
 	}

@@ -133,7 +133,7 @@ func parseObject(src []byte) (object, error) {
 			o.values.versions = append(o.values.versions, d.version())
 		}
 	default:
-		d.fail("bad kind of table")
+		d.fail("unknown table kind")
 	}
 	if v == trashedVersion {
 		o.trashed = &Trashed{Name: o.name, place: objectID(d.uvarint()), Grace: d.grace(), shared: hlc.Stamp(d.uvarint())}
@@ -238,7 +238,7 @@ func objectKey(prefix byte, of objectID) []byte {
 func walkObjects(records store.Records, prefix []byte, do func(of objectID, value []byte) error) error {
 	return records.Walk(prefix, func(key, value []byte) error {
 		if len(key) != len(prefix)+8 {
-			return corruptf("key %.40x", key)
+			return corruptf("invalid key %.40x", key)
 		}
 		return do(objectID(binary.BigEndian.Uint64(key[len(prefix):])), value)
 	})

@@ -98,7 +98,7 @@ func (d *decoder) ints(dst []int64) {
 	width := int(flags &^ hasExceptions)
 	base := d.varint()
 	if width > maxPackedWidth && width != 64 {
-		d.fail("bad width")
+		d.fail("invalid bit width")
 		return
 	}
 	packed := d.take(packedBytes(len(dst), width))
@@ -113,7 +113,7 @@ func (d *decoder) ints(dst []int64) {
 	for n := d.count(2); n > 0; n-- {
 		gap, high := d.uvarint(), d.uvarint()
 		if d.err() != nil || gap >= uint64(len(dst)-at) || width == 64 {
-			d.fail("bad exception")
+			d.fail("invalid exception in packed integers")
 			return
 		}
 		at += int(gap)
@@ -369,7 +369,7 @@ func decodeGorilla(dst []float64, src []byte) error {
 				lead = int(r.get(5))
 				length := int(r.get(6)) + 1
 				if lead+length > 64 {
-					return corruptf("double %d of %d bits after %d zeros", i, length, lead)
+					return corruptf("double %d has an invalid length of %d bits after %d leading zeros", i, length, lead)
 				}
 				trail = 64 - lead - length
 			}
@@ -378,7 +378,7 @@ func decodeGorilla(dst []float64, src []byte) error {
 		dst[i] = math.Float64frombits(before)
 	}
 	if r.short {
-		return corruptf("%d doubles in %d bytes", len(dst), len(src))
+		return corruptf("truncated column: %d doubles in %d bytes", len(dst), len(src))
 	}
 	return nil
 }

@@ -97,7 +97,7 @@ func (d *decoder) definition() *definition {
 		f.schema = d.schema()
 	}
 	if d.err() == nil && (f.name != "" && checkName(f.name) != nil || f.schema != nil && (!f.schema.sound() || (f.name == "") != (len(f.schema.tags) == 0))) {
-		d.fail("bad definition")
+		d.fail("invalid table definition")
 	}
 	return f
 }
@@ -153,11 +153,11 @@ func (d *decoder) tableState(def *definition) tableState {
 func (d *decoder) parcel() *parcel {
 	p := &parcel{}
 	if v := d.byte(); d.err() == nil {
-		d.stop(checkVersion("parcel", v, parcelVersion))
+		d.stop(checkVersion("batch", v, parcelVersion))
 	}
 	below := func(n uint64, limit int) int {
 		if n >= uint64(limit) {
-			d.fail("number out of range in a parcel")
+			d.fail("count or index out of range in a batch")
 			return 0
 		}
 		return int(n)
@@ -165,7 +165,7 @@ func (d *decoder) parcel() *parcel {
 	withRows := func(table uint64) int {
 		n := below(table, len(p.tables))
 		if d.err() == nil && p.tables[n].def.schema == nil {
-			d.fail("rows without columns")
+			d.fail("rows of a table without a schema")
 		}
 		return n
 	}

@@ -69,7 +69,7 @@ func parsePiping(src []byte) (piping, error) {
 		return piping{}, nil
 	}
 	d := newDecoder(src)
-	d.stop(checkVersion("record of pipes", d.byte(), pipingVersion))
+	d.stop(checkVersion("pipe state record", d.byte(), pipingVersion))
 	p := piping{used: true, on: d.byte() != 0, since: id.Index(d.uvarint()), changed: id.Index(d.uvarint()), gap: id.Index(d.uvarint())}
 	p.voids, p.receiptsFrom, p.lost = int(d.uvarint()), d.uvarint(), hlc.Stamp(d.uvarint())
 	for len(d.rest()) > 0 {

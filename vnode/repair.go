@@ -178,7 +178,7 @@ const (
 
 var (
 	errNoPeer     = errors.New("there is no other replica")
-	errLostOnPeer = errors.New("the other replica has lost rows there, too")
+	errLostOnPeer = errors.New("the other replica has also lost rows in that range")
 )
 
 // repairs tracks the repair progress of a state.
@@ -230,7 +230,7 @@ func (s *state) repaired(ctx context.Context, err error) (bool, error) {
 	if !s.store.Reachable() {
 		return false, ErrDiskFails
 	}
-	return false, fmt.Errorf("%s can't be read: %w, and no other host gives them; see SHOW ALARMS", what, ErrDamaged)
+	return false, fmt.Errorf("cannot read %s: %w, and no other host can supply them; see SHOW ALARMS", what, ErrDamaged)
 }
 
 // repair fills damaged ranges until none is left, it makes no more progress, or ctx ends.
@@ -263,7 +263,7 @@ func (s *state) repair(ctx context.Context) {
 		case time.Since(r.advanced) >= repairPatience, errors.Is(err, errNoPeer):
 			why := err.Error()
 			if r.gaveUp = time.Now(); r.stuck.Swap(&why) == nil {
-				s.log.Error("rows that the disk has lost can't be fetched: see SHOW ALARMS", "err", err)
+				s.log.Error("fetching damaged rows from another host failed: see SHOW ALARMS", "err", err)
 			}
 			return
 		}
@@ -289,7 +289,7 @@ func (s *state) fetch(ctx context.Context, d *store.Damage) error {
 	err := errNoPeer
 	for _, peer := range s.cfg.Peers() {
 		if err = s.fetchFrom(ctx, peer, d); err == nil {
-			s.log.Warn("rows that the disk has lost were fetched from another host", "found", d.What)
+			s.log.Warn("damaged rows repaired from another host", "detail", d.What)
 			break
 		}
 	}
@@ -327,7 +327,7 @@ func (s *state) askPatch(ctx context.Context, peer Peer, q store.Request) (*stor
 	p, err := q.ParsePatch(answer)
 	for err == nil && s.position().index < p.Applied {
 		if loop.Pause(ctx, time.Millisecond) != nil {
-			err = fmt.Errorf("this replica has yet to catch up to entry %d", p.Applied)
+			err = fmt.Errorf("this replica has not yet applied entry %d", p.Applied)
 		}
 	}
 	return p, err
@@ -364,7 +364,7 @@ func (v *Vnode) Patch(request []byte) ([]byte, error) {
 		return nil, err
 	}
 	if at.index < q.Applied {
-		return nil, fmt.Errorf("its replica is behind: it has entry %d, and %d is needed", at.index, q.Applied)
+		return nil, fmt.Errorf("the other replica is behind: it has applied entry %d, but entry %d is required", at.index, q.Applied)
 	}
 	p, err := view.Patch(q.Gaps)
 	if err != nil {

@@ -239,7 +239,7 @@ func TestRepairMindsTheLog(t *testing.T) {
 			p.Errorf("from one that is behind: got %v, %+v", err, p.a.Damage())
 		}
 		change(p, rowFiles(p, p.b)[0], flipAt(100))
-		if _, err := p.b.Digest(p.Context()); !errors.Is(err, ErrDamaged) || !strings.Contains(p.b.Damage().Why, "catch up") {
+		if _, err := p.b.Digest(p.Context()); !errors.Is(err, ErrDamaged) || !strings.Contains(p.b.Damage().Why, "has not yet applied") {
 			p.Errorf("from one that is ahead: got %v, %+v", err, p.b.Damage())
 		}
 		catchUp(p, p.b, p.log)

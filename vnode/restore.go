@@ -67,7 +67,7 @@ func (v *Vnode) absentCells(ctx context.Context, table string, rows *sql.Rows) (
 		return rows, shape, nil
 	}
 	if !slices.IsSorted(times) {
-		return nil, shape, fmt.Errorf("%w: rows are not in order of time", ErrBadStatement)
+		return nil, shape, fmt.Errorf("%w: rows are not sorted by timestamp", ErrBadStatement)
 	}
 	var names []string
 	for j := range rows.Columns {

@@ -255,7 +255,7 @@ func arrangeTags(s *Schema, u *Using) ([]sql.Value, error) {
 				return nil, fmt.Errorf("%w: %s of %s", ErrNoTag, names[i], u.Stable)
 			}
 			if slices.Contains(names[:i], names[i]) {
-				return nil, fmt.Errorf("tag %s stands twice: %w", names[i], ErrBadStatement)
+				return nil, fmt.Errorf("tag %s is specified twice: %w", names[i], ErrBadStatement)
 			}
 		}
 		if err := checkTag(s.tags[at], value); err != nil {
@@ -264,7 +264,7 @@ func arrangeTags(s *Schema, u *Using) ([]sql.Value, error) {
 		tags[s.slot(at)], size = value, size+len(value.Text)
 	}
 	if size > maxTagBytes {
-		return nil, fmt.Errorf("tags of %d bytes, at most %d: %w", size, maxTagBytes, ErrTooLong)
+		return nil, fmt.Errorf("tags total %d bytes, the limit is %d: %w", size, maxTagBytes, ErrTooLong)
 	}
 	return tags, nil
 }

@@ -50,7 +50,7 @@ func loadSplit(records store.Records) (*splitState, error) {
 	s := &splitState{}
 	return s, records.Walk([]byte{keySplit}, func(_, record []byte) error {
 		d := newDecoder(record)
-		d.stop(checkVersion("record of a split", d.byte(), splitVersion))
+		d.stop(checkVersion("split record", d.byte(), splitVersion))
 		*s = splitState{round: d.uvarint(), sealed: d.byte() != 0, last: d.ticket(), place: objectID(d.uvarint()), closed: d.uvarint()}
 		return d.end()
 	})

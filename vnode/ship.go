@@ -233,7 +233,7 @@ func (c *cargo) load(ctx context.Context, it item, x *changed) error {
 			return c.pause(ctx, surveyCost(r))
 		})
 		if err != nil {
-			return fmt.Errorf("ship rows: %w", err)
+			return fmt.Errorf("send rows: %w", err)
 		}
 	}
 	return c.batch.flush()
@@ -327,7 +327,7 @@ func (x *comparison) ask(ctx context.Context) error {
 		return err
 	}
 	if len(same) != len(x.spans) {
-		return corruptf("%d answers about %d stretches", len(same), len(x.spans))
+		return corruptf("got %d results for %d row ranges", len(same), len(x.spans))
 	}
 	for i, span := range x.spans {
 		if same[i] == 0 {

@@ -244,7 +244,7 @@ func (v *Vnode) Adopt(ctx context.Context, request []byte) ([]byte, error) {
 		return v.answer(ctx, kind, &d)
 	case opAdoptTables, opAdoptRows, opAdoptErasures, opAdoptDrops:
 	default:
-		return nil, corruptf("unknown request of a split")
+		return nil, corruptf("unknown split request")
 	}
 	if err := v.batcher.notLeader(); err != nil { // the validator needs the leader's catalog
 		return nil, err

@@ -49,7 +49,7 @@ func SkipEntry(dir string, index id.Index) (path string, err error) {
 	err = os.Rename(savedEntryPath(dir, failedPrefix, index), path)
 	if errors.Is(err, fs.ErrNotExist) {
 		if _, err = os.Stat(path); errors.Is(err, fs.ErrNotExist) {
-			return "", fmt.Errorf("skip entry %d: the replica in %s has not failed on it; SHOW ALARMS names the host, the vgroup and the entry", index, dir)
+			return "", fmt.Errorf("skip entry %d: the replica in %s has not failed to apply it; SHOW ALARMS names the host, the vgroup and the entry", index, dir)
 		}
 	}
 	if err == nil {

@@ -166,7 +166,7 @@ func eachRecord(piece, after []byte, do func(key, value, whole []byte) error) er
 		case d.err() != nil:
 			return d.err()
 		case bytes.Compare(key, after) <= 0:
-			return corruptf("key %.40x behind key %.40x in a copy", key, after)
+			return corruptf("snapshot keys out of order: %.40x follows %.40x", key, after)
 		}
 		if err := do(key, value, piece[:len(piece)-len(d.rest())]); err != nil {
 			return err
@@ -185,7 +185,7 @@ func (v *Vnode) Install(index id.Index) error {
 	}
 	next, err := v.openInstalled(index)
 	if err != nil {
-		return fmt.Errorf("install copy of group %d at entry %d: %w (the log goes on behind it: restart this host, and if that does not help the replica must be replaced)",
+		return fmt.Errorf("install snapshot of group %d at entry %d: %w (the WAL already depends on it: restart this host; if that does not help, replace the replica)",
 			v.cfg.Group, index, err)
 	}
 	v.mu.Lock()
@@ -220,11 +220,11 @@ func (v *Vnode) sweepStates(ctx context.Context) {
 			case <-s.idle:
 			}
 			if err := v.removeState(s); err != nil {
-				v.log.Warn("old state can't be removed, the next start will try again", "dir", s.dir, "err", err)
+				v.log.Warn("removing old replica state failed, will retry at the next start", "dir", s.dir, "err", err)
 			}
 		}
 		if err := v.dirs.clear(ctx); err != nil && ctx.Err() == nil {
-			v.log.Warn("directories can't be removed, the next start will try again", "dir", v.cfg.Dir, "err", err)
+			v.log.Warn("removing discarded directories failed, will retry at the next start", "dir", v.cfg.Dir, "err", err)
 		}
 	}
 }

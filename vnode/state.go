@@ -80,7 +80,7 @@ func (s *state) load(records store.Records) error {
 		return err
 	}
 	if durable, err := s.store.Durable(); err != nil || durable < s.start {
-		return cmp.Or(err, fmt.Errorf("%w: the manifest is gone", ErrDamaged))
+		return cmp.Or(err, fmt.Errorf("%w: the manifest is missing", ErrDamaged))
 	}
 	if p.skips, err = readSkips(records); err != nil {
 		return err

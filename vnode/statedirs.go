@@ -67,7 +67,7 @@ func openStateDirs(dir string, checkpointed id.Index) (d *stateDirs, current id.
 		}
 	}
 	if !found && len(states) > 0 {
-		return nil, 0, fmt.Errorf("%s begins with entry %d, but the log was durable only up to %d: the log is not the one that belongs to it, the replica must be replaced",
+		return nil, 0, fmt.Errorf("%s begins with entry %d, but the WAL's checkpoint is at entry %d: the WAL does not belong to this state, so the replica must be replaced",
 			d.state(states[0]), states[0], checkpointed)
 	}
 	for _, index := range states {
@@ -116,7 +116,7 @@ func (d *stateDirs) states() ([]id.Index, error) {
 		}
 		index, err := strconv.ParseUint(digits, 10, 64)
 		if err != nil || d.state(id.Index(index)) != filepath.Join(d.dir, name.Name()) {
-			return nil, fmt.Errorf("%s in %s is not the name of a state", name.Name(), d.dir)
+			return nil, fmt.Errorf("%s in %s is not a valid state directory name", name.Name(), d.dir)
 		}
 		list = append(list, id.Index(index))
 	}
@@ -131,7 +131,7 @@ func (d *stateDirs) take() (give func()) {
 }
 
 // errOvertaken means that a snapshot is obsolete, because the checkpoint has reached its index.
-var errOvertaken = errors.New("the log has brought this replica further meanwhile")
+var errOvertaken = errors.New("snapshot is obsolete: the replica has already caught up from the log")
 
 // finishedCopy returns the image of the finished snapshot, and whether there is one.
 func (d *stateDirs) finishedCopy() (consensus.Image, bool) {
@@ -145,7 +145,7 @@ func (d *stateDirs) receive(index id.Index) error {
 	defer d.take()()
 	switch {
 	case d.open:
-		return errors.New("another one is on its way")
+		return errors.New("another snapshot is being received")
 	case index <= d.reached:
 		return errOvertaken
 	}
@@ -215,7 +215,7 @@ func (d *stateDirs) overtake(index id.Index) error {
 func (d *stateDirs) install(index id.Index) error {
 	defer d.take()()
 	if d.finished.Index != index {
-		return errors.New("it is not there")
+		return errors.New("snapshot not found")
 	}
 	d.finished = consensus.Image{}
 	d.reached = max(d.reached, index)

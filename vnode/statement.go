@@ -250,7 +250,7 @@ func (d *decoder) entryHead() entryHead {
 	h := entryHead{skips: skips, first: hlc.Stamp(d.uint64()), origin: id.Cluster(d.uint64()), dedupFrom: id.Index(d.uvarint())}
 	h.count = d.count(2)
 	if d.err() == nil && (h.count == 0 || h.count > maxEntryStatements || h.first > math.MaxUint64-maxEntryStatements) {
-		d.fail("entry without statements, or with too many")
+		d.fail("entry has no statements, or too many")
 	}
 	return h
 }
@@ -326,12 +326,12 @@ func (d *decoder) insertTable() insertTable {
 	switch ref &^ refForeign {
 	case refID:
 		if t.id = objectID(d.uvarint()); t.id == 0 {
-			d.fail("table 0")
+			d.fail("invalid table ID 0")
 		}
 	case refUsing:
 		t.name, t.stable, t.under, t.tags = d.name(), d.name(), objectID(d.uvarint()), d.values(maxTagSlots)
 	default:
-		d.fail("bad reference to a table")
+		d.fail("invalid table reference")
 	}
 	if ref&refForeign != 0 {
 		t.foreign = true
@@ -391,7 +391,7 @@ func appendOp(dst []byte, op Op) []byte {
 	case interface{ append([]byte) []byte }:
 		return op.append(dst)
 	}
-	panic("vnode: statement of an unknown kind")
+	panic("vnode: unknown statement kind")
 }
 
 // op decodes the output of appendOp, and checks the conditions that Apply relies on.
@@ -429,7 +429,7 @@ func (d *decoder) op(kind opKind) Op {
 			op.Names = append(op.Names, d.name())
 		}
 		if op.Tags = d.values(MaxTags); len(op.Tags) != len(op.Names) {
-			d.fail("as many tags as names are not there")
+			d.fail("tag count does not match the number of tag names")
 		}
 		return op
 	case opSetKeep:

@@ -217,7 +217,7 @@ func (x *translation) block(ctx context.Context, b *pipedBlock) error {
 		return nil
 	}
 	if x.bytes > maxTranslatedBytes {
-		return fmt.Errorf("%w: the rows of one delivery take more than %d MiB with the columns of the sink", ErrTooLarge, maxTranslatedBytes>>20)
+		return fmt.Errorf("%w: the rows of one delivery exceed %d MiB when converted to the sink's schema", ErrTooLarge, maxTranslatedBytes>>20)
 	}
 	if most := maxBlockValues / len(to.schema.all); b.head.rows > most {
 		return x.inChunks(ctx, b, to.from.theirs, most/2)

@@ -63,9 +63,9 @@ func (s *Schema) unite(table string, theirs *Schema) (union, error) {
 	switch {
 	case why != "":
 	case len(next.Live()) == 0, len(next.tags) == 0 && len(s.tags) > 0:
-		why = "each has dropped what the other has left; ADD a column or tag on either side"
+		why = "each side has dropped the columns or tags that remain on the other; ADD a column or tag on either side"
 	case !next.withinLimits():
-		why = "together they are more than a table can have; " + ErrTableLimit.Error()
+		why = "the merged schema exceeds the table limits; " + ErrTableLimit.Error()
 	default:
 		resync := newlyRetired && !s.naming.retired.onlyDropsFollow(theirs.naming.retired, kept)
 		return union{next, resync || slices.ContainsFunc(brought, retired.withheld)}, nil
@@ -81,11 +81,11 @@ func uniteFields(own, brought []field) (all []field, why string) {
 		switch i, known := places[f.Name]; {
 		case f.Name == "":
 		case !known && f.role == roleTime:
-			return own, "the timestamps have different names; RENAME COLUMN on one side (the schema owner) makes them equal"
+			return own, "the timestamp columns have different names; use RENAME COLUMN on one side (the schema owner) to make them match"
 		case !known:
 			all = append(all, f)
 		case !all[i].like(f):
-			return own, f.Name + " has two types; RENAME it on one side (the schema owner), and both are kept"
+			return own, f.Name + " has conflicting types; RENAME it on one side (the schema owner) to keep both"
 		default:
 			all[i].incarnation = all[i].merge(f.incarnation)
 			all[i].span = 0 // only UNDROP needs it, and a field cannot be undropped
@@ -397,7 +397,7 @@ func (d *decoder) dated() Dated {
 	if kind := opKind(d.byte()); kind.datable() {
 		op.Op = d.op(kind)
 	} else {
-		d.fail("statement that takes no date")
+		d.fail("statement kind cannot carry an HLC timestamp")
 	}
 	return op
 }
@@ -491,7 +491,7 @@ func (s *state) planStableLocked(in *definition) (p stablePlan, err error) {
 func kindConflict(source identity, sink string) error {
 	return &ConflictError{
 		Table: source.name, Source: source.kind(), Sink: sink,
-		Why: "only one can have the name; save the rows of the other, then DROP it on its side",
+		Why: "only one of them can keep the name; save the rows of the other, then DROP it on its side",
 	}
 }
 

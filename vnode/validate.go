@@ -48,7 +48,7 @@ const (
 func (v *Vnode) newWaiter(ctx context.Context, kind opKind, id StatementID, body []byte) (*waiter, error) {
 	statement := appendStatement(make([]byte, 0, len(body)+32), kind, id, body)
 	if len(statement) > MaxStatementBytes {
-		return nil, fmt.Errorf("%w: %d bytes, at most %d", ErrTooLarge, len(statement), MaxStatementBytes)
+		return nil, fmt.Errorf("%w: %d bytes, the limit is %d", ErrTooLarge, len(statement), MaxStatementBytes)
 	}
 	x := v.newValidator()
 	defer x.release()
@@ -226,7 +226,7 @@ func (x *validator) shippedTables(d *decoder) {
 func checkObject(o *object, parent *Stable) error {
 	switch {
 	case o.kind != objectChild && !o.schema.sound():
-		return corruptf("bad definition of %s", o.name)
+		return corruptf("invalid definition of %s", o.name)
 	case o.kind == objectChild && parent != nil: // otherwise Apply refuses the statement
 		s := parent.Schema()
 		for i, c := range s.tags {
@@ -290,7 +290,7 @@ func checkRows(c *cursor, latest int64) error {
 	for _, cells := range c.stamps.cells {
 		for row, v := range cells {
 			if v.above(c.version(row)) {
-				return corruptf("value that is newer than its row")
+				return corruptf("value is newer than its row")
 			}
 		}
 	}
@@ -361,7 +361,7 @@ func checkColumn(c sql.Column) error {
 
 func checkColumns(columns, tags []sql.Column) error {
 	if len(columns) < 2 || len(columns) > MaxColumns || columns[0].Type != sql.TypeTimestamp || len(tags) > MaxTags {
-		return fmt.Errorf("%w: a table has a timestamp, 1 to %d more columns and at most %d tags",
+		return fmt.Errorf("%w: a table must have a timestamp, 1 to %d more columns and at most %d tags",
 			ErrBadStatement, MaxColumns-1, MaxTags)
 	}
 	for _, c := range slices.Concat(columns, tags) {

@@ -238,7 +238,7 @@ func pick(want []sql.Column, rows *sql.Rows) (placed, error) {
 			return placed{}, fmt.Errorf("%w: %s", ErrNoColumn, c.Name)
 		}
 		if next = at + 1; seen.Get(at) {
-			return placed{}, fmt.Errorf("column %s stands twice: %w", c.Name, ErrBadStatement)
+			return placed{}, fmt.Errorf("column %s is specified twice: %w", c.Name, ErrBadStatement)
 		}
 		seen.Set(at)
 		if c.Len() > 0 {
@@ -400,7 +400,7 @@ func joined(list []placed, s *Schema) (placed, error) {
 		}
 	}
 	if nulls := rows*len(places) - values; nulls > freeNulls+nullsPerValue*values {
-		return placed{}, fmt.Errorf("%w: %d rows name other columns each time, %d in all; send them in several statements", ErrTooLarge, rows, len(places))
+		return placed{}, fmt.Errorf("%w: %d rows use different column lists, with %d columns in total; send them in several statements", ErrTooLarge, rows, len(places))
 	}
 	all, unnamed := sql.NewRows(columns, rows), make([]sql.Bitmap, len(columns))
 	for p := range list {

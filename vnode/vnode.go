@@ -77,13 +77,13 @@ func (c Config) Check() error {
 		errs = append(errs, errors.New("no directory"))
 	}
 	if c.Group == 0 || c.Cluster == 0 {
-		errs = append(errs, fmt.Errorf("group %d of cluster %d: both are needed", c.Group, c.Cluster))
+		errs = append(errs, fmt.Errorf("group %d of cluster %d: both IDs must be nonzero", c.Group, c.Cluster))
 	}
 	if c.Precision > sql.Nanosecond {
 		errs = append(errs, fmt.Errorf("bad precision %s", c.Precision))
 	}
 	if c.Keep < 0 || c.QueueBytes < 0 {
-		errs = append(errs, fmt.Errorf("keep %s, queue of %d bytes: negative", c.Keep, c.QueueBytes))
+		errs = append(errs, fmt.Errorf("keep %s, queue of %d bytes: must not be negative", c.Keep, c.QueueBytes))
 	}
 	return errors.Join(errs...)
 }

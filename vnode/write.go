@@ -156,7 +156,7 @@ func (v *Vnode) prepareTags(op SetTags) ([]byte, error) {
 		return nil, fmt.Errorf("%w: %s", ErrNoTable, op.Table)
 	}
 	if op.Names == nil {
-		return nil, fmt.Errorf("%w: no tags named", ErrBadStatement)
+		return nil, fmt.Errorf("%w: no tags specified", ErrBadStatement)
 	}
 	_, err := arrangeTags(t.Schema(), &Using{Stable: t.Stable.Name, TagNames: op.Names, Tags: op.Tags})
 	return appendOp(nil, op), err

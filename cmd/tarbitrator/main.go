@@ -65,18 +65,18 @@ func app() *cli.App {
 	httpFlag := &cli.StringFlag{Name: "http", EnvVars: env("HTTP"), Usage: "`ADDR` for /metrics, /healthz and /status (default: 127.0.0.1, port + 1)"}
 	portFlag := &cli.UintFlag{Name: "port", Aliases: []string{"p"}, EnvVars: env("PORT"), Value: conf.DefaultArbitratorPort, Usage: "TCP `PORT` that hosts connect to"}
 	bindFlag := &cli.StringFlag{Name: "bind", EnvVars: env("BIND"), Usage: "`ADDR` to listen on (default: all)"}
-	dirFlag := &cli.StringFlag{Name: "data-dir", EnvVars: env("DATA_DIR"), Value: conf.DefaultArbitratorDataDir, Usage: "`DIR` of the votes; never copy or restore it"}
+	dirFlag := &cli.StringFlag{Name: "data-dir", EnvVars: env("DATA_DIR"), Value: conf.DefaultArbitratorDataDir, Usage: "`DIR` that stores the votes; never copy or restore it"}
 	return &cli.App{
 		Name:    "tarbitrator",
-		Usage:   "the third vote of clusters with two data hosts; it stores no data",
+		Usage:   "provides the third vote for clusters with two data hosts; stores no data",
 		Version: version.Build(),
 		Flags: []cli.Flag{
 			portFlag,
 			bindFlag,
-			&cli.StringFlag{Name: "enrol-key", EnvVars: env("ENROL_KEY"), Usage: "`FILE` of the key that clusters must have to enrol (see tarbitrator key; default: anybody may)"},
+			&cli.StringFlag{Name: "enrol-key", EnvVars: env("ENROL_KEY"), Usage: "`FILE` with the key that clusters need to enrol (see tarbitrator key; default: no key required)"},
 			dirFlag,
 			httpFlag,
-			&cli.BoolFlag{Name: "debug", Aliases: []string{"d"}, EnvVars: env("DEBUG"), Usage: "log details", DisableDefaultText: true},
+			&cli.BoolFlag{Name: "debug", Aliases: []string{"d"}, EnvVars: env("DEBUG"), Usage: "enable debug logging", DisableDefaultText: true},
 		},
 		HideHelpCommand: true,
 		OnUsageError:    usage,
@@ -100,7 +100,7 @@ func app() *cli.App {
 		},
 		Commands: []*cli.Command{{
 			Name:         "status",
-			Usage:        "show what a running arbitrator serves",
+			Usage:        "show the status of a running arbitrator and its clusters",
 			Flags:        []cli.Flag{portFlag, httpFlag},
 			OnUsageError: usage,
 			Action: withTarget(func(c *cli.Context, conf config) error {
@@ -137,7 +137,7 @@ func parse(c *cli.Context) (config, error) {
 	}
 	port := c.Uint("port")
 	if port < 1 || port > 65534 {
-		return config{}, usageError("port %d: want 1 to 65534, because the next one serves HTTP", port)
+		return config{}, usageError("port %d: want 1 to 65534, because port + 1 is used for HTTP", port)
 	}
 	conf := config{
 		listen:  net.JoinHostPort(c.String("bind"), strconv.FormatUint(uint64(port), 10)),
@@ -174,7 +174,7 @@ func openLog(details bool) (log *slog.Logger, flush func()) {
 // keyCommand returns the command that generates a key and prints how to install it.
 func keyCommand(usage cli.OnUsageErrorFunc) *cli.Command {
 	return &cli.Command{
-		Name: "key", Usage: "make a key, with which clusters enrol or hosts join, and say what to do with it", ArgsUsage: "[FILE]",
+		Name: "key", Usage: "generate a key for enrolling clusters or joining hosts, and print how to install it", ArgsUsage: "[FILE]",
 		OnUsageError: usage,
 		Action: func(c *cli.Context) error {
 			if c.NArg() > 1 {
@@ -186,10 +186,10 @@ func keyCommand(usage cli.OnUsageErrorFunc) *cli.Command {
 			}
 			file, err := filepath.Abs(file)
 			if err != nil {
-				return fmt.Errorf("make a key: %w", err)
+				return fmt.Errorf("generate key: %w", err)
 			}
 			if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
-				return fmt.Errorf("make a key: %w", err)
+				return fmt.Errorf("generate key: %w", err)
 			}
 			if err := keyfile.Make(file); err != nil {
 				return err
@@ -198,18 +198,18 @@ func keyCommand(usage cli.OnUsageErrorFunc) *cli.Command {
 			if err != nil {
 				return fmt.Errorf("read the new key: %w", err)
 			}
-			_, err = fmt.Fprintf(c.App.Writer, `%[1]s holds a new key. To keep an arbitrator for clusters that have it, start it with
+			_, err = fmt.Fprintf(c.App.Writer, `Wrote a new key to %[1]s. To require it for enrolment, start the arbitrator with
 
   --enrol-key %[1]s
 
-(for the service: TARBITRATOR_ENROL_KEY in /etc/default/tarbitrator) and type this on each
-data host, as root or as the user that runs tnode, before you start that:
+(for the service, set TARBITRATOR_ENROL_KEY in /etc/default/tarbitrator). Run this on each
+data host, as root or as the user that runs tnode, before you start tnode:
 
   (umask 077; echo '%[2]s' > %[3]s)
   echo 'enrolKey %[3]s' >> %[4]s
 
-Clusters that have enrolled already go on without it. For data hosts that are to let each
-other in by a key, it is joinKey instead.
+Clusters that are already enrolled do not need the key. To use it for data hosts to admit
+each other, set joinKey instead of enrolKey.
 `, file, strings.TrimSpace(string(text)), filepath.Join(filepath.Dir(conf.DefaultFile), filepath.Base(file)), conf.DefaultFile)
 			return err
 		},

@@ -18,11 +18,11 @@ const packaging = "../../../packaging/tarbitrator/"
 func TestManual(t *testing.T) {
 	golden.Check(t, packaging+"tarbitrator.8", manual.Page(app(),
 		manual.Section{Title: "Files", Terms: [][2]string{
-			{"/etc/default/tarbitrator", "flags of the service tarbitratord, as environment variables"},
-			{conf.DefaultArbitratorDataDir, "votes and positions; never copy or restore it: without it a new arbitrator is enrolled by itself"},
+			{"/etc/default/tarbitrator", "flags of the tarbitratord service, as environment variables"},
+			{conf.DefaultArbitratorDataDir, "votes and log positions; never copy or restore this directory: if it is lost, a new arbitrator is enrolled automatically"},
 		}},
 		manual.Section{Title: "Exit status", Terms: [][2]string{
-			{"0", "done"}, {"1", "failed"}, {"2", "wrong usage"}, {"3", "no arbitrator answers"},
+			{"0", "success"}, {"1", "failure"}, {"2", "usage error"}, {"3", "the arbitrator is unreachable"},
 		}},
 	))
 	golden.Check(t, packaging+"completion", manual.Completion(app()))
@@ -32,7 +32,7 @@ func TestManual(t *testing.T) {
 // environment is a file with the variables of all flags, none of them set.
 func environment() string {
 	var b strings.Builder
-	b.WriteString("# Flags of the service tarbitratord. After a change: systemctl restart tarbitratord\n")
+	b.WriteString("# Flags of the tarbitratord service. After a change, run: systemctl restart tarbitratord\n")
 	for _, f := range app().Flags {
 		d, _ := f.(cli.DocGenerationFlag)
 		preset := strings.Trim(d.GetDefaultText(), `"`)

@@ -168,7 +168,7 @@ func TestRefusals(t *testing.T) {
 		{"unknown command", []string{"frobnicate"}, 2, "frobnicate"},
 		{"port out of range", []string{"-p", "65535"}, 2, "65534"},
 		{"no port", []string{"-p", "0"}, 2, "want 1 to 65534"},
-		{"status of nobody", []string{"status", "-p", other}, 3, "no arbitrator answers"},
+		{"status of nobody", []string{"status", "-p", other}, 3, "cannot reach the arbitrator"},
 		{"status argument", []string{"status", "x"}, 2, "takes no argument"},
 		{"version", []string{"-V"}, 0, "tarbitrator "},
 		{"help", []string{"--help"}, 0, "--data-dir"},

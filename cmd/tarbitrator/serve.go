@@ -42,7 +42,7 @@ func serve(ctx context.Context, flags config, log *slog.Logger) error {
 		if !errors.Is(err, arbitrator.ErrRenewed) {
 			return err
 		}
-		log.Warn("the data directory was an old copy and has begun anew: clusters whose data hosts are both up enrol it again", "dir", flags.dataDir)
+		log.Warn("stale data directory reinitialized; clusters enrol it again when both of their data hosts are online", "dir", flags.dataDir)
 	}
 }
 
@@ -58,7 +58,7 @@ func serveDirectory(life context.Context, flags config, log *slog.Logger) error 
 		return err
 	}
 	if as != "" {
-		log.Warn("started by root: goes on as the owner of the data directory", "owner", as, "dir", flags.dataDir)
+		log.Warn("started as root; switched to the owner of the data directory", "owner", as, "dir", flags.dataDir)
 	}
 	store, err := openStore(flags.dataDir)
 	if err != nil {
@@ -94,7 +94,7 @@ func serveDirectory(life context.Context, flags config, log *slog.Logger) error 
 func openStore(dir string) (*arbitrator.Store, error) {
 	for _, name := range []string{"host", "vnode", "mnode"} {
 		if _, err := os.Lstat(filepath.Join(dir, name)); err == nil {
-			return nil, fmt.Errorf("data directory %s is that of a data host: give the arbitrator its own with --data-dir", dir)
+			return nil, fmt.Errorf("data directory %s belongs to a data host: choose a separate one for the arbitrator with --data-dir", dir)
 		}
 	}
 	entries, _ := os.ReadDir(dir) // opening the store below reports any error
@@ -114,7 +114,7 @@ func openStore(dir string) (*arbitrator.Store, error) {
 	case errors.Is(err, fs.ErrPermission):
 		return nil, fmt.Errorf("data directory %s: %w: run as its owner, or choose another with --data-dir", dir, err)
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, wal.ErrFull):
-		return nil, fmt.Errorf("data directory %s: %w: free some 16 MiB on its disk, or choose another with --data-dir", dir, err)
+		return nil, fmt.Errorf("data directory %s: %w: free about 16 MiB on its disk, or choose another with --data-dir", dir, err)
 	}
 	return nil, fmt.Errorf("data directory %s: %w", dir, err)
 }
@@ -136,7 +136,7 @@ func listenHTTP(flags config, main net.Listener, log *slog.Logger) (net.Listener
 	if flags.httpGive {
 		return nil, err
 	}
-	log.Warn("no metrics and no status: the address for HTTP can't be had", "addr", addr, "err", err)
+	log.Warn("cannot listen on the HTTP address; metrics and status are unavailable", "addr", addr, "err", err)
 	return nil, nil
 }
 
@@ -148,7 +148,7 @@ func serveHTTP(ctx context.Context, l net.Listener, h http.Handler, log *slog.Lo
 	stop := context.AfterFunc(ctx, func() { _ = srv.Close() })
 	defer stop()
 	if err := srv.Serve(l); !errors.Is(err, http.ErrServerClosed) {
-		log.Warn("http ended", "err", err)
+		log.Warn("HTTP server failed", "err", err)
 	}
 }
 
@@ -164,7 +164,7 @@ const pulseEvery = 3 * time.Second
 func watch(ctx, life context.Context, server *arbitrator.Server, log *slog.Logger) {
 	notify := func(state string) {
 		if _, err := daemon.SdNotify(false, state); err != nil {
-			log.Warn("systemd was not told", "state", state, "err", err)
+			log.Warn("systemd notification failed", "state", state, "err", err)
 		}
 	}
 	defer func() {
@@ -193,7 +193,7 @@ func activity(s arbitrator.Status) string {
 		line += "; disk " + s.Disk.String()
 	}
 	if s.Open {
-		line += "; anybody may enrol: tarbitrator key"
+		line += "; enrolment is unrestricted: run tarbitrator key"
 	}
 	return line
 }

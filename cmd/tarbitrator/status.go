@@ -39,14 +39,14 @@ func fetch(ctx context.Context, addr string) (st arbitrator.Status, err error) {
 	}
 	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
-		return st, cli.Exit(fmt.Errorf("no arbitrator answers at %s: %w", addr, err), exitUnreachable)
+		return st, cli.Exit(fmt.Errorf("cannot reach the arbitrator at %s: %w", addr, err), exitUnreachable)
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		return st, cli.Exit(fmt.Errorf("the arbitrator at %s answers %s", addr, resp.Status), exitFailed)
+		return st, cli.Exit(fmt.Errorf("the arbitrator at %s returned %s", addr, resp.Status), exitFailed)
 	}
 	if err := json.NewDecoder(io.LimitReader(resp.Body, 64<<20)).Decode(&st); err != nil {
-		return st, cli.Exit(fmt.Errorf("what answers at %s is not an arbitrator: %w", addr, err), exitFailed)
+		return st, cli.Exit(fmt.Errorf("the server at %s is not an arbitrator: %w", addr, err), exitFailed)
 	}
 	return st, nil
 }
@@ -65,14 +65,14 @@ func statusScreen(st arbitrator.Status, now time.Time, paint screen.Paint) strin
 	p.Printf("directory   %s\n", st.Identity)
 	p.Printf("disk        %s\n", disk)
 	if st.Open {
-		p.Printf("enrolment   open to anybody who reaches this port: tarbitrator key closes it\n")
+		p.Printf("enrolment   open to any client of this port; run tarbitrator key to restrict it\n")
 	} else {
-		p.Printf("enrolment   with the key\n")
+		p.Printf("enrolment   key required\n")
 	}
 	p.Printf("clusters    %d, with %d records (%d retired, %d tainted)\n",
 		st.Counts.Clusters, st.Counts.Replicas, st.Counts.Retired, st.Counts.Tainted)
 	if used := 100 * st.Room.Common / max(1, st.Room.Limit); used >= 50 {
-		p.Printf("room        %d %% of what clusters share is in use\n", used)
+		p.Printf("capacity    %d %% of the shared record capacity is in use\n", used)
 	}
 	if len(st.Clusters) == 0 {
 		p.Printf("\nNo cluster has enrolled yet: set 'arbitrator HOST:PORT' in the hosts'\nconfiguration.\n")
@@ -95,12 +95,12 @@ func wrong(c arbitrator.ClusterStatus) int {
 }
 
 func printCluster(p *screen.Page, c arbitrator.ClusterStatus, now time.Time) {
-	heard := "not heard since this arbitrator started"
+	heard := "not seen since this arbitrator started"
 	if c.Heard != nil {
-		heard = fmt.Sprintf("heard %s ago", screen.Span(now.Sub(*c.Heard)))
+		heard = fmt.Sprintf("last seen %s ago", screen.Span(now.Sub(*c.Heard)))
 	}
 	if c.Replicas == 0 {
-		p.Printf("\ncluster %d: has left for another arbitrator (%d retired replicas)\n", c.Cluster, c.Retired)
+		p.Printf("\ncluster %d: moved to another arbitrator (%d retired replicas)\n", c.Cluster, c.Retired)
 		return
 	}
 	p.Printf("\ncluster %d: %d replicas, %s", c.Cluster, c.Replicas, heard)
@@ -109,9 +109,9 @@ func printCluster(p *screen.Page, c arbitrator.ClusterStatus, now time.Time) {
 		state := "connected"
 		switch {
 		case h.OldCopy:
-			state = "old copy"
+			state = "stale data directory"
 		case h.Refuses:
-			state = "refuses this arbitrator"
+			state = "rejects this arbitrator"
 		case h.Awaited:
 			state = "not connected yet"
 		case !h.Connected:
@@ -138,16 +138,16 @@ func printCluster(p *screen.Page, c arbitrator.ClusterStatus, now time.Time) {
 
 // dataText describes the replication state of a cluster whose groups are not all in sync.
 func dataText(c arbitrator.ClusterStatus) string {
-	d, unknown := c.Data, "not known, no leader has spoken to this arbitrator lately"
+	d, unknown := c.Data, "unknown, no leader has contacted this arbitrator recently"
 	if !slices.ContainsFunc(c.Hosts, func(h arbitrator.HostStatus) bool { return !h.Connected }) {
-		unknown = "not known yet, a leader speaks within seconds of a write"
+		unknown = "not yet known, leaders report within seconds of a write"
 	}
 	var parts []string
 	for _, x := range []struct {
 		groups int
 		is     string
 	}{
-		{d.Leaderless, "no leader, writes wait"},
+		{d.Leaderless, "no leader, writes are blocked"},
 		{d.Async, "async, new rows may be on one data host only"},
 		{d.Groups - d.Leaderless - d.Async - d.Sync, unknown},
 		{d.Sync, "sync"},
@@ -211,9 +211,9 @@ const resolveWithin = 5 * time.Second
 func doctorCommand(onUsageError cli.OnUsageErrorFunc, flags ...cli.Flag) *cli.Command {
 	return &cli.Command{
 		Name:         "doctor",
-		Usage:        "look for what is wrong with this machine, and say how to mend it",
-		Description:  "The exit code is that of a monitoring plugin: 0 fine, 1 warning, 2 critical.",
-		Flags:        append(flags, &cli.BoolFlag{Name: "json", Usage: "print it as JSON, for programs", DisableDefaultText: true}),
+		Usage:        "check this machine for problems and suggest fixes",
+		Description:  "The exit code follows the monitoring plugin convention: 0 OK, 1 warning, 2 critical.",
+		Flags:        append(flags, &cli.BoolFlag{Name: "json", Usage: "print the output as JSON", DisableDefaultText: true}),
 		OnUsageError: onUsageError,
 		Action: withTarget(func(c *cli.Context, conf config) error {
 			code, err := examine(c.Context, c.App.Writer, conf, c.Bool("json"))
@@ -231,11 +231,11 @@ func examine(ctx context.Context, w io.Writer, conf config, json bool) (int, err
 	var list []doctor.Finding
 	switch st, err := fetch(ctx, conf.http); {
 	case err != nil: // not running, or another program has the port
-		list = append(list, doctor.Listen(conf.listen, "--port or --bind"), doctor.Finding{Check: "service", Level: doctor.Warning, What: "tarbitrator does not run here", Next: "systemctl enable --now tarbitratord"})
+		list = append(list, doctor.Listen(conf.listen, "--port or --bind"), doctor.Finding{Check: "service", Level: doctor.Warning, What: "tarbitrator is not running on this machine", Next: "systemctl enable --now tarbitratord"})
 	default:
 		list = append(list, doctor.Finding{Check: "service", What: activity(st)})
 		if st.Open {
-			list = append(list, doctor.Finding{Check: "enrolment", Level: doctor.Warning, What: "anybody who reaches " + conf.listen + " may enrol a cluster", Next: "tarbitrator key says how to close it"})
+			list = append(list, doctor.Finding{Check: "enrolment", Level: doctor.Warning, What: "any client that can reach " + conf.listen + " can enrol a cluster", Next: "run tarbitrator key and follow its instructions"})
 		}
 		list = append(list, troubles(ctx, st)...)
 	}

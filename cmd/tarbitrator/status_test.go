@@ -29,33 +29,33 @@ func TestStatusScreen(t *testing.T) {
 	const want = `arbitrator  w.example.com:6042, up for 3 d 4 h
 directory   792740a396f798609f23d243ad59b146
 disk        ok
-enrolment   with the key
+enrolment   key required
 clusters    2, with 5 records (0 retired, 1 tainted)
 
-cluster 6: 2 replicas, not heard since this arbitrator started
+cluster 6: 2 replicas, not seen since this arbitrator started
   dnode 1  c.example.com:6030  connected
   dnode 2  d.example.com:6030  not connected
-  data     not known, no leader has spoken to this arbitrator lately
+  data     unknown, no leader has contacted this arbitrator recently
   details  tnode status -h c.example.com
 
-cluster 5: 3 replicas, heard 2 s ago
+cluster 5: 3 replicas, last seen 2 s ago
   dnode 1  a.example.com:6030  connected  leads 3 of 3
   dnode 2  b.example.com:6030  connected
   data     sync
 
-cluster 7: has left for another arbitrator (3 retired replicas)
+cluster 7: moved to another arbitrator (3 retired replicas)
 
 alarms      2
 
 TAINTED cluster 6
-  1 of its records have forgotten what they acknowledged and vote no more
-  next: keep both data hosts of that cluster up: they enrol new ones by
-        themselves
+  1 of its vote records have lost acknowledged state and can no longer vote
+  next: keep both data hosts of that cluster up: they enrol new records
+        automatically
 
 HOST_OFFLINE dnode 2 of cluster 6
   d.example.com:6030 is not connected to this arbitrator
-  next: look at tnode status of that cluster: the host is down, or cut off from
-        here
+  next: check tnode status on that cluster: the host is down or cannot reach
+        this arbitrator
 `
 	if got := statusScreen(st, now, screen.Paint{}); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
@@ -73,12 +73,12 @@ func TestStatusOfData(t *testing.T) {
 		{arbitrator.DataStatus{Groups: 3, Async: 3}, true, `  data     async, new rows may be on one data host only
   details  tnode status -h b.example.com
 `},
-		{arbitrator.DataStatus{Groups: 4, Leaderless: 1, Async: 1, Sync: 1}, true, `  data     1 of 4 groups: no leader, writes wait; 1 of 4 groups: async, new rows
-           may be on one data host only; 1 of 4 groups: not known, no leader has
-           spoken to this arbitrator lately; 1 of 4 groups: sync
+		{arbitrator.DataStatus{Groups: 4, Leaderless: 1, Async: 1, Sync: 1}, true, `  data     1 of 4 groups: no leader, writes are blocked; 1 of 4 groups: async,
+           new rows may be on one data host only; 1 of 4 groups: unknown, no
+           leader has contacted this arbitrator recently; 1 of 4 groups: sync
   details  tnode status -h b.example.com
 `},
-		{arbitrator.DataStatus{Groups: 3, Sync: 2}, false, `  data     1 of 3 groups: not known yet, a leader speaks within seconds of a
+		{arbitrator.DataStatus{Groups: 3, Sync: 2}, false, `  data     1 of 3 groups: not yet known, leaders report within seconds of a
            write; 2 of 3 groups: sync
   details  tnode status -h b.example.com
 `},

@@ -21,16 +21,16 @@ func databaseFlag(usage string) cli.Flag {
 
 func backupCommand() *cli.Command {
 	return &cli.Command{
-		Name: "backup", Usage: "take a backup of a running cluster into a new directory, or - for standard output",
+		Name: "backup", Usage: "back up a running cluster to a new directory, or to standard output (-)",
 		ArgsUsage:   "DIR|-",
-		Description: "Options stand before DIR. If it is interrupted, the same command goes on.",
+		Description: "Flags must come before DIR. To resume an interrupted backup, run the same command again.",
 		Flags: append(hostFlags(),
-			databaseFlag("only this `DATABASE`; may be given several times"),
-			&cli.StringFlag{Name: "base", Usage: "share the days that have not changed with the `EARLIER` backup; each stays whole without the other"},
-			&cli.IntFlag{Name: "keep", DefaultText: "DIR is the backup", Usage: "add a backup to the series in DIR, with the newest as its base, and remove all but the newest `N`; incomplete backups do not push out complete ones"},
+			databaseFlag("back up only this `DATABASE`; can be repeated"),
+			&cli.StringFlag{Name: "base", Usage: "share the files of unchanged days with the `EARLIER` backup; each backup remains complete on its own"},
+			&cli.IntFlag{Name: "keep", DefaultText: "DIR is the backup", Usage: "add a backup to the series in DIR, with the newest as its base, and remove all but the newest `N`; incomplete backups never displace complete ones"},
 		),
 		Subcommands: []*cli.Command{{
-			Name: "verify", Usage: "read all of a backup and check it", ArgsUsage: "DIR|FILE|-", OnUsageError: usage,
+			Name: "verify", Usage: "read a whole backup and verify its integrity", ArgsUsage: "DIR|FILE|-", OnUsageError: usage,
 			Action: func(c *cli.Context) error {
 				from, err := onlyArgument(c)
 				if err != nil {
@@ -51,13 +51,13 @@ func takeBackup(c *cli.Context) error {
 	}
 	switch series := c.IsSet("keep"); {
 	case series && c.Int("keep") < 1:
-		err = errors.New("--keep takes 1 or more")
+		err = errors.New("--keep must be at least 1")
 	case series && c.IsSet("base"):
-		err = errors.New("--keep finds the base by itself: leave --base out")
+		err = errors.New("--keep selects the base automatically; omit --base")
 	case to == "-" && (series || c.IsSet("base")):
-		err = errors.New("a stream has all rows: --base and --keep are for directories")
+		err = errors.New("--base and --keep require a directory; a streamed backup always contains all rows")
 	case to == "-" && term.IsTerminal(int(os.Stdout.Fd())):
-		err = errors.New("a backup is no text for a terminal: send it to a file or a program")
+		err = errors.New("cannot write a backup to a terminal; redirect the output to a file or a program")
 	}
 	if err != nil {
 		return usage(c, err, false)
@@ -79,18 +79,18 @@ func takeBackup(c *cli.Context) error {
 
 func restoreCommand() *cli.Command {
 	return &cli.Command{
-		Name: "restore", Usage: "put a backup back into a cluster, - for standard input",
+		Name: "restore", Usage: "restore a backup into a cluster; - reads standard input",
 		ArgsUsage:   "DIR|FILE|-",
-		Description: "Options stand before DIR. A database that exists is left alone without --merge or --overwrite.",
+		Description: "Flags must come before DIR. An existing database is changed only with --merge or --overwrite.",
 		Flags: append(hostFlags(),
-			databaseFlag("only this `DATABASE` of the backup; may be given several times"),
-			&cli.StringSliceFlag{Name: "table", Usage: "only this `TABLE`, or all that are made of this super table; may be given several times"},
-			&cli.BoolFlag{Name: "users", Usage: "restore no rows, but the missing users with their passwords and grants; existing users are not changed"},
-			&cli.StringFlag{Name: "from", Usage: "only rows at or after `TIME`, such as '2026-12-22 08:00:00'; local time unless it has an offset"},
-			&cli.StringFlag{Name: "to", Usage: "only rows before `TIME`"},
-			&cli.StringFlag{Name: "as", Usage: "call the database `NAME`, and create it with REPLICATE 0 so that no pipe ships it"},
-			&cli.IntFlag{Name: "replica", Usage: "create databases with `N` replicas instead of as many as they had"},
-			&cli.BoolFlag{Name: "merge", Usage: "add what an existing database lacks; no existing value is changed"},
+			databaseFlag("restore only this `DATABASE`; can be repeated"),
+			&cli.StringSliceFlag{Name: "table", Usage: "restore only this `TABLE`, or all subtables if it is a super table; can be repeated"},
+			&cli.BoolFlag{Name: "users", Usage: "restore missing users with their passwords and grants, instead of rows; existing users are not changed"},
+			&cli.StringFlag{Name: "from", Usage: "restore only rows at or after `TIME`, such as '2026-12-22 08:00:00'; local time unless it has an offset"},
+			&cli.StringFlag{Name: "to", Usage: "restore only rows before `TIME`"},
+			&cli.StringFlag{Name: "as", Usage: "restore the database as `NAME`, with REPLICATE 0 so that no pipe replicates it"},
+			&cli.IntFlag{Name: "replica", Usage: "create databases with `N` replicas instead of their original number"},
+			&cli.BoolFlag{Name: "merge", Usage: "add missing data to an existing database; existing values are not changed"},
 			&cli.BoolFlag{Name: "overwrite", Usage: "like --merge, but the values and tags of the backup replace existing ones"},
 		),
 		OnUsageError: hostUsage,
@@ -100,10 +100,10 @@ func restoreCommand() *cli.Command {
 				return err
 			}
 			if c.Bool("merge") && c.Bool("overwrite") {
-				return usage(c, errors.New("--merge or --overwrite, not both"), false)
+				return usage(c, errors.New("--merge and --overwrite are mutually exclusive"), false)
 			}
 			if c.Bool("users") && slices.ContainsFunc([]string{"database", "table", "from", "to", "as", "replica", "merge", "overwrite"}, c.IsSet) {
-				return usage(c, errors.New("--users restores no rows: restore the databases first, then run it without their options"), false)
+				return usage(c, errors.New("--users restores no rows: restore the databases first, then run --users without the flags for databases"), false)
 			}
 			start, end, err := timeRange(c)
 			if err != nil {
@@ -146,7 +146,7 @@ func timeRange(c *cli.Context) (from, to time.Time, err error) {
 // onlyArgument returns the command's single argument, or a usage error.
 func onlyArgument(c *cli.Context) (string, error) {
 	if c.NArg() != 1 {
-		return "", usage(c, errors.New("name one directory, or -; options stand before it"), false)
+		return "", usage(c, errors.New("expected one directory or \"-\"; flags must come first"), false)
 	}
 	return c.Args().First(), nil
 }

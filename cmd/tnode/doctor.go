@@ -20,12 +20,12 @@ import (
 // doctorCommand returns the command that checks this machine, whether or not a data host runs.
 func doctorCommand() *cli.Command {
 	return &cli.Command{
-		Name: "doctor", Usage: "look for what is wrong with this host and the way to the others, and say how to mend it",
-		Description: "Run it as root or as the user of tnode, before the first start and whenever something is odd.\n" +
-			"The exit code is that of a monitoring plugin: 0 fine, 1 warning, 2 critical.",
+		Name: "doctor", Usage: "check this host and its connections to the others, and suggest fixes",
+		Description: "Run it as root or as the user that runs tnode, before the first start and when troubleshooting.\n" +
+			"The exit code follows the monitoring plugin convention: 0 OK, 1 warning, 2 critical.",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Usage: "configuration `FILE` of this host, or the directory that holds " + conf.FileName, Value: conf.DefaultFile},
-			&cli.BoolFlag{Name: "json", Usage: "print it as JSON, for programs"},
+			&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Usage: "configuration `FILE` of this host, or the directory that contains " + conf.FileName, Value: conf.DefaultFile},
+			&cli.BoolFlag{Name: "json", Usage: "print the output as JSON"},
 		},
 		Action: withoutArguments(func(c *cli.Context) error {
 			config, _, err := readConfig(c.String("config"))
@@ -42,7 +42,7 @@ func doctorCommand() *cli.Command {
 				Status: func(ctx context.Context) (*client.Status, error) { return ownStatus(ctx, config) },
 			}.Examine(c.Context)
 			if err != nil && !errors.Is(err, fs.ErrNotExist) {
-				list = append(list, doctor.Finding{Check: "disk", Level: doctor.Critical, What: err.Error(), Next: "tnode start says what to do"})
+				list = append(list, doctor.Finding{Check: "disk", Level: doctor.Critical, What: err.Error(), Next: "run tnode start for instructions"})
 			}
 			if what, next := exposedSecret(c.String("config"), config); what != "" {
 				list = append(list, doctor.Finding{Check: "keys", Level: doctor.Warning, What: what, Next: next})
@@ -59,7 +59,7 @@ func doctorCommand() *cli.Command {
 func running(ctx context.Context, dataDir string) (pid int, err error) {
 	conn, err := api.DialSocket(ctx, dataDir)
 	if errors.Is(err, unix.EACCES) {
-		return 0, fmt.Errorf("%w: run this as root or as the user of tnode; try sudo", err)
+		return 0, fmt.Errorf("%w: run this command as root or as the user that runs tnode; try sudo", err)
 	}
 	if err != nil {
 		return 0, nil // any other error means that no host is serving
@@ -67,17 +67,17 @@ func running(ctx context.Context, dataDir string) (pid int, err error) {
 	defer conn.Close()
 	socket, ok := conn.(*net.UnixConn)
 	if !ok {
-		return 0, errors.New("the socket of tnode is none")
+		return 0, errors.New("the connection to tnode is not a Unix socket")
 	}
 	raw, err := socket.SyscallConn()
 	if err != nil {
-		return 0, fmt.Errorf("ask who serves: %w", err)
+		return 0, fmt.Errorf("get the PID of the running tnode: %w", err)
 	}
 	var peer *unix.Ucred
 	var refused error
 	err = raw.Control(func(fd uintptr) { peer, refused = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) })
 	if err := errors.Join(err, refused); err != nil {
-		return 0, fmt.Errorf("ask who serves: %w", err)
+		return 0, fmt.Errorf("get the PID of the running tnode: %w", err)
 	}
 	return int(peer.Pid), nil
 }

@@ -32,20 +32,20 @@ import (
 func initCommand() *cli.Command {
 	return &cli.Command{
 		Name: "init", Usage: "write the configuration of this host", ArgsUsage: "HOST [HOST]",
-		Description: "Type the same on both data hosts: their names, and first the one that bootstraps the cluster.\n" +
-			"Which of the two this machine is it finds out. Without arguments it asks.",
+		Description: "Run the same command on both data hosts. List the host that bootstraps the cluster first.\n" +
+			"The command detects which host this machine is. Without arguments, it prompts for the hosts.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "arbitrator", Aliases: []string{"a"}, Usage: "`HOST` that runs tarbitrator"},
-			&cli.StringFlag{Name: "enrol-key", Usage: "`FILE` of the key that this arbitrator wants (tarbitrator key)"},
-			&cli.StringFlag{Name: "join-key", Usage: "`FILE` of a key that both data hosts have: they let each other in"},
-			&cli.StringSliceFlag{Name: "set", Usage: "`KEY=VALUE` of any other line"},
-			&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Usage: "configuration `FILE`, or the directory that holds " + conf.FileName, Value: conf.DefaultFile},
+			&cli.StringFlag{Name: "enrol-key", Usage: "`FILE` with the enrolment key that the arbitrator requires (see tarbitrator key)"},
+			&cli.StringFlag{Name: "join-key", Usage: "`FILE` with a key shared by both data hosts, which then admit each other automatically"},
+			&cli.StringSliceFlag{Name: "set", Usage: "set any other configuration key, as `KEY=VALUE`"},
+			&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Usage: "configuration `FILE`, or the directory that contains " + conf.FileName, Value: conf.DefaultFile},
 		},
 		Action: func(c *cli.Context) error {
 			hosts, arbitrator := c.Args().Slice(), c.String("arbitrator")
 			if len(hosts) == 0 {
 				if !term.IsTerminal(int(os.Stdin.Fd())) {
-					return usage(c, errors.New("name the data hosts"), false)
+					return usage(c, errors.New("expected the names of the data hosts"), false)
 				}
 				var err error
 				if hosts, arbitrator, err = askHosts(c); err != nil {
@@ -53,10 +53,10 @@ func initCommand() *cli.Command {
 				}
 			}
 			if i := slices.IndexFunc(hosts, func(h string) bool { return strings.HasPrefix(h, "-") }); i >= 0 {
-				return usage(c, fmt.Errorf("%s stands behind the hosts: options come first", hosts[i]), false)
+				return usage(c, fmt.Errorf("flag %s must come before the hosts", hosts[i]), false)
 			}
 			if len(hosts) > 2 {
-				return usage(c, fmt.Errorf("two data hosts at most begin a cluster; CREATE DNODE adds %s later", strings.Join(hosts[2:], ", ")), false)
+				return usage(c, fmt.Errorf("a new cluster starts with at most two data hosts; add %s later with CREATE DNODE", strings.Join(hosts[2:], ", ")), false)
 			}
 			settings := []conf.Setting{{Key: "firstEp", Value: hosts[0]}}
 			if len(hosts) == 2 {
@@ -97,11 +97,11 @@ func askHosts(c *cli.Context) (hosts []string, arbitrator string, err error) {
 		line, err = in.ReadString('\n')
 		return strings.TrimSpace(line)
 	}
-	hosts = strings.Fields(ask("The names of both data hosts, first the one that bootstraps the cluster"))
+	hosts = strings.Fields(ask("Names of both data hosts (the first one bootstraps the cluster)"))
 	if err == nil && len(hosts) == 0 {
-		return nil, "", errors.New("nothing was written: a cluster needs a host")
+		return nil, "", errors.New("nothing was written: at least one data host is required")
 	}
-	arbitrator = ask("The machine that runs tarbitrator (without one a cluster stands still when a host dies)")
+	arbitrator = ask("Arbitrator host (without one, the cluster is unavailable when a host fails)")
 	return hosts, arbitrator, err
 }
 
@@ -115,11 +115,11 @@ func ownName(ctx context.Context, hosts []string) (string, error) {
 	defer cancel()
 	machine, err := os.Hostname()
 	if err != nil {
-		return "", fmt.Errorf("read the name of this machine: %w", err)
+		return "", fmt.Errorf("read host name: %w", err)
 	}
 	addresses, err := net.InterfaceAddrs()
 	if err != nil {
-		return "", fmt.Errorf("read the addresses of this machine: %w", err)
+		return "", fmt.Errorf("read local network addresses: %w", err)
 	}
 	var own []string
 	for _, host := range hosts {
@@ -131,7 +131,7 @@ func ownName(ctx context.Context, hosts []string) (string, error) {
 		}
 	}
 	if len(own) != 1 {
-		return "", fmt.Errorf("nothing was written: %s is %s of %s by its name and addresses; say which: --set fqdn=NAME",
+		return "", fmt.Errorf("nothing was written: the name and addresses of this machine (%s) match %s of %s; specify its name with --set fqdn=NAME",
 			machine, map[bool]string{true: "none", false: "more than one"}[len(own) == 0], strings.Join(hosts, " and "))
 	}
 	return own[0], nil
@@ -184,7 +184,7 @@ func writeConfig(c *cli.Context, settings []conf.Setting) error {
 		}
 		fmt.Fprintf(c.App.Writer, "%-12s %s\n", s.Key, value)
 	}
-	fmt.Fprintf(c.App.Writer, "These stand in %s now. Next: systemctl enable --now tnoded, or tnode start;\ntnode doctor says what is in its way\n", path)
+	fmt.Fprintf(c.App.Writer, "Saved to %s. Next, run systemctl enable --now tnoded, or tnode start.\nRun tnode doctor to check for problems.\n", path)
 	return nil
 }
 
@@ -237,15 +237,15 @@ func serviceGID() (gid int, ok bool) {
 // passwordCommand returns the command that resets a lost password.
 func passwordCommand() *cli.Command {
 	return &cli.Command{
-		Name: "password", Usage: "give root, or another user, a new password when the old one is lost",
-		Description: "Run it on a data host that runs, as root or as the user of tnode: who may read the data directory needs no old password.\nThe new one is asked for, or is the first line of the input.",
+		Name: "password", Usage: "reset the lost password of root or another user",
+		Description: "Run it on a running data host, as root or as the user that runs tnode. Access to the data directory replaces the old password.\nThe new password is read from a prompt, or from the first line of standard input.",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Usage: "configuration `FILE` of this host, or the directory that holds " + conf.FileName, Value: conf.DefaultFile},
-			&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "`USER` who gets it", Value: "root"},
+			&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Usage: "configuration `FILE` of this host, or the directory that contains " + conf.FileName, Value: conf.DefaultFile},
+			&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "reset the password of `USER`", Value: "root"},
 		},
 		Action: func(c *cli.Context) error {
 			if c.Args().Present() { // do not echo the argument: it may be the password
-				return usage(c, errors.New("the password is no argument, others could see it: it is asked for"), false)
+				return usage(c, errors.New("do not pass the password as an argument, where other users could see it; enter it at the prompt"), false)
 			}
 			config, _, err := readConfig(c.String("config"))
 			if err != nil {
@@ -262,7 +262,7 @@ func passwordCommand() *cli.Command {
 			if err := setPassword(c.Context, config.DataDir, name, password); err != nil {
 				return err
 			}
-			fmt.Fprintf(c.App.Writer, "%s has a new password, on all hosts.\n", name)
+			fmt.Fprintf(c.App.Writer, "Password of %s changed on all hosts.\n", name)
 			return nil
 		},
 	}
@@ -281,12 +281,12 @@ func newPassword(ctx context.Context, name string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	again, err := askPassword(ctx, "The same again: ")
+	again, err := askPassword(ctx, "Repeat the password: ")
 	if err != nil {
 		return "", err
 	}
 	if first != again {
-		return "", errors.New("the two are not the same: nothing was changed")
+		return "", errors.New("the passwords do not match: nothing was changed")
 	}
 	return first, nil
 }
@@ -301,9 +301,9 @@ func ownAnswers(ctx context.Context, dataDir string) error {
 	conn, err := api.DialSocket(ctx, dataDir)
 	switch {
 	case errors.Is(err, fs.ErrPermission):
-		return fmt.Errorf("%w: only root and the user of tnode may set a password without knowing the old one; try sudo", err)
+		return fmt.Errorf("%w: only root and the user that runs tnode can set a password without the old one; try sudo", err)
 	case err != nil:
-		return &exitError{exitUnreachable, fmt.Errorf("tnode does not answer here: the cluster must run to take a password: start it (%w)", err)}
+		return &exitError{exitUnreachable, fmt.Errorf("cannot connect to tnode on this machine: start it; the cluster must be running to set a password (%w)", err)}
 	}
 	return conn.Close()
 }
@@ -324,7 +324,7 @@ func setPassword(ctx context.Context, dataDir, name, password string) error {
 	}}
 	resp, err := host.Do(req)
 	if err != nil {
-		return fmt.Errorf("the new password may be in force or not: run this again (%w)", err)
+		return fmt.Errorf("the password may or may not have been changed: run this command again (%w)", err)
 	}
 	defer resp.Body.Close()
 	var answer struct {
@@ -333,7 +333,7 @@ func setPassword(ctx context.Context, dataDir, name, password string) error {
 	}
 	switch err := json.NewDecoder(resp.Body).Decode(&answer); {
 	case err != nil:
-		return fmt.Errorf("the new password may be in force or not: run this again (%w)", err)
+		return fmt.Errorf("the password may or may not have been changed: run this command again (%w)", err)
 	case answer.Code != 0:
 		return fmt.Errorf("%s (0x%04X)", answer.Desc, answer.Code)
 	}
@@ -346,7 +346,7 @@ func askPassword(ctx context.Context, prompt string) (string, error) {
 	terminal := int(os.Stdin.Fd())
 	before, err := term.GetState(terminal)
 	if err != nil {
-		return "", fmt.Errorf("ask for a password: %w", err)
+		return "", fmt.Errorf("prompt for password: %w", err)
 	}
 	fmt.Fprint(os.Stderr, prompt)
 	defer fmt.Fprintln(os.Stderr)

@@ -72,7 +72,7 @@ func app() *cli.App {
 		OnUsageError:   usage,
 		Action: func(c *cli.Context) error {
 			if c.Args().Present() {
-				return usage(c, fmt.Errorf("no such command: %s", c.Args().First()), false)
+				return usage(c, fmt.Errorf("unknown command: %s", c.Args().First()), false)
 			}
 			return cli.ShowAppHelp(c)
 		},
@@ -129,10 +129,10 @@ func startCommand() *cli.Command {
 	return &cli.Command{
 		Name: "start", Usage: "run this data host",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Usage: "configuration `FILE`, or the directory that holds " + conf.FileName, Value: conf.DefaultFile},
-			&cli.BoolFlag{Name: "new-cluster", Usage: "found a cluster although the arbitrator does not answer or knows one with this end point"},
-			&cli.BoolFlag{Name: "trust-directory", Usage: "go on although the arbitrator has taken dataDir for an old copy: rows that it lacks are lost"},
-			&cli.BoolFlag{Name: "print-config", Aliases: []string{"C"}, Usage: "print the configuration in force and exit"},
+			&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Usage: "configuration `FILE`, or the directory that contains " + conf.FileName, Value: conf.DefaultFile},
+			&cli.BoolFlag{Name: "new-cluster", Usage: "bootstrap a new cluster even if the arbitrator is unreachable or already has a cluster with this endpoint"},
+			&cli.BoolFlag{Name: "trust-directory", Usage: "start even if the arbitrator reports dataDir as stale; rows missing from dataDir are lost"},
+			&cli.BoolFlag{Name: "print-config", Aliases: []string{"C"}, Usage: "print the effective configuration and exit"},
 		},
 		Action: withoutArguments(start),
 	}
@@ -163,24 +163,24 @@ func start(c *cli.Context) error {
 	defer runtime.KeepAlive(ballast())
 	log, flush, err := openLog(config)
 	if err != nil && as != "" {
-		return fmt.Errorf("%w (started by root, this goes on as %s, who owns %s)", err, as, config.DataDir)
+		return fmt.Errorf("%w (started as root, now running as %s, the owner of %s)", err, as, config.DataDir)
 	}
 	if err != nil {
 		return err
 	}
 	defer flush()
 	if as != "" {
-		log.Warn("started by root: goes on as the owner of the data directory", "owner", as, "dir", config.DataDir)
+		log.Warn("started as root; switched to the owner of the data directory", "owner", as, "dir", config.DataDir)
 	}
 	for _, w := range warnings {
-		log.Warn("configuration", "warning", w)
+		log.Warn("configuration warning", "detail", w)
 	}
 	if what, next := exposedSecret(c.String("config"), config); what != "" {
-		log.Warn("configuration exposes a key", "what", what, "next", next)
+		log.Warn("configuration exposes a key", "detail", what, "action", next)
 	}
 	notify := func(state string) { // a no-op unless started by systemd
 		if _, err := daemon.SdNotify(false, state); err != nil {
-			log.Warn("systemd was not told", "state", state, "err", err)
+			log.Warn("systemd notification failed", "state", state, "err", err)
 		}
 	}
 	defer context.AfterFunc(c.Context, func() { notify(daemon.SdNotifyStopping) })()
@@ -235,7 +235,7 @@ func exposedSecret(path string, config conf.Config) (what, next string) {
 	if err != nil || !config.HasSecret() || info.Mode()&otherRead == 0 {
 		return "", ""
 	}
-	return fmt.Sprintf("%s holds gossipKey and is world-readable (mode %04o)", path, info.Mode().Perm()),
+	return fmt.Sprintf("%s contains gossipKey and is world-readable (mode %04o)", path, info.Mode().Perm()),
 		fmt.Sprintf("chgrp %s %s; chmod 640 %[2]s; then set a new gossipKey on all hosts", serviceGroup, path)
 }
 
@@ -244,7 +244,7 @@ func readConfig(path string) (conf.Config, []string, error) {
 	path = configFile(path)
 	f, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return conf.Config{}, nil, fmt.Errorf("read configuration: %w: tnode init writes it; -c names another file", err)
+		return conf.Config{}, nil, fmt.Errorf("read configuration: %w: run tnode init to create it, or specify another file with -c", err)
 	}
 	if err != nil {
 		return conf.Config{}, nil, fmt.Errorf("read configuration: %w", err)
@@ -256,7 +256,7 @@ func readConfig(path string) (conf.Config, []string, error) {
 	}
 	name, err := os.Hostname()
 	if err != nil {
-		return config, warnings, fmt.Errorf("read the name of this machine (or set fqdn): %w", err)
+		return config, warnings, fmt.Errorf("read host name (or set fqdn): %w", err)
 	}
 	config = config.Resolve(name)
 	if err := config.Check(); err != nil {
@@ -290,7 +290,7 @@ func openLog(config conf.Config) (log *slog.Logger, flush func(), err error) {
 		flush = func() { logqueue.Close(stderr, file) }
 	}
 	if late {
-		log.Warn("the disk of logDir does not answer: this host starts without its log there", "dir", config.LogDir)
+		log.Warn("logDir disk is unresponsive; starting without the log file", "dir", config.LogDir)
 	}
 	return log, flush, nil
 }

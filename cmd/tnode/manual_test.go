@@ -13,12 +13,12 @@ const packaging = "../../../packaging/tnode/"
 func TestManual(t *testing.T) {
 	golden.Check(t, packaging+"tnode.8", manual.Page(app(),
 		manual.Section{Title: "Files", Terms: [][2]string{
-			{"/etc/tnode/tnode.cfg", "configuration, with the meaning of every key"},
-			{"/var/lib/tnode", "data; this directory is the identity of the host: never copy it"},
-			{"/var/log/tnode", "log"},
+			{"/etc/tnode/tnode.cfg", "configuration file, with a description of every key"},
+			{"/var/lib/tnode", "data directory; it identifies the host, so never copy it"},
+			{"/var/log/tnode", "log directory"},
 		}},
 		manual.Section{Title: "Exit status", Terms: [][2]string{
-			{"0", "done"}, {"1", "failed"}, {"2", "wrong usage"}, {"3", "no host answers"},
+			{"0", "success"}, {"1", "failure"}, {"2", "usage error"}, {"3", "no host is reachable"},
 		}},
 	))
 	golden.Check(t, packaging+"completion", manual.Completion(app()))

@@ -28,13 +28,13 @@ import (
 // recoverCommand returns the command that lets the last surviving host serve alone (R35).
 func recoverCommand() *cli.Command {
 	return &cli.Command{
-		Name: "recover", Usage: "let this stopped host go on alone when the other data hosts are lost for good",
-		Description: "Tells what is kept and what is lost, and asks before it changes anything.",
+		Name: "recover", Usage: "make this stopped host the only data host when the other data hosts are permanently lost",
+		Description: "Shows which data is kept and which is lost, and asks for confirmation before changing anything.",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Usage: "configuration `FILE` of this host, or the directory that holds " + conf.FileName, Value: conf.DefaultFile},
-			&cli.BoolFlag{Name: "yes-i-accept-the-loss", Usage: "do not ask; for scripts"},
-			&cli.BoolFlag{Name: "arbitrator-is-lost", Usage: "the arbitrator's directory is lost for good, too: go on although it can't be told"},
-			&cli.BoolFlag{Name: "other-survivor-is-lost", Usage: "whoever went on without this host since is lost for good, too: what it took is lost with it"},
+			&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Usage: "configuration `FILE` of this host, or the directory that contains " + conf.FileName, Value: conf.DefaultFile},
+			&cli.BoolFlag{Name: "yes-i-accept-the-loss", Usage: "do not ask for confirmation; for scripts"},
+			&cli.BoolFlag{Name: "arbitrator-is-lost", Usage: "the arbitrator's directory is also permanently lost: continue even though it cannot be notified"},
+			&cli.BoolFlag{Name: "other-survivor-is-lost", Usage: "any host that has since continued without this one is also permanently lost, along with the writes that it accepted"},
 		},
 		Action: withoutArguments(func(c *cli.Context) error {
 			config, _, err := readConfig(c.String("config"))
@@ -82,7 +82,7 @@ func (a accepted) confirm(ctx context.Context, phrase string, out io.Writer) err
 	if a.loss {
 		return nil
 	}
-	fmt.Fprintf(out, "\nType %q to go on: ", phrase)
+	fmt.Fprintf(out, "\nType %q to continue: ", phrase)
 	lines := make(chan string, 1)
 	go func() { // without input, this goroutine runs until the process exits
 		line, _ := a.in.ReadString('\n') // a read error only shortens the line
@@ -105,7 +105,7 @@ func recoverHost(ctx context.Context, r *recovery.StoppedHost, a accepted, out i
 		names = append(names, fmt.Sprintf("dnode %d", d.ID))
 	}
 	if len(names) == 0 {
-		return errors.New("this is the only data host: there is nobody to give up; start it")
+		return errors.New("this is the only data host, so no recovery is needed; start it")
 	}
 	lost := strings.Join(names, ", ")
 	losses, err := r.Losses(ctx)
@@ -114,7 +114,7 @@ func recoverHost(ctx context.Context, r *recovery.StoppedHost, a accepted, out i
 	} else if err != nil && !errors.Is(err, recovery.ErrNoArbitrator) {
 		return err
 	}
-	fmt.Fprintf(out, "dnode %d is to go on alone. Given up for good: %s.\n\n", r.Dnode(), lost)
+	fmt.Fprintf(out, "dnode %d will continue alone. To be abandoned permanently: %s.\n\n", r.Dnode(), lost)
 	printLosses(out, losses)
 	if err := a.confirm(ctx, "give up "+lost, out); err != nil {
 		return err
@@ -126,12 +126,12 @@ func recoverHost(ctx context.Context, r *recovery.StoppedHost, a accepted, out i
 		return err
 	}
 	fmt.Fprintf(out, `
-Done. What next:
-  1. start tnode here: it serves alone, and refuses the directories that were given up
-  2. where they were: move what is in dataDir aside, start tnode; delete nothing
-     before you know that nobody misses what it holds
-  3. for each of them type here: RESTORE DNODE <number>
-The arbitrator takes part again by itself once there are two data hosts.
+Done. Next steps:
+  1. Start tnode here. It serves alone and rejects the abandoned data directories.
+  2. On each abandoned host, move the contents of dataDir aside and start tnode.
+     Delete nothing until you are sure that the data is not needed.
+  3. For each of those hosts, run here: RESTORE DNODE <number>
+The arbitrator rejoins automatically once there are two data hosts.
 `)
 	return nil
 }
@@ -139,13 +139,13 @@ The arbitrator takes part again by itself once there are two data hosts.
 // fence obtains the arbitrator's permission to serve alone. If another host has continued without
 // this one, the operator must explicitly confirm that it is lost too.
 func fence(ctx context.Context, r *recovery.StoppedHost, a accepted, lost string, out io.Writer) error {
-	fmt.Fprintln(out, "\nAsking the arbitrator whether this host may go on alone. It looks for others for some seconds.")
+	fmt.Fprintln(out, "\nRequesting the arbitrator's permission to continue alone. It checks for other hosts for a few seconds.")
 	err := r.Fence(ctx, a.vouched)
 	switch outlived := errors.Is(err, recovery.ErrOutlived); {
 	case outlived && !a.otherSurvivor:
-		return fmt.Errorf("nothing was changed on this host: %w. So that there are never two masters, this one stays down: move what is in its dataDir aside, start tnode, and type RESTORE DNODE %d where the cluster serves. Only if that is lost for good as well, add --other-survivor-is-lost", err, r.Dnode())
+		return fmt.Errorf("nothing was changed on this host: %w. To prevent two masters, this host stays down: move the contents of its dataDir aside, start tnode, and run RESTORE DNODE %d on the surviving cluster. Only if that is also permanently lost, add --other-survivor-is-lost", err, r.Dnode())
 	case outlived:
-		fmt.Fprintf(out, "\n%v.\nWhat was written there since is lost if this host goes on, and that one must never start again.\n", err)
+		fmt.Fprintf(out, "\n%v.\nIf this host continues, all data written to that host since then is lost, and that host must never start again.\n", err)
 		if err := a.confirm(ctx, "the other survivor is lost", out); err != nil {
 			return err
 		}
@@ -162,7 +162,7 @@ func fence(ctx context.Context, r *recovery.StoppedHost, a accepted, lost string
 }
 
 func noArbitrator(err error, lost string) error {
-	return &exitError{exitUnreachable, fmt.Errorf("%w: it could still vote for %s, or let it go on alone. Start it; or, if its directory is lost for good, add --arbitrator-is-lost", err, lost)}
+	return &exitError{exitUnreachable, fmt.Errorf("%w: it could still vote for %s, or allow it to continue alone. Start the arbitrator; or, if its directory is permanently lost, add --arbitrator-is-lost", err, lost)}
 }
 
 func printLosses(out io.Writer, losses []recovery.Loss) {
@@ -174,17 +174,17 @@ func printLosses(out io.Writer, losses []recovery.Loss) {
 		if name == "" {
 			name = "(metadata)"
 		} else if l.Dropped {
-			name += " (dropped: UNDROP it to keep it)"
+			name += " (dropped: run UNDROP to keep it)"
 		}
 		lost := "nothing that was acknowledged"
 		switch {
 		case l.Absent:
 			lost = "ALL ITS ROWS: they are on other hosts only"
 		case l.Unfinished:
-			lost = "PERHAPS ALL ITS ROWS: they were still being copied to this host"
+			lost = "POSSIBLY ALL ITS ROWS: they were still being copied to this host"
 		case !l.Counted:
 			uncounted = true
-			lost = "not known: " + l.Why
+			lost = "unknown: " + l.Why
 		case l.Most == 0:
 		case l.Least == l.Most:
 			lost = fmt.Sprintf("%d entries", l.Most)
@@ -194,20 +194,20 @@ func printLosses(out io.Writer, losses []recovery.Loss) {
 		fmt.Fprintf(w, "%d\t%s\t%d\t%s\n", l.Group, name, l.Kept, lost)
 	}
 	w.Flush() //nolint:errcheck // it writes to a terminal
-	fmt.Fprintln(out, "\nAn entry holds one or more statements. What was acknowledged while both hosts\nanswered is kept.")
+	fmt.Fprintln(out, "\nAn entry contains one or more statements. Writes acknowledged while both hosts\nwere online are kept.")
 	if uncounted {
-		fmt.Fprintln(out, "What was acknowledged while this host was away is lost where it is not known.")
+		fmt.Fprintln(out, "Where the loss is unknown, writes acknowledged while this host was offline\nare lost.")
 	}
 }
 
 // skipEntryCommand gets a replica past a log entry that it cannot apply.
 func skipEntryCommand() *cli.Command {
 	return &cli.Command{
-		Name: "skip-entry", Usage: "get a stopped vgroup past a log entry that cannot be applied",
-		Description: "Run it on every host that the alarm FAULTY names, then restart those hosts one at a time.\n" +
-			"The statements in the entry are not carried out. The entry is kept in a file.",
+		Name: "skip-entry", Usage: "skip a WAL entry that a stopped vgroup cannot apply",
+		Description: "Run it on every host listed in the FAULTY alarm, then restart those hosts one at a time.\n" +
+			"The statements in the entry are not executed. The entry is saved to a file.",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Usage: "configuration `FILE` of this host, or the directory that holds " + conf.FileName, Value: conf.DefaultFile},
+			&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Usage: "configuration `FILE` of this host, or the directory that contains " + conf.FileName, Value: conf.DefaultFile},
 			&cli.Uint64Flag{Name: "vgroup", Usage: "`NUMBER` of the vgroup, as in the alarm"},
 			&cli.Uint64Flag{Name: "entry", Usage: "`INDEX` of the entry, as in the alarm"},
 		},
@@ -217,7 +217,7 @@ func skipEntryCommand() *cli.Command {
 				return &exitError{exitUsage, errors.New("vgroup 1 holds the metadata, and its entries cannot be skipped")}
 			}
 			if group < uint64(id.Mnode) || group > math.MaxUint32 || index == 0 {
-				return usage(c, errors.New("--vgroup and --entry must be the numbers that SHOW ALARMS gives"), false)
+				return usage(c, errors.New("--vgroup and --entry must be the numbers shown by SHOW ALARMS"), false)
 			}
 			config, _, err := readConfig(c.String("config"))
 			if err != nil {
@@ -228,7 +228,7 @@ func skipEntryCommand() *cli.Command {
 				return err
 			}
 			fmt.Fprintf(c.App.Writer, "Entry %d of vgroup %d is saved in %s.\n"+
-				"This host skips it from its next start on. Do the same on the other hosts that the alarm names, then restart them one at a time.\n", index, group, path)
+				"This host will skip it after a restart. Run the same command on the other hosts listed in the alarm, then restart them one at a time.\n", index, group, path)
 			return nil
 		}),
 	}

@@ -21,48 +21,48 @@ const exitUndecided = 4
 
 func replicaCommand() *cli.Command {
 	both := func(more ...cli.Flag) []cli.Flag {
-		return slices.Concat(more, []cli.Flag{&cli.BoolFlag{Name: "both", Usage: "also the opposite direction"}}, sinkFlags())
+		return slices.Concat(more, []cli.Flag{&cli.BoolFlag{Name: "both", Usage: "also apply to the opposite direction"}}, sinkFlags())
 	}
 	return &cli.Command{
-		Name: "replica", Usage: "ship databases to another cluster, in one direction or both", ArgsUsage: "COMMAND", HideHelpCommand: true,
-		Description: "A replica is what SQL calls a pipe, and its ID the pipe's name. Commands speak to its source:\nthe host on this machine, or the one that -f names.",
+		Name: "replica", Usage: "replicate databases to another cluster, in one direction or both", ArgsUsage: "COMMAND", HideHelpCommand: true,
+		Description: "These commands manage pipes; ID is the name of a pipe. They connect to the pipe's source:\nthe host on this machine, or the one given with -f.",
 		Action: func(c *cli.Context) error {
 			if c.Args().Present() {
-				return usage(c, errors.New("no such command: replica "+c.Args().First()), false)
+				return usage(c, errors.New("unknown command: replica "+c.Args().First()), false)
 			}
 			return cli.ShowSubcommandHelp(c)
 		},
 		Subcommands: []*cli.Command{
 			replicaVerb(startReplica, &cli.Command{
-				Name: "start", Usage: "begin to ship, and wait for the first copy; repeated, it only adds", ArgsUsage: "[DATABASE...]",
-				Description: "Without a DATABASE a new replica ships all, also later ones, but for log and audit.\nAs root at the sink, it creates a dedicated account for the replica; --sink-user root renews that.\nWith any other --sink-user, the replica keeps that account and its password.",
+				Name: "start", Usage: "start replication and wait for the initial sync; running it again only adds to the pipe", ArgsUsage: "[DATABASE...]",
+				Description: "Without DATABASE, a new pipe replicates all current and future databases except log and audit.\nAs root on the sink, the command creates a dedicated account for the pipe; --sink-user root renews it.\nWith any other --sink-user, the pipe stores that account and its password.",
 				Flags: both(toFlag(),
-					&cli.StringFlag{Name: "id", Aliases: []string{"i"}, Usage: "`ID` of the replica to add to; with -t also that of a new one"},
-					&cli.BoolFlag{Name: "all", Usage: "have a replica that names its databases ship all from now on"},
-					&cli.BoolFlag{Name: "users", Usage: "ship users and their rights, too"},
-					&cli.BoolFlag{Name: "no-wait", Usage: "do not wait for the first copy"}),
+					&cli.StringFlag{Name: "id", Aliases: []string{"i"}, Usage: "`ID` of the pipe to add to; with -t, it can also name a new pipe"},
+					&cli.BoolFlag{Name: "all", Usage: "switch a pipe from a list of databases to all databases"},
+					&cli.BoolFlag{Name: "users", Usage: "also replicate users and their privileges"},
+					&cli.BoolFlag{Name: "no-wait", Usage: "do not wait for the initial sync"}),
 			}),
 			replicaVerb(func(c *cli.Context, t *replica.Tool, args []string) error { return t.Status(c.Context, args) },
-				&cli.Command{Name: "status", Usage: "show whether each database is shipped, and why not", ArgsUsage: "[ID...]", Flags: both()}),
+				&cli.Command{Name: "status", Usage: "show whether each database is being replicated and, if not, why", ArgsUsage: "[ID...]", Flags: both()}),
 			replicaVerb(onDatabases((*replica.Tool).Diff),
-				&cli.Command{Name: "diff", Usage: "show how many entries of each log are yet to be shipped", ArgsUsage: someOrAll, Flags: both()}),
+				&cli.Command{Name: "diff", Usage: "show how many entries of each WAL remain to be replicated", ArgsUsage: someOrAll, Flags: both()}),
 			replicaVerb(onDatabases((*replica.Tool).Stop),
-				&cli.Command{Name: "stop", Usage: "pause a replica, or all; nothing is lost", ArgsUsage: someOrAll, Flags: both()}),
+				&cli.Command{Name: "stop", Usage: "pause one pipe or all pipes; no data is lost", ArgsUsage: someOrAll, Flags: both()}),
 			replicaVerb(onDatabases((*replica.Tool).Restart),
-				&cli.Command{Name: "restart", Usage: "have a replica go on, or all", ArgsUsage: someOrAll, Flags: both()}),
+				&cli.Command{Name: "restart", Usage: "resume one pipe or all pipes", ArgsUsage: someOrAll, Flags: both()}),
 			replicaVerb(checkReplica, &cli.Command{
 				Name: "check", Usage: "compare two clusters: settings, users, databases, tables and rows", ArgsUsage: someOrAll,
-				Description: "Exit code: 0 equal, 1 they differ or a side refuses, 3 a side does not answer, 4 undecided while rows change.",
+				Description: "Exit code: 0 equal, 1 different or a request was rejected, 3 a cluster is unreachable, 4 undecided because rows are changing.",
 				Flags: append([]cli.Flag{
 					toFlag(),
-					&cli.BoolFlag{Name: "fix", Usage: "create missing databases and have missing rows sent; the rest is printed as statements"},
-					&cli.BoolFlag{Name: "any-order", Usage: "clients name their columns: another order of them is only noted"},
+					&cli.BoolFlag{Name: "fix", Usage: "create missing databases and resync missing rows; print SQL statements for the other differences"},
+					&cli.BoolFlag{Name: "any-order", Usage: "report a different column order only as a note; use it if clients name their columns"},
 				}, sinkFlags()...),
 			}),
-			replicaVerb(skipTask, &cli.Command{Name: "skip", Usage: "pass over a task that the sink refuses", ArgsUsage: "ID TASK"}),
+			replicaVerb(skipTask, &cli.Command{Name: "skip", Usage: "skip a task that the sink rejects", ArgsUsage: "ID TASK"}),
 			replicaVerb(removeReplica, &cli.Command{
-				Name: "remove", Usage: "end a replica; both clusters keep their rows", ArgsUsage: "ID",
-				Flags: both(&cli.BoolFlag{Name: "force", Usage: "also if it is not paused"}),
+				Name: "remove", Usage: "remove a pipe; both clusters keep their rows", ArgsUsage: "ID",
+				Flags: both(&cli.BoolFlag{Name: "force", Usage: "remove the pipe even if it is not paused"}),
 			}),
 		},
 	}
@@ -74,8 +74,8 @@ type replicaAction func(c *cli.Context, t *replica.Tool, args []string) error
 
 // replicaVerb adds the flags and setup that all tnode replica subcommands share to command.
 func replicaVerb(act replicaAction, command *cli.Command) *cli.Command {
-	from := &cli.StringFlag{Name: "from", Aliases: []string{"f"}, Usage: "`HOSTS` of the source, with commas: a:6030, a:6041 or https://a:6041"}
-	asJSON := &cli.BoolFlag{Name: "json", Usage: "print it as JSON, for programs"}
+	from := &cli.StringFlag{Name: "from", Aliases: []string{"f"}, Usage: "comma-separated `HOSTS` of the source: a:6030, a:6041 or https://a:6041"}
+	asJSON := &cli.BoolFlag{Name: "json", Usage: "print the output as JSON"}
 	command.Flags = slices.Concat([]cli.Flag{from}, command.Flags, []cli.Flag{asJSON}, hostFlags())
 	plain(command.Flags)
 	command.OnUsageError, command.HideHelpCommand = hostUsage, true
@@ -114,11 +114,11 @@ func onDatabases(act func(t *replica.Tool, ctx context.Context, ids, databases [
 func startReplica(c *cli.Context, t *replica.Tool, databases []string) error {
 	switch {
 	case len(t.Sink.Hosts) == 0 && c.String("id") == "":
-		return usage(c, errors.New("-t names the cluster to ship to, or -i a replica to add to"), false)
+		return usage(c, errors.New("specify the sink cluster with -t, or an existing pipe with -i"), false)
 	case c.Bool("all") && len(databases) > 0:
-		return usage(c, errors.New("name databases, or say --all"), false)
+		return usage(c, errors.New("specify either databases or --all, not both"), false)
 	case t.Both && len(t.Sink.Hosts) > 0 && len(t.Source.Hosts) == 0:
-		return usage(c, errors.New("--both needs -f: the name by which the other cluster reaches this one"), false)
+		return usage(c, errors.New("--both requires -f: the address at which the other cluster reaches this one"), false)
 	}
 	return t.Start(c.Context, replica.Wish{ID: c.String("id"), Databases: databases, All: c.Bool("all"), Users: c.Bool("users"), Wait: !c.Bool("no-wait")})
 }
@@ -137,29 +137,29 @@ func checkReplica(c *cli.Context, t *replica.Tool, args []string) error {
 
 func skipTask(c *cli.Context, t *replica.Tool, args []string) error {
 	if len(args) != 2 {
-		return usage(c, errors.New("name a replica and a task, as tnode replica status shows them"), false)
+		return usage(c, errors.New("expected a pipe ID and a task, as shown by tnode replica status"), false)
 	}
 	return t.Skip(c.Context, args[0], args[1])
 }
 
 func removeReplica(c *cli.Context, t *replica.Tool, args []string) error {
 	if len(args) != 1 {
-		return usage(c, errors.New("name one replica, as tnode replica status shows it"), false)
+		return usage(c, errors.New("expected one pipe ID, as shown by tnode replica status"), false)
 	}
 	return t.Remove(c.Context, args[0], c.Bool("force"))
 }
 
 func toFlag() cli.Flag {
-	return &cli.StringFlag{Name: "to", Aliases: []string{"t"}, Usage: "`HOSTS` of the sink, likewise; its other hosts are found, unless these are URLs"}
+	return &cli.StringFlag{Name: "to", Aliases: []string{"t"}, Usage: "`HOSTS` of the sink, in the same form as -f; its other hosts are discovered unless these are URLs"}
 }
 
 // sinkFlags returns the flags that override the source's credentials and CA for the sink.
 func sinkFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "sink-user", Usage: "`USER` at the sink, if it is another one"},
-		&cli.BoolFlag{Name: "sink-password", Usage: "ask for the password at the sink; that of the source goes only to the hosts of -t"},
-		&cli.StringFlag{Name: "sink-password-file", Usage: "`FILE` whose first line is that password"},
-		&cli.StringFlag{Name: "sink-ca", Usage: "encrypt towards the sink, and believe the authorities in `FILE`"},
+		&cli.StringFlag{Name: "sink-user", Usage: "`USER` on the sink, if different from the source"},
+		&cli.BoolFlag{Name: "sink-password", Usage: "prompt for the sink password; the source password is sent only to sink hosts given with -t"},
+		&cli.StringFlag{Name: "sink-password-file", Usage: "`FILE` whose first line is the sink password"},
+		&cli.StringFlag{Name: "sink-ca", Usage: "use TLS for the sink, with the CA certificates in `FILE`"},
 	}
 }
 
@@ -170,7 +170,7 @@ func hostList(list string) []string {
 func sourceAccess(c *cli.Context) (a replica.Access, err error) {
 	if a.Hosts = hostList(c.String("from")); len(a.Hosts) > 0 {
 		if c.IsSet("host") || c.IsSet("port") || c.IsSet("config") {
-			return a, usage(c, errors.New("-f names the source: leave -h, -P and -c out"), false)
+			return a, usage(c, errors.New("-f specifies the source and cannot be combined with -h, -P or -c"), false)
 		}
 		if err := c.Set("host", "localhost"); err != nil { // prevents connection from using the local Unix socket
 			return a, err
@@ -201,7 +201,7 @@ func sinkAccess(c *cli.Context, source client.Config) (a replica.Access, err err
 		a.Ask = func(hosts string) (string, error) {
 			password, err := askPassword(c.Context, "Password at the sink "+hosts+": ")
 			if err != nil {
-				return "", fmt.Errorf("the sink %s is not sent the password of the source: %w (scripts use --sink-password-file)", hosts, err)
+				return "", fmt.Errorf("sink %s needs its own password; the source password is not sent to it: %w (scripts use --sink-password-file)", hosts, err)
 			}
 			return password, nil
 		}

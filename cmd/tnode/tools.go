@@ -25,22 +25,22 @@ import (
 // hostFlags returns the flags that select a host and the credentials for it.
 func hostFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Value: conf.DefaultFile, Usage: "configuration `FILE` of the host on this machine, or the directory that holds " + conf.FileName + ": without -h and -P that host is asked, and root and its user need no password"},
-		&cli.StringFlag{Name: "host", Aliases: []string{"h"}, Value: "127.0.0.1", Usage: "`HOST` to speak to; several with commas: the next one is tried when one does not answer"},
-		&cli.UintFlag{Name: "port", Aliases: []string{"P"}, Value: conf.DefaultHTTPPort, Usage: "its HTTP `PORT`"},
-		&cli.BoolFlag{Name: "tls", Usage: "encrypt, and believe the authorities of this system"},
-		&cli.StringFlag{Name: "ca", Usage: "encrypt, and believe the authorities in `FILE`, or the host whose certificate it is"},
-		&cli.StringFlag{Name: "cert", Usage: "`FILE` with the client's own certificate, where hosts want one (tlsClientCA)"},
-		&cli.StringFlag{Name: "key", Usage: "`FILE` with its key"},
+		&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Value: conf.DefaultFile, Usage: "configuration `FILE` of the host on this machine, or the directory that contains " + conf.FileName + "; that host is used without -h and -P, and needs no password from root or the user that runs it"},
+		&cli.StringFlag{Name: "host", Aliases: []string{"h"}, Value: "127.0.0.1", Usage: "`HOST` to connect to, or a comma-separated list; if one is unreachable, the next is tried"},
+		&cli.UintFlag{Name: "port", Aliases: []string{"P"}, Value: conf.DefaultHTTPPort, Usage: "HTTP `PORT` of the host"},
+		&cli.BoolFlag{Name: "tls", Usage: "use TLS with the system CA certificates"},
+		&cli.StringFlag{Name: "ca", Usage: "use TLS and trust the CA certificates, or the host certificate, in `FILE`"},
+		&cli.StringFlag{Name: "cert", Usage: "client certificate `FILE`, for hosts that require one (tlsClientCA)"},
+		&cli.StringFlag{Name: "key", Usage: "private key `FILE` of the client certificate"},
 		&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Value: "root", Usage: "`USER` to log in as"},
-		&cli.BoolFlag{Name: "password", Aliases: []string{"p"}, Usage: "ask for the password; without it that of a new cluster is tried"},
+		&cli.BoolFlag{Name: "password", Aliases: []string{"p"}, Usage: "prompt for the password; otherwise the initial password of a new cluster is tried"},
 		&cli.StringFlag{Name: "password-file", Usage: "`FILE` whose first line is the password"},
 	}
 }
 
 // errPasswordGiven rejects -p SECRET and -pSECRET, which other shells accept. The password would
 // be visible in the process list and in the shell history.
-var errPasswordGiven = errors.New("-p takes no value, it asks for the password: scripts use --password-file")
+var errPasswordGiven = errors.New("-p prompts for the password and takes no value; in scripts, use --password-file")
 
 // hostUsage is like usage, for commands with hostFlags. It recognizes the syntax of TDengine's
 // shell (-uroot -pSECRET) and never echoes a password.
@@ -52,18 +52,18 @@ func hostUsage(c *cli.Context, err error, sub bool) error {
 	case valued, unknown && strings.HasPrefix(flag, "p"):
 		err = errPasswordGiven
 	case unknown && len(flag) > 1 && strings.Contains("huP", flag[:1]):
-		err = fmt.Errorf("%w: a value stands apart, -%s %s", err, flag[:1], flag[1:])
+		err = fmt.Errorf("%w: put a space before the value: -%s %s", err, flag[:1], flag[1:])
 	}
 	return usage(c, err, sub)
 }
 
 func sqlCommand() *cli.Command {
 	return &cli.Command{
-		Name: "sql", Usage: "run SQL statements, one by one or from a prompt",
+		Name: "sql", Usage: "run SQL statements from the command line or interactively",
 		Flags: append(hostFlags(),
-			&cli.StringFlag{Name: "statement", Aliases: []string{"s"}, Usage: "run this `SQL` and exit; several with semicolons"},
-			&cli.StringFlag{Name: "database", Aliases: []string{"d"}, Usage: "`DATABASE` of tables named without one"},
-			&cli.StringFlag{Name: "reconnect", Usage: "`KEYS` about a second cluster, with & between them: slaveClusterHost=HOSTS, slaveClusterPort=6041, enableAutoReconnect=true, reconnectIntervalMs=2000, reconnectRetryCount=3"},
+			&cli.StringFlag{Name: "statement", Aliases: []string{"s"}, Usage: "run this `SQL` and exit; separate statements with semicolons"},
+			&cli.StringFlag{Name: "database", Aliases: []string{"d"}, Usage: "`DATABASE` for unqualified table names"},
+			&cli.StringFlag{Name: "reconnect", Usage: "`KEYS` for failover to a second cluster, separated by &: slaveClusterHost=HOSTS, slaveClusterPort=6041, enableAutoReconnect=true, reconnectIntervalMs=2000, reconnectRetryCount=3"},
 		),
 		OnUsageError: hostUsage,
 		Action: func(c *cli.Context) error {
@@ -90,18 +90,18 @@ func sqlCommand() *cli.Command {
 // readReconnect parses --reconnect into r. Setting the flag enables reconnection.
 func readReconnect(c *cli.Context, r *client.Reconnect) error {
 	if r.Enabled = c.IsSet("reconnect"); r.Enabled && !c.IsSet("host") {
-		return errors.New("name the hosts of the first cluster with -h")
+		return errors.New("specify the hosts of the first cluster with -h")
 	}
 	return r.Set(c.String("reconnect"))
 }
 
 func statusCommand() *cli.Command {
 	return &cli.Command{
-		Name: "status", Usage: "show the cluster as one host sees it: who is there, how safe the data is, what to do",
-		Description: "With --check the exit code is that of a monitoring plugin:\n0 fine, 1 warning, 2 critical, 3 unknown (no host answers, a wrong password or option).",
+		Name: "status", Usage: "show one host's view of the cluster: members, data redundancy and recommended actions",
+		Description: "With --check, the exit code follows the monitoring plugin convention:\n0 OK, 1 warning, 2 critical, 3 unknown (no reachable host, wrong password or invalid flag).",
 		Flags: append(hostFlags(),
-			&cli.BoolFlag{Name: "json", Usage: "print it as JSON, for programs"},
-			&cli.BoolFlag{Name: "check", Usage: "print one line and the alarms, for monitoring"},
+			&cli.BoolFlag{Name: "json", Usage: "print the output as JSON"},
+			&cli.BoolFlag{Name: "check", Usage: "print a summary line and the alarms, for monitoring"},
 		),
 		OnUsageError: func(c *cli.Context, err error, sub bool) error {
 			return checked(slices.Contains(os.Args, "--check"), hostUsage(c, err, sub))
@@ -120,7 +120,7 @@ func statusCommand() *cli.Command {
 			}
 			err = show(c.Context, config, os.Stdout)
 			if errors.Is(err, context.DeadlineExceeded) {
-				return &exitError{exitUnreachable, fmt.Errorf("no answer within %v: %w", config.TryTimeout, err)}
+				return &exitError{exitUnreachable, fmt.Errorf("no response within %v: %w", config.TryTimeout, err)}
 			}
 			return reached(err)
 		},
@@ -139,10 +139,10 @@ func demoCommand() *cli.Command {
 	return &cli.Command{
 		Name: "demo", Usage: "run an arbitrator and two hosts on this machine, and kill them in turn",
 		Flags: []cli.Flag{
-			&cli.BoolFlag{Name: "grow", Usage: "kill none: add two hosts under load, and show how the data spreads"},
-			&cli.BoolFlag{Name: "pair", Usage: "join two such clusters by pipes, write to both, and kill one of them for a while"},
+			&cli.BoolFlag{Name: "grow", Usage: "instead of killing hosts, add two under load and show how the data is rebalanced"},
+			&cli.BoolFlag{Name: "pair", Usage: "connect two such clusters with pipes, write to both, and kill one temporarily"},
 			&cli.BoolFlag{Name: "single", Usage: "with --pair: each cluster is a single host"},
-			&cli.BoolFlag{Name: "keep", Usage: "leave the cluster running, and say what to try on it"},
+			&cli.BoolFlag{Name: "keep", Usage: "leave the cluster running, and suggest commands to try"},
 		},
 		Action: withoutArguments(func(c *cli.Context) error {
 			config := demo.Config{Grow: c.Bool("grow"), Pair: c.Bool("pair"), Single: c.Bool("single"), Keep: c.Bool("keep"), Out: os.Stdout}
@@ -186,7 +186,7 @@ func connection(c *cli.Context) (client.Config, error) {
 			return config, err
 		}
 	} else if c.IsSet("config") {
-		return config, usage(c, errors.New("-c names the host on this machine, -h and -P another one: give one of them"), false)
+		return config, usage(c, errors.New("-c selects the host on this machine and cannot be combined with -h or -P"), false)
 	}
 	var err error
 	config.Password, err = passwordOf(c, "password", "Password: ", config.Password)
@@ -254,26 +254,26 @@ func reached(err error) error {
 	case err == nil:
 		return nil
 	case errors.As(err, &refused) && refused.Code == client.CodeAuthFailure && refused.Text == "Authentication failure":
-		return fmt.Errorf("%w: -p asks for the password, --password-file FILE has it; on a data host root needs none (sudo); if it is lost, run tnode password there", err)
+		return fmt.Errorf("%w: give the password with -p or --password-file FILE; on a data host, root needs none (sudo); if it is lost, run tnode password there", err)
 	case errors.As(err, &refused), errors.Is(err, client.ErrUnknownOutcome):
 		return err
 	case errors.Is(err, client.ErrTLS):
-		return &exitError{exitUnreachable, fmt.Errorf("%w: --ca FILE names whom to believe and encrypts, --tls encrypts, without both nothing is encrypted", err)}
+		return &exitError{exitUnreachable, fmt.Errorf("%w: use --ca FILE for TLS with the certificates in FILE, --tls for TLS with the system CAs, or neither for no encryption", err)}
 	case errors.Is(err, context.DeadlineExceeded):
 		return &exitError{exitUnreachable, err}
 	case errors.As(err, &unreachable):
-		return &exitError{exitUnreachable, fmt.Errorf("%w: is tnode running there? -h and -P name another host", err)}
+		return &exitError{exitUnreachable, fmt.Errorf("%w: is tnode running there? Use -h and -P to select another host", err)}
 	}
 	return err
 }
 
-const machineHelp = "MACHINE is the number of a dnode, an end point, a host name, or arbitrator. Options stand before it.\n"
+const machineHelp = "MACHINE is a dnode number, an endpoint, a host name, or arbitrator. Flags must come before it.\n"
 
 func safeCommand() *cli.Command {
 	return &cli.Command{
-		Name: "safe", Usage: "say whether a machine may be switched off now, and how long writes would wait",
+		Name: "safe", Usage: "report whether a machine can be shut down safely now, and how long writes would wait",
 		ArgsUsage: "MACHINE", Description: machineHelp + "The exit code is 0 for yes and 1 for no.",
-		Flags:        append(hostFlags(), &cli.BoolFlag{Name: "json", Usage: "print it as JSON, for programs"}),
+		Flags:        append(hostFlags(), &cli.BoolFlag{Name: "json", Usage: "print the output as JSON"}),
 		OnUsageError: hostUsage,
 		Action:       onMachine(func(c *cli.Context, t maintenance.Tool) error { return t.Safe(c.Context, c.Bool("json")) }),
 	}
@@ -281,8 +281,8 @@ func safeCommand() *cli.Command {
 
 func drainCommand() *cli.Command {
 	return &cli.Command{
-		Name: "drain", Usage: "take a machine out for maintenance, and wait until it may be switched off",
-		ArgsUsage: "MACHINE", Description: machineHelp + "If it is interrupted the machine stays drained, and the same command waits on.",
+		Name: "drain", Usage: "take a machine out of service for maintenance, and wait until it can be shut down",
+		ArgsUsage: "MACHINE", Description: machineHelp + "If the command is interrupted, the machine stays drained; run it again to resume waiting.",
 		Flags:        append(hostFlags(), &cli.DurationFlag{Name: "timeout", DefaultText: "none", Usage: "fail after this `TIME`, such as 10m"}),
 		OnUsageError: hostUsage,
 		Action: onMachine(func(c *cli.Context, t maintenance.Tool) error {
@@ -298,7 +298,7 @@ func drainCommand() *cli.Command {
 
 func undrainCommand() *cli.Command {
 	return &cli.Command{
-		Name: "undrain", Usage: "end the maintenance of a machine",
+		Name: "undrain", Usage: "return a machine to service after maintenance",
 		ArgsUsage: "MACHINE", Description: machineHelp + "Another machine can be drained afterwards.",
 		Flags: hostFlags(), OnUsageError: hostUsage,
 		Action: onMachine(func(c *cli.Context, t maintenance.Tool) error { return t.Undrain(c.Context) }),
@@ -309,7 +309,7 @@ func undrainCommand() *cli.Command {
 func onMachine(act func(*cli.Context, maintenance.Tool) error) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		if c.NArg() != 1 {
-			return usage(c, errors.New("name one machine: the number of a dnode, a host name, or arbitrator; options stand before it"), false)
+			return usage(c, errors.New("expected one machine: a dnode number, a host name, or arbitrator; flags must come first"), false)
 		}
 		config, err := connection(c)
 		if err != nil {

@@ -22,8 +22,8 @@ func TestExitCodes(t *testing.T) {
 		err  error
 		want int
 	}{
-		{fmt.Errorf("no host answered in time: %w", dial), exitUnreachable},
-		{fmt.Errorf("no host answered in time: %w", context.DeadlineExceeded), exitUnreachable}, // it is frozen
+		{fmt.Errorf("no host responded in time: %w", dial), exitUnreachable},
+		{fmt.Errorf("no host responded in time: %w", context.DeadlineExceeded), exitUnreachable}, // it is frozen
 		{fmt.Errorf("%w: %w", client.ErrUnknownOutcome, read), exitFailed},
 		{fmt.Errorf("%w: %w", client.ErrUnknownOutcome, context.DeadlineExceeded), exitFailed},
 		{&client.Error{Code: client.CodeOutOfService}, exitFailed},

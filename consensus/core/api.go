@@ -160,11 +160,11 @@ var (
 	ErrStopped = errors.New("group stopped")
 	// ErrBusy means that the limit on uncommitted bytes is reached. Nothing was
 	// proposed; retry later (SQL code 0x0917).
-	ErrBusy = errors.New("too much is waiting to be committed")
+	ErrBusy = errors.New("too many writes are waiting to be committed")
 	// ErrNoGroup means that this host has no replica of the group.
 	ErrNoGroup = errors.New("no such group on this host")
 	// ErrChanging means that another membership change is still under way.
-	ErrChanging = errors.New("another membership change is under way")
+	ErrChanging = errors.New("another membership change is in progress")
 )
 
 // A Change is one membership change. If it adds a voter or removes a member, it is entered and

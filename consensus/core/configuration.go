@@ -131,7 +131,7 @@ func in(list []id.Replica, r id.Replica) bool { return slices.Contains(list, r) 
 
 // ErrRemovesLeader means that a change would remove the current leader. Transfer leadership first
 // (R21).
-var ErrRemovesLeader = errors.New("the leader can't be removed: transfer leadership first")
+var ErrRemovesLeader = errors.New("the leader cannot be removed: transfer leadership first")
 
 // changeMembers proposes a change. The binding of replica ids to directories
 // travels in the change itself (R29).
@@ -257,7 +257,7 @@ func (g *group) reconfigure(index id.Index, bound []Member, cs *raftpb.ConfState
 func decodeChange(b []byte) (*raftpb.ConfChangeV2, []Member, error) {
 	cc := &raftpb.ConfChangeV2{}
 	if err := proto.Unmarshal(b, cc); err != nil {
-		return nil, nil, fmt.Errorf("change of members: %w", err)
+		return nil, nil, fmt.Errorf("decode membership change: %w", err)
 	}
 	bound, err := decodeMembers(cc.Context)
 	return cc, bound, err

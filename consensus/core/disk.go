@@ -142,9 +142,9 @@ func (m *Machine) watchDisk() {
 	m.disk.hung = hung
 	if hung {
 		m.disk.hungSince = m.now
-		m.out.report(0, true, "disk hangs", "oldest_write", m.now-m.disk.writes[0].since)
+		m.out.report(0, true, "disk not responding", "oldest_write", m.now-m.disk.writes[0].since)
 	} else {
-		m.out.report(0, false, "disk answers again", "took", m.now-m.disk.hungSince)
+		m.out.report(0, false, "disk responding again", "duration", m.now-m.disk.hungSince)
 	}
 }
 

@@ -333,7 +333,7 @@ func (m *Machine) lookAtMode(c *change) {
 func (m *Machine) reportChange(c *change) {
 	from, write := c.From.Short(), "none"
 	if c.From.IsZero() {
-		from = "nobody known"
+		from = "unknown"
 	}
 	if c.FirstWrite > 0 {
 		write = c.FirstWrite.Round(time.Millisecond).String()

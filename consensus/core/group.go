@@ -95,7 +95,7 @@ func (g *group) commit() id.Index { return id.Index(g.node.BasicStatus().GetComm
 // index 1 of term 1, which stands for that record.
 func (m *Machine) create(spec GroupSpec) {
 	if m.groups[spec.Group] != nil {
-		m.out.report(spec.Group, true, "group exists already, create refused")
+		m.out.report(spec.Group, true, "cannot create group: it already exists")
 		return
 	}
 	first := wal.Position{Index: 1, Term: 1}
@@ -124,7 +124,7 @@ func (m *Machine) attach(e Attach) {
 	states := m.reader.Groups()
 	at, ok := slices.BinarySearchFunc(states, gid, func(s wal.GroupState, g id.Group) int { return int(s.Group) - int(g) })
 	if !ok {
-		m.out.report(gid, true, "group is not in the log, attach refused")
+		m.out.report(gid, true, "cannot attach group: it is not in the WAL")
 		return
 	}
 	s := states[at]
@@ -147,7 +147,7 @@ func (m *Machine) attach(e Attach) {
 	}
 	if s.Hard.Commit > s.Last.Index {
 		m.add(g)
-		m.fail(g, fmt.Errorf("the log ends at entry %d, before committed entry %d", s.Last.Index, s.Hard.Commit))
+		m.fail(g, fmt.Errorf("the WAL ends at entry %d, before committed entry %d", s.Last.Index, s.Hard.Commit))
 		return
 	}
 	m.open(g)

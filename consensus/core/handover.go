@@ -49,7 +49,7 @@ func (m *Machine) collocate(g *group) {
 	}
 	g.election.moved.at = m.now
 	m.moves++
-	m.out.report(g.id, false, "leadership follows the mnode", "to", host.Short())
+	m.out.report(g.id, false, "transferring leadership to the mnode master", "to", host.Short())
 	m.transfer(g, to, CauseMoved)
 }
 
@@ -168,7 +168,7 @@ func (m *Machine) unready(g *group, msg *peer.Message) {
 		m.yieldAt = m.now + askAgain
 	}
 	g.transfer = transfer{}
-	m.out.report(g.id, false, "hand-over refused, the other replica is not ready", "to", g.conf.members[msg.From].UUID.Short())
+	m.out.report(g.id, false, "leader transfer refused: the target replica is not ready", "to", g.conf.members[msg.From].UUID.Short())
 }
 
 func (m *Machine) refusedLately(g *group, r id.Replica) bool {

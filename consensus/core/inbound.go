@@ -82,7 +82,7 @@ func (i Image) Check() error {
 		return err
 	}
 	if i.Index == 0 || i.Term == 0 {
-		return fmt.Errorf("copy of entry %d of term %d", i.Index, i.Term)
+		return fmt.Errorf("invalid snapshot position: entry %d of term %d", i.Index, i.Term)
 	}
 	return nil
 }
@@ -138,7 +138,7 @@ func (m *Machine) offered(g *group, from id.UUID, msg *raftpb.Message) {
 	if in := &g.inbound; in.state == inboundFetched {
 		switch {
 		case in.image.Index <= g.commit():
-			m.out.report(g.id, false, "copy not needed, the log has helped", "index", in.image.Index)
+			m.out.report(g.id, false, "snapshot not needed: replica caught up from the WAL", "index", in.image.Index)
 			*in = inbound{}
 		case len(g.batches) == 0:
 			m.takeImage(g, msg)
@@ -166,7 +166,7 @@ func (m *Machine) outdated(g *group, offer *raftpb.Message, begins wal.Position)
 	case inboundFetching:
 		m.out.answers = append(m.out.answers, GiveUp{Group: g.id})
 	case inboundFetched:
-		m.out.report(g.id, false, "copy given up", "index", in.image.Index, "err", ErrCompacted)
+		m.out.report(g.id, false, "snapshot discarded", "index", in.image.Index, "err", ErrCompacted)
 		m.later(in)
 	default:
 		return false
@@ -261,7 +261,7 @@ func (m *Machine) later(in *inbound) {
 
 // unfit aborts an unusable snapshot and makes the next Fetch request a newer one.
 func (m *Machine) unfit(g *group, image Image, err error) {
-	m.out.report(g.id, true, "copy refused", "err", err)
+	m.out.report(g.id, true, "snapshot rejected", "err", err)
 	g.inbound.unfit = image.Index
 	m.later(&g.inbound)
 }
@@ -276,14 +276,14 @@ func (m *Machine) takeImage(g *group, msg *raftpb.Message) {
 	}
 }
 
-var errUnfit = errors.New("the copy does not fit this replica's log")
+var errUnfit = errors.New("the snapshot does not match this replica's WAL")
 
 // name restarts the log after the fetched snapshot, in one Write.
 func (m *Machine) name(g *group, hard wal.HardState, s *raftpb.Snapshot) {
 	in := &g.inbound
 	at := wal.Position{Index: id.Index(s.GetMetadata().GetIndex()), Term: id.Term(s.GetMetadata().GetTerm())}
 	if in.state != inboundFetched || at.Index != in.image.Index || at.Index <= g.applied {
-		panic(fmt.Sprintf("snapshot of entry %d, the copy is of %d (state %d), applied %d",
+		panic(fmt.Sprintf("Raft snapshot at entry %d, downloaded snapshot at %d (state %d), applied %d",
 			at.Index, in.image.Index, in.state, g.applied))
 	}
 	in.state = inboundNamed
@@ -313,7 +313,7 @@ func (g *group) takesCopy() bool { return g.inbound.state >= inboundNamed }
 // installed finishes the installation once the state machine has reached the snapshot's index.
 func (m *Machine) installed(g *group, i id.Index) {
 	if in := &g.inbound; in.state == inboundInstalling && i >= in.image.Index {
-		m.out.report(g.id, false, "copy installed", "index", in.image.Index)
+		m.out.report(g.id, false, "snapshot installed", "index", in.image.Index)
 		*in = inbound{}
 		g.campaignAfterCopy()
 	}
@@ -332,5 +332,5 @@ func (c *configuration) admits(r id.Replica, u id.UUID) error {
 	if mem := c.members[r]; mem.UUID == u && !mem.Witness {
 		return nil
 	}
-	return fmt.Errorf("replica %d of this directory has no place in the configuration at entry %d", r, c.index)
+	return fmt.Errorf("replica %d of this directory is not in the configuration at entry %d", r, c.index)
 }

@@ -219,7 +219,7 @@ func (m *Machine) fail(g *group, err error) {
 	m.unpinAll(g)
 	m.refuseAll(g, fmt.Errorf("%w: %w", ErrStopped, err))
 	m.out.answers = append(m.out.answers, Halt{Group: g.id, Err: err})
-	m.out.report(g.id, true, "group is faulty", "err", err)
+	m.out.report(g.id, true, "group stopped after a fault", "err", err)
 	if g.announced.leader {
 		g.announced = announcement{}
 		m.out.leaders = append(m.out.leaders, LeaderChange{Group: g.id, Term: g.term})

@@ -27,10 +27,10 @@ var (
 	// ErrNotMember means that the requesting directory has no data replica of the group.
 	ErrNotMember = errors.New("not a member of the group")
 	// ErrNoCopy means that no suitable snapshot is available at the moment.
-	ErrNoCopy = errors.New("no copy to give now")
+	ErrNoCopy = errors.New("no snapshot is available now")
 	// ErrCompacted means that the log no longer continues from the snapshot, so a newer
 	// snapshot is needed.
-	ErrCompacted = errors.New("the log that follows the copy was compacted")
+	ErrCompacted = errors.New("the WAL entries after the snapshot were compacted")
 )
 
 // askCopy handles a snapshot request: it pins the log and emits Capture, or refuses.
@@ -74,7 +74,7 @@ func (m *Machine) mayCopy(g *group, e AskCopy) (Image, error) {
 		}
 	}
 	if others >= maxPins {
-		return Image{}, fmt.Errorf("%w: %d others are being made", ErrNoCopy, others)
+		return Image{}, fmt.Errorf("%w: %d other snapshots are in progress", ErrNoCopy, others)
 	}
 	return image, nil
 }

@@ -12,7 +12,7 @@ import (
 )
 
 // ErrDiskFull means that this host's WAL has no disk space. Nothing was proposed.
-var ErrDiskFull = errors.New("no room in the log: free space on the disk of dataDir, but delete nothing in dataDir itself")
+var ErrDiskFull = errors.New("no disk space for the WAL: free space on the disk of dataDir, but delete nothing in dataDir itself")
 
 // propose passes all entries of e to the Raft library in one message, so that they are sent and
 // synced together.

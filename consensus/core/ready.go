@@ -202,7 +202,7 @@ func (m *Machine) elected(g *group) {
 	}
 	m.equipFeeders(g)
 	m.recordElection(g)
-	m.out.report(g.id, false, "leads now", "term", g.term)
+	m.out.report(g.id, false, "became leader", "term", g.term)
 }
 
 // deposed clears the leader state and fails the pending reads.
@@ -211,7 +211,7 @@ func (m *Machine) deposed(g *group) {
 	m.release(g)
 	g.leadership = leadership{}
 	m.refuseAll(g, &NotLeaderError{Group: g.id, Leader: g.conf.members[g.leader].UUID})
-	m.out.report(g.id, false, "leads no more", "term", g.term)
+	m.out.report(g.id, false, "lost leadership", "term", g.term)
 }
 
 // announce emits a LeaderChange if the term, the leader or its readiness has changed.

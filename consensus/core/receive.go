@@ -166,7 +166,7 @@ func (m *Machine) refused(g *group, from Member, msg *peer.Message) {
 		return
 	}
 	f.refusal = msg.Refusal
-	m.out.report(g.id, true, "arbitrator refuses", "reason", msg.Refusal.String(), "replica", from.Replica)
+	m.out.report(g.id, true, "request refused by the arbitrator", "reason", msg.Refusal.String(), "replica", from.Replica)
 }
 
 // enrolment is an EnrollWitness that the arbitrator has not answered.

@@ -62,7 +62,7 @@ func ReadRemains(log LogReader) ([]Remains, error) {
 		}
 		r.Commit = max(min(s.Hard.Commit, s.Last.Index), r.Checkpoint, rec.conf.index)
 		if r.conf, err = confAt(log, s.Group, rec, max(r.Checkpoint, rec.conf.index), s.Last.Index); err != nil {
-			return nil, fmt.Errorf("read the changes of members of group %d: %w", s.Group, err)
+			return nil, fmt.Errorf("read the membership changes of group %d: %w", s.Group, err)
 		}
 		list = append(list, r)
 	}
@@ -165,7 +165,7 @@ func (r Remains) change(to Member) []byte {
 	}
 	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(cc)
 	if err != nil {
-		panic(fmt.Sprintf("group %d: encode change of members: %v", r.Group, err))
+		panic(fmt.Sprintf("group %d: encode membership change: %v", r.Group, err))
 	}
 	return b
 }

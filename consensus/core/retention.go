@@ -28,7 +28,7 @@ func (m *Machine) checkpointed(g *group, i id.Index) {
 		return
 	}
 	if commit := g.commit(); i > commit {
-		panic(fmt.Sprintf("checkpoint at entry %d, committed are those up to %d", i, commit))
+		panic(fmt.Sprintf("checkpoint at entry %d is beyond commit index %d", i, commit))
 	}
 	g.retention.checkpoint = i
 	m.write(g, wal.Op{Checkpoint: i})
@@ -140,8 +140,8 @@ func (m *Machine) unheld(g *group, to id.Index) id.Index {
 		from += id.Index(sort.Search(int(to-from), fits))
 	}
 	if g.log.start.Index <= h.after && h.after < from {
-		m.out.report(g.id, false, "the log that is held for pipes is cut: those that lack it will compare rows",
-			"held_after", h.after, "budget_bytes", h.budgetBytes, "disk_tight", m.needsRoom())
+		m.out.report(g.id, false, "WAL retained for pipes was truncated: pipes that still need it will resync",
+			"retained_after", h.after, "budget_bytes", h.budgetBytes, "low_disk_space", m.needsRoom())
 	}
 	return from
 }

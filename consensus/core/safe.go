@@ -297,7 +297,7 @@ func (m *Machine) roll(c *rollCall) Roll {
 	r := Roll{Election: m.conf.election(), Silence: m.conf.SilentAfter, Groups: map[id.Group]GroupRoll{}}
 	switch {
 	case !c.synced || m.disk.hung:
-		r.Unfit = "has a disk that hangs"
+		r.Unfit = "has a hung disk"
 	case m.full:
 		r.Unfit = "has a full disk"
 	case m.stopping:

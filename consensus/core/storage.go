@@ -129,7 +129,7 @@ func (l *groupLog) entriesFromDisk(lo, hi id.Index, maxBytes uint64) ([]*raftpb.
 		return nil, fmt.Errorf("read entries %d to %d of group %d: %w", lo, hi-1, l.group, err)
 	}
 	if len(stored) == 0 {
-		return nil, errors.New("the log returned no entry")
+		return nil, errors.New("the WAL returned no entries")
 	}
 	es := make([]*raftpb.Entry, len(stored))
 	for i := range stored {

@@ -106,12 +106,12 @@ func oldCopyStaysOutside(t *testing.T, copyDials bool) {
 	}
 	late.stop()
 	copied, m := join(first.Next(22, 19))
-	if got := m.told(); len(got) != 1 || !strings.HasPrefix(got[0], "1: old copy of the directory: start 1 had written up to 20") {
+	if got := m.told(); len(got) != 1 || !strings.HasPrefix(got[0], "1: stale data directory: start 1 had written up to 20") {
 		t.Errorf("the copy was told %q", got)
 	}
 	for _, x := range []*member{a, copied} {
 		for _, l := range x.Links() {
-			if l.State == LinkUp || copyDials != (x == copied) && !strings.Contains(l.Err, "old copy") && l.Err != "" {
+			if l.State == LinkUp || copyDials != (x == copied) && !strings.Contains(l.Err, "stale") && l.Err != "" {
 				t.Errorf("link of %d: %+v", x.uuid[0], l)
 			}
 		}
@@ -138,7 +138,7 @@ func TestTwoOldCopies(t *testing.T) {
 		a.SetPeers([]Peer{{UUID: uuidOf(2), Addrs: []string{b.addr}}})
 		time.Sleep(time.Second)
 		for _, m := range []*memory{&ofA, &ofB} {
-			if got := m.told(); len(got) != 1 || !strings.Contains(got[0], "start 2 was seen already, this is start 1") {
+			if got := m.told(); len(got) != 1 || !strings.Contains(got[0], "start 2 was already seen, but this is start 1") {
 				t.Errorf("told %q", got)
 			}
 		}
@@ -161,7 +161,7 @@ func TestMarkOldCopy(t *testing.T) {
 		b.MarkOldCopy()
 		time.Sleep(time.Minute)
 		wantTold(t, a, "2 down")
-		if got := ofB.told(); len(got) != 1 || !strings.Contains(got[0], "found to be one before") {
+		if got := ofB.told(); len(got) != 1 || !strings.Contains(got[0], "already marked as stale") {
 			t.Errorf("told %q", got)
 		}
 	})

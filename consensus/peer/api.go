@@ -145,21 +145,21 @@ func (e *CallError) Error() string {
 // Errors that callers must distinguish.
 var (
 	// ErrSelf means that an address leads to the local directory.
-	ErrSelf = errors.New("this is our own address")
+	ErrSelf = errors.New("the address belongs to this host")
 	// ErrNeedsKey means that the peer requires an admission key and this side has none.
-	ErrNeedsKey = errors.New("it wants a key that this side does not have")
+	ErrNeedsKey = errors.New("the peer requires a key, and none is configured here")
 	// ErrOtherKey means that this side requires an admission key, and the peer has a different
 	// one or none.
-	ErrOtherKey = errors.New("it does not have the key of this side")
+	ErrOtherKey = errors.New("the peer does not have the key that is configured here")
 	// ErrOtherSecret means that the arbitrator knows this cluster ID with a different secret.
-	ErrOtherSecret = errors.New("it knows this cluster's number with another secret")
+	ErrOtherSecret = errors.New("the arbitrator has a different secret for this cluster ID")
 	// ErrUnreachable means that there is no connection. The call did not run.
 	ErrUnreachable = errors.New("not connected")
 	// ErrBroken means that the connection broke during the call. The call may or may not have
 	// run, and may still be running.
 	ErrBroken = errors.New("connection broke: the call may or may not have run")
 	// ErrBusy means that the limit on concurrent calls was reached. The call did not run.
-	ErrBusy = errors.New("too many calls under way")
+	ErrBusy = errors.New("too many calls in progress")
 	// ErrNoMethod means that the peer does not offer the method to this caller. The call did not
 	// run.
 	ErrNoMethod = errors.New("no such call")

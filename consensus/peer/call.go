@@ -258,7 +258,7 @@ func (c *conn) piece(d *unpack.Reader, kind frameType, bodies map[uint64]*arrivi
 	flags := d.Flags(2)
 	a = bodies[number]
 	if (flags&pieceFirst != 0) != (a == nil) {
-		return nil, false, fmt.Errorf("piece of call %d out of turn", number)
+		return nil, false, fmt.Errorf("chunk of call %d is out of order", number)
 	}
 	if a == nil {
 		a = new(arriving)
@@ -274,7 +274,7 @@ func (c *conn) piece(d *unpack.Reader, kind frameType, bodies map[uint64]*arrivi
 		}
 		a.want = int(want)
 		if c.calls.bytes += a.want; c.calls.bytes > bounds.arriving || len(bodies) >= bounds.pending {
-			return nil, false, fmt.Errorf("%d bytes in %d bodies under way", c.calls.bytes, len(bodies))
+			return nil, false, fmt.Errorf("%d bytes in %d partly received bodies exceed the limit", c.calls.bytes, len(bodies))
 		}
 		bodies[number] = a
 	}

@@ -98,7 +98,7 @@ func appendMessage(dst []byte, m *Message) []byte {
 	case KindGoodbye:
 		return dst
 	}
-	panic(fmt.Sprintf("message of kind %d has no wire form", m.Kind))
+	panic(fmt.Sprintf("message of kind %d has no wire encoding", m.Kind))
 }
 
 func appendFeed(dst []byte, f *Feed) []byte {
@@ -187,7 +187,7 @@ func (d *decoder) group() id.Group {
 func (d *decoder) duration() time.Duration {
 	v := d.Uvarint()
 	if v > math.MaxInt64 {
-		d.Fail(fmt.Errorf("duration of %d ns", v))
+		d.Fail(fmt.Errorf("duration of %d ns is out of range", v))
 		return 0
 	}
 	return time.Duration(v)
@@ -420,7 +420,7 @@ func (d *decoder) entriesOf(index, term uint64) []*raftpb.Entry {
 		head := d.Byte()
 		kind := head & entryType
 		if head >= entryHeadEnd || int(kind) >= len(entryTypes) {
-			d.Fail(fmt.Errorf("entry head 0x%02x", head))
+			d.Fail(fmt.Errorf("invalid entry header 0x%02x", head))
 		}
 		if index++; head&entryIndex != 0 {
 			index = d.Uvarint()

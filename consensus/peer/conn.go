@@ -48,10 +48,10 @@ const (
 const unheardWithin = silentRounds * keepAlive
 
 var (
-	errSilent   = errors.New("the other side has been silent for too long")
+	errSilent   = errors.New("timed out waiting for data from the peer")
 	errReplaced = errors.New("replaced by a newer connection")
-	errUnread   = errors.New("the other side asks and does not read the answers")
-	errClosed   = errors.New("closed by this side")
+	errUnread   = errors.New("the peer sends requests but does not read the responses")
+	errClosed   = errors.New("closed locally")
 )
 
 // conn is a connection that has completed the handshake. serve runs its reader and its writer.
@@ -252,7 +252,7 @@ func (c *conn) read() error {
 			}
 		case frameAlive, frameLives:
 			if c.remote.Cluster == 0 {
-				return errors.New("read: a guest asks whether this process lives")
+				return errors.New("read: liveness frame from an unauthenticated peer")
 			}
 			if err := c.aliveFrame(kind, payload); err != nil {
 				return fmt.Errorf("decode frame %d: %w", kind, err)
@@ -494,11 +494,11 @@ type sealer struct {
 func newSealer(key []byte) (*sealer, error) {
 	block, err := aes.NewCipher(key)
 	if err != nil {
-		return nil, fmt.Errorf("make cipher: %w", err)
+		return nil, fmt.Errorf("create cipher: %w", err)
 	}
 	aead, err := cipher.NewGCM(block)
 	if err != nil {
-		return nil, fmt.Errorf("make cipher: %w", err)
+		return nil, fmt.Errorf("create cipher: %w", err)
 	}
 	return &sealer{aead: aead}, nil
 }
@@ -543,7 +543,7 @@ func (s *sealer) readFrame(r io.Reader, limit int) (frameType, []byte, error) {
 	nonce := s.nonce()
 	payload, err := s.aead.Open(sealed[:0], nonce[:], sealed, header[:])
 	if err != nil {
-		return 0, nil, fmt.Errorf("open frame %d: %w", s.count, err)
+		return 0, nil, fmt.Errorf("decrypt frame %d: %w", s.count, err)
 	}
 	return frameType(header[0]), payload, nil
 }

@@ -44,7 +44,7 @@ func (n *Net) dial(ctx context.Context, addr string, class Class, self Identity,
 	if err != nil {
 		nc.Close()
 		n.refused(err)
-		return nil, fmt.Errorf("shake hands with %s: %w", addr, noPeer(ctx, err))
+		return nil, fmt.Errorf("handshake with %s: %w", addr, noPeer(ctx, err))
 	}
 	if err := nc.SetDeadline(time.Time{}); err != nil {
 		nc.Close()
@@ -59,11 +59,11 @@ func (n *Net) dial(ctx context.Context, addr string, class Class, self Identity,
 func noPeer(ctx context.Context, err error) error {
 	switch {
 	case errors.Is(err, errNotPeer):
-		return errors.New("what answers there is neither a tnode nor a tarbitrator")
+		return errors.New("the server at this address is neither a tnode nor a tarbitrator")
 	case errors.Is(err, os.ErrDeadlineExceeded), errors.Is(ctx.Err(), context.DeadlineExceeded):
-		return errors.New("it takes the connection and says nothing: frozen, or neither a tnode nor a tarbitrator")
+		return errors.New("connected but got no response: the process is frozen, or is neither a tnode nor a tarbitrator")
 	case errors.Is(err, io.EOF):
-		return fmt.Errorf("it hung up: %w", err)
+		return fmt.Errorf("connection closed by the peer: %w", err)
 	}
 	return err
 }
@@ -105,7 +105,7 @@ func (n *Net) accept(ctx context.Context, l net.Listener) error {
 			return fmt.Errorf("accept connection: %w", err)
 		}
 		// The process is probably out of file descriptors. Retry when some have been closed.
-		n.noise("can't accept connections", "err", err)
+		n.noise("cannot accept connections", "err", err)
 		_ = loop.Pause(ctx, 100*time.Millisecond) // the next iteration notices that ctx has ended
 	}
 }
@@ -122,16 +122,16 @@ func (n *Net) welcome(nc net.Conn, slot *connlimit.Slot) {
 		switch {
 		case errors.As(err, &clone):
 			n.refused(err)
-			n.noise("a copy of a data directory is refused, as the directory itself runs", "copy_at", nc.RemoteAddr().String(), "runs_at", clone.first,
-				"next", "stop tnode on the machine with the copy")
+			n.noise("cloned data directory refused: the original is running", "copy_at", nc.RemoteAddr().String(), "runs_at", clone.first,
+				"action", "stop tnode on the machine with the copy")
 		case errors.Is(err, io.EOF): // a probe of whether the port is open
 		case errors.Is(err, ErrSelf): // the dialler logs it
 		case errors.As(err, &copied): // reported through Verify or OnRefusedAsCopy
 			n.refused(err)
 		case errors.As(err, &refused):
-			n.noise("connection refused", "remote", nc.RemoteAddr().String(), "why", refused.Error())
+			n.noise("connection refused", "remote", nc.RemoteAddr().String(), "reason", refused.Error())
 		default:
-			n.noise("connection ended in the handshake", "remote", nc.RemoteAddr().String(), "err", err)
+			n.noise("handshake failed", "remote", nc.RemoteAddr().String(), "err", err)
 		}
 		return
 	}

@@ -116,11 +116,11 @@ func (e *refusedError) Error() string {
 
 var (
 	// errSecret means that the peer failed to prove the cluster's secret or the admission key.
-	errSecret = errors.New("the other side does not know the cluster's secret")
+	errSecret = errors.New("the peer does not have the cluster's secret")
 	// errOtherAdmission and errNoAdmission mean that this side has an admission key, and the peer
 	// has a different one or none, respectively.
-	errOtherAdmission = fmt.Errorf("%w, but another one: give both the same file (enrolKey, joinKey, --enrol-key)", ErrOtherKey)
-	errNoAdmission    = fmt.Errorf("%w (enrolKey, joinKey): give it the same file, with --enrol-key if it is a tarbitrator", ErrOtherKey)
+	errOtherAdmission = fmt.Errorf("%w, but a different one: give both the same key file (enrolKey, joinKey, --enrol-key)", ErrOtherKey)
+	errNoAdmission    = fmt.Errorf("%w (enrolKey, joinKey): give it the same key file, with --enrol-key if it is a tarbitrator", ErrOtherKey)
 )
 
 // caller holds the dialler's credentials.
@@ -172,7 +172,7 @@ func (c *caller) shared(own, theirs *hello) (secret Secret, further []pair, err 
 func dialHandshake(rw io.ReadWriter, own hello, c caller, a admission) (s session, err error) {
 	fresh, err := ecdh.X25519().GenerateKey(rand.Reader)
 	if err != nil {
-		return s, fmt.Errorf("draw a key: %w", err)
+		return s, fmt.Errorf("generate key: %w", err)
 	}
 	copy(own.key[:], fresh.PublicKey().Bytes())
 	own.keyed = c.admissionKey != (Secret{})
@@ -241,7 +241,7 @@ func acceptHandshake(rw io.ReadWriter, own hello, directory *ecdh.PrivateKey, de
 	}
 	fresh, err := ecdh.X25519().GenerateKey(rand.Reader)
 	if err != nil {
-		return s, fmt.Errorf("draw a key: %w", err)
+		return s, fmt.Errorf("generate key: %w", err)
 	}
 	copy(own.key[:], fresh.PublicKey().Bytes())
 	own.verdict, own.number, own.keyed = r.verdict, r.number, r.keyed
@@ -292,8 +292,8 @@ func acceptHandshake(rw io.ReadWriter, own hello, directory *ecdh.PrivateKey, de
 var (
 	magic = [4]byte{'T', 'A', 'R', 'B'}
 
-	errNotPeer = errors.New("not a peer: the first bytes are not ours")
-	errVersion = errors.New("the other side speaks another version")
+	errNotPeer = errors.New("not a peer: wrong magic bytes")
+	errVersion = errors.New("the peer uses a different protocol version")
 )
 
 const (
@@ -327,11 +327,11 @@ func (v verdict) String() string {
 	case verdictMember:
 		return "member"
 	case verdictGuest:
-		return "guest"
+		return "unauthenticated peer"
 	case verdictIntroduce:
-		return "arbitrator does not know this cluster"
+		return "cluster is not enrolled at the arbitrator"
 	case verdictVersion:
-		return "speaks another version"
+		return "uses a different protocol version"
 	case verdictOtherCluster:
 		return "belongs to another cluster"
 	case verdictNoCluster:
@@ -339,15 +339,15 @@ func (v verdict) String() string {
 	case verdictOtherUUID:
 		return "another data directory answers at this address"
 	case verdictSelf:
-		return "this is our own address"
+		return "the address belongs to this host"
 	case verdictFull:
-		return "has no room for more connections"
+		return "has reached its connection limit"
 	case verdictNeedsKey:
-		return "wants the enrolment key: name its file in enrolKey"
+		return "requires the enrolment key: set enrolKey to the key file"
 	case verdictOldSecret:
-		return "the cluster's secret was changed without this host: it was dropped, or is an old copy"
+		return "the cluster's secret was changed without this host: the host was dropped, or its data directory is stale"
 	case verdictOtherSecret:
-		return "the arbitrator knows this cluster's number with another secret"
+		return "the arbitrator has a different secret for this cluster ID"
 	}
 	return fmt.Sprintf("verdict %d", uint8(v))
 }
@@ -408,17 +408,17 @@ func readHello(r io.Reader) (h hello, raw []byte, err error) {
 	}
 	n := int(binary.LittleEndian.Uint16(head[6:]))
 	if n > maxHello {
-		return h, nil, fmt.Errorf("hello of %d bytes", n)
+		return h, nil, fmt.Errorf("invalid hello length: %d bytes", n)
 	}
 	raw = append(head[:], make([]byte, n)...)
 	if _, err := io.ReadFull(r, raw[8:]); err != nil {
 		return h, nil, err
 	}
 	if v := binary.LittleEndian.Uint16(head[4:]); v != wireVersion {
-		return h, raw, fmt.Errorf("%w: %d, we speak %d", errVersion, v, wireVersion)
+		return h, raw, fmt.Errorf("%w: got %d, want %d", errVersion, v, wireVersion)
 	}
 	if n < helloFixed {
-		return h, nil, fmt.Errorf("hello of %d bytes", n)
+		return h, nil, fmt.Errorf("invalid hello length: %d bytes", n)
 	}
 	return parseHello(raw[8:]), raw, nil
 }

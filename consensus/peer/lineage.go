@@ -41,7 +41,7 @@ func (l *Lineage) Check() error {
 		return errors.New("lineage of start 0: starts count from 1")
 	}
 	if len(l.History) > MaxHistory || uint64(len(l.History)) >= l.Boot {
-		return fmt.Errorf("lineage of start %d tells of %d earlier ones", l.Boot, len(l.History))
+		return fmt.Errorf("lineage of start %d lists %d earlier starts", l.Boot, len(l.History))
 	}
 	for i, s := range l.History {
 		next := l.Start
@@ -84,16 +84,16 @@ type OldCopyError struct {
 
 func (e *OldCopyError) Error() string {
 	if e.Known {
-		return "old copy of the directory: it was found to be one before"
+		return "stale data directory: already marked as stale"
 	}
 	if e.Offered.Boot > e.Seen.Boot {
-		return fmt.Sprintf("old copy of the directory: start %d had written up to %d, the start after it (%d) found only %d",
+		return fmt.Sprintf("stale data directory: start %d had written up to %d, but the next start (%d) found only %d",
 			e.Seen.Boot, e.Seen.Highest, e.Offered.Boot, e.Offered.Sequence)
 	}
 	if e.Offered.Boot < e.Seen.Boot {
-		return fmt.Sprintf("old copy of the directory: start %d was seen already, this is start %d", e.Seen.Boot, e.Offered.Boot)
+		return fmt.Sprintf("stale data directory: start %d was already seen, but this is start %d", e.Seen.Boot, e.Offered.Boot)
 	}
-	return fmt.Sprintf("old copy of the directory: start %d was seen from another start", e.Seen.Boot)
+	return fmt.Sprintf("stale data directory: start %d was already seen from a different process", e.Seen.Boot)
 }
 
 // Verify checks the lineage of a directory against s. It returns the updated record, or an

@@ -94,7 +94,7 @@ func TestVerify(t *testing.T) {
 			l.write(10)
 			old := l.copy()
 			p.meets(l.start())
-			p.refuses(old.start(), "seen from another start")
+			p.refuses(old.start(), "seen from a different process")
 		}},
 		{"a copy of a running start calls itself the next one", func(l *life, p *peerOf) {
 			p.meets(l.start())
@@ -123,7 +123,7 @@ func TestVerify(t *testing.T) {
 			p.meets(l.start())
 			old.write(1000)
 			old.start()
-			p.refuses(old.start(), "seen from another start")
+			p.refuses(old.start(), "seen from a different process")
 		}},
 		{"an older start than the one seen", func(l *life, p *peerOf) {
 			p.meets(l.start())
@@ -144,10 +144,10 @@ func TestVerify(t *testing.T) {
 		{"a directory that is known to be a copy", func(l *life, p *peerOf) {
 			p.meets(l.start())
 			l.lineage.OldCopy = true
-			p.refuses(l.lineage, "found to be one before")
-			p.refuses(l.start(), "found to be one before")
+			p.refuses(l.lineage, "already marked as stale")
+			p.refuses(l.start(), "already marked as stale")
 			p.seen = LastSeen{}
-			p.refuses(l.lineage, "found to be one before")
+			p.refuses(l.lineage, "already marked as stale")
 		}},
 		// The bounds: what passes, and why nobody can tell.
 		{"a copy that is newer than all that was heard passes", func(l *life, p *peerOf) {
@@ -286,7 +286,7 @@ func FuzzVerify(f *testing.F) {
 		}
 		o := old.start()
 		if starts > 0 || o.Sequence < p.seen.Highest {
-			p.refuses(o, "old copy")
+			p.refuses(o, "stale data directory")
 		} else {
 			p.meets(o)
 		}

@@ -382,7 +382,7 @@ func (d *dialler) failed(addr string, err error) {
 			clear(d.complain) // the peer has changed its address often
 		}
 		d.complain[addr] = kind
-		n.log.Warn("peer not connected", "peer", d.key.uuid.Short(), "addr", addr, "why", kind, "err", err)
+		n.log.Warn("peer not connected", "peer", d.key.uuid.Short(), "addr", addr, "reason", kind, "err", err)
 	}
 }
 

@@ -441,11 +441,11 @@ func (e *copyError) kind() string {
 	var clone *cloneError
 	switch {
 	case e.them == nil:
-		return "it refuses this data directory as an old copy"
+		return "the peer refuses this data directory as stale"
 	case errors.As(e.them, &clone):
-		return "a copy of its data directory answers there"
+		return "a clone of the peer's data directory is running at this address"
 	}
-	return "its data directory is an old copy"
+	return "the peer's data directory is stale"
 }
 
 // appendLineage appends a frame with the local lineage.
@@ -504,7 +504,7 @@ func (a admission) verifyNext(r io.Reader, s *session) (refusal, err error) {
 		return nil, err
 	}
 	if kind != frameLineage {
-		return nil, fmt.Errorf("frame of type %d in place of a lineage", kind)
+		return nil, fmt.Errorf("got frame type %d, want a lineage", kind)
 	}
 	l, err := DecodeLineage(payload)
 	if err != nil {
@@ -523,7 +523,7 @@ func readVerdict(r io.Reader, s *session) (string, error) {
 		return "", err
 	}
 	if kind != frameVerdict {
-		return "", fmt.Errorf("frame of type %d in place of a verdict", kind)
+		return "", fmt.Errorf("got frame type %d, want a verdict", kind)
 	}
 	return printable.Replace(string(payload), ' '), nil
 }

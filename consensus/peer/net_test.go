@@ -187,7 +187,7 @@ func TestStrangers(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		wantTold(t, a)
 		want := map[id.UUID]string{
-			uuidOf(2): "belongs to another cluster", uuidOf(3): "does not know the cluster's secret",
+			uuidOf(2): "belongs to another cluster", uuidOf(3): "does not have the cluster's secret",
 			uuidOf(4): "belongs to no cluster yet", uuidOf(6): "another data directory answers",
 		}
 		for _, l := range a.Links() {

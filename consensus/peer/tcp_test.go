@@ -179,7 +179,7 @@ func TestDialToSomethingElse(t *testing.T) {
 		want string
 	}{
 		"another protocol": {"HTTP/1.1 400 Bad Request\r\n\r\n", "neither a tnode nor a tarbitrator"},
-		"silence":          {"", "says nothing"},
+		"silence":          {"", "connected but got no response"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			l, err := net.Listen("tcp", "127.0.0.1:0")

@@ -129,13 +129,13 @@ type Feed struct {
 func (f *Feed) Check() error {
 	switch {
 	case f.Seq == 0 || f.Term == 0:
-		return fmt.Errorf("feed %d of term %d: both count from 1", f.Seq, f.Term)
+		return fmt.Errorf("feed %d of term %d: both must be at least 1", f.Seq, f.Term)
 	case f.Last < f.Base || f.Last-f.Base > MaxFeedEntries:
 		return fmt.Errorf("feed of entries %d to %d: at most %d", f.Base, f.Last, MaxFeedEntries)
 	case f.Commit > f.Last:
 		return fmt.Errorf("feed commits %d above its last entry %d", f.Commit, f.Last)
 	case (f.Base == 0) != (f.BaseTerm == 0):
-		return fmt.Errorf("feed starts after entry %d of term %d: both or none", f.Base, f.BaseTerm)
+		return fmt.Errorf("feed starts after entry %d of term %d: both or neither must be zero", f.Base, f.BaseTerm)
 	case f.BaseTerm > f.Term:
 		return fmt.Errorf("feed of term %d starts in later term %d", f.Term, f.BaseTerm)
 	case (len(f.Runs) == 0) != (f.Last == f.Base):
@@ -190,7 +190,7 @@ func (r Refusal) String() string {
 	case Retired:
 		return "retired"
 	case Full:
-		return "no room"
+		return "capacity exhausted"
 	}
 	return fmt.Sprintf("refusal %d", uint8(r))
 }

@@ -48,7 +48,7 @@ func Decode(magic Magic, b []byte) ([]byte, error) {
 		return nil, fmt.Errorf("%w: starts with %q, want %q (another version?)", ErrCorrupt, b[:8], magic[:])
 	}
 	if n := binary.LittleEndian.Uint32(b[8:]); uint64(n) != uint64(len(b)-headerBytes) {
-		return nil, fmt.Errorf("%w: says %d bytes of content, has %d", ErrCorrupt, n, len(b)-headerBytes)
+		return nil, fmt.Errorf("%w: header declares %d bytes of content, found %d", ErrCorrupt, n, len(b)-headerBytes)
 	}
 	content := b[headerBytes:]
 	sum := crc32.Update(crc32.Checksum(b[:12], castagnoli), castagnoli, content)
@@ -76,7 +76,7 @@ func Read(path string, magic Magic) ([]byte, error) {
 		return nil, err
 	}
 	if info.Size() > MaxBytes+headerBytes {
-		return nil, fmt.Errorf("%w: %s has %d bytes, at most %d are possible", ErrCorrupt, path, info.Size(), MaxBytes)
+		return nil, fmt.Errorf("%w: %s has %d bytes, the limit is %d", ErrCorrupt, path, info.Size(), MaxBytes)
 	}
 	b, err := os.ReadFile(path)
 	if err != nil {
@@ -93,7 +93,7 @@ func Read(path string, magic Magic) ([]byte, error) {
 // power failure before that leaves either the old or the new content.
 func Write(path string, magic Magic, content []byte) error {
 	if len(content) > MaxBytes {
-		return fmt.Errorf("write %s: %d bytes are more than %d", path, len(content), MaxBytes)
+		return fmt.Errorf("write %s: %d bytes exceed the limit of %d", path, len(content), MaxBytes)
 	}
 	return Replace(path, Encode(magic, content))
 }
@@ -105,7 +105,7 @@ func Replace(path string, b []byte) error {
 		return fmt.Errorf("write %s: %w", temp, err)
 	}
 	if err := os.Rename(temp, path); err != nil {
-		return fmt.Errorf("put %s in place: %w", path, err)
+		return fmt.Errorf("replace %s: %w", path, err)
 	}
 	return SyncDir(filepath.Dir(path))
 }

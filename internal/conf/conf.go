@@ -125,7 +125,7 @@ func (c Config) Check() error {
 		all = append(all, errors.New("serverPort 65535 leaves no port for gossip: set gossipPort"))
 	}
 	if (c.TLSCert == "") != (c.TLSKey == "") || c.TLSClientCA != "" && c.TLSCert == "" {
-		all = append(all, errors.New("tlsCert and tlsKey belong together, and tlsClientCA wants both"))
+		all = append(all, errors.New("tlsCert and tlsKey must be set together, and tlsClientCA requires both"))
 	}
 	if c.SecondEp != "" && c.SecondEp == c.FirstEp {
 		all = append(all, fmt.Errorf("firstEp and secondEp are both %s", c.FirstEp))
@@ -139,10 +139,10 @@ func (c Config) checkSilence() error {
 	silence, below := c.waitReplica(), c.ElectionTimeout-c.ElectionTimeout/electionParts
 	switch {
 	case silence < leastSilence:
-		return fmt.Errorf("waitReplicaTimeout %s: a host that is well would look silent; %s is the least, and 0 leaves it to electionTimeout",
+		return fmt.Errorf("waitReplicaTimeout %s: a healthy host would appear unresponsive; the minimum is %s, and 0 derives it from electionTimeout",
 			formatDuration(silence), formatDuration(leastSilence))
 	case silence >= below:
-		return fmt.Errorf("waitReplicaTimeout %s and electionTimeout %s: a leader would step down before the arbitrator could help it; keep waitReplicaTimeout below %s, or leave it out",
+		return fmt.Errorf("waitReplicaTimeout %s and electionTimeout %s: a leader would step down before the arbitrator could respond; set waitReplicaTimeout below %s, or omit it",
 			formatDuration(silence), formatDuration(c.ElectionTimeout), formatDuration(below))
 	}
 	return nil
@@ -264,11 +264,11 @@ func (c Config) String() string {
 func ListenError(err error, port, bind string) error {
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
-		return fmt.Errorf("%w: another program listens there; stop it, or choose another %s", err, port)
+		return fmt.Errorf("%w: another program is listening on this port; stop it, or choose another %s", err, port)
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
 		return fmt.Errorf("%w: it is not an address of this machine; choose another %s", err, bind)
 	case errors.Is(err, syscall.EACCES):
-		return fmt.Errorf("%w: this user may not listen there; choose a port above 1023 as %s", err, port)
+		return fmt.Errorf("%w: this user cannot listen on this port; choose a port above 1023 as %s", err, port)
 	}
 	return err
 }

@@ -216,7 +216,7 @@ func manual() string {
 		}
 		doc := k.doc
 		if k.shared {
-			doc += "; equal on all hosts"
+			doc += "; must be equal on all hosts"
 		}
 		fmt.Fprintf(&b, "| `%s` | %s | %s | %s |\n", k.name, preset, k.limits(), doc)
 	}

@@ -33,85 +33,85 @@ const (
 func keysOf(c *Config) []key {
 	return []key{
 		{name: "firstEp", field: &c.FirstEp, kind: kindEndPoint, port: DefaultPort, scope: "both",
-			doc: "host to contact at the very first start; the own end point if there is no other host yet"},
+			doc: "host to contact on the first start; this host's own endpoint if there is no other host yet"},
 		{name: "secondEp", field: &c.SecondEp, kind: kindEndPoint, port: DefaultPort, scope: "both",
-			doc: "host to contact when firstEp does not answer"},
+			doc: "host to contact when firstEp is unreachable"},
 		{name: "fqdn", field: &c.FQDN, kind: kindHost,
-			doc: "own name or address, as others reach it; the name of the machine if empty"},
+			doc: "name or address at which other hosts reach this host; the machine's host name if empty"},
 		{name: "bind", field: &c.Bind, kind: kindHost,
 			doc: "address to listen on; all if empty"},
 		{name: "serverPort", field: &c.ServerPort, preset: strconv.Itoa(DefaultPort), min: 1, max: 65535, scope: "both",
-			doc: "port for the other hosts"},
+			doc: "port for connections from other hosts"},
 		{name: "gossipPort", field: &c.GossipPort, preset: "0", max: 65535,
 			doc: "port for gossip, TCP and UDP; 0 means serverPort + 1"},
 		{name: "gossipKey", field: &c.GossipKey, kind: kindKey,
-			doc: "key that encrypts gossip, the same on all hosts (openssl rand -base64 32); made from the cluster's secret if empty"},
+			doc: "key that encrypts gossip, the same on all hosts (openssl rand -base64 32); derived from the cluster secret if empty"},
 		{name: "joinKey", field: &c.JoinKey, kind: kindPath,
-			doc: "file with a key (tarbitrator key): hosts that have the same one are let in without PROOF"},
+			doc: "key file (see tarbitrator key); hosts with the same key are admitted without PROOF"},
 		{name: "httpPort", field: &c.HTTPPort, preset: strconv.Itoa(DefaultHTTPPort), min: 1, max: 65535,
 			doc: "port for clients"},
 		{name: "tlsCert", field: &c.TLSCert, kind: kindPath,
-			doc: "file with the certificate of httpPort, which then is encrypted; read again when it changes"},
+			doc: "certificate file that enables TLS on httpPort; reloaded when it changes"},
 		{name: "tlsKey", field: &c.TLSKey, kind: kindPath,
-			doc: "file with the key of that certificate"},
+			doc: "private key file for tlsCert"},
 		{name: "tlsClientCA", field: &c.TLSClientCA, kind: kindPath,
-			doc: "file with authorities: clients need a certificate that one of them has signed; none if empty"},
+			doc: "CA certificates file; clients must present a certificate signed by one of these CAs; none is required if empty"},
 		{name: "arbitrator", field: &c.Arbitrator, kind: kindEndPoint, port: DefaultArbitratorPort, shared: true,
-			doc: "end point of tarbitrator; it votes in groups with an even number of replicas"},
+			doc: "endpoint of the arbitrator, which votes in groups with an even number of replicas"},
 		{name: "enrolKey", field: &c.EnrolKey, kind: kindPath,
-			doc: "file with the enrolment key, if the arbitrator has one (tarbitrator key)"},
+			doc: "file with the enrolment key, if the arbitrator requires one (see tarbitrator key)"},
 		{name: "dataDir", field: &c.DataDir, preset: DefaultDataDir, kind: kindPath,
-			doc: "directory of the data; it is the identity of the host"},
+			doc: "data directory; it identifies the host"},
 		{name: "logDir", field: &c.LogDir, preset: DefaultLogDir, kind: kindPath, scope: "both",
-			doc: "directory of the logs"},
+			doc: "directory for log files"},
 		{name: "replica", field: &c.Replica, preset: "1", min: 1, max: 4,
-			doc: "number of replicas of a database that is created on this host without REPLICA"},
+			doc: "number of replicas for a database created on this host without REPLICA"},
 		{name: "keep", field: &c.KeepDays, preset: "3650", min: 1, max: 365_000, shared: true,
-			doc: "retention in days of a database that is created without KEEP"},
+			doc: "retention in days for a database created without KEEP"},
 		{name: "numOfMnodes", field: &c.NumOfMnodes, preset: "3", min: 1, max: 3, shared: true,
-			doc: "replicas of the metadata, at most; no more than there are hosts"},
+			doc: "maximum number of metadata replicas; limited by the number of hosts"},
 		{name: "offlineThreshold", field: &c.OfflineThreshold, preset: "864000", unit: time.Second, min: 5, max: maxOffline, shared: true,
-			doc: "a host that is offline longer is dropped and its data made anew elsewhere"},
+			doc: "a host that is offline for longer is dropped and its replicas are rebuilt on other hosts"},
 		{name: "balance", field: &c.Balance, preset: "1", max: 1,
-			doc: "1: with three or more data hosts, replicas and leaders move by themselves; 0 on any host stops that, and ALTER CLUSTER BALANCE overrules both"},
+			doc: "1: with three or more data hosts, replicas and masters are balanced automatically; 0 on any host disables this; ALTER CLUSTER BALANCE overrides both"},
 		{name: "balanceInterval", field: &c.BalanceInterval, preset: "300", unit: time.Second, min: 1, max: 30_000,
-			doc: "unit of the patience of balancing: hosts are uneven for 2 of them before it begins, writes are averaged over 6, a replica that has moved stays for 12"},
+			doc: "base interval for balancing: it starts after 2 intervals of imbalance, averages writes over 6, and leaves a moved replica in place for 12"},
 		{name: "statusInterval", field: &c.StatusInterval, preset: "1", unit: time.Second, min: 1, max: 30, shared: true,
 			doc: "how often a host reports to the mnode"},
 		{name: "waitReplicaTimeout", field: &c.WaitReplicaTimeout, preset: "0", unit: time.Millisecond, max: 60_000,
-			doc: "silence of a replica until the arbitrator stands in for it, from 50 ms to below 9/10 of electionTimeout; 0 means 250 ms, or half of electionTimeout if that is less"},
+			doc: "how long a replica may be unresponsive before the arbitrator is engaged, from 50 ms to below 9/10 of electionTimeout; 0 means 250 ms, or half of electionTimeout if that is less"},
 		{name: "electionTimeout", field: &c.ElectionTimeout, preset: "500", unit: time.Millisecond, min: 100, max: 60_000, shared: true,
-			doc: "silence of a master until another is elected"},
+			doc: "how long a master may be unresponsive before a new one is elected"},
 		{name: "walKeepForReplica", field: &c.WALKeepForReplica, preset: "1GiB", min: 64 << 10, max: 1 << 40,
-			doc: "log of a vgroup that is kept for a replica that is away; what it missed beyond that it gets as a copy of the data"},
+			doc: "WAL retained per vgroup for an offline replica; a replica that falls further behind receives a snapshot"},
 		{name: "dropGrace", field: &c.DropGrace, preset: "1d", unit: time.Hour, max: 24 * 365,
-			doc: "how long DROP and a shorter KEEP can be undone, unless the disk is short of space; 0 means not at all"},
+			doc: "how long DROP and a shorter KEEP can be undone, unless disk space is low; 0 disables undo"},
 		{name: "maxFutureTime", field: &c.MaxFutureTime, preset: "0", unit: time.Hour, max: 24 * 365 * 100, shared: true,
 			doc: "how far ahead of the server's clock the timestamp of an inserted row may be; 0 means no limit"},
 		{name: "overruledFile", field: &c.OverruledFile, kind: kindPath,
-			doc: "file that gets, as INSERT statements, the rows that a pipe brings and that lose to a newer write here; they are only counted if empty"},
+			doc: "file that records, as INSERT statements, rows from a pipe that lose a conflict to a newer write here; if empty, they are only counted"},
 		{name: "scrubInterval", field: &c.ScrubInterval, preset: "1d", unit: time.Hour, max: 24 * 365,
-			doc: "how often all rows that are stored are read and checked, at 4 MiB a second; 0 means never"},
+			doc: "how often all stored rows are read and verified, at 4 MiB/s; 0 means never"},
 		{name: "maxRetryWaitTime", field: &c.MaxRetryWaitTime, preset: "20000", unit: time.Millisecond, max: oneDay, scope: "both",
 			doc: "how long a statement waits for a master before it fails"},
 		{name: "alertCommand", field: &c.AlertCommand, kind: kindPath,
-			doc: "program that tells people of an alarm: run once it is raised and once it is cleared, without a shell and without arguments; set it on all hosts"},
+			doc: "program that sends alert notifications; it runs when an alarm is raised and when it is cleared, without a shell or arguments; set it on all hosts"},
 		{name: "backupMaxAge", field: &c.BackupMaxAge, preset: "0", unit: time.Hour, max: 24 * 365,
 			doc: "raise BACKUP_OVERDUE if a database has had no complete backup for this long; 0 means never; set it on all hosts"},
 		{name: "statementMemory", field: &c.StatementMemory, preset: "0MiB", max: 1 << 50,
-			doc: "memory that all queries of a host may take together, 64 MiB at least; INSERTs and parsing get half as much again; 0 means a quarter of what the process may use"},
+			doc: "memory limit for all queries on a host, at least 64 MiB; INSERTs and parsing get an additional 50%; 0 means a quarter of the memory available to the process"},
 		{name: "catalogMemory", field: &c.CatalogMemory, preset: "0MiB", max: 1 << 50,
-			doc: "memory for the tables, columns and tags of a host; at the limit new ones are refused; 0 means an eighth of what the process may use"},
+			doc: "memory limit for the tables, columns and tags of a host; at the limit, new ones are rejected; 0 means an eighth of the memory available to the process"},
 		{name: "supportVnodes", field: &c.SupportVnodes, preset: "0", max: 65536,
-			doc: "vgroup replicas that a host may hold; at the limit new databases are refused; 0 means one for each 8 MiB that the process may use, from 64 to 4096"},
+			doc: "maximum vgroup replicas on a host; at the limit, new databases are rejected; 0 means one per 8 MiB of memory available to the process, from 64 to 4096"},
 		{name: "restfulRowLimit", field: &c.RestfulRowLimit, preset: "-1", min: -1, max: 1<<31 - 1,
-			doc: "rows of one answer over HTTP, at most; -1 means all"},
+			doc: "maximum number of rows in one HTTP response; -1 means no limit"},
 		{name: "httpCodeServerError", field: &c.HTTPCodeServerError, preset: "0", max: 1,
-			doc: "1: errors of SQL answer with an HTTP code of their own instead of 200"},
+			doc: "1: SQL errors return a specific HTTP status code instead of 200"},
 		{name: "timezone", field: &c.Timezone, kind: kindZone, scope: "both", shared: true,
-			doc: "zone of times without one, such as Europe/Berlin; that of the machine if empty"},
+			doc: "time zone for timestamps that specify none, such as Europe/Berlin; the machine's time zone if empty"},
 		{name: "debugFlag", field: &c.DebugFlag, preset: "131", max: 255, scope: "both",
-			doc: "131 for what an operator needs, 135 and 143 for debugging"},
+			doc: "log level: 131 for normal operation, 135 or 143 for debugging"},
 	}
 }
 
@@ -205,7 +205,7 @@ func (k *key) limits() string {
 	}
 	switch k.kind {
 	case kindEndPoint:
-		return fmt.Sprintf("host[:port], port %d if none", k.port)
+		return fmt.Sprintf("host[:port], default port %d", k.port)
 	case kindHost:
 		return "name or address"
 	case kindZone:
@@ -220,13 +220,13 @@ func (k *key) limits() string {
 // description, range and default.
 func File() string {
 	var b strings.Builder
-	b.WriteString("# Configuration of tnode. A line is a key and its value; what is commented out has the\n" +
-		"# value that stands there. \"tnode start -C\" prints what is in force.\n")
+	b.WriteString("# Configuration of tnode. Each line has a key and its value. Commented-out keys show\n" +
+		"# their defaults. \"tnode start -C\" prints the effective configuration.\n")
 	def := Default()
 	for _, k := range keysOf(&def) {
 		doc := k.doc
 		if k.shared {
-			doc += "; equal on all hosts"
+			doc += "; must be equal on all hosts"
 		}
 		fmt.Fprintf(&b, "\n# %s\n# (%s)\n# %s\n", doc, k.limits(), strings.TrimRight(fmt.Sprintf("%-20s %s", k.name, quote(k.get())), " "))
 	}

@@ -79,7 +79,7 @@ func (p *parser) read(line string) {
 	}
 	if name, ok := known[folded]; ok {
 		if p.lines[folded] == 0 {
-			p.warnings = append(p.warnings, fmt.Sprintf("line %d: %s is a key of TDengine that has no effect here", p.line, name))
+			p.warnings = append(p.warnings, fmt.Sprintf("line %d: %s is a TDengine key and has no effect", p.line, name))
 		}
 		p.lines[folded] = p.line
 		return
@@ -97,7 +97,7 @@ func (p *parser) read(line string) {
 		p.fail("unknown key %q", clip(fields[0]))
 		return
 	case p.lines[folded] != 0:
-		p.fail("%s stands here again, first on line %d", k.name, p.lines[folded])
+		p.fail("%s is already set on line %d", k.name, p.lines[folded])
 		return
 	case len(fields) == 1:
 		p.fail("%s has no value", k.name)
@@ -124,7 +124,7 @@ func split(line string) ([]string, error) {
 		if rest[0] == '"' {
 			word, after, ok := strings.Cut(rest[1:], `"`)
 			if !ok {
-				return nil, errors.New("a quote is not closed")
+				return nil, errors.New("unterminated quote")
 			}
 			list, rest = append(list, word), after
 			continue

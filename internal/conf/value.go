@@ -105,14 +105,14 @@ func (k *key) get() string {
 	case *uint16:
 		return strconv.Itoa(int(*field))
 	}
-	panic("conf: no way to print " + k.name)
+	panic("conf: unsupported field type for key " + k.name)
 }
 
 // text validates and normalizes the value of a key whose field is a string.
 func (k *key) text(value string) (string, error) {
 	if value == "" {
 		if k.kind == kindPath && k.preset != "" {
-			return "", errors.New("a path is needed")
+			return "", errors.New("a path is required")
 		}
 		return "", nil
 	}
@@ -145,7 +145,7 @@ func ParseKey(s string) (key [keyBytes]byte, err error) {
 		b, err = base64.RawStdEncoding.Strict().DecodeString(plain) // Strict rejects non-canonical encodings
 	}
 	if err != nil || len(b) != keyBytes {
-		return key, fmt.Errorf("it is no key of %d bytes in base64 or hexadecimal: make one with openssl rand -base64 %d", keyBytes, keyBytes)
+		return key, fmt.Errorf("not a %d-byte key in base64 or hexadecimal: generate one with openssl rand -base64 %d", keyBytes, keyBytes)
 	}
 	return [keyBytes]byte(b), nil
 }
@@ -157,7 +157,7 @@ func host(s string) (string, error) {
 		return s, nil
 	}
 	if s == "" || strings.ContainsAny(s[:1], ".-") || len(s) > maxHost || strings.Trim(s, "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789._-") != "" {
-		return "", fmt.Errorf("%q is not the name or address of a host", s)
+		return "", fmt.Errorf("%q is not a valid host name or IP address", s)
 	}
 	return strings.ToLower(s), nil
 }
@@ -200,7 +200,7 @@ func parseDuration(s string, unit time.Duration) (time.Duration, error) {
 	} else if d, err := time.ParseDuration(s); err == nil {
 		return d, nil
 	}
-	return 0, fmt.Errorf("%q is not a duration: a number, with ms, s, m, h or d if it is not in units of %s", s, unitNames[unit])
+	return 0, fmt.Errorf("%q is not a duration: expected a number with the unit ms, s, m, h or d (default %s)", s, unitNames[unit])
 }
 
 // unitNames holds the suffix for each unit of time.
@@ -239,7 +239,7 @@ func parseBytes(s string) (uint64, error) {
 	}
 	n, err := strconv.ParseUint(number, 10, 64)
 	if err != nil || n > math.MaxInt64/unit {
-		return 0, fmt.Errorf("%q is not an amount of data: a number, with KiB, GiB or TiB if it is not in units of MiB", s)
+		return 0, fmt.Errorf("%q is not a size: expected a number with the unit KiB, MiB, GiB or TiB (default MiB)", s)
 	}
 	return n * unit, nil
 }
@@ -279,7 +279,7 @@ func ZoneName(value string) (string, error) {
 			return name, nil
 		}
 	}
-	return "", fmt.Errorf("%q is not the name of a zone, such as Europe/Berlin, or an offset in whole hours, such as UTC-8", value)
+	return "", fmt.Errorf("%q is not a time zone name, such as Europe/Berlin, or an offset in whole hours, such as UTC-8", value)
 }
 
 // describeZone returns the name of zone and, in parentheses, its UTC offsets:

@@ -59,7 +59,7 @@ type Clock struct {
 func (c *Clock) Next(wallNanos int64, floor Stamp) Stamp {
 	least := max(c.last, floor)
 	if least == math.MaxUint64 {
-		panic(fmt.Sprintf("hlc: no stamp after %d (last %d, floor %d)", least, c.last, floor))
+		panic(fmt.Sprintf("hlc: timestamp overflow after %d (last %d, floor %d)", least, c.last, floor))
 	}
 	c.last = max(Stamp(max(wallNanos, 0)), least+1)
 	return c.last

@@ -134,7 +134,7 @@ func (q *queue) run() {
 func (q *queue) write(r record) {
 	_ = q.send(r.message, r.priority, r.fields) // there is nowhere to report the error
 	if n := q.lost.Swap(0); n > 0 {
-		_ = q.send("messages are missing here: the journal took none for a while", journal.PriWarning, nil)
+		_ = q.send("log messages dropped: the journal was not accepting messages", journal.PriWarning, nil)
 	}
 }
 

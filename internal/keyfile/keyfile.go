@@ -40,7 +40,7 @@ func Read(path string) (key [Bytes]byte, err error) {
 		return key, fmt.Errorf("read key file: %w", err)
 	}
 	if open := info.Mode().Perm() & 0o077; open != 0 {
-		return key, fmt.Errorf("key file %s can be read by others (mode %04o): chmod 600 %s; if somebody may have, make another key", path, info.Mode().Perm(), path)
+		return key, fmt.Errorf("key file %s is accessible to other users (mode %04o): run chmod 600 %s; if another user may have read it, create a new key", path, info.Mode().Perm(), path)
 	}
 	b, err := io.ReadAll(io.LimitReader(f, maxFile))
 	if err != nil {
@@ -94,15 +94,15 @@ func Make(path string) error {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	switch {
 	case errors.Is(err, fs.ErrExist):
-		return fmt.Errorf("%s is there already and stays as it is: copy it to the other machines, or name another file", path)
+		return fmt.Errorf("%s already exists and was not changed: copy it to the other machines, or choose another file name", path)
 	case err != nil:
-		return fmt.Errorf("make key file: %w", err)
+		return fmt.Errorf("create key file: %w", err)
 	}
 	var key [Bytes]byte
 	rand.Read(key[:]) // never fails (crypto/rand, Go 1.24)
 	_, err = fmt.Fprintln(f, base64.StdEncoding.EncodeToString(key[:]))
 	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return errors.Join(fmt.Errorf("make key file: %w", err), os.Remove(path))
+		return errors.Join(fmt.Errorf("create key file: %w", err), os.Remove(path))
 	}
 	return nil
 }

@@ -18,7 +18,7 @@ func TestMakeAndRead(t *testing.T) {
 	if err != nil || key == [Bytes]byte{} {
 		t.Fatalf("read %v, %v", key, err)
 	}
-	if err := Make(path); err == nil || !strings.Contains(err.Error(), "stays as it is") {
+	if err := Make(path); err == nil || !strings.Contains(err.Error(), "already exists and was not changed") {
 		t.Errorf("made twice: %v", err)
 	}
 	if again, err := Read(path); err != nil || again != key {

@@ -70,7 +70,7 @@ func OfField(f reflect.StructField) Level {
 	}
 	n, err := strconv.ParseUint(tag, 10, 8)
 	if err != nil {
-		panic("level: field " + f.Name + " has the level " + tag) // a test checks every field
+		panic("level: field " + f.Name + " has the invalid level tag " + tag) // a test checks every field
 	}
 	return Level(n)
 }

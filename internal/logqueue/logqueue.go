@@ -180,7 +180,7 @@ func (w *Writer) sayLost() {
 		args = append(args, "err", w.err)
 	}
 	var line bytes.Buffer
-	slog.New(slog.NewTextHandler(&line, nil)).Warn("messages are missing here: they could not be written", args...)
+	slog.New(slog.NewTextHandler(&line, nil)).Warn("log messages dropped: they could not be written", args...)
 	if w.write(line.Bytes()) {
 		w.lost, w.err = 0, nil
 	} else {

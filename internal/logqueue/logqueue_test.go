@@ -69,7 +69,7 @@ func withoutTime(text string) string {
 }
 
 func missing(lines int, more string) string {
-	return fmt.Sprintf("level=WARN msg=\"messages are missing here: they could not be written\" lines=%d%s\n", lines, more)
+	return fmt.Sprintf("level=WARN msg=\"log messages dropped: they could not be written\" lines=%d%s\n", lines, more)
 }
 
 // Whoever logs is never held up by a destination that hangs. What finds no room

@@ -37,10 +37,10 @@ func TestNameServerComesLater(t *testing.T) {
 			t.Errorf("got %v, want %v with the port of the gossip", at, want)
 		}
 	})
-	if got := strings.Count(log.String(), "leads to no address"); got != 1 {
+	if got := strings.Count(log.String(), "name does not resolve"); got != 1 {
 		t.Errorf("said %d times that it waits, want once:\n%s", got, log)
 	}
-	if !strings.Contains(log.String(), "gossip begins") {
+	if !strings.Contains(log.String(), "gossip starting") {
 		t.Errorf("it does not say that it begins:\n%s", log)
 	}
 

@@ -52,10 +52,10 @@ type Config struct {
 func (c Config) Check() error {
 	var errs []error
 	if c.Cluster == 0 || c.Dnode == 0 || c.UUID.IsZero() {
-		errs = append(errs, errors.New("gossip: this host is in no cluster yet"))
+		errs = append(errs, errors.New("gossip: this host has not joined a cluster yet"))
 	}
 	if _, _, err := net.SplitHostPort(c.EndPoint); err != nil || len(c.EndPoint) > maxEndPoint {
-		errs = append(errs, fmt.Errorf("gossip: end point %q is not host:port", c.EndPoint))
+		errs = append(errs, fmt.Errorf("gossip: endpoint %q is not host:port", c.EndPoint))
 	}
 	if c.Key == (Key{}) {
 		errs = append(errs, errors.New("gossip: no key"))
@@ -239,7 +239,7 @@ func (g *Gossip) Run(ctx context.Context) error {
 		case <-events: // discard events, so that serf does not block
 		case err := <-left:
 			if err != nil {
-				g.log.Debug("gossip was not left in order", "err", err)
+				g.log.Debug("gossip shutdown failed", "err", err)
 			}
 			return nil
 		}
@@ -354,10 +354,10 @@ func (g *Gossip) read(m *serf.Member, event serf.EventType) (Host, bool) {
 func (g *Gossip) complain(now time.Time) {
 	for _, b := range g.seeker.blocked(now, g.book.alive) {
 		if b.over {
-			g.log.Info("gossip reaches a host again", "host", b.host.Dnode)
+			g.log.Info("gossip with host restored", "host", b.host.Dnode)
 			continue
 		}
-		g.log.Warn("gossip does not reach a host that is connected: the status of hosts is older than it could be, nothing else; open gossipPort for TCP and UDP, and set the same gossipKey on all hosts",
+		g.log.Warn("gossip cannot reach a connected host, which only delays host status updates; open gossipPort for TCP and UDP, and set the same gossipKey on all hosts",
 			"host", b.host.Dnode, "tried", b.host.Addrs)
 	}
 }
@@ -374,13 +374,13 @@ func (g *Gossip) awaitAddress(ctx context.Context) netip.AddrPort {
 		ip, err := g.ownAddress(ctx, name)
 		if err == nil {
 			if said {
-				g.log.Info("gossip begins: this host's own name leads to an address now", "name", name, "addr", ip)
+				g.log.Info("gossip starting: this host's name now resolves", "name", name, "addr", ip)
 			}
 			return netip.AddrPortFrom(ip, bound.Port())
 		}
 		if !said && ctx.Err() == nil {
 			said = true
-			g.log.Warn("gossip waits: this host's own name leads to no address, so others will not find it by that; look at fqdn and at the name server",
+			g.log.Warn("gossip delayed: this host's name does not resolve, so other hosts cannot find it by name; check fqdn and the DNS server",
 				"name", name, "err", err)
 		}
 		if loop.Pause(ctx, lookupWithin) != nil {

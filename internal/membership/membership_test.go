@@ -267,7 +267,7 @@ func TestKeys(t *testing.T) {
 
 func TestConfigCheck(t *testing.T) {
 	err := Config{EndPoint: "nowhere"}.Check()
-	for _, want := range []string{"in no cluster", `"nowhere" is not host:port`, "no key"} {
+	for _, want := range []string{"has not joined a cluster", `"nowhere" is not host:port`, "no key"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q in it", err, want)
 		}

@@ -224,7 +224,7 @@ func encodeTags(c Config) map[string]string {
 // and has a valid identity and endpoint.
 func parseTags(tags map[string]string, cluster id.Cluster) (Host, error) {
 	if tags[tagCluster] != strconv.FormatUint(uint64(cluster), 10) {
-		return Host{}, fmt.Errorf("a host of cluster %.20q", tags[tagCluster])
+		return Host{}, fmt.Errorf("host belongs to another cluster: %.20q", tags[tagCluster])
 	}
 	u, err := id.ParseUUID(tags[tagUUID])
 	if err != nil {
@@ -232,22 +232,22 @@ func parseTags(tags map[string]string, cluster id.Cluster) (Host, error) {
 	}
 	dnode, err := strconv.ParseUint(tags[tagDnode], 10, 32)
 	if err != nil {
-		return Host{}, fmt.Errorf("number of the dnode: %w", err)
+		return Host{}, fmt.Errorf("parse dnode ID: %w", err)
 	}
 	start, err := strconv.ParseUint(tags[tagStart], 10, 64)
 	if err != nil {
-		return Host{}, fmt.Errorf("number of the start: %w", err)
+		return Host{}, fmt.Errorf("parse start number: %w", err)
 	}
 	endPoint := tags[tagEndPoint]
 	host, port, err := net.SplitHostPort(endPoint)
 	if err != nil {
-		return Host{}, fmt.Errorf("end point: %w", err)
+		return Host{}, fmt.Errorf("parse endpoint: %w", err)
 	}
 	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 || host == "" || len(endPoint) > maxEndPoint {
-		return Host{}, errors.New("end point is none")
+		return Host{}, errors.New("invalid endpoint")
 	}
 	if u.IsZero() || dnode == 0 {
-		return Host{}, errors.New("it names nobody")
+		return Host{}, errors.New("UUID or dnode ID is zero")
 	}
 	return Host{UUID: u, Dnode: id.Host(dnode), EndPoint: endPoint, Start: start}, nil
 }

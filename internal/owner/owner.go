@@ -26,7 +26,7 @@ func Become(dir string) (name string, err error) {
 		return "", nil
 	}
 	if err != nil {
-		return "", fmt.Errorf("look whose data directory it is: %w", err)
+		return "", fmt.Errorf("check the owner of the data directory: %w", err)
 	}
 	stat, ok := info.Sys().(*syscall.Stat_t)
 	if !ok || stat.Uid == 0 {
@@ -41,7 +41,7 @@ func Become(dir string) (name string, err error) {
 		err = syscall.Setuid(int(stat.Uid))
 	}
 	if err != nil {
-		return "", fmt.Errorf("data directory %s belongs to %s, and root can't become that user here (%w): run this as %s", dir, name, err, name)
+		return "", fmt.Errorf("data directory %s belongs to %s, and root cannot switch to that user (%w): run this command as %s", dir, name, err, name)
 	}
 	return name, nil
 }

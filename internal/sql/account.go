@@ -104,7 +104,7 @@ func (p *parser) userName() string {
 func (p *parser) password() string {
 	p.expect("pass")
 	if p.tok.kind != text && p.err == nil && p.tok.kind != end {
-		p.fail(errorf(CodeSyntax, "syntax error after PASS: a password stands in quotes"))
+		p.fail(errorf(CodeSyntax, "syntax error after PASS: the password must be in quotes"))
 	}
 	s := p.stringLit()
 	switch {

@@ -90,7 +90,7 @@ func (p *parser) alterDnode() Statement {
 	}
 	if p.is("drain") || p.is("undrain") {
 		if n == 0 {
-			p.fail(errorf(CodeOutOfRange, "Value out of range: dnodes are numbered from 1; for the arbitrator type ALTER ARBITRATOR"))
+			p.fail(errorf(CodeOutOfRange, "Value out of range: dnodes are numbered from 1; for the arbitrator, run ALTER ARBITRATOR"))
 		}
 		return p.drain(n)
 	}

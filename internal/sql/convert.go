@@ -44,10 +44,10 @@ func (m Moment) AppendTagValues(dst []Value, u *Using, tags []Column, p Precisio
 		if len(u.Tags) > 0 {
 			at = indexOf(tags, u.Tags[i])
 			if at < 0 {
-				return nil, errorf(CodeColumnName, "Invalid column name: %s is no tag of %s", u.Tags[i], u.Table)
+				return nil, errorf(CodeColumnName, "Invalid column name: %s is not a tag of %s", u.Tags[i], u.Table)
 			}
 			if slices.Contains(u.Tags[:i], u.Tags[i]) {
-				return nil, errorf(CodeColumnName, "Invalid column name: %s stands twice", tags[at].Name)
+				return nil, errorf(CodeColumnName, "Invalid column name: %s appears twice", tags[at].Name)
 			}
 		}
 		v, err := m.Scalar(e, tags[at], p)

@@ -405,9 +405,9 @@ func CheckTable(columns, tags []Column) error {
 		tag := i >= len(columns)
 		switch {
 		case seen[c.Name]:
-			return errorf(CodeColumnName, "Invalid column name: %s stands twice", c.Name)
+			return errorf(CodeColumnName, "Invalid column name: %s appears twice", c.Name)
 		case c.Type == TypeJSON && (!tag || len(tags) > 1):
-			return errorf(CodeInvalid, "Invalid parameters: %s: JSON is for a single tag only", c.Name)
+			return errorf(CodeInvalid, "Invalid parameters: %s: JSON is allowed only as the single tag of a super table", c.Name)
 		}
 		seen[c.Name] = true
 		if tag {

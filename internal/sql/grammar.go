@@ -24,12 +24,12 @@ type Topic struct {
 var Grammar = []Topic{{
 	Name:   "CREATE DATABASE",
 	Syntax: "CREATE DATABASE [IF NOT EXISTS] db [option value]...\n    [REPLICATE {0 | 1}] [RESTORED]",
-	Text: "REPLICA is how many hosts hold each row, VGROUPS into how many shards the tables are spread, KEEP at what age rows go " +
+	Text: "REPLICA is the number of hosts that store each row, VGROUPS the number of shards, KEEP the age at which rows expire " +
 		"(days, or with the unit m, h or d), PRECISION the unit of timestamps. " +
 		"The configuration keys replica and keep change the defaults of REPLICA and KEEP. " +
-		"WAL_RETENTION_SIZE is how many KB of log a vgroup keeps on the disk for pipes that are behind (0: 8 GiB, at most a tenth of the disk; -1: no bound); beyond that they compare rows. " +
+		"WAL_RETENTION_SIZE is the WAL, in KB, that a vgroup retains for pipes that are behind (0: 8 GiB, at most a tenth of the disk; -1: no limit); beyond that they resync. " +
 		"UPDATE of TDengine 2.x is refused: a row with an existing timestamp always replaces the columns that it names. " +
-		"The other options are taken because scripts set them, and have no effect. " +
+		"The other options are accepted for compatibility and have no effect. " +
 		"These options of TDengine's SHOW CREATE DATABASE are accepted and not stored: ENCRYPT_ALGORITHM 'none', " +
 		strings.ToUpper(strings.Join(ignoredDatabaseOptions, ", ")) + ".",
 	Table:    optionTable,
@@ -37,28 +37,28 @@ var Grammar = []Topic{{
 }, {
 	Name:   "ALTER DATABASE",
 	Syntax: "ALTER DATABASE db {REPLICA n | VGROUPS n | KEEP days | WAL_RETENTION_SIZE kb}",
-	Text: "Adds or removes copies, or spreads the tables over a multiple of today's vgroups, while the database serves. SHOW TRANSACTIONS says how far that is. " +
-		"A shorter KEEP hides the older rows at once and deletes them after dropGrace, or sooner if the disk is short. Until then a longer KEEP brings them back. " +
+	Text: "Adds or removes replicas, or splits the database into a multiple of its current vgroups, while it stays online. SHOW TRANSACTIONS shows the progress. " +
+		"A shorter KEEP hides the older rows at once and deletes them after dropGrace, or sooner if disk space is low. Until then a longer KEEP brings them back. " +
 		"A longer KEEP also accepts older rows again, so rows that were already deleted can be restored from a backup.",
 	Examples: []string{"ALTER DATABASE plant REPLICA 1", "ALTER DATABASE plant VGROUPS 2", "ALTER DATABASE plant KEEP 36000d", "ALTER DATABASE plant WAL_RETENTION_SIZE 1048576"},
 }, {
 	Name:     "USE",
 	Syntax:   "USE db",
-	Text:     "In the shell, names without a database mean this one from now on. Over HTTP the path says it: /rest/sql/db.",
+	Text:     "Sets the default database of the shell. Over HTTP, put the database in the path: /rest/sql/db.",
 	Examples: []string{"USE plant"},
 }, {
 	Name: "Types",
-	Text: "Of columns and tags. Every value but a row's timestamp may be NULL.", Table: typeTable,
+	Text: "The data types of columns and tags. Every value except a row's timestamp may be NULL.", Table: typeTable,
 }, {
 	Name:     "CREATE STABLE",
 	Syntax:   "CREATE {STABLE | TABLE} [IF NOT EXISTS] [db.]stable\n  (column TIMESTAMP, column type, ...) TAGS (tag type, ...)",
-	Text:     "A super table is the pattern for many tables, one for each device. They have its columns, and each has its own values of the tags.",
+	Text:     "A super table is a template for many child tables, one for each device. They share its columns, and each has its own tag values.",
 	Examples: []string{"CREATE STABLE pumps (ts TIMESTAMP, flow DOUBLE) TAGS (site VARCHAR(20))"},
 }, {
 	Name: "CREATE TABLE",
 	Syntax: "CREATE TABLE [IF NOT EXISTS] [db.]table (column TIMESTAMP, column type, ...)\n" +
 		"CREATE TABLE {[IF NOT EXISTS] [db.]table\n  USING [db.]stable [(tag, ...)] TAGS (value, ...)}...",
-	Text: "The first column is the key: there is no other PRIMARY KEY. Names are turned to lower case unless they stand in back quotes, and must be valid UTF-8 without control characters. " +
+	Text: "The first column is the key: there is no other PRIMARY KEY. Names are converted to lower case unless they are in back quotes, and must be valid UTF-8 without control characters. " +
 		"TDengine's column options ENCODE, COMPRESS and LEVEL and its table options COMMENT and SMA are accepted and not stored, also for super tables. " +
 		"A table's TTL or KEEP is refused unless it is 0.",
 	Examples: []string{"CREATE TABLE notes (ts TIMESTAMP, note NCHAR(200))", "CREATE TABLE p1 USING pumps TAGS ('north')"},
@@ -66,9 +66,9 @@ var Grammar = []Topic{{
 	Name: "INSERT",
 	Syntax: "{INSERT | IMPORT} INTO {[db.]table\n  [USING [db.]stable [(tag, ...)] TAGS (value, ...)]\n" +
 		"  [(column, ...)] VALUES (value, ...)...}...",
-	Text: "Of a row with the same timestamp, the columns that are named are replaced, also by NULL; the others stay. " +
+	Text: "If a row with the same timestamp exists, the named columns are replaced, even by NULL; the others keep their values. " +
 		"A text column or tag stores an unquoted number as it is written. " +
-		"USING creates the table if it is not there, and fails if the table exists and does not belong to that super table.",
+		"USING creates the table if it does not exist, and fails if the table exists and does not belong to that super table.",
 	Examples: []string{
 		"INSERT INTO p1 VALUES ('2026-12-22T08:00:00Z', 1.5) (NOW, 1.75)",
 		"INSERT INTO p2 USING pumps TAGS ('south') (ts, flow) VALUES (NOW - 1m, 2)",
@@ -81,9 +81,9 @@ var Grammar = []Topic{{
   [INTERVAL(duration [, offset]) | GROUP BY column, ...] [HAVING condition]
   [ORDER BY expression [ASC | DESC] [NULLS {FIRST | LAST}], ...]
   [SLIMIT n [SOFFSET n]] [LIMIT n [OFFSET n]]`,
-	Text: "A super table gives the rows of all its tables, with their tags and tbname as columns. The aggregates are COUNT, SUM, AVG, MIN, MAX, " +
-		"FIRST, LAST and SPREAD. INTERVAL computes them for windows of time, which have the columns _wstart, _wend and _wduration. SLIMIT counts partitions, LIMIT rows. " +
-		"TAGS gives one row for each table, also an empty one; SHOW TABLE TAGS FROM stable is SELECT TAGS * FROM stable.",
+	Text: "A query of a super table returns the rows of all its tables, with their tags and tbname as columns. The aggregates are COUNT, SUM, AVG, MIN, MAX, " +
+		"FIRST, LAST and SPREAD. INTERVAL computes them for time windows, which have the columns _wstart, _wend and _wduration. SLIMIT counts partitions, LIMIT rows. " +
+		"TAGS returns one row for each table, including empty tables; SHOW TABLE TAGS FROM stable is SELECT TAGS * FROM stable.",
 	Examples: []string{
 		"SELECT * FROM p1 WHERE ts > NOW - 1h ORDER BY ts DESC LIMIT 10",
 		"SELECT _wstart, site, AVG(flow) FROM pumps PARTITION BY site INTERVAL(10m)",
@@ -104,9 +104,9 @@ x [NOT] BETWEEN y AND z, x [NOT] IN (value, ...), x [NOT] LIKE 'pattern'
 NOT x, x AND y, x OR y
 json_tag->'key', json_tag CONTAINS 'key'
 SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
-	Text: "A time is a text such as '2026-12-22 08:00:00', or a number in the precision of the database. A duration is a number with a unit: " +
+	Text: "A time is a string such as '2026-12-22 08:00:00', or a number in the precision of the database. A duration is a number with a unit: " +
 		"b (nanoseconds), u (microseconds), a (milliseconds), s, m, h, d, w, n (months), y. " +
-		"Months and years follow the calendar of the connection's time zone. In a pattern % is any text and _ one character. A quoted text on either side of the operator LIKE has at most 256 bytes.",
+		"Months and years follow the calendar of the connection's time zone. In a pattern, % matches any string and _ one character. A string literal on either side of the operator LIKE has at most 256 bytes.",
 	Examples: []string{"SELECT flow * 60 FROM pumps WHERE site LIKE 'n%' AND flow BETWEEN 1 AND 2"},
 	Later:    []string{"SELECT * FROM pumps WHERE site MATCH '^n' OR site NMATCH 'h$'", "SELECT CAST(flow AS INT) FROM p1"},
 }, {
@@ -116,19 +116,19 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Examples: []string{"DESCRIBE pumps"},
 }, {
 	Name: "SHOW",
-	Text: "Lists what there is, as far as the account may see it. SHOW NORMAL TABLES has only plain ones, SHOW CHILD TABLES the others.", Table: showTable,
+	Text: "Lists the objects that the account may see. SHOW NORMAL TABLES lists only tables without a super table, SHOW CHILD TABLES the others.", Table: showTable,
 	Examples: []string{"SHOW plant.TABLES LIKE 'p%'"},
 	Later:    []string{"SHOW VNODES ON DNODE 1", "SHOW DNODE 1 VARIABLES", "SHOW ARBGROUPS"},
 }, {
 	Name:     "information_schema",
 	Syntax:   "SELECT ... FROM information_schema.{ins_databases | ins_stables | ins_tables\n  | ins_columns | ins_tags | ins_users | ins_user_privileges}",
-	Text:     "The same lists as tables, for WHERE, ORDER BY, DISTINCT and LIMIT. The only aggregate is a COUNT(*) by itself.",
+	Text:     "Provides the same lists as tables, for use with WHERE, ORDER BY, DISTINCT and LIMIT. The only aggregate is a COUNT(*) by itself.",
 	Examples: []string{"SELECT * FROM information_schema.ins_tags WHERE tag_value = 'north'"},
 }, {
 	Name:   "DELETE",
 	Syntax: "DELETE FROM [db.]{table | stable} [WHERE condition]",
-	Text: "Removes rows for good, and says how many. The condition is one range of time, anything about tags and tbname, or both, joined by AND. " +
-		"Every operand of AND, OR and NOT must be boolean: hall = 3 OR 4 is refused. The tables stay.",
+	Text: "Deletes rows permanently and returns their number. The condition is one time range, any condition on tags and tbname, or both, joined by AND. " +
+		"Every operand of AND, OR and NOT must be boolean: hall = 3 OR 4 is refused. The tables are not dropped.",
 	Examples: []string{"DELETE FROM p1 WHERE ts = '2026-12-22T08:00:00Z'", "DELETE FROM pumps WHERE ts < NOW - 30d AND site = 'south'"},
 }, {
 	Name: "ALTER TABLE",
@@ -136,8 +136,8 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 		"ALTER {TABLE | STABLE} [db.]name DROP {COLUMN | TAG} name\n" +
 		"ALTER {TABLE | STABLE} [db.]name {RENAME | CHANGE} {COLUMN | TAG} old new\n" +
 		"ALTER TABLE [db.]table SET TAG tag = value, ...",
-	Text: "What is added is NULL until it is written; what is dropped is gone for good. MODIFY makes room for longer texts. " +
-		"The tables of a super table change with it. A tag that is set holds for old rows, too.",
+	Text: "An added column or tag is NULL until it is written; a dropped one is deleted permanently. MODIFY increases the maximum length. " +
+		"The tables of a super table change with it. A new tag value also applies to existing rows.",
 	Examples: []string{
 		"ALTER STABLE pumps ADD COLUMN rpm INT", "ALTER STABLE pumps MODIFY TAG site VARCHAR(40)",
 		"ALTER TABLE notes RENAME COLUMN note remark", "ALTER TABLE p1 SET TAG site = 'east'",
@@ -145,45 +145,45 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 }, {
 	Name:     "DROP TABLE",
 	Syntax:   "DROP {TABLE | STABLE} [IF EXISTS] [db.]table, ...",
-	Text:     "A super table takes all its tables with it. UNDROP brings them back for as long as dropGrace says.",
+	Text:     "Dropping a super table drops all its child tables. UNDROP can restore dropped tables until dropGrace expires.",
 	Examples: []string{"DROP TABLE IF EXISTS p2, notes"},
 }, {
 	Name:     "DROP DATABASE",
 	Syntax:   "DROP DATABASE [IF EXISTS] db",
-	Text:     "The name is free at once. UNDROP brings the database back for as long as dropGrace says.",
+	Text:     "The name can be reused immediately. UNDROP can restore the database until dropGrace expires.",
 	Examples: []string{"DROP DATABASE plant"},
 }, {
 	Name:   "UNDROP",
 	Syntax: "UNDROP DATABASE db [ID n] [AS name]\nUNDROP TABLE [db.]table [ID n] [AS name]\nUNDROP STABLE [db.]table [ID n]",
-	Text: "Brings back what SHOW DROPPED lists, with its rows and its grants. ID says which, where several had that name. " +
+	Text: "Restores a database or table that SHOW DROPPED lists, with its rows and grants. ID selects one if several had that name. " +
 		"A name that is in use is refused. UNDROP TABLE ... AS copies the table to a new name, and leaves the dropped one in the trash.",
 	Examples: []string{"UNDROP DATABASE plant", "UNDROP TABLE plant.p2 AS p2_old", "UNDROP TABLE plant.p2"},
 }, {
 	Name:     "PURGE",
 	Syntax:   "PURGE DATABASE db [ID n]\nPURGE {TABLE | STABLE} [db.]table [ID n]",
-	Text:     "Removes for good what SHOW DROPPED lists, never anything that is in use.",
+	Text:     "Permanently deletes a database or table that SHOW DROPPED lists. It never deletes one that is in use.",
 	Examples: []string{"PURGE TABLE plant.notes"},
 }, {
 	Name:   "CREATE USER",
 	Syntax: "CREATE USER user PASS 'password'\n  [ENABLE {0 | 1}] [SYSINFO {0 | 1}] [CREATEDB {0 | 1}] [IMPORTUSERS {0 | 1}]",
-	Text: "ENABLE lets the account log in, SYSINFO see the state of the cluster, CREATEDB create databases, IMPORTUSERS bring users through a pipe. " +
-		"It reads and writes nothing else until GRANT says so.",
+	Text: "ENABLE lets the account log in, SYSINFO see the state of the cluster, CREATEDB create databases, IMPORTUSERS import users through a pipe. " +
+		"Any other read or write requires a GRANT.",
 	Examples: []string{"CREATE USER grafana PASS 'a long one'"},
 }, {
 	Name:     "ALTER USER",
 	Syntax:   "ALTER USER user [PASS 'password']\n  [ENABLE {0 | 1}] [SYSINFO {0 | 1}] [CREATEDB {0 | 1}] [IMPORTUSERS {0 | 1}]",
-	Text:     "Changes what it names. Every account may change its own password.",
+	Text:     "Changes only the given settings. Every account may change its own password.",
 	Examples: []string{"ALTER USER grafana SYSINFO 0"},
 }, {
 	Name:   "GRANT",
 	Syntax: "GRANT {READ | WRITE | ALL | REPLICATE}, ... ON {*.* | db.* | db.table} TO user",
-	Text: "WRITE does not include READ. A grant on a super table counts for all its tables. ALL is READ and WRITE. " +
+	Text: "WRITE does not include READ. A grant on a super table applies to all its child tables. ALL is READ and WRITE. " +
 		"REPLICATE, which pipes and tnode restore need, applies to whole databases and includes READ and WRITE.",
 	Examples: []string{"GRANT READ ON plant.* TO grafana"},
 }, {
 	Name:     "REVOKE",
 	Syntax:   "REVOKE {READ | WRITE | ALL | REPLICATE}, ...\n  ON {*.* | db.* | db.table} FROM user",
-	Text:     "Takes away every grant within what it names. It is refused where a wider grant would leave the right. Revoking READ or WRITE also revokes REPLICATE.",
+	Text:     "Revokes every grant within the given scope. It is refused if a wider grant would still give the privilege. Revoking READ or WRITE also revokes REPLICATE.",
 	Examples: []string{"REVOKE READ ON plant.* FROM grafana"},
 }, {
 	Name:     "DROP USER",
@@ -193,39 +193,39 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 }, {
 	Name:   "CREATE PIPE",
 	Syntax: "CREATE PIPE [IF NOT EXISTS] pipe [WITH SOURCE ('key'='value', ...)]\n  WITH SINK ('key'='value', ...)",
-	Text: "Ships databases to another cluster, the sink: what they hold, and all that follows. A pipe back makes the two active-active; no row goes in a circle. " +
-		"It starts at once and does not wait for the sink: SHOW PIPES says how it does. At most 16 pipes leave a cluster. " +
-		"One host of the sink is enough, unless a proxy stands before it: the pipe learns of the others. " +
-		"With source.users, which needs IMPORTUSERS there, the sink gets the users and grants that it lacks and has not taken away itself; " +
-		"type ALTER USER, REVOKE and DROP USER on both sides.",
+	Text: "Replicates existing data and later changes of databases to another cluster, the sink. A reverse pipe makes the two active-active; rows do not loop. " +
+		"The pipe starts immediately and does not wait for the sink: SHOW PIPES shows its status. A cluster can have at most 16 outgoing pipes. " +
+		"One host of the sink is enough, unless it is behind a proxy: the pipe discovers the others. " +
+		"With source.users, which needs IMPORTUSERS on the sink, the sink receives the users and grants that it lacks and has not removed itself; " +
+		"run ALTER USER, REVOKE and DROP USER on both clusters.",
 	Table:    pipeKeyTable,
 	Examples: []string{"CREATE PIPE ab WITH SINK ('sink.node-urls'='b1.example.com:6041')"},
 }, {
 	Name:     "ALTER PIPE",
 	Syntax:   "ALTER PIPE pipe {ADD DATABASE db, ... | ADD ALL DATABASES}\nALTER PIPE pipe MODIFY {SOURCE | SINK} ('key'='value', ...)",
-	Text:     "Changes what it names. The pipe goes on from where it is. A change of the sink's hosts, user or CA needs sink.password again.",
+	Text:     "Changes only the given settings. The pipe continues from its current position. A change of the sink's hosts, user or CA needs sink.password again.",
 	Examples: []string{"ALTER PIPE ab ADD DATABASE log", "ALTER PIPE ab MODIFY SINK ('sink.password'='a new one')"},
 }, {
 	Name:   "STOP PIPE",
 	Syntax: "{STOP | START} PIPE pipe [DATABASE db, ...]",
-	Text: "What is written after STOP or DROP PIPE has answered is not shipped. A pipe that is stopped loses nothing. " +
-		"The log is held for it up to WAL_RETENTION_SIZE; beyond that it compares all rows when it is started. " +
-		"START also has a stream try at once that the sink has refused.",
+	Text: "Rows written after STOP PIPE or DROP PIPE returns are not sent. A stopped pipe loses no data. " +
+		"The WAL is retained for it up to WAL_RETENTION_SIZE; beyond that it resyncs all rows when it is started. " +
+		"START also immediately retries a stream that the sink has refused.",
 	Examples: []string{"STOP PIPE ab DATABASE plant", "START PIPE ab"},
 }, {
 	Name:     "REPAIR PIPE",
 	Syntax:   "REPAIR PIPE pipe",
-	Text:     "Compares all rows, and sends those that the sink lacks, skipped ones too. A pipe does that by itself whenever the log is not enough.",
+	Text:     "Resyncs: compares all rows and sends those that the sink lacks, including skipped ones. A pipe does this automatically if the WAL is not enough.",
 	Examples: []string{"REPAIR PIPE ab"},
 }, {
 	Name:     "SKIP PIPE",
 	Syntax:   "SKIP PIPE pipe TASK 'vgroup-index'",
-	Text:     "Passes over the task that SHOW REPLICATION TASKS lists as FAILED. The sink lacks its rows then; SHOW REPLICATION SKIPS says so for ever.",
+	Text:     "Skips a task that SHOW REPLICATION TASKS lists as FAILED. The sink then lacks its rows; SHOW REPLICATION SKIPS keeps a permanent record.",
 	Examples: []string{"SKIP PIPE ab TASK '2-938'"},
 }, {
 	Name:   "REPLICATE",
 	Syntax: "ALTER DATABASE db REPLICATE {0 | 1}",
-	Text: "With 0 no pipe takes the database or writes into it, and no log is held. Back at 1, the default, its pipes compare all rows. " +
+	Text: "With 0, no pipe reads or writes the database, and no WAL is retained for pipes. When it is set back to 1, the default, its pipes resync all rows. " +
 		"At the end of CREATE DATABASE, REPLICATE 0 keeps a database out of all pipes from the start. " +
 		"RESTORED, which tnode restore adds, keeps pipes from joining it to another copy that has tables, until ALTER DATABASE sets REPLICATE 1.",
 	Examples: []string{"ALTER DATABASE plant REPLICATE 0"},
@@ -238,66 +238,66 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 }, {
 	Name:   "SCHEMA OWNER",
 	Syntax: "ALTER DATABASE db SCHEMA OWNER LOCAL",
-	Text: "Of clusters that ship a database to each other, only the schema owner accepts DROP and RENAME of columns and tags. " +
+	Text: "Among clusters that replicate a database to each other, only the schema owner accepts DROP and RENAME of columns and tags. " +
 		"This statement makes the local cluster the owner. The others need not be reachable.",
 	Examples: []string{"ALTER DATABASE plant SCHEMA OWNER LOCAL"},
 }, {
 	Name:     "DROP PIPE",
 	Syntax:   "DROP PIPE [IF EXISTS] pipe",
-	Text:     "Ends a pipe and lets its log go. Both clusters keep the rows that they have.",
+	Text:     "Removes a pipe and releases the WAL retained for it. Both clusters keep the rows that they have.",
 	Examples: []string{"DROP PIPE ab"},
 }, {
 	Name:     "CREATE DNODE",
 	Syntax:   "CREATE DNODE {'host:port' | host PORT n} [PROOF 'digits']",
-	Text:     "Lets a data host into the cluster. The log of the host that waits has this statement, with its proof.",
+	Text:     "Admits a data host to the cluster. The waiting host logs this statement, including its proof.",
 	Examples: []string{"CREATE DNODE 'b.example.com:6030' PROOF '3f9a-1c22-07be-55d1-90ac'"},
 	Later:    []string{"CREATE MNODE ON DNODE 2"},
 }, {
 	Name:     "RESTORE DNODE",
 	Syntax:   "RESTORE DNODE id [PROOF 'digits']",
-	Text:     "Lets a host that has lost its data directory in again: it gets its data from the others. Backups are put back by tnode restore.",
+	Text:     "Readmits a host that has lost its data directory; it receives its data from the other hosts. To restore a backup, use tnode restore.",
 	Examples: []string{"RESTORE DNODE 2 PROOF '3f9a-1c22-07be-55d1-90ac'"},
 }, {
 	Name:     "DRAIN",
 	Syntax:   "ALTER DNODE id {DRAIN | UNDRAIN}\nALTER ARBITRATOR {DRAIN | UNDRAIN}",
-	Text:     "Takes one machine at a time out for maintenance, or ends that. It answers at once; tnode drain waits until the machine may be switched off.",
+	Text:     "Starts or ends maintenance of one machine at a time. The statement returns immediately; tnode drain waits until the machine may be switched off.",
 	Examples: []string{"ALTER DNODE 2 DRAIN", "ALTER DNODE 2 UNDRAIN", "ALTER ARBITRATOR DRAIN"},
 }, {
 	Name:     "DROP DNODE",
 	Syntax:   "DROP DNODE {id | 'host:port'} [FORCE]",
-	Text:     "Takes a data host out of the cluster for good. FORCE has no effect: a host that is offline is dropped without it.",
+	Text:     "Permanently removes a data host from the cluster. FORCE has no effect: a host that is offline is dropped without it.",
 	Examples: []string{"DROP DNODE 2"},
 	Later:    []string{"DROP DNODE 2 UNSAFE", "DROP MNODE ON DNODE 2"},
 }, {
 	Name:     "ALTER DNODE LABELS",
 	Syntax:   "ALTER DNODE id LABELS 'rack=name,dc=name'",
-	Text:     "Says where a host stands. The replicas of a vgroup are kept in different sites (dc) and racks where that is possible. '' removes the labels.",
+	Text:     "Sets the location of a host. The replicas of a vgroup are kept in different sites (dc) and racks where that is possible. '' removes the labels.",
 	Examples: []string{"ALTER DNODE 1 LABELS 'rack=7,dc=b'"},
 }, {
 	Name:     "BALANCE VGROUP",
 	Syntax:   "BALANCE VGROUP [LEADER [ON vgroup | DATABASE db]]",
-	Text:     "Evens out three or more data hosts now, also with balance 0. With LEADER nothing is copied. Look at SHOW BALANCE PLAN first.",
+	Text:     "Rebalances three or more data hosts now, even with balance 0. With LEADER no data is copied. Check SHOW BALANCE PLAN first.",
 	Examples: []string{"BALANCE VGROUP", "BALANCE VGROUP LEADER DATABASE plant"},
 }, {
 	Name:     "REDISTRIBUTE VGROUP",
 	Syntax:   "REDISTRIBUTE VGROUP vgroup DNODE id [DNODE id ...]",
-	Text:     "Moves a vgroup to these hosts while it serves. Name one for each replica, also for those that stay.",
+	Text:     "Moves a vgroup to these hosts while it stays online. Name one host for each replica, including replicas that do not move.",
 	Examples: []string{"REDISTRIBUTE VGROUP 2 DNODE 1 DNODE 3"},
 }, {
 	Name:     "KILL TRANSACTION",
 	Syntax:   "KILL TRANSACTION id",
-	Text:     "Calls off what has an id in SHOW TRANSACTIONS. Replicas that have arrived stay, an unfinished copy is removed.",
+	Text:     "Cancels an operation that has an id in SHOW TRANSACTIONS. Completed replicas are kept; an incomplete one is removed.",
 	Examples: []string{"KILL TRANSACTION 57"},
 }, {
 	Name:     "ALTER CLUSTER BALANCE",
 	Syntax:   "ALTER CLUSTER BALANCE {0 | 1 | DEFAULT}",
-	Text:     "Says whether replicas and leaders move by themselves. It outlasts restarts and overrules the key balance, until DEFAULT is typed.",
+	Text:     "Sets whether replicas and masters move automatically. It persists across restarts and overrides the configuration key balance until set to DEFAULT.",
 	Examples: []string{"ALTER CLUSTER BALANCE 0", "ALTER ALL DNODES 'balance' '1'"},
 }, {
 	Name:   "ALTER CLUSTER",
 	Syntax: "ALTER CLUSTER ARBITRATOR {'host:port' | ''}\nALTER CLUSTER SECRET\nALTER CLUSTER TRUST CLOCK",
-	Text: "ARBITRATOR names another arbitrator, or none. SECRET draws a new secret by which the hosts know each other. " +
-		"TRUST CLOCK confirms that the clock of the host that runs the statement is right. It ends that host's alarm CLOCK_JUMP, and KEEP follows its clock at once.",
+	Text: "ARBITRATOR sets another arbitrator, or none. SECRET generates a new secret with which the hosts authenticate each other. " +
+		"TRUST CLOCK confirms that the clock of the host that runs the statement is correct. It clears that host's CLOCK_JUMP alarm, and KEEP follows its clock at once.",
 	Examples: []string{"ALTER CLUSTER ARBITRATOR 'w2.example.com:6042'", "ALTER CLUSTER SECRET", "ALTER CLUSTER TRUST CLOCK"},
 }}
 
@@ -331,13 +331,13 @@ func (o *option) values() string {
 var typeTexts = map[Type]string{
 	TypeBool:      "TRUE or FALSE",
 	TypeUBigInt:   fmt.Sprint("0 to ", uint64(math.MaxUint64)),
-	TypeFloat:     "a floating-point number of 32 bits",
-	TypeDouble:    "a floating-point number of 64 bits",
+	TypeFloat:     "a 32-bit floating-point number",
+	TypeDouble:    "a 64-bit floating-point number",
 	TypeTimestamp: "a time, in the precision of the database",
-	TypeVarchar:   fmt.Sprint("a text of at most n bytes, n up to ", maxVarcharBytes),
-	TypeNChar:     fmt.Sprint("a text of at most n characters, n up to ", maxNCharChars),
+	TypeVarchar:   fmt.Sprint("a string of at most n bytes, n up to ", maxVarcharBytes),
+	TypeNChar:     fmt.Sprint("a string of at most n characters, n up to ", maxNCharChars),
 	TypeVarBinary: "at most n bytes",
-	TypeGeometry:  "at most n bytes, kept as they are given",
+	TypeGeometry:  "at most n bytes, stored unchanged",
 	TypeBlob:      "bytes, without a declared length",
 	TypeJSON:      "a JSON text; only as the single tag of a super table",
 	TypeDecimal:   "not in this version",

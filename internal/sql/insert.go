@@ -205,7 +205,7 @@ func (r *reader) value(c *slot, i int) int {
 	}
 	v, err := r.moment.coerce(given{v, p.src[first.pos:max(first.pos, p.last)]}, c.column, r.precision)
 	if err == nil && c.values == nil && v.IsNull() {
-		err = errorf(CodeValueType, "Invalid value type: the timestamp can't be NULL")
+		err = errorf(CodeValueType, "Invalid value type: the timestamp cannot be NULL")
 	}
 	for err == nil && v.Type == TypeTimestamp && (p.isSymbol("+") || p.isSymbol("-")) {
 		minus := p.isSymbol("-")

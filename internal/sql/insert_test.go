@@ -401,7 +401,7 @@ func TestTagValues(t *testing.T) {
 		{"(floor) TAGS (-3)", "NULL -3 NULL"},
 		{"(since, site) TAGS (now - 1d, 'x')", "'x' NULL 1714465800123"},
 		{"TAGS ('a', 3)", "Tags number not matched: 2 values for 3 tags of st"},
-		{"(roof) TAGS (1)", "Invalid column name: roof is no tag of st"},
+		{"(roof) TAGS (1)", "Invalid column name: roof is not a tag of st"},
 		{"(floor, floor) TAGS (1, 2)", "Invalid column name: floor stands twice"},
 		{"TAGS ('abcde', 3, 1)", "Value too long for column/tag: site: 5, at most 4 (site)"},
 		{"TAGS ('a', 300, 1)", "Value out of range: 300 does not fit into TINYINT (floor)"},

@@ -160,7 +160,7 @@ func (p *parser) settings() []Setting {
 			return nil
 		}
 		if seen[o] {
-			p.fail(errorf(CodeDatabaseOpt, "Invalid database option: %s stands twice", o.name()))
+			p.fail(errorf(CodeDatabaseOpt, "Invalid database option: %s appears twice", o.name()))
 			return nil
 		}
 		seen[o] = true
@@ -183,7 +183,7 @@ func (p *parser) setting(o *option, written string) Setting {
 		}
 		s.Text = fold(s.Text)
 		if !strings.Contains(" "+o.choices+" ", " "+s.Text+" ") {
-			p.fail(errorf(CodeDatabaseOpt, "Invalid database option: %s '%s': one of %s", written, clip(s.Text), o.choices))
+			p.fail(errorf(CodeDatabaseOpt, "Invalid database option: %s '%s': must be one of %s", written, clip(s.Text), o.choices))
 		}
 	case o.name() == "keep":
 		s.Ints = []int64{p.minutes(o, written)}
@@ -208,7 +208,7 @@ func (p *parser) optionInt(o *option) int64 {
 		if minus {
 			written = "-" + written
 		}
-		p.fail(errorf(CodeDatabaseOpt, "Invalid database option: %s %s: %d to %d", o.name(), clip(written), o.min, o.max))
+		p.fail(errorf(CodeDatabaseOpt, "Invalid database option: %s %s: must be %d to %d", o.name(), clip(written), o.min, o.max))
 	}
 	return v.Int
 }
@@ -241,7 +241,7 @@ func (p *parser) minutes(o *option, written string) int64 {
 		return 0
 	}
 	if p.err == nil && (n < o.min || n > o.max) {
-		p.fail(errorf(CodeDatabaseOpt, "Invalid database option: %s %s: %s to %s", written, clip(value), minutesText(o.min), minutesText(o.max)))
+		p.fail(errorf(CodeDatabaseOpt, "Invalid database option: %s %s: must be %s to %s", written, clip(value), minutesText(o.min), minutesText(o.max)))
 	}
 	return n
 }
@@ -273,17 +273,17 @@ func Apply(base DatabaseOptions, given []Setting) (DatabaseOptions, error) {
 	}
 	keep := base.KeepMinutes
 	if keep[1] < keep[0] || keep[2] < keep[1] {
-		return base, errorf(CodeDatabaseOpt, "Invalid database option: keep %s: each level at least as long as the one before", keepText(keep))
+		return base, errorf(CodeDatabaseOpt, "Invalid database option: keep %s: each level must be at least as long as the previous one", keepText(keep))
 	}
 	if !gives(given, "duration") {
 		base.DurationMinutes = min(base.DurationMinutes, keep[0])
 	}
 	if keep[0] < base.DurationMinutes {
-		return base, errorf(CodeDatabaseOpt, "Invalid database option: keep %s: not below duration %s", keepText(keep), minutesText(base.DurationMinutes))
+		return base, errorf(CodeDatabaseOpt, "Invalid database option: keep %s: must be at least duration %s", keepText(keep), minutesText(base.DurationMinutes))
 	}
 	// Without REPLICA, the count comes from the server's configuration, so the server checks again.
 	if gives(given, "replica") && base.Quorum > base.Replica {
-		return base, errorf(CodeDatabaseOpt, "Invalid database option: quorum %d: at most replica %d", base.Quorum, base.Replica)
+		return base, errorf(CodeDatabaseOpt, "Invalid database option: quorum %d: must be at most replica %d", base.Quorum, base.Replica)
 	}
 	return base, nil
 }

@@ -124,7 +124,7 @@ func (p *parser) skipPipe() Statement {
 	vgroup, badVgroup := strconv.ParseUint(before, 10, 64)
 	index, badIndex := strconv.ParseUint(after, 10, 64)
 	if badVgroup != nil || badIndex != nil {
-		p.fail(errorf(CodeInvalid, "Invalid parameters: a task is named as in SHOW REPLICATION TASKS, such as '2-938'"))
+		p.fail(errorf(CodeInvalid, "Invalid parameters: name the task as in SHOW REPLICATION TASKS, such as '2-938'"))
 	}
 	return &SkipPipe{Name: name, Vgroup: vgroup, Index: index}
 }
@@ -140,7 +140,7 @@ func (p *parser) lastSpan() Duration {
 	}
 	d := p.duration()
 	if length, _ := d.Fixed(); length < time.Second || length > MaxLast {
-		p.fail(errorf(CodeOutOfRange, "Value out of range: LAST takes 1s to 1d; without it, all is counted since the hosts started"))
+		p.fail(errorf(CodeOutOfRange, "Value out of range: LAST takes 1s to 1d; without it, the totals since the hosts started are shown"))
 	}
 	return d
 }
@@ -281,7 +281,7 @@ func (p *parser) pipeKeys(known ...string) map[string]string {
 		key := fold(p.stringLit())
 		want(p.acceptSymbol("=") && p.tok.kind == text)
 		if _, twice := given[key]; twice || !slices.Contains(known, key) {
-			p.fail(errorf(CodeInvalid, "Invalid parameters: key '%s': want '%s', each once at most", clip(address(key)), strings.Join(known, "', '")))
+			p.fail(errorf(CodeInvalid, "Invalid parameters: key '%s': want '%s', each at most once", clip(address(key)), strings.Join(known, "', '")))
 		}
 		given[key] = p.utf8Lit()
 	}
@@ -295,7 +295,7 @@ func (p *parser) pipeSource(given map[string]string) PipeSource {
 		list := newParser(names)
 		s.Databases = list.databases()
 		if list.finish(); list.err != nil {
-			p.fail(errorf(CodeInvalid, "Invalid parameters: '%s' is '*', or names as in a statement with commas between them", keyDatabases))
+			p.fail(errorf(CodeInvalid, "Invalid parameters: '%s' must be '*' or a comma-separated list of database names, quoted as in SQL", keyDatabases))
 		}
 	}
 	return s
@@ -309,7 +309,7 @@ func (p *parser) truth(given map[string]string, key string) *bool {
 	}
 	is, err := strconv.ParseBool(value)
 	if err != nil {
-		p.fail(errorf(CodeInvalid, "Invalid parameters: '%s' is 'true' or 'false'", key))
+		p.fail(errorf(CodeInvalid, "Invalid parameters: '%s' must be 'true' or 'false'", key))
 	}
 	return &is
 }
@@ -343,11 +343,11 @@ func (p *parser) sinkHost(written string) string {
 	at, err := parseEndPoint(rest)
 	switch {
 	case err != nil:
-		p.fail(errorf(CodeEndPoint, "Endpoint should be in the format of 'fqdn:port': so is a host of a sink, or 'https://fqdn:port'; its account goes into '%s' and '%s'",
+		p.fail(errorf(CodeEndPoint, "Endpoint should be in the format of 'fqdn:port': a sink host may also be 'https://fqdn:port'; set its account with '%s' and '%s'",
 			keyUser, keyPassword))
 	case at.Port == peerPort && scheme == "":
-		p.fail(errorf(CodeInvalid, "Invalid parameters: port %d is for the hosts of one cluster among themselves, and a pipe needs the sink's HTTP port, %d by default. "+
-			"If it does serve HTTP there, write '%s'='http://%s'", peerPort, httpPort, keyURLs, at))
+		p.fail(errorf(CodeInvalid, "Invalid parameters: port %d is for traffic within a cluster, and a pipe needs the sink's HTTP port, %d by default. "+
+			"If the sink does serve HTTP on that port, write '%s'='http://%s'", peerPort, httpPort, keyURLs, at))
 	}
 	at.Port = cmp.Or(at.Port, httpPort)
 	return scheme + at.String()
@@ -382,14 +382,14 @@ func (s PipeSink) String() string {
 
 func pipeKeyTable() [][]string {
 	return [][]string{
-		{"key", "says"},
+		{"key", "value"},
 		{keyDatabases, "'a,b'; default '*': all but log and audit"},
-		{keyForwarding, "'false': only rows that are written here"},
+		{keyForwarding, "'false': only rows written to this cluster"},
 		{keyUsers, "'true': also users and grants"},
 		{keyURLs, "'b1:6041,https://b2:6041'"},
 		{keyIP + ", " + keyPort, "the same for one host; default port 6041"},
-		{keyUser + ", " + keyPassword, "an account there; default root, taosdata"},
-		{keyCA, "whom https trusts, in PEM"},
-		{keyPlugin, "nothing: it is taken because scripts set it"},
+		{keyUser + ", " + keyPassword, "sink account; default root, taosdata"},
+		{keyCA, "CA certificates for https, in PEM"},
+		{keyPlugin, "ignored; accepted for compatibility"},
 	}
 }

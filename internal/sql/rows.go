@@ -343,7 +343,7 @@ func placesOf(table []Column, names []string) ([]int, error) {
 			return nil, errorf(CodeColumnName, "Invalid column name: %s", name)
 		}
 		if seen.Get(i) {
-			return nil, errorf(CodeColumnName, "Invalid column name: %s stands twice", name)
+			return nil, errorf(CodeColumnName, "Invalid column name: %s appears twice", name)
 		}
 		seen.Set(i)
 		places[k] = i

@@ -39,7 +39,7 @@ const minEpochDigits = 10
 // int64.
 func stepsOf(t time.Time, p Precision) (int64, error) {
 	if p == Nanosecond && (t.Before(firstNano) || t.After(lastNano)) {
-		return 0, errorf(CodeOutOfRange, "Value out of range: %s is beyond 64 bits of nanoseconds", t.Format(time.RFC3339))
+		return 0, errorf(CodeOutOfRange, "Value out of range: %s does not fit into a 64-bit nanosecond timestamp", t.Format(time.RFC3339))
 	}
 	return p.Of(t), nil
 }
@@ -231,7 +231,7 @@ func (m Moment) Move(base int64, d Duration, minus bool, p Precision) (int64, er
 	}
 	sum := base + steps
 	if (sum > base) != (steps > 0) && steps != 0 {
-		return 0, errorf(CodeOutOfRange, "Value out of range: %d and %s", base, d)
+		return 0, errorf(CodeOutOfRange, "Value out of range: timestamp %d shifted by %s", base, d)
 	}
 	return sum, nil
 }

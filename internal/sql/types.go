@@ -195,7 +195,7 @@ func CheckUserName(name string) error { return checkName(name, maxUserName) }
 func checkName(name string, limit int) error {
 	switch {
 	case name == "" || strings.Contains(name, "."):
-		return errorf(CodeIdentifier, "Invalid identifier name: `%s`: a name is not empty and holds no dot", clip(name))
+		return errorf(CodeIdentifier, "Invalid identifier name: `%s`: a name cannot be empty or contain a dot", clip(name))
 	case !utf8.ValidString(name): // names are stored and sent as JSON, which would alter invalid UTF-8
 		return errorf(CodeIdentifier, "Invalid identifier name: %q is not valid UTF-8: convert the statement to UTF-8", clip(name))
 	case strings.ContainsFunc(name, unicode.IsControl): // names are printed, sometimes one per line

@@ -9,7 +9,7 @@ import (
 )
 
 // ErrShort means that the input ends before a value is complete.
-var ErrShort = errors.New("ends early")
+var ErrShort = errors.New("unexpected end of data")
 
 // A Reader consumes a byte slice from the front. After the first error, the input is empty and all
 // reads return zero values, so the caller may check for an error once, at the end.
@@ -30,7 +30,7 @@ func (r *Reader) Rest() []byte { return r.rest }
 // End returns the first error. Unread bytes count as an error.
 func (r *Reader) End() error {
 	if len(r.rest) > 0 {
-		r.Fail(fmt.Errorf("%d bytes too many", len(r.rest)))
+		r.Fail(fmt.Errorf("%d trailing bytes", len(r.rest)))
 	}
 	return r.err
 }
@@ -105,7 +105,7 @@ func (r *Reader) Varint() int64 {
 func (r *Reader) UpTo(limit uint64) uint64 {
 	n := r.Uvarint()
 	if n > limit {
-		r.Fail(errors.New("a count is out of range"))
+		r.Fail(errors.New("count out of range"))
 		return 0
 	}
 	return n
@@ -136,7 +136,7 @@ func (r *Reader) Fill(dst []byte) { copy(dst, r.Bytes(uint64(len(dst)))) }
 func (r *Reader) Count(limit, size uint64) int {
 	n := r.Uvarint()
 	if n > limit || n > uint64(len(r.rest))/size {
-		r.Fail(fmt.Errorf("%d items announced in %d bytes", n, len(r.rest)))
+		r.Fail(fmt.Errorf("invalid item count %d with %d bytes remaining", n, len(r.rest)))
 		return 0
 	}
 	return int(n)

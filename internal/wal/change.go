@@ -172,7 +172,7 @@ func (c *change) append(b []byte) []byte {
 func parseChange(rec record) (change, error) {
 	c := change{flags: rec.flags}
 	if c.flags >= hasEntries<<1 {
-		return c, fmt.Errorf("change of group %d has unknown parts %#x", rec.group, c.flags)
+		return c, fmt.Errorf("change of group %d has unknown flags %#x", rec.group, c.flags)
 	}
 	r := reader{unpack.From(rec.body)}
 	if c.flags&hasStart != 0 {
@@ -184,7 +184,7 @@ func parseChange(rec record) (change, error) {
 	if c.flags&hasMeta != 0 {
 		n := r.Uint32()
 		if n > MaxMeta {
-			return c, fmt.Errorf("meta of group %d has %d bytes, at most %d", rec.group, n, MaxMeta)
+			return c, fmt.Errorf("metadata of group %d has %d bytes, the limit is %d", rec.group, n, MaxMeta)
 		}
 		c.meta = r.Bytes(uint64(n))
 	}
@@ -205,7 +205,7 @@ func parseChange(rec record) (change, error) {
 		}
 	}
 	if max(c.start.Index, c.compact.Index) > maxIndex {
-		return c, fmt.Errorf("change of group %d has an index above all bounds", rec.group)
+		return c, fmt.Errorf("change of group %d has an index out of range", rec.group)
 	}
 	if r.Err() != nil || len(r.Rest()) != 0 {
 		return c, fmt.Errorf("change of group %d has the wrong length %d", rec.group, len(rec.body))
@@ -219,7 +219,7 @@ func (e *entryBlock) last() id.Index { return e.first + id.Index(e.count) - 1 }
 // check validates the encoded entries.
 func (e *entryBlock) check() error {
 	if e.first == 0 || e.count == 0 || e.first > maxIndex {
-		return fmt.Errorf("%d entries from %d on", e.count, e.first)
+		return fmt.Errorf("invalid range of %d entries starting at index %d", e.count, e.first)
 	}
 	rest := e.bytes
 	for i := range e.count {
@@ -230,7 +230,7 @@ func (e *entryBlock) check() error {
 		rest = after
 	}
 	if len(rest) != 0 {
-		return fmt.Errorf("%d bytes after entry %d", len(rest), e.last())
+		return fmt.Errorf("%d trailing bytes after entry %d", len(rest), e.last())
 	}
 	return nil
 }
@@ -242,7 +242,7 @@ func nextEntry(b []byte) (Entry, []byte, error) {
 	}
 	n, width := binary.Uvarint(b[1:])
 	if width <= 0 || n > uint64(len(b)-1-width) {
-		return Entry{}, nil, fmt.Errorf("longer than its record")
+		return Entry{}, nil, fmt.Errorf("length exceeds the record")
 	}
 	start := 1 + width
 	end := start + int(n)

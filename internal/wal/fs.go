@@ -69,10 +69,10 @@ const lockName = "LOCK"
 // DirFS returns the FS of a real directory. It creates dir with mode 0700 if necessary.
 func DirFS(dir string) (FS, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, fmt.Errorf("make log directory: %w", err)
+		return nil, fmt.Errorf("create WAL directory: %w", err)
 	}
 	if err := dirFS(filepath.Dir(filepath.Clean(dir))).SyncDir(); err != nil {
-		return nil, fmt.Errorf("sync parent of log directory: %w", err)
+		return nil, fmt.Errorf("sync parent of WAL directory: %w", err)
 	}
 	return dirFS(dir), nil
 }
@@ -100,7 +100,7 @@ func OptionsFor(dir string) Options {
 func (d dirFS) Room() (uint64, error) {
 	var fs syscall.Statfs_t
 	if err := syscall.Statfs(string(d), &fs); err != nil {
-		return 0, fmt.Errorf("ask for the room in %s: %w", string(d), err)
+		return 0, fmt.Errorf("get free disk space of %s: %w", string(d), err)
 	}
 	return fs.Bavail * uint64(fs.Bsize), nil
 }

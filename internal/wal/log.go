@@ -43,15 +43,15 @@ const minSegmentBytes = 4 << 10
 var (
 	// ErrFull means that the disk is full. If Append returns it, nothing was changed. If Flush or
 	// Sync returns it, the batch is not durable and the call may be retried.
-	ErrFull = errors.New("no space left for the log")
+	ErrFull = errors.New("no disk space left for the WAL")
 	// ErrCompacted means that the requested entries are no longer in the log.
-	ErrCompacted = errors.New("entries are compacted away")
+	ErrCompacted = errors.New("entries have been compacted")
 	// ErrBeyond means that the requested entries are not in the log yet.
-	ErrBeyond = errors.New("entries are beyond the end of the log")
+	ErrBeyond = errors.New("entries are beyond the end of the WAL")
 	// ErrNoGroup means that the group is not in the log.
-	ErrNoGroup = errors.New("group is not in the log")
+	ErrNoGroup = errors.New("group is not in the WAL")
 	// ErrClosed means that the log has been closed.
-	ErrClosed = errors.New("log is closed")
+	ErrClosed = errors.New("WAL is closed")
 )
 
 // A Log is the write-ahead log of all groups of a host. It starts no goroutine and reads no clock.
@@ -137,7 +137,7 @@ func checkOp(op *Op) {
 		panic("wal: group 0")
 	}
 	if len(op.Meta) > MaxMeta {
-		panic(fmt.Sprintf("wal: meta of group %d has %d bytes, at most %d", op.Group, len(op.Meta), MaxMeta))
+		panic(fmt.Sprintf("wal: metadata of group %d has %d bytes, the limit is %d", op.Group, len(op.Meta), MaxMeta))
 	}
 	for i := range op.Entries {
 		e := &op.Entries[i]
@@ -145,7 +145,7 @@ func checkOp(op *Op) {
 			panic(fmt.Sprintf("wal: entry %d of group %d follows entry %d", e.Index, op.Group, op.Entries[i-1].Index))
 		}
 		if len(e.Data) > MaxEntry {
-			panic(fmt.Sprintf("wal: entry %d of group %d has %d bytes, at most %d", e.Index, op.Group, len(e.Data), MaxEntry))
+			panic(fmt.Sprintf("wal: entry %d of group %d has %d bytes, the limit is %d", e.Index, op.Group, len(e.Data), MaxEntry))
 		}
 	}
 }
@@ -267,7 +267,7 @@ func (l *Log) poison(err error) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.mu.err == nil {
-		l.mu.err = fmt.Errorf("the log has failed and this process must stop: %w", err)
+		l.mu.err = fmt.Errorf("the WAL has failed and this process must stop: %w", err)
 	}
 	return l.mu.err
 }
@@ -387,12 +387,12 @@ func (g *group) check(c *change) error {
 	}
 	if c.flags&hasEntries != 0 {
 		if c.entries.first <= start || c.entries.first > last+1 {
-			return fmt.Errorf("entries of group %d from %d on do not fit a log of %d to %d", g.id, c.entries.first, start+1, last)
+			return fmt.Errorf("entries of group %d starting at %d do not fit a log with entries %d to %d", g.id, c.entries.first, start+1, last)
 		}
 		last = c.entries.last()
 	}
 	if c.flags&hasCompact != 0 && c.compact.Index > last {
-		return fmt.Errorf("compaction of group %d at %d is behind the last entry %d", g.id, c.compact.Index, last)
+		return fmt.Errorf("compaction of group %d at %d is beyond the last entry %d", g.id, c.compact.Index, last)
 	}
 	return nil
 }

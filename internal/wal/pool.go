@@ -134,7 +134,7 @@ func (l *Log) recycle(s *segment) error {
 		err = l.fs.SyncDir()
 	}
 	if err != nil {
-		return l.poison(fmt.Errorf("use segment %s again as %s: %w", l.fs.Path(was), s.name(), err))
+		return l.poison(fmt.Errorf("recycle segment %s as %s: %w", l.fs.Path(was), s.name(), err))
 	}
 	l.addSpare(s)
 	return nil
@@ -191,10 +191,10 @@ func (l *Log) makeSpare() (bool, error) {
 		return true, nil
 	}
 	if !isNoSpace(err) {
-		return false, l.poison(fmt.Errorf("make a segment: %w", err))
+		return false, l.poison(fmt.Errorf("create segment: %w", err))
 	}
 	if err := l.dropMaking(); err != nil {
-		return false, l.poison(fmt.Errorf("remove a segment that found no space: %w", err))
+		return false, l.poison(fmt.Errorf("remove incomplete segment after running out of disk space: %w", err))
 	}
 	l.noteNoSpace()
 	return false, nil

@@ -84,10 +84,10 @@ func sealRecord(b []byte, s salt, off int64, k kind, flags uint8, group id.Group
 // invalid.
 func parseLength(b []byte) (int64, error) {
 	if len(b) < recordHeader {
-		return 0, fmt.Errorf("%d bytes are too few for a record", len(b))
+		return 0, fmt.Errorf("truncated record header of %d bytes", len(b))
 	}
 	if k := kind(b[8]); k == 0 || k >= kindEnd {
-		return 0, fmt.Errorf("no record of kind %d", k)
+		return 0, fmt.Errorf("unknown record kind %d", k)
 	}
 	return int64(recordSize(recordLength(b))), nil
 }
@@ -104,11 +104,11 @@ func parseRecord(b []byte, s salt, off int64) (record, int, error) {
 		return record{}, 0, err
 	}
 	if size > int64(len(b)) {
-		return record{}, 0, fmt.Errorf("record of %d bytes, of which %d are there", size, len(b))
+		return record{}, 0, fmt.Errorf("truncated record: want %d bytes, have %d", size, len(b))
 	}
 	end := recordHeader + recordLength(b)
 	if crc32.Update(s.seed(off), castagnoli, b[4:end]) != binary.LittleEndian.Uint32(b) {
-		return record{}, 0, fmt.Errorf("wrong checksum of a record of %d bytes", size)
+		return record{}, 0, fmt.Errorf("checksum mismatch in a record of %d bytes", size)
 	}
 	return record{
 		kind:  kind(b[8]),
@@ -149,9 +149,9 @@ type DamageError struct {
 }
 
 func (e *DamageError) Error() string {
-	return fmt.Sprintf("log file %s is damaged at offset %d: %s; "+
-		"what this host has acknowledged may be lost, so it must not go on with the rest: "+
-		"check the disk, move the data directory away and restore this host from the others",
+	return fmt.Sprintf("WAL file %s is damaged at offset %d: %s; "+
+		"acknowledged writes may be lost, so this host must not continue with the remaining data: "+
+		"check the disk, move the data directory aside and restore this host from the other hosts",
 		e.Path, e.Offset, e.Reason)
 }
 
@@ -196,7 +196,7 @@ func (s *scanner) window(n int64) []byte {
 func (s *scanner) next() (record, place, error) {
 	size, err := parseLength(s.window(recordHeader))
 	if err == nil && size > s.limit-s.off {
-		err = fmt.Errorf("record of %d bytes, of which %d are there", size, s.limit-s.off)
+		err = fmt.Errorf("truncated record: want %d bytes, have %d", size, s.limit-s.off)
 	}
 	if s.err != nil {
 		return record{}, place{}, s.err
@@ -318,7 +318,7 @@ func parseHeader(b []byte) (logID, number uint64, err error) {
 		return 0, 0, errHeader
 	}
 	if v := binary.LittleEndian.Uint32(b[8:]); v != version {
-		return 0, 0, fmt.Errorf("format version %d is not known to this program, which reads version %d", v, version)
+		return 0, 0, fmt.Errorf("unsupported format version %d; this program reads version %d", v, version)
 	}
 	return binary.LittleEndian.Uint64(b[16:]), binary.LittleEndian.Uint64(b[24:]), nil
 }

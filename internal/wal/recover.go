@@ -24,7 +24,7 @@ import (
 func Open(fs FS, opt Options) (*Log, error) {
 	opt = opt.withDefaults()
 	if opt.SegmentBytes < minSegmentBytes || opt.SegmentBytes%recordAlign != 0 {
-		return nil, fmt.Errorf("segments of %d bytes: at least %d, and a multiple of %d", opt.SegmentBytes, minSegmentBytes, recordAlign)
+		return nil, fmt.Errorf("invalid segment size of %d bytes: must be at least %d and a multiple of %d", opt.SegmentBytes, minSegmentBytes, recordAlign)
 	}
 	lock, err := fs.Lock()
 	if err != nil {
@@ -92,7 +92,7 @@ func (r *recovery) run() error {
 func (r *recovery) openSegments() ([]*segment, error) {
 	files, err := r.fs.List()
 	if err != nil {
-		return nil, fmt.Errorf("list the log directory: %w", err)
+		return nil, fmt.Errorf("list WAL directory: %w", err)
 	}
 	for _, f := range files {
 		if f.Name == makingName {
@@ -103,7 +103,7 @@ func (r *recovery) openSegments() ([]*segment, error) {
 		number, ok := parseName(f.Name)
 		if !ok {
 			if strings.HasSuffix(f.Name, SegmentSuffix) {
-				return nil, fmt.Errorf("%s is not called like a segment: move it away if it does not belong to the log", r.fs.Path(f.Name))
+				return nil, fmt.Errorf("%s is not a valid segment name: move the file elsewhere if it does not belong to the WAL", r.fs.Path(f.Name))
 			}
 			continue
 		}
@@ -120,7 +120,7 @@ func (r *recovery) openSegments() ([]*segment, error) {
 			return nil, err
 		}
 		if i > 0 && logID != r.id {
-			return nil, fmt.Errorf("segments %s and %s belong to different logs: move the one that was put here by mistake away",
+			return nil, fmt.Errorf("segments %s and %s belong to different WALs: move the misplaced one out of the directory",
 				r.fs.Path(r.rest[0].name()), r.fs.Path(s.name()))
 		}
 		r.id = logID
@@ -241,7 +241,7 @@ func (r *recovery) loadGroups() error {
 func (r *recovery) misses(g id.Group, want runRange) error {
 	return &DamageError{
 		Path:   r.fs.Path(segmentName(want.segment)),
-		Reason: fmt.Sprintf("entries %d to %d of group %d are missing, says %s", want.lo, want.hi, g, r.newest.name()),
+		Reason: fmt.Sprintf("entries %d to %d of group %d are missing, but are listed in %s", want.lo, want.hi, g, r.newest.name()),
 	}
 }
 
@@ -251,11 +251,11 @@ func (r *recovery) loadOlder(want segmentEnd) (*segment, *localIndex, error) {
 	path := r.fs.Path(segmentName(want.number))
 	i := slices.IndexFunc(r.rest, func(s *segment) bool { return s.number == want.number })
 	if i < 0 {
-		return nil, nil, &DamageError{Path: path, Reason: "the file is missing, says " + r.newest.name()}
+		return nil, nil, &DamageError{Path: path, Reason: "the file is missing, but is listed in " + r.newest.name()}
 	}
 	s := r.rest[i]
 	if want.end > s.size {
-		return nil, nil, &DamageError{Path: path, Offset: s.size, Reason: fmt.Sprintf("the file ends here, not at %d", want.end)}
+		return nil, nil, &DamageError{Path: path, Offset: s.size, Reason: fmt.Sprintf("the file is truncated, expected %d bytes", want.end)}
 	}
 	local := &localIndex{}
 	sc := r.scan(s, want.end)
@@ -338,7 +338,7 @@ func (r *recovery) replayRecord(rec record, p place) error {
 	if rec.kind == kindCarried {
 		e := &c.entries
 		if g == nil || c.flags != hasEntries || e.first <= g.start.Index || e.last() > g.last.Index {
-			return fmt.Errorf("entries %d to %d of group %d were carried, but are not in the log", e.first, e.last(), rec.group)
+			return fmt.Errorf("entries %d to %d of group %d were carried forward, but are not in the log", e.first, e.last(), rec.group)
 		}
 		g.index.carry(p.seg, e, p.off, p.bytes)
 		return nil
@@ -408,7 +408,7 @@ func (r *recovery) collectSpares() error {
 			return err
 		}
 		if !did {
-			return fmt.Errorf("open the log: %w: free at least %d bytes", ErrFull, r.opt.SegmentBytes)
+			return fmt.Errorf("open WAL: %w: free at least %d bytes", ErrFull, r.opt.SegmentBytes)
 		}
 	}
 	return nil

@@ -154,7 +154,7 @@ func TestForeignSegment(t *testing.T) {
 	if _, err := f.WriteAt(other.Content(l.ActiveName()), 0); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := wal.Open(disk, wal.Options{SegmentBytes: 4 << 10}); err == nil || !strings.Contains(err.Error(), "different logs") {
+	if _, err := wal.Open(disk, wal.Options{SegmentBytes: 4 << 10}); err == nil || !strings.Contains(err.Error(), "different WALs") {
 		t.Errorf("got %v, want a word about different logs", err)
 	}
 }

@@ -64,14 +64,14 @@ func appendSegments(b []byte, list []segmentEnd) []byte {
 
 func parseSegments(body []byte) ([]segmentEnd, error) {
 	if len(body)%16 != 0 {
-		return nil, fmt.Errorf("list of segments has the wrong length %d", len(body))
+		return nil, fmt.Errorf("segment list has the wrong length %d", len(body))
 	}
 	r := reader{unpack.From(body)}
 	list := make([]segmentEnd, len(body)/16)
 	for i := range list {
 		list[i] = segmentEnd{number: r.Uint64(), end: int64(r.Uint64())}
 		if list[i].end < headerBytes || i > 0 && list[i].number <= list[i-1].number {
-			return nil, fmt.Errorf("list of segments is wrong at segment %d", list[i].number)
+			return nil, fmt.Errorf("segment list is invalid at segment %d", list[i].number)
 		}
 	}
 	return list, nil
@@ -101,7 +101,7 @@ func parseGroup(group id.Group, body []byte) (groupSummary, error) {
 	c.state.Checkpoint = id.Index(r.Uint64())
 	n := r.Uint32()
 	if max(c.state.Start.Index, c.state.Last.Index) > maxIndex {
-		return c, fmt.Errorf("summary of group %d has an index above all bounds", group)
+		return c, fmt.Errorf("summary of group %d has an index out of range", group)
 	}
 	if r.Err() != nil || uint64(n)*24 > uint64(len(r.Rest())) {
 		return c, fmt.Errorf("summary of group %d is too short for %d runs", group, n)
@@ -111,7 +111,7 @@ func parseGroup(group id.Group, body []byte) (groupSummary, error) {
 	for i := range c.runs {
 		run := runRange{segment: r.Uint64(), lo: id.Index(r.Uint64()), hi: id.Index(r.Uint64())}
 		if run.lo != next || run.hi < run.lo || run.hi > maxIndex {
-			return c, fmt.Errorf("summary of group %d has entries %d to %d, not from %d on", group, run.lo, run.hi, next)
+			return c, fmt.Errorf("summary of group %d has entries %d to %d, expected a range starting at %d", group, run.lo, run.hi, next)
 		}
 		c.runs[i] = run
 		next = run.hi + 1
@@ -120,7 +120,7 @@ func parseGroup(group id.Group, body []byte) (groupSummary, error) {
 		return c, fmt.Errorf("summary of group %d ends at entry %d, not at %d", group, next-1, c.state.Last.Index)
 	}
 	if len(r.Rest()) > MaxMeta {
-		return c, fmt.Errorf("meta of group %d has %d bytes, at most %d", group, len(r.Rest()), MaxMeta)
+		return c, fmt.Errorf("metadata of group %d has %d bytes, the limit is %d", group, len(r.Rest()), MaxMeta)
 	}
 	if len(r.Rest()) > 0 {
 		c.state.Meta = r.Rest()
@@ -134,7 +134,7 @@ func appendReady(b []byte, m readyMark) []byte {
 
 func parseReady(body []byte) (readyMark, error) {
 	if len(body) != readyBody {
-		return readyMark{}, fmt.Errorf("end of summary has the wrong length %d", len(body))
+		return readyMark{}, fmt.Errorf("end-of-summary record has the wrong length %d", len(body))
 	}
 	r := reader{unpack.From(body)}
 	return readyMark{first: r.Uint64(), groups: r.Uint64()}, nil
@@ -146,7 +146,7 @@ func appendCommit(b []byte, m commitMark) []byte {
 
 func parseCommit(body []byte) (commitMark, error) {
 	if len(body) != commitBody {
-		return commitMark{}, fmt.Errorf("end of batch has the wrong length %d", len(body))
+		return commitMark{}, fmt.Errorf("end-of-batch record has the wrong length %d", len(body))
 	}
 	r := reader{unpack.From(body)}
 	return commitMark{seq: r.Uint64(), durable: r.Uint64(), first: r.Uint64()}, nil
@@ -192,7 +192,7 @@ func (c *summary) note(rec record, p place) (err error) {
 	case kindReady:
 		c.ready, err = parseReady(rec.body)
 		if err == nil && c.ready.groups != uint64(len(c.groups)) {
-			err = fmt.Errorf("summary of %d groups has %d", c.ready.groups, len(c.groups))
+			err = fmt.Errorf("summary declares %d groups, found %d", c.ready.groups, len(c.groups))
 		}
 	case kindCarried:
 		err = c.carried.note(rec, p)

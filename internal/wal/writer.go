@@ -164,9 +164,9 @@ func (w *Writer) tellFull() {
 	}
 	w.full = full
 	if full {
-		w.cfg.Log.Error("disk full: the log takes no more entries")
+		w.cfg.Log.Error("disk full: WAL is rejecting new entries")
 	} else {
-		w.cfg.Log.Info("disk has space again: the log takes entries")
+		w.cfg.Log.Info("disk space available: WAL is accepting entries again")
 	}
 	if w.cfg.Full != nil {
 		w.cfg.Full(full)

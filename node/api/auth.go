@@ -36,7 +36,7 @@ var (
 	// It does not reveal which was wrong.
 	ErrAuthFailed = errors.New("Authentication failure") //nolint:staticcheck // the text is part of the protocol
 	// ErrFirstPassword reports that a remote client used the publicly known default password.
-	ErrFirstPassword = fmt.Errorf("%w: the password of every new cluster is good on a data host itself only", ErrAuthFailed)
+	ErrFirstPassword = fmt.Errorf("%w: the default password is accepted only locally on a data host", ErrAuthFailed)
 )
 
 // Challenge is the WWW-Authenticate header of a 401 response. Many clients send
@@ -191,7 +191,7 @@ func (a *Authenticator) Check(ctx context.Context, user, password string) error 
 func (a *Authenticator) checkFirstPassword(ctx context.Context, user string) error {
 	if a.users.FirstPassword(user) && !local(ctx) {
 		a.log.Warn(msgLoginRefused, "user", user, "from", nameOf(origin(ctx)), "reason", "default password from another machine")
-		return fmt.Errorf("%w; there type: tnode sql -s \"ALTER USER %s PASS '...'\"", ErrFirstPassword, user)
+		return fmt.Errorf("%w; on that host, run: tnode sql -s \"ALTER USER %s PASS '...'\"", ErrFirstPassword, user)
 	}
 	return nil
 }
@@ -531,7 +531,7 @@ func (t *loginThrottle) countLocked(key throttleKey, free int) {
 	if over := c.tries - free; over >= 0 {
 		c.next = now.Add(min(longestWait, firstWait<<min(over, 10)))
 		if over == 0 {
-			t.log.Warn("many wrong passwords: the address is throttled", "user", key.user, "from", nameOf(key.from))
+			t.log.Warn("too many wrong passwords, address rate limited", "user", key.user, "from", nameOf(key.from))
 		}
 	}
 }
@@ -561,9 +561,9 @@ func (t *loginThrottle) succeeded(user string, from netip.Prefix) {
 func (t *loginThrottle) collect(text *MetricText) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	text.Family("tnode_wrong_passwords_total", "counter", "Passwords of clients that were compared and wrong.")
+	text.Family("tnode_wrong_passwords_total", "counter", "Client passwords that were checked and found wrong.")
 	text.Sample(float64(t.wrong))
-	text.Family("tnode_slowed_logins_total", "counter", "Logins refused unseen after too many wrong passwords.")
+	text.Family("tnode_slowed_logins_total", "counter", "Logins refused without a password check after too many wrong passwords.")
 	text.Sample(float64(t.slowed))
 }
 

@@ -143,7 +143,7 @@ func (a *answerTo) Write(b []byte) (int, error) {
 func number(text string, bits int) (uint64, error) {
 	n, err := strconv.ParseUint(text, 10, bits)
 	if err != nil {
-		return 0, &outcome.CodedError{Code: CodeUnreadable, Text: "no number of a backup: " + strconv.Quote(text)}
+		return 0, &outcome.CodedError{Code: CodeUnreadable, Text: "invalid number in backup request: " + strconv.Quote(text)}
 	}
 	return n, nil
 }
@@ -206,7 +206,7 @@ func Summaries(server *Server, auth *Authenticator, source Summarizer) {
 	server.Handle("/api/v1/summary", auth.guard(http.MethodGet, func(w http.ResponseWriter, r *http.Request, s query.Session) error {
 		request, err := summaryRequest(r.URL.Query())
 		if err != nil {
-			return &outcome.CodedError{Code: CodeUnreadable, Text: "oldest and before are timestamps as numbers, and from is what the last page gave as next: " + err.Error()}
+			return &outcome.CodedError{Code: CodeUnreadable, Text: "oldest and before must be numeric timestamps, and from must be the next token of the previous page: " + err.Error()}
 		}
 		page, err := source.Summary(r.Context(), s, request)
 		if err != nil {

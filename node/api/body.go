@@ -17,7 +17,7 @@ var (
 	// ErrBody means that a body can't be read or decompressed.
 	ErrBody = errors.New("unreadable body")
 	// ErrOverloaded means that the host or the account has too many requests in progress.
-	ErrOverloaded = errors.New("too many requests are being served, try again")
+	ErrOverloaded = errors.New("too many requests in progress, try again")
 )
 
 // A body's buffer starts at firstBuffer bytes and grows only when it is full. It doubles, or grows

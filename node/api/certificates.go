@@ -83,7 +83,7 @@ func readAuthorities(file string) (*x509.CertPool, error) {
 	}
 	pool := x509.NewCertPool()
 	if !pool.AppendCertsFromPEM(pem) {
-		return nil, fmt.Errorf("%s holds no certificate in PEM form", file)
+		return nil, fmt.Errorf("%s contains no PEM certificate", file)
 	}
 	return pool, nil
 }
@@ -125,13 +125,13 @@ func (c *Certificates) look() {
 	if err != nil {
 		why := err.Error()
 		if was := c.broken.Swap(&why); was == nil {
-			c.log.Warn("the certificate's files can't be used: the one before stays in force", "err", err)
+			c.log.Warn("certificate reload failed, keeping the previous certificate", "err", err)
 		}
 		return
 	}
 	c.now.Store(read)
 	c.broken.Store(nil)
-	c.log.Info("new certificate in force", "file", c.files.cert, "until", read.until)
+	c.log.Info("certificate reloaded", "file", c.files.cert, "expires", read.until)
 }
 
 // Findings returns alarms for invalid files and for a certificate that has expired or
@@ -140,19 +140,19 @@ func (c *Certificates) Findings(host string) []alarm.Finding {
 	var found []alarm.Finding
 	if why := c.broken.Load(); why != nil {
 		found = append(found, alarm.Finding{
-			Code: alarm.CertificateBroken, Object: host, What: "the files of its certificate can't be used, the one before stays in force: " + *why,
-			Next: "put the right files there: they are read at once; the host does not start with these",
+			Code: alarm.CertificateBroken, Object: host, What: "the certificate files cannot be loaded, and the previous certificate is still in use: " + *why,
+			Next: "install valid files, which are reloaded automatically; the host cannot start with the current ones",
 		})
 	}
 	until := c.now.Load().until
 	if left := time.Until(until); left < expiresIn {
-		what := "its certificate ends on " + until.UTC().Format(time.DateOnly) + ": clients refuse it from then on"
+		what := "its certificate expires on " + until.UTC().Format(time.DateOnly) + ": clients will then reject it"
 		if left < 0 {
-			what = "its certificate has ended on " + until.UTC().Format(time.DateOnly) + ": clients refuse it"
+			what = "its certificate expired on " + until.UTC().Format(time.DateOnly) + ": clients reject it"
 		}
 		found = append(found, alarm.Finding{
 			Code: alarm.CertificateExpires, Object: host, What: what,
-			Next: "write a new one to " + c.files.cert + " and its key to " + c.files.key + ": they are read at once",
+			Next: "write a new certificate to " + c.files.cert + " and its key to " + c.files.key + ": they are reloaded automatically",
 		})
 	}
 	return found

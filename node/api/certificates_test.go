@@ -167,7 +167,7 @@ func TestWhoIsTrusted(t *testing.T) {
 	}{
 		{"the authority is known", open, config(cert, "", ""), ""},
 		{"it is not", open, config("", "", ""), "unknown authority"},
-		{"nothing is encrypted", open, nil, "encrypted connections only"},
+		{"nothing is encrypted", open, nil, "accepts only TLS connections"},
 		{"no certificate of the client", closed, config(cert, "", ""), "certificate required"},
 		{"a client's certificate", closed, config(cert, clientCert, clientKey), ""},
 		{"one of another authority", closed, config(cert, cert, key), "remote error"},

@@ -23,7 +23,7 @@ func TestPartialInsertSaysWhatIsStored(t *testing.T) {
 	} {
 		alone := Describe(reason)
 		partly := Describe(&query.PartialError{Tables: []string{"d1", "d2"}, Rows: 5, Err: reason})
-		if partly.Code != alone.Code || strings.Count(partly.Text, "5 rows are stored, those of d1, d2") != 1 {
+		if partly.Code != alone.Code || strings.Count(partly.Text, "5 rows of this statement were stored, in d1, d2") != 1 {
 			t.Errorf("%v: got 0x%04X %q", reason, partly.Code, partly.Text)
 		}
 	}

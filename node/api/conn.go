@@ -143,7 +143,7 @@ func waits(ctx context.Context) (over func()) {
 	return c.Busy
 }
 
-var errTooManyRequests = fmt.Errorf("%w: the requests of this account occupy its share of the host's connections", ErrOverloaded)
+var errTooManyRequests = fmt.Errorf("%w: this account is using its full share of the host's connections", ErrOverloaded)
 
 // beginRequest counts an authenticated request against its account until its handler returns.
 // A busy connection is never evicted, so one account must not make all connections busy.

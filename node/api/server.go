@@ -44,7 +44,7 @@ func DefaultConfig() Config {
 // Check returns an error if the limits are invalid.
 func (c Config) Check() error {
 	if c.MaxConnections < 1 || c.MaxBodyBytes < 1 || c.MaxQueuedBytes < 4*c.MaxBodyBytes {
-		return errors.New("HTTP limits must be positive, and all bodies at least four times as many bytes as one")
+		return errors.New("HTTP limits must be positive, and MaxQueuedBytes must be at least four times MaxBodyBytes")
 	}
 	return nil
 }
@@ -191,7 +191,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
-	http.Error(w, "no such path: "+r.URL.Path+"\nthe paths are: "+strings.Join(s.paths(), " "), http.StatusNotFound)
+	http.Error(w, "no such path: "+r.URL.Path+"\navailable paths: "+strings.Join(s.paths(), " "), http.StatusNotFound)
 }
 
 // paths returns the registered paths in lexical order.

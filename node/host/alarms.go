@@ -34,8 +34,8 @@ func (o Overview) Findings() []alarm.Finding {
 	o.findSingleReplicas(add)
 	for _, u := range o.View.Users {
 		if u.Default {
-			add(alarm.DefaultPassword, "user "+u.Name, "it has the password that every new cluster has",
-				fmt.Sprintf("type ALTER USER %s PASS '...'", u.Name))
+			add(alarm.DefaultPassword, "user "+u.Name, "it still has the default password",
+				fmt.Sprintf("run ALTER USER %s PASS '...'", u.Name))
 		}
 	}
 	for _, d := range o.Dnodes {
@@ -53,14 +53,14 @@ func (o Overview) findHosts(add finder) {
 		object, here := fmt.Sprintf("dnode %d", d.ID), d.ID == o.Self
 		switch {
 		case d.Copy:
-			add(alarm.OldCopy, object, "the directory at "+d.EndPoint+" is an old copy of itself: it serves and votes nothing",
-				fmt.Sprintf("stop it and put the true directory back, from whatever disk or machine has it; only if it is lost for good, move what is in dataDir there aside, start tnode and type RESTORE DNODE %d", d.ID))
+			add(alarm.OldCopy, object, d.EndPoint+" has a stale data directory: it does not serve or vote",
+				fmt.Sprintf("stop it and restore its current data directory from the disk or machine that has it; only if that is permanently lost, move the contents of its dataDir aside, start tnode and run RESTORE DNODE %d", d.ID))
 		case d.Cause == mnode.SettingsDiffer:
-			add(alarm.SettingsDiffer, object, "its settings differ from the master's, so it does not count as ready",
-				"make these equal in both configuration files, and restart the host whose file you change: "+d.Detail)
+			add(alarm.SettingsDiffer, object, "its settings differ from the master's, so it is not ready",
+				"make these settings equal in both configuration files, and restart the host whose file you change: "+d.Detail)
 		case d.RemovalBlocked != "":
-			add(alarm.RemovalBlocked, object, "longer away than offlineThreshold, and still a member: "+d.RemovalBlocked,
-				fmt.Sprintf("bring it back; only if its directory is lost for good, start it with an empty one and type RESTORE DNODE %d", d.ID))
+			add(alarm.RemovalBlocked, object, "offline for longer than offlineThreshold, but cannot be removed: "+d.RemovalBlocked,
+				fmt.Sprintf("bring it back; only if its data directory is permanently lost, start it with an empty one and run RESTORE DNODE %d", d.ID))
 		case d.Status == DnodeOffline && !here:
 			add(alarm.HostOffline, object, fmt.Sprintf("%s is offline: %s", d.EndPoint, d.Reason), o.adviseOffline(d))
 		case max(d.Ahead, -d.Ahead) > clocksApart:
@@ -69,7 +69,7 @@ func (o Overview) findHosts(add finder) {
 				way = "ahead of"
 			}
 			add(alarm.ClockApart, object, fmt.Sprintf("its clock is more than %v %s that of dnode %d", clocksApart, way, o.Self),
-				"look at the time service (NTP) on both hosts: NOW means another time on each")
+				"check time synchronization (NTP) on both hosts: NOW returns a different time on each")
 		}
 	}
 }
@@ -78,8 +78,8 @@ func (o Overview) findHosts(add finder) {
 func (o Overview) findUnknownHosts(add finder) {
 	for _, s := range o.UnknownHosts {
 		what := fmt.Sprintf("firstEp or secondEp is %s, which is in another cluster (%d)", s.EndPoint, s.Cluster)
-		add(alarm.TwoClusters, s.EndPoint, what+": clients that know both hosts write into two clusters",
-			"keep the cluster with the rows that you want (SHOW DATABASES on both), and save what you need of the other; on the host of that one stop tnode, move what is in its dataDir aside, correct firstEp and start it; then type CREATE DNODE with its end point on the host that you keep")
+		add(alarm.TwoClusters, s.EndPoint, what+": clients that use both hosts write to two different clusters",
+			"keep the cluster with the rows that you want (SHOW DATABASES on both), and back up what you need from the other; on the other cluster's host, stop tnode, move the contents of its dataDir aside, correct firstEp and start it; then run CREATE DNODE with its endpoint on the host that you keep")
 	}
 	if len(o.Claims) == 0 {
 		return
@@ -90,7 +90,7 @@ func (o Overview) findUnknownHosts(add finder) {
 	}
 	add(alarm.UnverifiedClaim, fmt.Sprintf("dnode %d", o.Self),
 		"a caller at "+strings.Join(sources, ", ")+" claims to be in another cluster and to have this host as firstEp or secondEp; this is not verified",
-		"if that machine is yours, run tnode status there and look for TWO_CLUSTERS; otherwise block it from serverPort")
+		"if that machine is yours, run tnode status there and check for TWO_CLUSTERS; otherwise block it from serverPort")
 }
 
 // findArbitrator checks the arbitrator, or that none is needed.
@@ -99,57 +99,57 @@ func (o Overview) findArbitrator(add finder) {
 	if o.View.Arbitrator.EndPoint == "" {
 		even := o.objects(func(g GroupRow) bool { return len(g.Members) > 0 && len(g.Members)%2 == 0 })
 		if len(even) > 0 {
-			add(alarm.NoArbitrator, "cluster", "no arbitrator is configured and "+even[0]+" has an even number of replicas: one lost host stops it",
-				"run tarbitrator on a third machine, type ALTER CLUSTER ARBITRATOR 'HOST:6042', and set arbitrator in the configuration of all hosts")
+			add(alarm.NoArbitrator, "cluster", "no arbitrator is configured and "+even[0]+" has an even number of replicas: a single host failure makes it unavailable",
+				"start tarbitrator on a third machine, run ALTER CLUSTER ARBITRATOR 'HOST:6042', and set arbitrator in the configuration of all hosts")
 		}
 		return
 	}
-	const enrols = "keep both data hosts up: it is enrolled anew by itself; if this stays, look at its log"
+	const enrols = "keep both data hosts up: it is re-enrolled automatically; if this persists, check its log"
 	at := o.View.Arbitrator.EndPoint
 	switch arb := o.Arbitrator; {
 	case arb == nil:
 	case arb.Copy:
-		add(alarm.OldCopy, object, "its directory at "+at+" is an old copy of itself: it is not listened to",
-			"keep both data hosts up: it begins anew and is enrolled by itself; if this stays, other clusters have votes there: stop it, move what is in its directory aside, start it")
+		add(alarm.OldCopy, object, at+" has a stale data directory: the hosts ignore it",
+			"keep both data hosts up: it resets and is re-enrolled automatically; if this persists, other clusters have votes there: stop it, move the contents of its data directory aside and start it")
 	case arb.Refuses != nil:
 		o.findRefusal(add)
 	case arb.Emptied && o.View.NeedsArbitrator():
 		next := enrols
 		if away := o.awayData(); len(away) > 0 {
-			next = "bring back " + strings.Join(away, " and ") + ": with all data hosts up it is enrolled anew by itself; or put its directory back, if it was not lost"
+			next = "bring back " + strings.Join(away, " and ") + ": the arbitrator is re-enrolled automatically once all data hosts are up; or restore its data directory, if that was not lost"
 		}
-		add(alarm.WrongWitness, object, "another directory answers at "+at+" than the one that was enrolled: it votes for nobody", next)
+		add(alarm.WrongWitness, object, at+" runs with a different data directory than the enrolled one: it cannot vote", next)
 	case arb.Status != DnodeReady && o.View.NeedsArbitrator():
-		what := at + " does not answer: no effect now, but the next failure stops service"
+		what := at + " is unreachable: no effect now, but the next failure stops service"
 		if slices.ContainsFunc(o.Dnodes, func(d DnodeRow) bool { return d.Status == DnodeOffline }) {
-			what = at + " does not answer, and a data host is away"
+			what = at + " is unreachable, and a data host is offline"
 		}
-		next := "start tarbitrator there; if it runs, look at the network to its port"
+		next := "start tarbitrator there; if it is running, check the network path to its port"
 		if arb.Cause == mnode.Unresolved {
 			next = adviseName(arb.Detail)
 		}
 		add(alarm.ArbitratorUnreachable, object, what, next)
 	case o.mute():
-		add(alarm.ArbitratorUnreachable, object, at+" is connected and gives no answers: no effect now, but the next failure stops service",
-			"look at tarbitrator status there: its disk is full or hangs, or its machine stands still")
+		add(alarm.ArbitratorUnreachable, object, at+" is connected but does not respond: no effect now, but the next failure stops service",
+			"run tarbitrator status there: its disk is full or hung, or its machine is frozen")
 	}
 	if arb := o.Arbitrator; arb != nil && arb.Status == DnodeReady && o.View.NeedsArbitrator() {
 		for _, d := range o.Dnodes {
 			if d.Status == DnodeReady && !d.Arbitrated {
-				add(alarm.ArbitratorUnreachable, fmt.Sprintf("dnode %d", d.ID), "it does not reach the arbitrator at "+at+": if the other data host fails it can't take over",
-					"look at the network from that host to the arbitrator's port, and at its log")
+				add(alarm.ArbitratorUnreachable, fmt.Sprintf("dnode %d", d.ID), "it cannot reach the arbitrator at "+at+": it cannot take over if the other data host fails",
+					"check that host's log and the network path from it to the arbitrator's port")
 			}
 		}
 	}
 	if slices.ContainsFunc(o.Tasks, func(t mnode.Task) bool { return t.NoRoom }) {
-		add(alarm.ArbitratorFull, object, at+" has no room for more votes: what is new gets none, and stops when a data host fails",
-			"look at tarbitrator status there; or run another one and type ALTER CLUSTER ARBITRATOR 'HOST:6042'")
+		add(alarm.ArbitratorFull, object, at+" has no capacity for more votes: new vgroups get none, and become unavailable if a data host fails",
+			"run tarbitrator status there; or start another arbitrator and run ALTER CLUSTER ARBITRATOR 'HOST:6042'")
 	}
 	if groups := o.refused(peer.Tainted); groups != "" {
-		add(alarm.Tainted, object, "it has forgotten what it acknowledged for "+groups+" and votes no more there", enrols)
+		add(alarm.Tainted, object, "it has lost acknowledged state for "+groups+" and no longer votes there", enrols)
 	}
 	if groups := o.refused(peer.WrongWitness, peer.UnknownGroup, peer.Retired); groups != "" {
-		add(alarm.WrongWitness, object, "its directory is not the one that was enrolled for "+groups, enrols)
+		add(alarm.WrongWitness, object, "its data directory is not the one that was enrolled for "+groups, enrols)
 	}
 }
 
@@ -187,17 +187,17 @@ func (o Overview) findMasters(add finder) {
 	}
 	switch {
 	case o.alone():
-		add(alarm.CutOff, fmt.Sprintf("dnode %d", o.Self), "this host reaches neither another host nor the arbitrator: they are down, or it is cut off",
-			"look at the network of this machine, then at "+strings.Join(away, " and "))
+		add(alarm.CutOff, fmt.Sprintf("dnode %d", o.Self), "this host cannot reach any other host or the arbitrator: they are down, or this host is cut off from the network",
+			"check the network of this machine, then "+strings.Join(away, " and "))
 		return
 	case len(away) == 0:
-		next = "wait for an election; if there is none, look at the network between the hosts and to the arbitrator"
+		next = "wait for an election; if none happens, check the network between the hosts and to the arbitrator"
 	}
 	if !slices.ContainsFunc(o.all(), func(g GroupRow) bool { return !masterless(g) }) {
 		objects = []string{"cluster"}
 	}
 	for _, object := range objects {
-		add(alarm.NoMaster, object, "no master: statements wait and then fail, nothing of them is stored", next)
+		add(alarm.NoMaster, object, "no master: statements wait and then fail without storing anything", next)
 	}
 }
 
@@ -209,7 +209,7 @@ func (o Overview) missedLeavers() (names []string) {
 			return !g.led() && slices.ContainsFunc(g.Members, func(m MemberRow) bool { return m.Dnode == d.ID })
 		}
 		if d.Status == DnodeDropping && d.Reason != "" && slices.ContainsFunc(o.all(), misses) {
-			names = append(names, fmt.Sprintf("dnode %d (%s) with its directory, although it is being dropped", d.ID, d.EndPoint))
+			names = append(names, fmt.Sprintf("dnode %d (%s) with its data directory, although it is being dropped", d.ID, d.EndPoint))
 		}
 	}
 	return names
@@ -272,19 +272,19 @@ func (o Overview) findReplicas(add finder) {
 	}
 	away := o.awayData()
 	if len(away) == 0 {
-		away = []string{"the data host that does not answer the master"}
+		away = []string{"the data host that the master cannot reach"}
 	}
 	for _, object := range objects {
 		switch mode := modes[object]; {
 		case mode == consensus.ModeAsync && lacks[object]:
-			add(alarm.Async, object, "it has fewer replicas than it is to have: what is acknowledged is not on as many disks",
-				"look at SHOW TRANSACTIONS for what it waits for; bring back a host that is away, or CREATE DNODE another one")
+			add(alarm.Async, object, "it has fewer replicas than configured: acknowledged writes are stored on fewer disks",
+				"run SHOW TRANSACTIONS to see what it is waiting for; bring back an offline host, or add another with CREATE DNODE")
 		case mode == consensus.ModeAsync:
-			add(alarm.Async, object, "what is acknowledged now is not on every replica: some are away",
-				"bring back "+strings.Join(away, " and ")+"; what it missed is copied by itself")
+			add(alarm.Async, object, "new writes are not stored on every replica: some replicas are offline",
+				"bring back "+strings.Join(away, " and ")+"; it catches up automatically")
 		case mode == consensus.ModeSyncRecover:
-			add(alarm.SyncRecover, object, "a replica was away or silent and is back: what is acknowledged may not be on every replica yet",
-				"nothing: wait, and keep the other host up until then")
+			add(alarm.SyncRecover, object, "a replica is back after being offline or unresponsive: acknowledged writes may not be on every replica yet",
+				"wait, and keep the other host up until the replica has caught up")
 		}
 	}
 }
@@ -293,7 +293,7 @@ func (o Overview) findReplicas(add finder) {
 func adviseFaulty(g GroupRow, m MemberRow) string {
 	switch {
 	case m.FailedEntry == 0:
-		return "read the log of that host; leave its directory as it is until another replica of this vgroup is master (SHOW VGROUPS), then replace the disk or the host"
+		return "check the log of that host; leave its directory as it is until another replica of this vgroup is master (SHOW VGROUPS), then replace the disk or the host"
 	case g.led():
 		return "the cause is a log entry, not the disk, and this vgroup has a master: follow docs/operate/skip-entry.md"
 	}
@@ -357,7 +357,7 @@ func (g GroupRow) led() bool {
 
 // errNotConnected is the fallback reason for an arbitrator that answers unauthenticated lookups
 // but is not connected to any data host.
-var errNotConnected = errors.New("no data host has a connection with it")
+var errNotConnected = errors.New("no data host is connected to it")
 
 // noteArbitrator records the result of a lookup call if addr is the current arbitrator.
 func (h *Host) noteArbitrator(addr string, err error) {
@@ -381,17 +381,17 @@ func refusal(err error) error {
 func remedy(why error) (what, next string) {
 	switch {
 	case errors.Is(why, peer.ErrNeedsKey):
-		return "enrols only clusters that have its key, and this host has none",
-			"copy the file that --enrol-key names there to each data host, name it in enrolKey, and restart them one after the other"
+		return "requires an enrolment key, and this host has none",
+			"copy the arbitrator's --enrol-key file to each data host, set enrolKey to its path, and restart the hosts one at a time"
 	case errors.Is(why, peer.ErrOtherKey):
-		return "has another enrolment key than this host, or none: it may be somebody else's",
-			"give enrolKey here and --enrol-key there the same file; tarbitrator key makes one"
+		return "has a different enrolment key than this host, or none: it may be the wrong arbitrator",
+			"use the same key file for enrolKey on this host and --enrol-key on the arbitrator; tarbitrator key generates one"
 	case errors.Is(why, peer.ErrOtherSecret):
-		return "knows the number of this cluster with another secret: somebody else has enrolled it, or the secret was changed without it",
-			"while all data hosts are up, stop it, move what is in its directory aside and start it with --enrol-key: it is enrolled again by itself"
+		return "has a different secret for this cluster ID: another party has enrolled that ID, or the arbitrator missed a change of the secret",
+			"while all data hosts are up, stop it, move the contents of its data directory aside and start it with --enrol-key: it is re-enrolled automatically"
 	}
-	return "answers, and no data host has a connection with it",
-		"look at tarbitrator status there, and at the log of this host for why it is not connected"
+	return "is reachable, but no data host is connected to it",
+		"run tarbitrator status there, and check the log of this host for the connection error"
 }
 
 // arbitratorRefuses returns why arbitrator u does not serve this cluster, or nil if no reason is

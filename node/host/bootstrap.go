@@ -60,7 +60,7 @@ func (h *Host) askSecondEP(ctx context.Context) (helpers []string, err error) {
 			return nil, nil
 		case !said:
 			h.waits(Unadmitted, text)
-			h.log.Error("no cluster is bootstrapped: another host is to do it, too", "text", text)
+			h.log.Error("not bootstrapping a cluster: another host is also configured to bootstrap one", "text", text)
 		}
 		if err := loop.Pause(ctx, askEvery); err != nil {
 			return nil, err
@@ -76,7 +76,7 @@ func (h *Host) sayGone(a lookupAnswer, helper string) {
 		text = mnode.TakenText(a.Dnode, h.cfg.EndPoint)
 	}
 	h.waits(Unadmitted, text)
-	h.log.Error("no second cluster is bootstrapped: this host is a member of one, without its directory", "text", text)
+	h.log.Error("not bootstrapping a second cluster: this host is already a member of one, but its data directory is missing", "text", text)
 }
 
 // finishBootstrap proposes the cluster's first command once this host leads the mnode.
@@ -99,7 +99,7 @@ func (h *Host) finishBootstrap(ctx context.Context) error {
 		}
 		if text := err.Error(); !errors.As(err, new(*consensus.NotLeaderError)) && text != said {
 			said = text
-			h.log.Warn("the new cluster's first entry waits", "err", err)
+			h.log.Warn("committing the new cluster's first entry failed; retrying", "err", err)
 		}
 		select {
 		case <-ctx.Done():
@@ -132,10 +132,10 @@ func (h *Host) awaitArbitrator(ctx context.Context) (waited bool, err error) {
 		case err == nil && !a.Known:
 			return waited, nil
 		case h.cfg.NewCluster:
-			h.log.Warn("new cluster in spite of the arbitrator", "arbitrator", h.cfg.Arbitrator, "known", a.Known, "err", err)
+			h.log.Warn("skipping the arbitrator check because of the new-cluster flag", "arbitrator", h.cfg.Arbitrator, "known", a.Known, "err", err)
 			return false, nil
 		case err == nil && a.livesElsewhere(time.Since(since)):
-			h.log.Info("another machine has this end point, too, and lives: it is of another site", "end_point", h.cfg.EndPoint, "cluster", a.Cluster)
+			h.log.Info("another running machine has the same endpoint; assuming that it belongs to another site", "end_point", h.cfg.EndPoint, "cluster", a.Cluster)
 			return false, nil
 		}
 		state, text := h.notYet(a, err)
@@ -146,7 +146,7 @@ func (h *Host) awaitArbitrator(ctx context.Context) (waited bool, err error) {
 		}
 		if about != said {
 			said = about
-			log.Warn("waiting for the arbitrator: no cluster is bootstrapped yet", "text", text)
+			log.Warn("waiting for the arbitrator before bootstrapping a cluster", "text", text)
 		}
 		if h.secondIsMember(ctx) {
 			return true, nil
@@ -185,11 +185,11 @@ const maxOthersBytes = 512
 func (h *Host) notYet(a lookupAnswer, err error) (s ReadyState, text string) {
 	if why := refusal(err); why != nil {
 		what, next := remedy(why)
-		text = fmt.Sprintf("this host waits for the arbitrator: %s %s; %s. Only for a new one: tnode start --new-cluster goes on without the arbitrator", h.cfg.Arbitrator, what, next)
+		text = fmt.Sprintf("this host is waiting for the arbitrator: %s %s; %s. Only for a new cluster: tnode start --new-cluster proceeds without the arbitrator", h.cfg.Arbitrator, what, next)
 		return Unadmitted, text
 	}
 	if err != nil {
-		return Outside, fmt.Sprintf("this host waits for the arbitrator at %s, which may know a cluster with this end point (%v): start tarbitrator there. If this host was in a cluster, is the disk of its dataDir mounted? Only for a new one: tnode start --new-cluster goes on without the arbitrator",
+		return Outside, fmt.Sprintf("this host is waiting for the arbitrator at %s, which may have a record of a cluster with this endpoint (%v): start tarbitrator there. If this host was in a cluster, is the disk of its dataDir mounted? Only for a new cluster: tnode start --new-cluster proceeds without the arbitrator",
 			h.cfg.Arbitrator, err)
 	}
 	other := h.cfg.SecondEP
@@ -201,11 +201,11 @@ func (h *Host) notYet(a lookupAnswer, err error) (s ReadyState, text string) {
 	if other == h.cfg.EndPoint || other == "" {
 		other = "another host"
 	}
-	text = fmt.Sprintf("the arbitrator at %s says: %s", h.cfg.Arbitrator, mnode.GoneText(a.Dnode, a.Cluster, mnode.Introduction(h.cfg.EndPoint, h.Self()), other))
+	text = fmt.Sprintf("the arbitrator at %s reports: %s", h.cfg.Arbitrator, mnode.GoneText(a.Dnode, a.Cluster, mnode.Introduction(h.cfg.EndPoint, h.Self()), other))
 	if h.cfg.SecondEP == "" {
-		text += ", and name that one here as secondEp"
+		text += ", and set secondEp here to that host"
 	}
-	text += ". Only if that is another site with the same addresses, or given up for good: tnode start --new-cluster"
+	text += ". Only if that is another site with the same addresses, or a permanently abandoned cluster: tnode start --new-cluster"
 	return Unadmitted, text
 }
 
@@ -223,12 +223,12 @@ func (h *Host) awaitOwnName(ctx context.Context) error {
 		case errors.Is(err, peer.ErrSelf), err != nil && said == "":
 			return nil
 		case err == nil:
-			text := fmt.Sprintf("fqdn and serverPort make this host %s, and that leads to another machine, where %s runs: set fqdn here to this machine's own name, and restart tnode",
+			text := fmt.Sprintf("this host's endpoint %s (fqdn and serverPort) leads to another machine, which runs %s: set fqdn here to this machine's own name, and restart tnode",
 				h.cfg.EndPoint, a.who())
 			if text != said {
 				said = text
 				h.waits(Unadmitted, text)
-				log.Error("this host has the name of another machine: it asks for no place in a cluster", "text", text)
+				log.Error("not joining a cluster: this host is configured with another machine's name", "text", text)
 			}
 		} // else the other machine is down, but still owns the name
 		if err := loop.Pause(ctx, askEvery); err != nil {
@@ -243,7 +243,7 @@ func (a lookupAnswer) who() string {
 	case a.Witness != "":
 		return "a tarbitrator"
 	case a.Cluster == 0:
-		return "a tnode that is in no cluster yet"
+		return "a tnode that is not in a cluster yet"
 	case a.Dnode != 0:
 		return fmt.Sprintf("dnode %d of cluster %d", a.Dnode, a.Cluster)
 	}

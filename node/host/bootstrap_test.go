@@ -27,7 +27,7 @@ func TestFirstHostAsksBeforeItBootstraps(t *testing.T) {
 			}
 			a.wipe(5)
 			tc.until("it says what to type", func() bool {
-				return errors.Is(a.Readiness().Err(), &mnode.Error{Code: mnode.CodeNoDnode}) && strings.Contains(a.Readiness().Err().Error(), "is the disk of dataDir mounted") &&
+				return errors.Is(a.Readiness().Err(), &mnode.Error{Code: mnode.CodeNoDnode}) && strings.Contains(a.Readiness().Err().Error(), "check that the disk of dataDir is mounted") &&
 					strings.Contains(a.Readiness().Err().Error(), "RESTORE DNODE 1 PROOF '"+mnode.Proof(a.Self())+"' on b:6030")
 			})
 			time.Sleep(5 * time.Second)
@@ -68,7 +68,7 @@ func TestOtherSiteWithTheSameAddresses(t *testing.T) {
 		a := tc.addHost(addrA, 1)
 		a.start()
 		tc.until("it says what to do", func() bool {
-			return a.Readiness().Err() != nil && strings.Contains(a.Readiness().Err().Error(), "another site with the same addresses, or given up for good: tnode start --new-cluster")
+			return a.Readiness().Err() != nil && strings.Contains(a.Readiness().Err().Error(), "another site with the same addresses, or a permanently abandoned cluster: tnode start --new-cluster")
 		})
 		time.Sleep(time.Minute)
 		if a.Dnode() != 0 {

@@ -57,7 +57,7 @@ func (s sight) assess(interval time.Duration) (there bool, why mnode.Unready) {
 	there = there && s.gone == "" && !s.copy
 	switch {
 	case s.copy:
-		return there, mnode.Unready{Reason: "old copy of its directory, see SHOW ALARMS"}
+		return there, mnode.Unready{Reason: "stale data directory, see SHOW ALARMS"}
 	case there:
 		return there, s.unfit
 	case s.found.Reason != "" && s.remark.Cause == mnode.OtherCause,
@@ -204,16 +204,16 @@ func (h *Host) arbitratorRow(now time.Time, v *mnode.View, hosts map[id.Host]kno
 	}
 	switch {
 	case h.isCopy(arb.UUID):
-		row.Copy, row.Reason = true, "old copy: it begins anew, or its directory must be emptied"
+		row.Copy, row.Reason = true, "stale data directory: it resets itself, or must be emptied"
 	case there == anotherThere:
-		row.Emptied, row.Reason = true, "another directory answers there: it votes for nobody yet"
+		row.Emptied, row.Reason = true, "different data directory: it cannot vote yet"
 	case serves:
 		row.Status = DnodeReady
 		if h.outdated(arb.UUID) {
-			row.Reason = "an older version: upgrade it"
+			row.Reason = "older version: upgrade it"
 		}
 	case !v.NeedsArbitrator():
-		row.Reason = "not asked: no group has an even number of replicas"
+		row.Reason = "not in use: no group has an even number of replicas"
 	default:
 		row.Unready = h.unresolvedArbitrator(arb.UUID)
 	}
@@ -288,7 +288,7 @@ func (h *Host) probe(ctx context.Context, d mnode.Dnode) mnode.Unready {
 func inOtherCluster(c id.Cluster, founder bool) mnode.Unready {
 	what := "it is in another cluster"
 	if founder {
-		what = "it has founded a cluster of its own"
+		what = "it has bootstrapped its own cluster"
 	}
 	return mnode.Unready{Cause: mnode.OtherCluster, Reason: fmt.Sprintf("%s (%d)", what, c)}
 }
@@ -328,22 +328,22 @@ func (h *Host) unresolvedArbitrator(u id.UUID) mnode.Unready {
 func (o Overview) adviseOffline(d DnodeRow) string {
 	record, _ := o.View.Dnode(d.ID)
 	joined := !record.UUID.IsZero()
-	mistyped := fmt.Sprintf("if its end point was mistyped, type DROP DNODE %d; otherwise ", d.ID)
+	mistyped := fmt.Sprintf("if its endpoint was mistyped, run DROP DNODE %d; otherwise ", d.ID)
 	switch {
 	case d.Cause == mnode.NewDirectory:
-		return fmt.Sprintf("is the disk of its dataDir mounted? If another machine has that name in fqdn, correct it there. Only if the directory is lost for good, type RESTORE DNODE %d", d.ID)
+		return fmt.Sprintf("is the disk of its dataDir mounted? If another machine has that name in fqdn, correct it there. Only if the data directory is permanently lost, run RESTORE DNODE %d", d.ID)
 	case d.Cause == mnode.DroppedDirectory:
-		return "its replicas were made on other hosts: stop it, move what is in its dataDir aside and start it"
+		return "its replicas were moved to other hosts: stop it, move the contents of its dataDir aside and start it"
 	case d.Cause == mnode.Unresolved && joined:
 		return adviseName(d.Detail)
 	case d.Cause == mnode.Unresolved:
 		return mistyped + adviseName(d.Detail)
 	case d.Cause == mnode.OtherCluster && joined:
-		return "its name leads to another machine, or it runs with another directory: save what clients have written there (tnode backup), then correct the name, or start it with its own dataDir mounted"
+		return "its name resolves to another machine, or it runs with a different data directory: back up what clients have written there (tnode backup), then correct the name, or start it with its own dataDir mounted"
 	case d.Cause == mnode.OtherCluster:
-		return mistyped + "save what you need of that cluster (SHOW DATABASES there), stop tnode there, move what is in its dataDir aside, set its firstEp to a host of this cluster and start it"
+		return mistyped + "back up what you need from that cluster (SHOW DATABASES there), stop tnode there, move the contents of its dataDir aside, set its firstEp to a host of this cluster and start it"
 	}
-	return "start tnode there; if it runs, look at its log and at the network between the hosts"
+	return "start tnode there; if it is running, check its log and the network between the hosts"
 }
 
 func adviseName(name string) string {
@@ -356,13 +356,13 @@ func (o Overview) findRemoved(add finder) {
 		if d.Removal != mnode.RemovalUnacknowledged {
 			continue
 		}
-		what := d.EndPoint + " was away for longer than offlineThreshold and "
-		next := "keep the other hosts up; SHOW TRANSACTIONS says how far they are"
+		what := d.EndPoint + " was offline for longer than offlineThreshold and "
+		next := "keep the other hosts up; run SHOW TRANSACTIONS to see the progress"
 		if d.Dropped {
 			what += "was removed: its replicas are on other hosts"
-			next = fmt.Sprintf("to go on without it, type DROP DNODE %d; to have it back, move what is in its dataDir aside, start it and type CREATE DNODE '%s'; either ends this alarm", d.ID, d.EndPoint)
+			next = fmt.Sprintf("to continue without it, run DROP DNODE %d; to add it again, move the contents of its dataDir aside, start it and run CREATE DNODE '%s'; either clears this alarm", d.ID, d.EndPoint)
 		} else {
-			what += "is being removed: its replicas are made again on other hosts"
+			what += "is being removed: its replicas are being rebuilt on other hosts"
 		}
 		add(alarm.HostRemoved, fmt.Sprintf("dnode %d", d.ID), what, next)
 	}

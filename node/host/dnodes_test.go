@@ -30,7 +30,7 @@ func TestOtherHostIsAssessed(t *testing.T) {
 		{"it was emptied", sight{reported: true, ago: time.Minute, remark: emptied}, false, emptied},
 		{"it has stopped a moment ago", sight{reported: true, gone: "stopped"}, false, says("stopped")},
 		{"... and the master knows why", sight{reported: true, gone: "stopped", remark: emptied}, false, emptied},
-		{"its directory is refused", sight{reported: true, copy: true}, false, says("old copy of its directory, see SHOW ALARMS")},
+		{"its directory is refused", sight{reported: true, copy: true}, false, says("stale data directory, see SHOW ALARMS")},
 	} {
 		if there, why := c.sight.assess(interval); there != c.there || why != c.why {
 			t.Errorf("%s: got %v, %+v, want %v, %+v", c.name, there, why, c.there, c.why)

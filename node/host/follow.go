@@ -19,10 +19,10 @@ func (h *Host) followLevel(v *mnode.View) bool {
 		return true
 	}
 	if err := h.record.change(func(c *contents) { c.Level = max(c.Level, v.Level) }); err != nil {
-		h.log.Error("the cluster's level can't be noted", "level", v.Level, "err", err)
+		h.log.Error("saving the cluster feature level failed", "level", v.Level, "err", err)
 		return false
 	}
-	h.log.Info("the cluster's level has risen: an older program does not start here any more", "level", v.Level)
+	h.log.Info("cluster feature level raised; older versions can no longer start on this host", "level", v.Level)
 	return true
 }
 
@@ -58,7 +58,7 @@ func (h *Host) followHistory(v *mnode.View) bool {
 		c.History = v.History
 	})
 	if err != nil {
-		h.log.Error("the cluster's origin can't be noted", "err", err)
+		h.log.Error("saving the cluster's recovery history failed", "err", err)
 	}
 	return err == nil
 }
@@ -98,7 +98,7 @@ func (h *Host) followSecret(v *mnode.View) bool {
 		return true // an old View, from before the last start
 	}
 	if err := h.record.change(func(c *contents) { c.Identity.takeSecrets(v) }); err != nil {
-		h.log.Error("the cluster's new secret can't be noted: this host would be outside once the old one ends", "err", err)
+		h.log.Error("saving the new cluster secret failed; this host would be locked out once the old one is retired", "err", err)
 		return false
 	}
 	h.net.SetIdentity(next.Peer())

@@ -54,7 +54,7 @@ func (h *Host) Handle(method string, fn Handler) {
 	h.handlers.mu.Unlock()
 	h.net.Handle(callPrefix+method, func(ctx context.Context, from id.UUID, req []byte) ([]byte, error) {
 		if len(req) < 4 {
-			return nil, fmt.Errorf("call %s: %d bytes are no request", method, len(req))
+			return nil, fmt.Errorf("call %s: request of %d bytes is too short", method, len(req))
 		}
 		g := id.Group(binary.LittleEndian.Uint32(req))
 		if err := h.mayAsk(from, method); err != nil {
@@ -75,7 +75,7 @@ func (h *Host) mayAsk(from id.UUID, method string) error {
 	case known:
 		return &outcome.CodedError{Code: mnode.CodeRefused, Text: fmt.Sprintf("dnode %d was dropped", d.ID)}
 	}
-	return fmt.Errorf("%w: this host has not heard of directory %s yet", outcome.ErrNotRun, from.Short())
+	return fmt.Errorf("%w: data directory %s is not in this host's metadata yet", outcome.ErrNotRun, from.Short())
 }
 
 // flight is a forwarded call in progress.
@@ -324,7 +324,7 @@ func (s *leaderSearch) refusal(method string, err error) error {
 	case s.mayHaveRun:
 		return fmt.Errorf("%w: %w", consensus.ErrUnknownOutcome, err)
 	}
-	return Readiness{State: Dropped, What: err.Error(), Next: "ask another host"}.Err()
+	return Readiness{State: Dropped, What: err.Error(), Next: "connect to another host"}.Err()
 }
 
 // noMaster returns the error for a search that ended with ctx.

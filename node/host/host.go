@@ -64,7 +64,7 @@ func (c Config) Check() error {
 		errs = append(errs, errors.New("host: no data directory"))
 	}
 	if c.EndPoint == "" || c.FirstEP == "" {
-		errs = append(errs, errors.New("host: no end point, or no firstEp"))
+		errs = append(errs, errors.New("host: endpoint or firstEp is not set"))
 	}
 	if c.NumOfMnodes < 1 || c.NumOfMnodes > 3 {
 		errs = append(errs, fmt.Errorf("host: numOfMnodes %d, want 1 to 3", c.NumOfMnodes))

@@ -291,7 +291,7 @@ func TestLostReplicaIsNotMadeAgain(t *testing.T) {
 		b.start()
 		tc.until("b says so", func() bool {
 			for _, g := range a.Overview().Groups {
-				if len(g.Members) == 2 && strings.Contains(g.Members[0].Fault+g.Members[1].Fault, "lost this replica") {
+				if len(g.Members) == 2 && strings.Contains(g.Members[0].Fault+g.Members[1].Fault, "missing from the WAL") {
 					return true
 				}
 			}
@@ -386,7 +386,7 @@ func TestOneProcessPerDirectory(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := again.Begin(6); err == nil || !strings.Contains(err.Error(), "old copy") {
+	if err := again.Begin(6); err == nil || !strings.Contains(err.Error(), "part of the data directory is stale") {
 		t.Errorf("a log that is older than the record: %v", err)
 	}
 	if err := again.Begin(8); err != nil {
@@ -405,7 +405,7 @@ func TestOneProcessPerDirectory(t *testing.T) {
 	if err := os.Mkdir(dir+"/wal", 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := OpenRecord(dir); err == nil || !strings.Contains(err.Error(), "put that file back") {
+	if _, err := OpenRecord(dir); err == nil || !strings.Contains(err.Error(), "restore that file") {
 		t.Errorf("data without a record: got %v, want a refusal", err)
 	}
 }

@@ -129,7 +129,7 @@ func (h *Host) guestCall(ctx context.Context, addr string, admission peer.Secret
 		return err // the error already names method and addr
 	}
 	if json.Unmarshal(reply, answer) != nil { // the error would quote the unverified answer
-		return fmt.Errorf("call %s at %s: malformed answer", method, addr)
+		return fmt.Errorf("call %s at %s: malformed response", method, addr)
 	}
 	return nil
 }
@@ -151,7 +151,7 @@ func (h *Host) join(ctx context.Context, helpers []string) error {
 			case err == nil:
 				return h.joined(a)
 			case errors.Is(err, peer.ErrSelf) && addr == h.cfg.FirstEP:
-				return fmt.Errorf("firstEp %s is this host, which calls itself %s: make firstEp agree with fqdn and serverPort", addr, h.cfg.EndPoint)
+				return fmt.Errorf("firstEp %s is this host, but its endpoint is %s: make firstEp match fqdn and serverPort", addr, h.cfg.EndPoint)
 			case errors.Is(err, peer.ErrSelf):
 				continue // secondEp is an alias of this host
 			}
@@ -180,19 +180,19 @@ func (h *Host) sayWaiting(log *slog.Logger, said map[string]string, addr string,
 	var refused *peer.CallError
 	switch {
 	case errors.As(err, &refused) && refused.Code == mnode.CodeNoDnode:
-		text := fmt.Sprintf("this host (%s) is in no cluster yet. If it was in one, is the disk of its dataDir mounted? If it is new, type %s on %s", h.cfg.EndPoint, h.admission(), addr)
+		text := fmt.Sprintf("this host (%s) is not in a cluster yet. If it was in one, is the disk of its dataDir mounted? If it is new, run %s on %s", h.cfg.EndPoint, h.admission(), addr)
 		h.waits(Unadmitted, text)
-		log.Warn("this host is not in the cluster yet", "type", h.admission(), "on", addr)
+		log.Warn("this host is not in the cluster yet", "run", h.admission(), "on", addr)
 	case errors.As(err, &refused):
 		state := Outside
 		if refused.Code != 0 {
 			state = Unadmitted
 		}
-		h.waits(state, addr+" answers: "+refused.Text)
-		log.Warn("this host is not let in", "by", addr, "reason", refused.Text)
+		h.waits(state, addr+" refused the join request: "+refused.Text)
+		log.Warn("join request refused", "by", addr, "reason", refused.Text)
 	default:
 		if h.Readiness().State != Unadmitted { // otherwise keep the more specific instructions
-			text := fmt.Sprintf("this host (%s) is in no cluster yet: %s does not answer (%v); start that host, and type %s there", h.cfg.EndPoint, addr, err, h.admission())
+			text := fmt.Sprintf("this host (%s) is not in a cluster yet: %s is unreachable (%v); start that host, and run %s there", h.cfg.EndPoint, addr, err, h.admission())
 			h.waits(Outside, text)
 		}
 		log.Info("waiting for a host of the cluster", "end_point", addr, "err", err)
@@ -206,7 +206,7 @@ func (h *Host) joined(a joinAnswer) error {
 		return fmt.Errorf("join the cluster: %w", err)
 	}
 	if v.Cluster.ID == 0 || a.Dnode == 0 {
-		return errors.New("join the cluster: the answer names no cluster")
+		return errors.New("join the cluster: the response has no cluster ID or dnode ID")
 	}
 	err = h.record.change(func(c *contents) {
 		c.Identity.Cluster, c.Identity.Dnode = v.Cluster.ID, a.Dnode
@@ -245,7 +245,7 @@ func (h *Host) answerJoin(ctx context.Context, from peer.Remote, body []byte) ([
 		return nil, fmt.Errorf("read join: %w", err)
 	}
 	if h.View().Cluster.ID == 0 {
-		return nil, errors.New("this host is in no cluster yet")
+		return nil, errors.New("this host is not in a cluster yet")
 	}
 	ctx, cancel := context.WithTimeout(ctx, guestAnswer)
 	defer cancel()
@@ -279,7 +279,7 @@ func (h *Host) serveJoin(ctx context.Context, _ id.UUID, _ id.Group, body []byte
 	if err != nil {
 		return nil, err
 	}
-	h.log.Info("dnode let in", "host", d.ID, "end_point", d.EndPoint)
+	h.log.Info("dnode admitted", "host", d.ID, "end_point", d.EndPoint)
 	view, err := mnode.EncodeView(v)
 	if err != nil {
 		return nil, err

@@ -67,7 +67,7 @@ func (a arbitratorAt) Links() []peer.Link {
 func TestOlderArbitratorIsShown(t *testing.T) {
 	arb := mnode.Arbitrator{EndPoint: "w:6042", UUID: id.UUID{9}}
 	hosts := map[id.Host]known{1: {there: true, report: mnode.Report{Arbitrator: arb.UUID}}}
-	for l, want := range map[level.Level]string{level.None: "an older version: upgrade it", level.Newest: ""} {
+	for l, want := range map[level.Level]string{level.None: "older version: upgrade it", level.Newest: ""} {
 		h := hostWith(Config{Interval: time.Second}, &mnode.View{Arbitrator: arb})
 		h.net = arbitratorAt{uuid: arb.UUID, level: l}
 		if row := h.arbitratorRow(time.Now(), h.View(), hosts); row.Status != DnodeReady || row.Reason != want {

@@ -68,7 +68,7 @@ func OpenLineages(dir string, log *slog.Logger) *Lineages {
 		list, err = decodeLineages(b)
 	}
 	if err != nil {
-		log.Error("what was seen of other data directories is lost: an old copy of one may pass until it is seen again", "err", err)
+		log.Error("reading peer lineages failed; a peer's stale data directory may go undetected until that peer has connected again", "err", err)
 	}
 	for _, x := range list {
 		s.mu.seen[x.UUID] = x.LastSeen
@@ -83,7 +83,7 @@ func decodeLineages(b []byte) ([]seenLine, error) {
 	}
 	for _, x := range list {
 		if x.UUID.IsZero() || x.Boot == 0 || x.Highest < x.Sequence {
-			return nil, fmt.Errorf("read lineages: start %d of %s at %d of %d", x.Boot, x.UUID.Short(), x.Sequence, x.Highest)
+			return nil, fmt.Errorf("read lineages: invalid entry: start %d, directory %s, sequence %d, highest %d", x.Boot, x.UUID.Short(), x.Sequence, x.Highest)
 		}
 	}
 	return list, nil
@@ -109,9 +109,9 @@ func (s *Lineages) Verify(_ id.Cluster, u id.UUID, l peer.Lineage) error {
 	}
 	switch {
 	case err != nil && before == nil:
-		s.log.Error("a data directory is refused: what it offers does not continue what was seen of it", "peer", u, "err", err)
+		s.log.Error("peer rejected: its data directory does not continue the last seen lineage", "peer", u, "err", err)
 	case err == nil && before != nil:
-		s.log.Info("a data directory is no longer refused", "peer", u, "start", l.Boot)
+		s.log.Info("peer's data directory accepted again", "peer", u, "start", l.Boot)
 	}
 	return err
 }
@@ -193,7 +193,7 @@ func (s *Lineages) save() {
 	}
 	if err != nil {
 		if !s.unkept {
-			s.log.Warn("what was seen of other data directories can't be written down", "err", err)
+			s.log.Warn("saving peer lineages failed", "err", err)
 		}
 		s.unkept = true
 		s.mu.Lock()
@@ -202,7 +202,7 @@ func (s *Lineages) save() {
 		return
 	}
 	if s.unkept {
-		s.log.Info("what was seen of other data directories is written down again")
+		s.log.Info("saving peer lineages succeeded again")
 	}
 	s.unkept = false
 }

@@ -67,7 +67,7 @@ func (h *Host) exec(ctx context.Context, c mnode.Command) (mnode.Result, error) 
 	}
 	var a execAnswer
 	if err := json.Unmarshal(reply, &a); err != nil {
-		return mnode.Result{}, fmt.Errorf("read the mnode's answer: %w: %w", consensus.ErrUnknownOutcome, err)
+		return mnode.Result{}, fmt.Errorf("read the mnode's response: %w: %w", consensus.ErrUnknownOutcome, err)
 	}
 	if err := h.adoptEncoded(a.View); err != nil {
 		return mnode.Result{}, err
@@ -160,7 +160,7 @@ func (h *Host) servePush(_ context.Context, from id.UUID, body []byte) ([]byte, 
 		return nil, err
 	}
 	if v.Cluster.ID != h.record.Identity().Cluster {
-		return nil, fmt.Errorf("view of cluster %d", v.Cluster.ID)
+		return nil, fmt.Errorf("view belongs to another cluster (%d)", v.Cluster.ID)
 	}
 	h.adopt(v)
 	return nil, nil
@@ -199,7 +199,7 @@ func (h *Host) proved(endPoint, proof string) error {
 		return nil
 	}
 	return &outcome.CodedError{Code: mnode.CodeParameter, Text: fmt.Sprintf(
-		"Invalid parameters: PROOF '...' is missing, which says that the host at %s is yours: start tnode there, with an empty dataDir; its log and tnode status there print the whole statement (or give all hosts the same joinKey)", endPoint)}
+		"Invalid parameters: PROOF '...' is missing, which proves that the host at %s is yours: start tnode there with an empty dataDir; its log and tnode status there print the whole statement (or give all hosts the same joinKey)", endPoint)}
 }
 
 // CreateDatabase creates a database and returns once it is usable. After 20 s it returns an error

@@ -70,7 +70,7 @@ func TestTwoFirstHosts(t *testing.T) {
 			tc.cut[[2]string{addrA, addrB}], tc.cut[[2]string{addrB, addrA}] = cut, cut
 		}
 		a.start()
-		tc.until("the one waits for the arbitrator", func() bool { return a.says("waits for the arbitrator") })
+		tc.until("the one waits for the arbitrator", func() bool { return a.says("is waiting for the arbitrator") })
 		b.start()
 		tc.until("the other has met it", func() bool { return b.says("same firstEp") })
 		tc.mu.Lock()

@@ -290,7 +290,7 @@ func waits(g mnode.Group, self id.UUID, linked links, endPoint func(id.Host) str
 // its process is running but its original directory is missing (R41).
 func arbitratorNamed(endPoint string, emptied bool) string {
 	if emptied {
-		return fmt.Sprintf("the true directory of the arbitrator (%s)", endPoint)
+		return fmt.Sprintf("the original data directory of the arbitrator (%s)", endPoint)
 	}
 	return fmt.Sprintf("the arbitrator (%s)", endPoint)
 }

@@ -17,7 +17,7 @@ func TestArbitratorThatNobodyNeeds(t *testing.T) {
 		Groups:     []mnode.Group{{ID: 1, State: mnode.Formed, Members: []mnode.Member{{Replica: 1, Dnode: 1, UUID: id.UUID{1}}}}},
 	}
 	for _, c := range []struct{ what, want string }{
-		{"every group is odd", "not asked: no group has an even number of replicas"},
+		{"every group is odd", "not in use: no group has an even number of replicas"},
 		{"a group has it as a member", ""},
 	} {
 		h, _ := alone(v)

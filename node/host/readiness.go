@@ -182,9 +182,9 @@ func (h *Host) firstReadiness() Readiness {
 	case h.Dnode() != 0:
 		return Readiness{}.letIn()
 	case h.cfg.EndPoint == h.cfg.FirstEP:
-		return Readiness{What: fmt.Sprintf("this host (%s) is in no cluster yet: it has just begun to bootstrap one", h.cfg.EndPoint)}
+		return Readiness{What: fmt.Sprintf("this host (%s) is not in a cluster yet: it is starting to bootstrap one", h.cfg.EndPoint)}
 	}
-	return Readiness{What: fmt.Sprintf("this host (%s) is in no cluster yet: it has just begun to ask %s; if that does not let it in, type %s there",
+	return Readiness{What: fmt.Sprintf("this host (%s) is not in a cluster yet: it is contacting %s; if it is not admitted, run %s there",
 		h.cfg.EndPoint, h.cfg.FirstEP, h.admission())}
 }
 

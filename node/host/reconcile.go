@@ -39,7 +39,7 @@ func (h *Host) attachStored(ctx context.Context) error {
 		}
 	}
 	for g := range checkpoints {
-		h.log.Error("the log holds a group that this host's record does not know", "group", g)
+		h.log.Error("WAL contains a group that is not in the host record", "group", g)
 	}
 	if h.record.Identity().Bootstrapping {
 		h.reconcile(ctx, h.View()) // a first host must create its mnode replica
@@ -78,7 +78,7 @@ func (h *Host) advance(ctx context.Context, r replica) {
 	}
 	h.begin(ctx, func(ctx context.Context) error {
 		if err := r.open.shard.Run(ctx); ctx.Err() == nil {
-			h.log.Info("shard ends", "group", r.Group, "reason", err) // it was closed with its group
+			h.log.Info("vnode stopped", "group", r.Group, "reason", err) // it was closed with its group
 		}
 		return nil
 	})
@@ -91,7 +91,7 @@ func (h *Host) fail(ctx context.Context, r replica, reason string) {
 	if ctx.Err() != nil {
 		reason = was
 	} else if was != reason {
-		h.log.Error("replica does not run", "group", r.Group, "reason", reason)
+		h.log.Error("replica failed to start", "group", r.Group, "reason", reason)
 	}
 	h.replicas.put(r.failed(reason))
 }
@@ -112,7 +112,7 @@ func (h *Host) reconcileLoop(ctx context.Context) error {
 		if v.After(saved) {
 			// The cache is not needed for safety, so a write error is only logged.
 			if err := saveView(h.cfg.DataDir, v); err != nil {
-				h.log.Warn("view can't be cached", "err", err)
+				h.log.Warn("caching the view failed", "err", err)
 			} else {
 				saved = v
 			}
@@ -141,8 +141,8 @@ func (h *Host) sayOverruled(v *mnode.View, was string) string {
 		return was
 	}
 	if now != h.cfg.Arbitrator {
-		h.log.Warn("the configuration names another arbitrator than the one in force: change the key on every host when there is time",
-			"in_force", now, "configured", h.cfg.Arbitrator)
+		h.log.Warn("configured arbitrator differs from the active one; update the arbitrator setting on every host when convenient",
+			"active", now, "configured", h.cfg.Arbitrator)
 	}
 	return now
 }
@@ -162,7 +162,7 @@ func (h *Host) reconcile(ctx context.Context, v *mnode.View) (equal bool) {
 		equal = h.form(ctx, r) && equal
 	}
 	for _, r := range h.replicas.due(doWait, v, h.Self()) {
-		h.fail(ctx, r, "this replica was lost after the group was formed: it must be replaced, not made again (R40)")
+		h.fail(ctx, r, "this replica was lost after the group was formed: it must be replaced, not recreated (R40)")
 	}
 	equal = h.create(ctx, v, h.replicas.due(doCreate, v, h.Self())) && equal
 	return h.note(ctx, h.replicas.due(doNote, v, h.Self())) && equal
@@ -188,7 +188,7 @@ func (h *Host) create(ctx context.Context, v *mnode.View, list []replica) (done 
 		records[i] = list[i].replicaRecord
 	}
 	if err := h.record.put(records...); err != nil {
-		h.log.Error("replicas can't be created", "err", err)
+		h.log.Error("creating replicas failed", "err", err)
 		return false
 	}
 	done = true
@@ -232,7 +232,7 @@ func (h *Host) form(ctx context.Context, r replica) (done bool) {
 		return true
 	}
 	if err := h.groups.Form(ctx, r.Group); err != nil {
-		h.log.Error("replica can't be formed", "group", r.Group, "err", err)
+		h.log.Error("forming replica failed", "group", r.Group, "err", err)
 		return false
 	}
 	h.log.Info("replica formed", "group", r.Group)
@@ -246,7 +246,7 @@ func (h *Host) remove(ctx context.Context, r replica) (done bool) {
 	if r.state != stateRemoving {
 		if r.open.meta != nil {
 			// A former mnode host keeps serving its View until it is stopped, but no longer votes.
-			h.log.Info("this host is no mnode any more")
+			h.log.Info("this host is no longer an mnode")
 		}
 		if r.open.shard != nil {
 			r.open.shard.Abandon()
@@ -266,7 +266,7 @@ func (h *Host) remove(ctx context.Context, r replica) (done bool) {
 		err = h.record.forget(r.Group)
 	}
 	if err != nil {
-		h.log.Error("replica can't be removed", "group", r.Group, "err", err)
+		h.log.Error("removing replica failed", "group", r.Group, "err", err)
 		return false
 	}
 	h.replicas.put(r.step(gone))

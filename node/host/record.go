@@ -141,7 +141,7 @@ func foreign(dir string, err error) error {
 func ReadIdentity(dir string) (Identity, error) {
 	b, err := readRecord(filepath.Join(dir, recordName))
 	if err != nil {
-		return Identity{}, fmt.Errorf("read the record of this host: %w", err)
+		return Identity{}, fmt.Errorf("read host record: %w", err)
 	}
 	c, err := decodeRecord(b)
 	return c.Identity, err
@@ -194,7 +194,7 @@ func (r *Record) read(dir string) error {
 			c.Identity.UUID = c.Identity.Key.UUID()
 		})
 	case err != nil:
-		return fmt.Errorf("open the record of this host: %w", err)
+		return fmt.Errorf("open host record: %w", err)
 	}
 	c, err := decodeRecord(b)
 	r.now.Store(&c)
@@ -206,7 +206,7 @@ func (r *Record) read(dir string) error {
 // Begin has returned (R42).
 func (r *Record) Begin(sequence uint64) error {
 	if last := r.Lineage(); sequence < last.Sequence {
-		return fmt.Errorf("the log in the data directory ends at batch %d, and start %d of this host had found batch %d there: part of the directory was put back from an old copy; put the rest back, too. Only if it is lost for good, move what is in dataDir aside, start tnode and type RESTORE DNODE with its number on another host",
+		return fmt.Errorf("the WAL ends at batch %d, but start %d of this host found batch %d: part of the data directory is stale; restore the complete current directory. Only if it is permanently lost, move the contents of dataDir aside, start tnode and run RESTORE DNODE with this host's ID on another host",
 			sequence, last.Boot, last.Sequence)
 	}
 	return r.change(func(c *contents) { c.Starts = c.Starts.Next(r.boot, sequence) })
@@ -241,7 +241,7 @@ func (r *Record) Trust() error {
 	case why == "":
 		return nil
 	case finder.IsZero():
-		return fmt.Errorf("a data host has found this directory to be an old copy (%s): that can't be taken back; put the true directory here", why)
+		return fmt.Errorf("a data host found that this data directory is stale (%s): this cannot be overridden; restore the current data directory", why)
 	}
 	return r.change(func(c *contents) { c.OldCopy, c.Finder, c.Unheeded = "", id.UUID{}, finder })
 }
@@ -256,10 +256,10 @@ func checkEmpty(dir string) error {
 	for _, e := range entries {
 		name := e.Name()
 		if filepath.Ext(name) == wal.SegmentSuffix {
-			return fmt.Errorf("data directory %s is that of a tarbitrator: give this host its own dataDir", dir)
+			return fmt.Errorf("data directory %s belongs to a tarbitrator: give this host its own dataDir", dir)
 		}
 		if name == "wal" || name == "mnode" || name == "vnode" {
-			return fmt.Errorf("data directory %s holds %s but not the file %q that says whose it is: put that file back; a new host needs a dataDir of its own", dir, name, recordName)
+			return fmt.Errorf("data directory %s contains %s but not the identity file %q: restore that file; a new host needs its own dataDir", dir, name, recordName)
 		}
 	}
 	return mounts.Check(dir)
@@ -268,26 +268,26 @@ func checkEmpty(dir string) error {
 func decodeRecord(b []byte) (contents, error) {
 	var c contents
 	if err := json.Unmarshal(b, &c); err != nil {
-		return c, fmt.Errorf("read the record of this host: %w", err)
+		return c, fmt.Errorf("read host record: %w", err)
 	}
 	if c.Identity.Key == (peer.Key{}) {
-		return c, errors.New("read the record of this host: it has no key")
+		return c, errors.New("read host record: key is missing")
 	}
 	if !level.Newest.Has(c.Level) {
-		return c, fmt.Errorf("this program is too old for the data directory: it reads level %d, and the cluster has level %d; install the version that the other hosts run, and start it again", level.Newest, c.Level)
+		return c, fmt.Errorf("this program is too old for the data directory: it supports feature level %d, and the cluster has level %d; install the version that the other hosts run, and start it again", level.Newest, c.Level)
 	}
 	c.Identity.UUID = c.Identity.Key.UUID()
 	if (c.Identity.Cluster == 0) != (c.Identity.Dnode == 0) {
-		return c, errors.New("read the record of this host: it names nobody")
+		return c, errors.New("read host record: cluster ID or dnode ID is missing")
 	}
 	if c.Starts.Boot > 0 {
 		if err := c.Starts.Check(); err != nil {
-			return c, fmt.Errorf("read the record of this host: %w", err)
+			return c, fmt.Errorf("read host record: %w", err)
 		}
 	}
 	for i, r := range c.Replicas {
 		if r.Group == 0 || r.Replica == 0 || r.Phase > phaseRemoving || i > 0 && r.Group <= c.Replicas[i-1].Group {
-			return c, fmt.Errorf("read the record of this host: replica %d of group %d is out of place", r.Replica, r.Group)
+			return c, fmt.Errorf("read host record: replica %d of group %d is invalid or out of order", r.Replica, r.Group)
 		}
 	}
 	return c, nil
@@ -312,10 +312,10 @@ func (r *Record) change(edit func(c *contents)) error {
 	edit(&next)
 	b, err := json.Marshal(next)
 	if err != nil {
-		return fmt.Errorf("write the record of this host: %w", err)
+		return fmt.Errorf("write host record: %w", err)
 	}
 	if err := checkfile.Write(r.path, recordMagic, b); err != nil {
-		return fmt.Errorf("write the record of this host: %w", err)
+		return fmt.Errorf("write host record: %w", err)
 	}
 	r.now.Store(&next)
 	return nil
@@ -446,7 +446,7 @@ func (r *Record) EndRecovery(over bool) error {
 // another recovery may be recovered with the arbitrator's permission.
 func (r *Record) MayRecover() error {
 	if why := r.OldCopy(); why != "" && peer.CauseOf(why) != peer.Abandoned {
-		return fmt.Errorf("this directory is an old copy (%s): it must not go on", why)
+		return fmt.Errorf("this data directory is stale (%s): it cannot be recovered", why)
 	}
 	return nil
 }
@@ -454,7 +454,7 @@ func (r *Record) MayRecover() error {
 // Whole returns an error if a recovery of this directory was interrupted.
 func (r *Record) Whole() error {
 	if plan, was := r.Recovery(); was && !plan.Done {
-		return fmt.Errorf("tnode recover was interrupted on %s: run it again, it ends what it began", plan.At.Format(time.RFC3339))
+		return fmt.Errorf("tnode recover was interrupted on %s: run it again to finish the recovery", plan.At.Format(time.RFC3339))
 	}
 	return nil
 }

@@ -265,7 +265,7 @@ func TestDropMovesReplicas(t *testing.T) {
 func TestArbitratorIsSet(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc, a, b := pair(t)
-		if err := b.Exec(t.Context(), mnode.SetArbitrator{EndPoint: "nobody:6042"}); err == nil || !strings.Contains(err.Error(), "no arbitrator answers at nobody:6042") {
+		if err := b.Exec(t.Context(), mnode.SetArbitrator{EndPoint: "nobody:6042"}); err == nil || !strings.Contains(err.Error(), "no arbitrator responds at nobody:6042") {
 			t.Errorf("got %v, want that nobody answers there", err)
 		}
 		if got := a.View().Arbitrator.EndPoint; got != addrW {

@@ -76,7 +76,7 @@ func atStart(x replicaRecord, inLog bool) replica {
 	case inLog:
 		r.state = stateStored
 	case x.Phase == phaseMade:
-		r.state, r.fault = stateFaulty, "the log has lost this replica: it must be replaced, not made again (R40)"
+		r.state, r.fault = stateFaulty, "this replica is missing from the WAL: it must be replaced, not recreated (R40)"
 	}
 	return r
 }
@@ -105,7 +105,7 @@ func (r replica) step(e replicaEvent) replica {
 	case e == gone && r.state == stateRemoving:
 		return absent(r.Group)
 	default:
-		panic(fmt.Sprintf("replica of group %d: %v while it is %v", r.Group, e, r.state))
+		panic(fmt.Sprintf("replica of group %d: invalid event %v in state %v", r.Group, e, r.state))
 	}
 	r.fault = ""
 	return r
@@ -268,7 +268,7 @@ func (h *Host) leadingMetadata() *metadata {
 // go unnoticed.
 func reaches(sm consensus.StateMachine, checkpoint id.Index) error {
 	if at := max(sm.Applied(), 1); at < checkpoint { // entry 1 is the initial record
-		return fmt.Errorf("the data reaches entry %d and was durable up to %d: it was lost, the replica must be replaced", at, checkpoint)
+		return fmt.Errorf("the data ends at entry %d but was durable up to entry %d: data was lost, and the replica must be replaced", at, checkpoint)
 	}
 	return nil
 }

@@ -35,9 +35,9 @@ func (h *Host) reportLoop(ctx context.Context) error {
 		if ctx.Err() == nil && failing != (err != nil) {
 			failing = err != nil
 			if failing {
-				h.log.Warn("mnode master does not take this host's report", "err", err)
+				h.log.Warn("sending status report to the mnode master failed", "err", err)
 			} else {
-				h.log.Info("mnode master takes this host's report again")
+				h.log.Info("mnode master accepts status reports again")
 			}
 		}
 		interval := h.cfg.Interval
@@ -109,11 +109,11 @@ func (h *Host) report(ctx context.Context) error {
 // hear processes the mnode leader's response to a report that was sent at the given time.
 func (h *Host) hear(a mnode.Answer, at time.Time) {
 	if err := h.adoptEncoded(a.View); err != nil {
-		h.log.Error("mnode master sent a view that can't be read", "err", err)
+		h.log.Error("decoding the view from the mnode master failed", "err", err)
 	}
 	a.View = nil
 	if was := h.told.Load(); a.Reason != "" && (was == nil || was.answer.Reason != a.Reason) {
-		h.log.Error("this host does not fit the cluster", "reason", a.Reason)
+		h.log.Error("mnode master reports this host as not ready", "reason", a.Reason)
 	}
 	for i := range a.Tasks {
 		a.Tasks[i].Since = at.Add(-a.Tasks[i].For)
@@ -182,7 +182,7 @@ func (h *Host) serveReport(_ context.Context, from id.UUID, _ id.Group, body []b
 		return nil, fmt.Errorf("read report: %w", err)
 	}
 	if r.UUID != from {
-		return nil, errors.New("read report: it is another host's")
+		return nil, errors.New("read report: UUID does not match the sender")
 	}
 	m, err := h.master()
 	if err != nil {

@@ -60,11 +60,11 @@ func findMachine(v *mnode.View, name string) (mnode.Dnode, error) {
 	}
 	switch list := strings.Join(choices, ", "); len(found) {
 	case 0:
-		return mnode.Dnode{}, fmt.Errorf("this cluster has no machine %q: name one of %s", name, list)
+		return mnode.Dnode{}, fmt.Errorf("this cluster has no machine %q: specify one of %s", name, list)
 	case 1:
 		return found[0], nil
 	default:
-		return mnode.Dnode{}, fmt.Errorf("%d members run on %s, and would go off together: to stop only one, name it: %s", len(found), name, list)
+		return mnode.Dnode{}, fmt.Errorf("%d members run on %s, and would stop together: to stop only one, specify it: %s", len(found), name, list)
 	}
 }
 
@@ -78,14 +78,14 @@ func judge(v *mnode.View, current bool, rolls core.Rolls, machine mnode.Dnode) V
 		}
 	}
 	if !current {
-		because("the master of the metadata does not answer this host: look at tnode status, or ask another host")
+		because("this host cannot reach the mnode master: run tnode status, or try another host")
 	}
 	if v.Drain != (mnode.Drain{}) && !out.Drained {
 		because(v.Drain.Refusal())
 	}
 	for _, db := range v.Databases {
 		if db.Split.Phase == mnode.Sealed {
-			because("database " + db.Name + " is switching to its new vgroups: ask again in a few seconds")
+			because("database " + db.Name + " is switching to its new vgroups: try again in a few seconds")
 		}
 	}
 	for _, g := range v.Groups {
@@ -141,28 +141,28 @@ func explain(v *mnode.View, g mnode.Group, rolls core.Rolls, of core.Verdict) st
 	}
 	switch of.Obstacle {
 	case core.ObstacleChanging:
-		return what + " is changing its members or its master: wait; SHOW TRANSACTIONS says for what"
+		return what + " is changing its members or its master: wait; run SHOW TRANSACTIONS for details"
 	case core.ObstacleOnlyCopy:
-		return fmt.Sprintf("%s has its only replica there, and stops until the machine is back: to avoid that, %s", what, more)
+		return fmt.Sprintf("%s has its only replica there, and is unavailable until the machine is back: to avoid that, %s", what, more)
 	case core.ObstacleMinority:
 		if v.Arbitrator.EndPoint != "" {
-			return what + " has no majority without it, as the arbitrator does not vote there yet: SHOW TRANSACTIONS says why"
+			return what + " has no majority without it, because the arbitrator does not vote there yet: run SHOW TRANSACTIONS for the reason"
 		}
-		return what + " has no majority without it: run tarbitrator on a third machine and type ALTER CLUSTER ARBITRATOR 'HOST:6042'"
+		return what + " has no majority without it: start tarbitrator on a third machine and run ALTER CLUSTER ARBITRATOR 'HOST:6042'"
 	case core.ObstacleSilent:
-		return name(of.Who) + " does not answer: bring it back first"
+		return name(of.Who) + " is unreachable: bring it back first"
 	case core.ObstacleUnfit:
-		return fmt.Sprintf("%s %s: look at tnode status there", name(of.Who), rolls[of.Who].Unfit)
+		return fmt.Sprintf("%s %s: run tnode status there", name(of.Who), rolls[of.Who].Unfit)
 	case core.ObstacleStopped:
-		return fmt.Sprintf("a replica of %s does not run on %s: look at tnode status there", what, name(of.Who))
+		return fmt.Sprintf("a replica of %s is not running on %s: run tnode status there", what, name(of.Who))
 	case core.ObstacleBehind:
 		return fmt.Sprintf("%s is not in sync on %s yet: wait until it has caught up", what, name(of.Who))
 	case core.ObstacleSlow:
-		return fmt.Sprintf("%s takes too long to hear from %s for electionTimeout: ask again; if it stays, look at their disks and at the network", name(of.Who), name(of.Whom))
+		return fmt.Sprintf("%s gets responses from %s too slowly for electionTimeout: try again; if this persists, check their disks and the network", name(of.Who), name(of.Whom))
 	case core.ObstacleCut:
-		return fmt.Sprintf("%s gets no answer from %s: see that it runs, in this version, and look at its disk and at the network between them", name(of.Who), name(of.Whom))
+		return fmt.Sprintf("%s gets no response from %s: check that it is running this version, and check its disk and the network between them", name(of.Who), name(of.Whom))
 	}
-	return what + " has no master right now: if that lasts, look at tnode status"
+	return what + " has no master right now: if this persists, run tnode status"
 }
 
 const (
@@ -233,7 +233,7 @@ func (h *Host) serveRollCall(ctx context.Context, _ id.UUID, _ id.Group, _ []byt
 	damaged := func(f alarm.Finding) bool { return f.Code == alarm.DiskDamaged }
 	switch state := h.Readiness().State; {
 	case state != Serving:
-		roll.Unfit = "does not serve (" + state.String() + ")"
+		roll.Unfit = "is not serving (" + state.String() + ")"
 	case slices.ContainsFunc(h.Report().Findings, damaged):
 		roll.Unfit = "has a damaged disk"
 	}

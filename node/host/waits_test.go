@@ -19,7 +19,7 @@ func TestWaits(t *testing.T) {
 		{"everybody is there", links{a: linkedTo, w: linkedTo}, ""},
 		{"the other host is away", links{w: linkedTo}, "dnode 1 (h1:6030)"},
 		{"the arbitrator is away", links{a: linkedTo}, "the arbitrator (h9:6042)"},
-		{"the arbitrator was emptied", links{w: anotherThere}, "dnode 1 (h1:6030) or the true directory of the arbitrator (h9:6042)"},
+		{"the arbitrator was emptied", links{w: anotherThere}, "dnode 1 (h1:6030) or the original data directory of the arbitrator (h9:6042)"},
 		{"cut off", nil, "dnode 1 (h1:6030) or the arbitrator (h9:6042)"},
 	} {
 		got := waits(pair, b, c.linked, func(d id.Host) string { return fmt.Sprintf("h%d:6030", d) }, "h9:6042")

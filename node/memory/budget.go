@@ -309,14 +309,14 @@ const (
 )
 
 func (b *Budget) refusal(why string) error {
-	return &sql.Error{Code: codeNoMemory, Text: fmt.Sprintf("Query buffer limit has reached: all statements of a host may take %d MiB (statementMemory), and %s. Narrow the range of time, add a LIMIT, sort by time only, or run fewer at once", b.total>>20, why)}
+	return &sql.Error{Code: codeNoMemory, Text: fmt.Sprintf("Query buffer limit has reached: statements on a host share %d MiB (statementMemory), and %s. Narrow the time range, add a LIMIT, sort by time only, or run fewer statements at once", b.total>>20, why)}
 }
 
-func (b *Budget) tooMuch() error { return b.refusal("of those that waited this one held most") }
+func (b *Budget) tooMuch() error { return b.refusal("this was the largest one waiting") }
 
 // busy returns the retryable error for a statement that timed out waiting for memory.
 func (b *Budget) busy() error {
-	return &sql.Error{Code: CodeBusy, Text: fmt.Sprintf("Sync write stall: other statements have taken all memory that there is for them, %d MiB (statementMemory): try again", b.total>>20)}
+	return &sql.Error{Code: CodeBusy, Text: fmt.Sprintf("Sync write stall: other statements are using all %d MiB of statement memory (statementMemory): try again", b.total>>20)}
 }
 
 // An Account tracks the part of a Share that one goroutine of a query has reserved. It is not safe

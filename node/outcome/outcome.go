@@ -105,10 +105,10 @@ type NoMasterError struct {
 
 func (e *NoMasterError) Error() string {
 	if e.CutOff {
-		return fmt.Sprintf("group %d has no master that this host can reach, it is cut off and waits for %s: %v", e.Group, e.Waits, e.Err)
+		return fmt.Sprintf("group %d has no master that this host can reach; this host is cut off and is waiting for %s: %v", e.Group, e.Waits, e.Err)
 	}
 	if e.Waits != "" {
-		return fmt.Sprintf("group %d has no master, it waits for %s: %v", e.Group, e.Waits, e.Err)
+		return fmt.Sprintf("group %d has no master and is waiting for %s: %v", e.Group, e.Waits, e.Err)
 	}
 	return fmt.Sprintf("group %d has no master: %v", e.Group, e.Err)
 }
@@ -179,5 +179,5 @@ func Decode(g id.Group, answer []byte) ([]byte, error) {
 	case sentinels[kind] != nil:
 		return nil, fmt.Errorf("%w (%s)", sentinels[kind], rest)
 	}
-	return nil, fmt.Errorf("%w: damaged reply, or one of a newer version: %d", consensus.ErrUnknownOutcome, kind)
+	return nil, fmt.Errorf("%w: reply is damaged or from a newer version: kind %d", consensus.ErrUnknownOutcome, kind)
 }

@@ -20,9 +20,9 @@ var (
 	ErrNotRun = errors.New("not run, try again")
 	// ErrWaited means that a statement has reached its maximum wait time. A call to another host
 	// that is in flight at that time fails with consensus.ErrUnknownOutcome.
-	ErrWaited = fmt.Errorf("waited as long as maxRetryWaitTime allows: %w", context.DeadlineExceeded)
+	ErrWaited = fmt.Errorf("maxRetryWaitTime exceeded: %w", context.DeadlineExceeded)
 	// ErrDropped means that a group was dropped and will never have a leader again.
-	ErrDropped = fmt.Errorf("it was dropped: %w", consensus.ErrNoGroup)
+	ErrDropped = fmt.Errorf("the group was dropped: %w", consensus.ErrNoGroup)
 )
 
 // row is the classification of one error.
@@ -43,7 +43,7 @@ const (
 // table lists every error with which a statement or a call between hosts can fail. The first
 // matching row wins, so an unknown outcome takes precedence over the errors that give its cause.
 var table = []row{
-	{err: consensus.ErrUnknownOutcome, outcome: Unknown, reply: replyUnknown, code: 0x0903, text: "outcome unknown: the statement may or may not be stored, repeat it"},
+	{err: consensus.ErrUnknownOutcome, outcome: Unknown, reply: replyUnknown, code: 0x0903, text: "outcome unknown: the statement may or may not have been stored, retry it"},
 	{as: cutOff, outcome: Elsewhere, reply: replyNotRun, code: 0x000B, text: "Unable to establish connection: %v"},
 	{as: typed[*NoMasterError], outcome: Elsewhere, reply: replyNotRun, code: 0x0020, text: unavailable + "%v"},
 	{as: typed[*sql.Error], text: "%v"}, // this row and the next take the outcome from the error's code
@@ -54,16 +54,16 @@ var table = []row{
 	{err: ErrDropped, outcome: Refused, code: 0x0332, text: "Vgroup does not exist"},
 	{err: consensus.ErrNoGroup, outcome: Elsewhere, reply: replyNotRun, code: 0x0332, text: "Vgroup does not exist"},
 	{err: consensus.ErrStopped, outcome: Elsewhere, reply: replyNotRun, code: 0x0020, text: stopping},
-	{err: consensus.ErrLost, outcome: Elsewhere, reply: replyLost, code: 0x0911, text: "Sync not ready to propose: the statement was not stored, repeat it"},
-	{err: consensus.ErrBusy, outcome: Later, reply: replyBusy, code: 0x0917, text: "Sync write stall: too much is waiting to be committed, try again"},
+	{err: consensus.ErrLost, outcome: Elsewhere, reply: replyLost, code: 0x0911, text: "Sync not ready to propose: the statement was not stored, retry it"},
+	{err: consensus.ErrBusy, outcome: Later, reply: replyBusy, code: 0x0917, text: "Sync write stall: too many writes are waiting to be committed, try again"},
 	{err: consensus.ErrDiskFull, outcome: Later, reply: replyFull, code: 0x0917, text: "Sync write stall: the disk of the master is full"},
-	{err: consensus.ErrChanging, outcome: Refused, code: 0x03D3, text: "Conflict transaction not completed: another change of members is under way"},
+	{err: consensus.ErrChanging, outcome: Refused, code: 0x03D3, text: "Conflict transaction not completed: another membership change is in progress"},
 	{err: consensus.ErrCut, outcome: Refused},
 	{err: consensus.ErrRetired, outcome: Refused},
 	{err: consensus.ErrWitnessFull, outcome: Refused},
 
 	// A replica of a vgroup.
-	{err: vnode.ErrReplaced, outcome: Elsewhere, reply: replyNotRun, code: 0x0914, text: "Sync leader is restoring: the statement was not stored, repeat it"},
+	{err: vnode.ErrReplaced, outcome: Elsewhere, reply: replyNotRun, code: 0x0914, text: "Sync leader is restoring: the statement was not stored, retry it"},
 	{err: vnode.ErrClosed, outcome: Elsewhere, reply: replyNotRun, code: 0x0020, text: stopping},
 	{err: vnode.ErrSealed, outcome: Elsewhere, reply: replyNotRun, code: 0x0020, text: unavailable + "%v"},
 	{err: vnode.ErrDiskFails, outcome: Elsewhere, reply: replyNotRun, code: 0x0020, text: unavailable + "%v"},
@@ -109,8 +109,8 @@ var table = []row{
 	{err: peer.ErrTooLarge, outcome: Refused},
 
 	// Timeouts and client disconnects. Only ErrWaited implies that nothing was done.
-	{err: ErrWaited, outcome: Later, reply: replyUnknown, code: 0x0020, text: unavailable + "no answer in time"},
-	{err: context.DeadlineExceeded, outcome: Unknown, reply: replyUnknown, code: 0x0020, text: unavailable + "no answer in time"},
+	{err: ErrWaited, outcome: Later, reply: replyUnknown, code: 0x0020, text: unavailable + "timed out waiting for a response"},
+	{err: context.DeadlineExceeded, outcome: Unknown, reply: replyUnknown, code: 0x0020, text: unavailable + "timed out waiting for a response"},
 	{err: context.Canceled, outcome: Unknown, reply: replyUnknown},
 }
 

@@ -128,7 +128,7 @@ func call[T any](ctx context.Context, c *Client, host, path string, body []byte,
 func (c *Client) post(ctx context.Context, url string, body []byte, patience time.Duration) ([]byte, error) {
 	body = replication.Compress(body)
 	patience += time.Duration(len(body)/bytesPerSecond) * time.Second
-	ctx, cancel := context.WithTimeoutCause(ctx, patience, fmt.Errorf("silent for %s", patience))
+	ctx, cancel := context.WithTimeoutCause(ctx, patience, fmt.Errorf("timed out after %s", patience))
 	defer cancel()
 	request, err := http.NewRequestWithContext(ctx, http.MethodPost, url, bytes.NewReader(body))
 	if err != nil {
@@ -144,7 +144,7 @@ func (c *Client) post(ctx context.Context, url string, body []byte, patience tim
 	answer, err := io.ReadAll(io.LimitReader(response.Body, maxAnswerBytes))
 	switch {
 	case response.StatusCode == http.StatusNotFound:
-		return nil, errors.New("it knows no pipes: it is no tnode, or has to be upgraded")
+		return nil, errors.New("the server does not support pipes: it is not a tnode, or needs an upgrade")
 	case response.StatusCode != http.StatusOK:
 		return nil, fmt.Errorf("%s: %.300s", response.Status, bytes.TrimSpace(answer))
 	}
@@ -260,10 +260,10 @@ func (s *Streams) clientOf(view *mnode.View, p mnode.Pipe) *Client {
 		ctx, cancel := context.WithTimeout(ctx, learnWithin)
 		defer cancel()
 		if err := s.host.Exec(ctx, mnode.LearnSink{Name: p.Name, Given: p.Sink.URLs, Known: known}); err != nil {
-			s.log.Debug("the hosts of a sink are noted later", "pipe", p.Name, "err", err)
+			s.log.Debug("recording the sink's hosts failed, will retry", "pipe", p.Name, "err", err)
 			return
 		}
-		s.log.Info("a pipe has learned of its sink", "pipe", p.Name, "cluster", known.Cluster, "hosts", c.hosts())
+		s.log.Info("sink hosts updated", "pipe", p.Name, "cluster", known.Cluster, "hosts", c.hosts())
 	}
 	return c
 }

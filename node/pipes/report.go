@@ -174,7 +174,7 @@ func (s *Streams) gather(ctx context.Context, q question) []report {
 		all.Go(func() {
 			var err error
 			if reports[1+i], err = s.ask(ctx, other, q); err != nil { // its streams show as interrupted
-				s.log.Debug("a host says nothing of its streams", "peer", other, "err", err)
+				s.log.Debug("fetching stream status from a host failed", "peer", other, "err", err)
 			}
 		})
 	}
@@ -291,7 +291,7 @@ func (m *meter) count(now time.Duration, database string, g id.Group, task repli
 		Last: uint64(task.Upto.Index), Rows: task.Sent, Ended: task.Ended, Milliseconds: milliseconds(t.Seconds),
 	}
 	if task.Skipped > 0 {
-		row.State, row.Details = "SKIPPED", fmt.Sprintf("%d rows were left out: see SHOW REPLICATION SKIPS", task.Skipped)
+		row.State, row.Details = "SKIPPED", fmt.Sprintf("%d rows were skipped: see SHOW REPLICATION SKIPS", task.Skipped)
 	}
 	m.tasks = append(m.tasks[max(0, len(m.tasks)+1-keptTasks):], row)
 }

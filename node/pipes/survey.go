@@ -73,7 +73,7 @@ func (s survey) pipe(p mnode.Pipe) client.Pipe {
 	for database, x := range s.streamsOf(p) {
 		line := x.row(p, database)
 		if p.Runs(database) && waits(s.view, database) {
-			line.Note = "it begins once a statement about a super table has ended: see SHOW TRANSACTIONS"
+			line.Note = "waiting for a super table statement to finish before starting: see SHOW TRANSACTIONS"
 		}
 		row.Streams, row.Tasks, refused = append(row.Streams, line), append(row.Tasks, x.unfinished(line)...), max(refused, x.Refusals)
 		row.SinkCluster = cmp.Or(row.SinkCluster, clusterName(x.Sink))
@@ -107,9 +107,9 @@ var gravity = map[string]int{client.PipeRunning: 1, client.PipeRepairing: 2, cli
 func worstOf(p mnode.Pipe, streams []client.PipeStream) client.PipeHealth {
 	switch {
 	case len(streams) == 0 && p.Stopped:
-		return client.PipeHealth{State: client.PipeDisabled, Status: client.PipePaused, Note: "stopped by an operator: type " + start(p)}
+		return client.PipeHealth{State: client.PipeDisabled, Status: client.PipePaused, Note: "stopped by an operator: run " + start(p)}
 	case len(streams) == 0:
-		return client.PipeHealth{State: client.PipeEnabled, Status: client.PipeRunning, Note: "it has no database to ship, so the sink is not tried"}
+		return client.PipeHealth{State: client.PipeEnabled, Status: client.PipeRunning, Note: "no databases to replicate, so the sink is not contacted"}
 	}
 	worst := slices.MaxFunc(streams, func(a, b client.PipeStream) int {
 		return gravity[a.State] + gravity[a.Status] - gravity[b.State] - gravity[b.Status]
@@ -146,8 +146,8 @@ func (s survey) note(p mnode.Pipe, row *client.Pipe, users string) string {
 		}
 	}
 	add(row.Note != "", row.Note)
-	add(paused != nil, "stopped in part: type "+start(p, slices.Compact(paused)...))
-	add(missing != nil, "not in this cluster, or with REPLICATE 0: "+strings.Join(missing, ", "))
+	add(paused != nil, "partly stopped: run "+start(p, slices.Compact(paused)...))
+	add(missing != nil, "databases that do not exist in this cluster or have REPLICATE 0: "+strings.Join(missing, ", "))
 	add(users != "" && row.Status != client.PipeInterrupted, "users are not copied: "+users)
 	add(row.Skips > 0, fmt.Sprintf("tasks SKIPPED: %d, see SHOW REPLICATION SKIPS", row.Skips))
 	return strings.Join(notes, "; ")
@@ -179,15 +179,15 @@ func (x *stream) judge(p mnode.Pipe, database string) (state, status, note strin
 	case !p.Runs(database):
 		return client.PipeDisabled, client.PipePaused, "stopped by an operator. " + x.holding() + ": " + x.advice(p, database)
 	case x.Term == 0:
-		return client.PipeEnabled, client.PipeInterrupted, "no master of the vgroup answers: see SHOW VGROUPS"
+		return client.PipeEnabled, client.PipeInterrupted, "the vgroup has no reachable master: see SHOW VGROUPS"
 	case x.Stopped():
 		return client.PipeStopped, client.PipeInterrupted, x.Failure.Text + "; " + x.advice(p, database)
 	case x.Failure.Cause != "":
 		return client.PipeEnabled, client.PipeInterrupted, x.Failure.Text + "; " + x.advice(p, database)
 	case x.Repair.Pass > 0:
-		return client.PipeEnabled, client.PipeRepairing, fmt.Sprintf("comparing all rows, %d %% of pass %d: %s", x.Percent, x.Repair.Pass, x.Repair.Why)
+		return client.PipeEnabled, client.PipeRepairing, fmt.Sprintf("resyncing, %d %% of pass %d: %s", x.Percent, x.Repair.Pass, x.Repair.Why)
 	case !x.Joined:
-		return client.PipeEnabled, client.PipeRepairing, "connecting to the sink for the first copy"
+		return client.PipeEnabled, client.PipeRepairing, "connecting to the sink for the initial sync"
 	case x.Sink == 0:
 		return client.PipeEnabled, client.PipeInterrupted, "connecting to the sink"
 	}
@@ -197,36 +197,36 @@ func (x *stream) judge(p mnode.Pipe, database string) (state, status, note strin
 // holding describes the log retention of a paused stream.
 func (x *stream) holding() string {
 	if x.Runway.over() || x.Term != 0 && !x.Joined {
-		return "It has no runway, so it may have to compare all rows"
+		return "No WAL retention is left for it, so it may need a full resync"
 	}
-	return "The log is held until its runway ends, then it has to compare all rows"
+	return "The WAL is retained up to its retention limit, after which a full resync is needed"
 }
 
 // advice returns the action that an operator should take for the stream.
 func (x *stream) advice(p mnode.Pipe, database string) string {
 	switch {
 	case !p.Runs(database) && p.Stopped:
-		return "type " + start(p)
+		return "run " + start(p)
 	case !p.Runs(database):
-		return "type " + start(p, database)
+		return "run " + start(p, database)
 	case x.Failure.Cause == "":
-		return "if it does not catch up, look at the link and at the sink's load"
+		return "if it does not catch up, check the network link and the sink's load"
 	case x.Failure.Cause == replication.Ahead:
 		return adviseClocks
 	case x.Failure.Cause != replication.Refused:
-		return "it goes on by itself once the sink serves. If that has moved, run " + renewal(p, true)
+		return "replication resumes automatically when the sink is available. If the sink's address has changed, run " + renewal(p, true)
 	case x.Failure.Login:
 		return "if the sink was reinstalled, or the account was dropped or changed there, run " + renewal(p, false)
 	}
-	next := "mend that, then type " + start(p, database) + " or wait a minute"
+	next := "fix the cause, then run " + start(p, database) + " or wait a minute"
 	if x.Skip.First != 0 {
 		skip := sql.SkipPipe{Name: p.Name, Vgroup: uint64(x.Group), Index: uint64(x.Skip.First)}
-		return next + ". Only if the sink is to do without these rows: " + skip.String()
+		return next + ". Only if the sink does not need these rows, run " + skip.String()
 	}
 	return next
 }
 
-const adviseClocks = "look at the time service (NTP) of both clusters: of two writes to one row, that of the faster clock wins"
+const adviseClocks = "check time synchronization (NTP) on both clusters: if both write the same row, the cluster whose clock is ahead wins"
 
 // renewal returns the command that gives a pipe new credentials and, if its sink has moved,
 // a new address. ALTER PIPE cannot do that: the password of a dedicated account is not known.

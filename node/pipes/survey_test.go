@@ -43,7 +43,7 @@ func TestWhatOperatorsAreTold(t *testing.T) {
 		{"new", func(_ *mnode.Pipe, x *stream) { x.Status = replication.Status{} }},
 		{"new master", func(_ *mnode.Pipe, x *stream) { x.Sink = 0 }},
 		{"repair", func(_ *mnode.Pipe, x *stream) {
-			x.Repair, x.Percent = replication.Repair{Pass: 1, Why: "first copy"}, 12
+			x.Repair, x.Percent = replication.Repair{Pass: 1, Why: "initial sync"}, 12
 		}},
 		{"sink away", func(_ *mnode.Pipe, x *stream) {
 			x.fails(replication.Silent, "no answer", 0)

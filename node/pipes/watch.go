@@ -71,7 +71,7 @@ func (s survey) findings(now time.Time, before []alarm.Finding) (found []alarm.F
 			x.find(now, p, database, add)
 		}
 		if why := s.progress(p).Users; why != "" {
-			add(alarm.StreamInterrupted, "users do not reach the sink: "+why, "if it is the account, give it IMPORTUSERS 1 at the sink, or run "+renewal(p, false))
+			add(alarm.StreamInterrupted, "users cannot be copied to the sink: "+why, "if the pipe's account is the cause, give it IMPORTUSERS 1 at the sink, or run "+renewal(p, false))
 		}
 	}
 	return found
@@ -82,20 +82,20 @@ func (x *stream) find(now time.Time, p mnode.Pipe, database string, add func(cod
 	case x.Stopped():
 		add(alarm.StreamStopped, fmt.Sprintf("the sink has refused database %s %d times: %s", database, x.Refusals, x.Failure.Text), x.advice(p, database))
 	case x.Failure.Cause != "":
-		add(alarm.StreamInterrupted, fmt.Sprintf("database %s does not reach the sink: %s", database, x.Failure.Text), x.advice(p, database))
+		add(alarm.StreamInterrupted, fmt.Sprintf("database %s cannot be replicated to the sink: %s", database, x.Failure.Text), x.advice(p, database))
 	}
 	switch {
 	case x.Failure.Cause == replication.Ahead:
-		add(alarm.ClockApart, "the sink takes no rows, and says: "+x.Failure.Text, adviseClocks)
+		add(alarm.ClockApart, "the sink is rejecting rows: "+x.Failure.Text, adviseClocks)
 	case x.Skew.Abs() > clocksApart:
-		add(alarm.ClockApart, fmt.Sprintf("the sink's clock showed %s when that of this cluster showed %s",
+		add(alarm.ClockApart, fmt.Sprintf("the sink's clock showed %s when this cluster's clock showed %s",
 			now.Add(x.Skew).UTC().Format(time.RFC3339), now.UTC().Format(time.RFC3339)), adviseClocks)
 	}
 	switch {
 	case x.Runway.over():
-		add(alarm.RunwayLow, "the log of database "+database+" is past its budget (WAL_RETENTION_SIZE), or cut: no row is lost, but all may have to be compared", x.advice(p, database))
+		add(alarm.RunwayLow, "the WAL of database "+database+" exceeds WAL_RETENTION_SIZE or was truncated: no rows are lost, but a full resync may be needed", x.advice(p, database))
 	case x.Runway.low():
-		add(alarm.RunwayLow, "at most 25 % of the budget for the log of database "+database+" is left (WAL_RETENTION_SIZE): beyond it all rows have to be compared",
+		add(alarm.RunwayLow, "at most 25 % of the WAL retention limit (WAL_RETENTION_SIZE) of database "+database+" is left: a full resync is needed if it is exceeded",
 			x.advice(p, database))
 	}
 }

@@ -129,7 +129,7 @@ func (e *Engine) administer(ctx context.Context, s Session, parsed sql.Statement
 
 // hashed runs a statement that may hash a password. An account runs one at a time.
 func (e *Engine) hashed(ctx context.Context, s Session, run func() error) error {
-	leave, err := enter(ctx, e.hashing, s, 1, "changes of accounts")
+	leave, err := enter(ctx, e.hashing, s, 1, "account changes")
 	if err != nil {
 		return err
 	}
@@ -168,7 +168,7 @@ func (e *Engine) dropDnode(ctx context.Context, q *sql.DropDnode) error {
 func (e *Engine) createDatabase(ctx context.Context, s Session, q *sql.CreateDatabase) error {
 	if keep := q.Options.KeepMinutes[2]; keep < 24*60 && !q.Gives("duration") {
 		return &sql.Error{Code: sql.CodeDatabaseOpt, Text: fmt.Sprintf(
-			"Invalid database option: that keeps rows for %d minutes (m is not months); if it is meant, add DURATION 1m", keep)}
+			"Invalid database option: KEEP is only %d minutes (m is minutes, not months); if that is intended, add DURATION 1m", keep)}
 	}
 	all, err := sql.Apply(sql.DefaultOptions(), slices.Concat(e.config.DatabaseDefaults, q.Given))
 	if err != nil {
@@ -240,7 +240,7 @@ func keepMinutes(q *sql.AlterDatabase) int64 {
 
 // describe answers DESCRIBE.
 func (e *Engine) describe(ctx context.Context, s Session, q *sql.Describe) (*Result, error) {
-	leave, err := enter(ctx, e.describing, s, 1, "descriptions of tables")
+	leave, err := enter(ctx, e.describing, s, 1, "table metadata queries")
 	if err != nil {
 		return nil, err
 	}
@@ -275,7 +275,7 @@ func (e *Engine) execEverywhere(ctx context.Context, c mnode.Command) error {
 
 func pipeChange(source sql.PipeSource, sink sql.PipeSink) (mnode.PipeChange, error) {
 	if ca := sink.CA; ca != nil && *ca != "" && !x509.NewCertPool().AppendCertsFromPEM([]byte(*ca)) {
-		return mnode.PipeChange{}, &sql.Error{Code: sql.CodeInvalid, Text: "Invalid parameters: 'sink.ssl.ca' holds no certificate: give the text of the PEM file, not its name"}
+		return mnode.PipeChange{}, &sql.Error{Code: sql.CodeInvalid, Text: "Invalid parameters: 'sink.ssl.ca' contains no certificate: give the contents of the PEM file, not its name"}
 	}
 	return mnode.PipeChange{
 		Databases: source.Databases, Forwarding: source.Forwarding, Users: source.Users,
@@ -305,7 +305,7 @@ func (e *Engine) skip(ctx context.Context, s Session, q *sql.SkipPipe) error {
 		return nil
 	}
 	return &sql.Error{Code: sql.CodeInvalid, Text: fmt.Sprintf(
-		"Invalid parameters: task '%d-%d' of pipe %s has not failed, or skipping would not help: SHOW REPLICATION TASKS says what to type", q.Vgroup, q.Index, p.Name)}
+		"Invalid parameters: task '%d-%d' of pipe %s has not failed, or skipping would not help: see SHOW REPLICATION TASKS for the statement to run", q.Vgroup, q.Index, p.Name)}
 }
 
 // grant runs GRANT. The table must exist; otherwise a mistyped name would grant access to

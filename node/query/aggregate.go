@@ -163,7 +163,7 @@ func (k *compiler) planAggregates(src *source, q *sql.Select) (*aggregatePlan, e
 			return nil, err
 		}
 		if scope.perRow && refName(e) == noName && !isTbname(e) {
-			return nil, unsupported("GROUP BY or PARTITION BY an expression beside aggregates")
+			return nil, unsupported("GROUP BY or PARTITION BY an expression in an aggregate query")
 		}
 		p.keys = append(p.keys, key)
 	}

@@ -88,18 +88,18 @@ func alteration(src *source, q *sql.AlterTable) (vnode.Op, error) {
 	case src.table == nil:
 	case src.stable != nil:
 		all := sql.AlterTable{Table: sql.TableName{Database: q.Table.Database, Name: src.stable.Name}, Stable: true, Alteration: q.Alteration}
-		return nil, wrongTable("%s has the columns and tags of its super table. This changes them for all its tables: %s", src.name, &all)
+		return nil, wrongTable("%s has the columns and tags of its super table. To change them for all its tables, run: %s", src.name, &all)
 	case q.Tag:
-		return nil, wrongTable("%s is no super table, and has no tags", src.name)
+		return nil, wrongTable("%s is not a super table and has no tags", src.name)
 	case q.Stable:
-		return nil, wrongTable("%s is no super table: use ALTER TABLE", src.name)
+		return nil, wrongTable("%s is not a super table: use ALTER TABLE", src.name)
 	}
 	return vnode.Alter{Name: src.name, Alteration: q.Alteration}, nil
 }
 
 func tagSetting(src *source, q *sql.SetTags, m sql.Moment, p sql.Precision) (vnode.Op, error) {
 	if src.table == nil || src.stable == nil {
-		return nil, wrongTable("%s has no values of tags: SET TAG is for a table that is made of a super table", src.name)
+		return nil, wrongTable("%s has no tag values: SET TAG applies only to a child table of a super table", src.name)
 	}
 	values, err := m.TagValues(sql.Using{Table: q.Table, Tags: q.Tags, Values: q.Values}, src.tags(), p)
 	if err != nil {
@@ -171,8 +171,8 @@ func deletion(ctx context.Context, src *source, q *sql.Delete, r *request, p sql
 	}
 	if len(w.rows) > 0 {
 		return vnode.Delete{}, &sql.Error{Code: sql.CodeDeleteWhere, Text: fmt.Sprintf(
-			"DELETE takes one range of time (%s with <, <=, =, >=, > or BETWEEN) and conditions on tags, joined by AND: "+
-				"find the times with SELECT, and delete each range by itself", src.schema.Time.Name)}
+			"DELETE takes one time range (%s with <, <=, =, >=, > or BETWEEN) and conditions on tags, joined by AND: "+
+				"find the timestamps with SELECT, and delete each range separately", src.schema.Time.Name)}
 	}
 	op := vnode.Delete{Table: src.name, Stable: src.table == nil, Shape: src.schema.Shape(), Range: w.span}
 	if !w.anyTable() {
@@ -242,9 +242,9 @@ func checkMeant(e sql.Expr) error {
 	})
 	switch {
 	case user: // the request to a vgroup leader does not include the user
-		return &sql.Error{Code: sql.CodeDeleteWhere, Text: "DELETE does not take CURRENT_USER(): write the name"}
+		return &sql.Error{Code: sql.CodeDeleteWhere, Text: "DELETE does not take CURRENT_USER(): write the user name instead"}
 	case text && !name:
-		return &sql.Error{Code: sql.CodeDeleteWhere, Text: sql.Brief(e) + " names no column or tag: double quotes make a text, write a name bare or in backticks"}
+		return &sql.Error{Code: sql.CodeDeleteWhere, Text: sql.Brief(e) + " names no column or tag: double quotes enclose a string; write a name unquoted or in backticks"}
 	}
 	return nil
 }

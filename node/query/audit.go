@@ -23,8 +23,8 @@ import (
 // The messages of the audit log. See docs/operate/security.md.
 const (
 	msgChanged    = "changed by a client"
-	msgRefused    = "refused for lack of a right"
-	msgSuppressed = "too many refusals: no more of this account are logged within this minute"
+	msgRefused    = "permission denied"
+	msgSuppressed = "too many denied requests: further ones of this account are not logged this minute"
 )
 
 const (
@@ -141,12 +141,12 @@ func (e *Engine) enterAudited(ctx context.Context, g *memory.Gate, s Session, wh
 
 // AdmitPipe waits until a request of a pipe may be unpacked. The caller must call leave when it is done.
 func (e *Engine) AdmitPipe(ctx context.Context, s Session) (leave func(), err error) {
-	return e.enterAudited(ctx, e.deliveries, s, "requests of pipes")
+	return e.enterAudited(ctx, e.deliveries, s, "pipe requests")
 }
 
 // AdmitList is AdmitPipe for a list of users or databases, which can decode to 50 times its length.
 func (e *Engine) AdmitList(ctx context.Context, s Session) (leave func(), err error) {
-	return e.enterAudited(ctx, e.lists, s, "lists of users or databases")
+	return e.enterAudited(ctx, e.lists, s, "transfers of user or database lists")
 }
 
 // changed logs a change of some objects. If it is idempotent, it is left out when the client

@@ -52,7 +52,7 @@ func TestAudit(t *testing.T) {
 			want      string // in the line; empty: no line
 		}{
 			{"CREATE USER ann PASS 'a secret'", nil, `msg="changed by a client" user=joe from=10.0.0.7 statement="CREATE USER ann PASS '********'"`},
-			{"DROP DATABASE plant", errDenied, `msg="refused for lack of a right" user=joe from=10.0.0.7`},
+			{"DROP DATABASE plant", errDenied, `msg="permission denied" user=joe from=10.0.0.7`},
 			{"DROP DATABASE plant", errDenied, ""},
 			{"DROP DATABASE ship", errDenied, "DROP DATABASE ship"},
 			{"SELECT 1 FROM a", errDenied, "SELECT FROM plant.a"},

@@ -129,7 +129,7 @@ func CheckOptions(o mnode.Options) error {
 			return nil
 		}
 	}
-	return &sql.Error{Code: sql.CodeDatabaseOpt, Text: "Invalid database option: CREATE DATABASE cannot give these options"}
+	return &sql.Error{Code: sql.CodeDatabaseOpt, Text: "Invalid database option: CREATE DATABASE cannot set these options"}
 }
 
 // Backup writes vgroup g to the writer, omitting the days in known. The backup includes all
@@ -152,7 +152,7 @@ func (e *Engine) Backup(ctx context.Context, s Session, g id.Group, known backup
 		return err
 	}
 	defer leave()
-	e.log.Info("backup of a vgroup begins", "group", g, "database", db.Name, "user", s.User, "from", s.Address)
+	e.log.Info("vgroup backup started", "group", g, "database", db.Name, "user", s.User, "from", s.Address)
 	if replica, ok := e.filledReplica(g); !ok {
 		err = e.relay(ctx, g, known, to)
 	} else if err = e.catchUp(ctx, replica); err == nil {
@@ -160,7 +160,7 @@ func (e *Engine) Backup(ctx context.Context, s Session, g id.Group, known backup
 		err = replica.Export(ctx, x.write)
 	}
 	if err != nil { // the client cannot receive the error once the response has begun
-		e.log.Warn("backup of a vgroup is given up", "group", g, "database", db.Name, "err", err)
+		e.log.Warn("vgroup backup aborted", "group", g, "database", db.Name, "err", err)
 	}
 	return err
 }
@@ -172,7 +172,7 @@ func (e *Engine) databaseOf(g id.Group) (mnode.Database, error) {
 			return db, nil
 		}
 	}
-	return mnode.Database{}, noShard(fmt.Sprintf("vgroup %d is of no database: it was dropped, or the database has new vgroups", g))
+	return mnode.Database{}, noShard(fmt.Sprintf("vgroup %d belongs to no database: it was dropped, or the database has new vgroups", g))
 }
 
 // noShard returns a "Vgroup does not exist" error. Another host may be able to serve the request.
@@ -201,13 +201,13 @@ func (e *Engine) catchUp(ctx context.Context, v *vnode.Vnode) error {
 	return nil
 }
 
-var errBehind = noShard("the replica of this host is behind, ask another one")
+var errBehind = noShard("the replica on this host is behind; try another host")
 
 // newestHere returns the latest HLC timestamp of g in part.affected. This host must lead g.
 func (e *Engine) newestHere(ctx context.Context, g id.Group, _ []byte) (*part, error) {
 	v, ok := e.cluster.Vnode(g)
 	if !ok {
-		return nil, noShard("no replica here")
+		return nil, noShard("this host has no replica")
 	}
 	if err := v.Read(ctx); err != nil {
 		return nil, err
@@ -289,10 +289,10 @@ func (e *Engine) Summary(ctx context.Context, s Session, r SummaryRequest) (page
 	ctx, cancel := context.WithTimeoutCause(ctx, e.config.MaxWait, outcome.ErrWaited)
 	defer cancel()
 	need := sql.Need{Right: sql.RightRead, On: sql.TableName{Database: r.Database}}
-	if err := e.Allow(ctx, s, named("summary of "+r.Database), need); err != nil {
+	if err := e.Allow(ctx, s, named("checksum of "+r.Database), need); err != nil {
 		return page, err
 	}
-	leave, err := enter(ctx, e.transfers, s, 1, "backups and summaries")
+	leave, err := enter(ctx, e.transfers, s, 1, "backups and checksum requests")
 	if err != nil {
 		return page, err
 	}
@@ -304,7 +304,7 @@ func (e *Engine) Summary(ctx context.Context, s Session, r SummaryRequest) (page
 	r.From.Group = cmp.Or(r.From.Group, db.Groups[0])
 	place := slices.Index(db.Groups, r.From.Group)
 	if place < 0 {
-		return page, noShard(fmt.Sprintf("database %s has got new vgroups during its summary: ask for it again", db.Name))
+		return page, noShard(fmt.Sprintf("the vgroups of database %s changed while its checksum was computed: request it again", db.Name))
 	}
 	body, err := json.Marshal(r)
 	if err == nil {
@@ -314,7 +314,7 @@ func (e *Engine) Summary(ctx context.Context, s Session, r SummaryRequest) (page
 		return page, err
 	}
 	if err := json.Unmarshal(body, &page); err != nil {
-		return page, fmt.Errorf("read the summary of vgroup %d: %w", r.From.Group, err)
+		return page, fmt.Errorf("read the checksum of vgroup %d: %w", r.From.Group, err)
 	}
 	if page.Next.Cursor.End {
 		if page.Next = (SummaryPlace{}); place+1 < len(db.Groups) {

@@ -94,7 +94,7 @@ func (k *compiler) alike(e sql.Expr, x operand, other sql.Type) (operand, error)
 	case !isText || other.Storage() == sql.StoreBytes || other == sql.TypeNull:
 		return x, nil
 	case !x.fixed:
-		return operand{}, wrongType(e, "text is compared with "+other.String())
+		return operand{}, wrongType(e, "cannot compare text with "+other.String())
 	}
 	v := k.value(x)
 	if v.IsNull() {
@@ -285,10 +285,10 @@ const maxRereadBytes = 256
 func likeness(e *sql.Binary, x, y operand) (operand, error) {
 	for _, o := range []operand{x, y} {
 		if t := o.column.Type; t != sql.TypeVarchar && t != sql.TypeNChar && t != sql.TypeNull {
-			return operand{}, &sql.Error{Code: sql.CodeOperand, Text: "Invalid operation: " + sql.Brief(e) + ": LIKE is for text, not for " + t.String()}
+			return operand{}, &sql.Error{Code: sql.CodeOperand, Text: "Invalid operation: " + sql.Brief(e) + ": LIKE requires text, not " + t.String()}
 		}
 		if o.fixed && o.column.Length > maxRereadBytes {
-			return operand{}, &sql.Error{Code: sql.CodeOperand, Text: fmt.Sprintf("Invalid operation: a constant of LIKE has %d bytes, at most %d", o.column.Length, maxRereadBytes)}
+			return operand{}, &sql.Error{Code: sql.CodeOperand, Text: fmt.Sprintf("Invalid operation: a LIKE constant has %d bytes, at most %d", o.column.Length, maxRereadBytes)}
 		}
 	}
 	return boolean(func(c *cursor) (bool, bool) {

@@ -111,7 +111,7 @@ func (e *Engine) defineHere(ctx context.Context, g id.Group, body []byte) (*part
 // decodeOrder decodes an order and parses its statement, if it has one.
 func decodeOrder(body []byte) (o mnode.Order, parsed sql.Statement, err error) {
 	if err := json.Unmarshal(body, &o); err != nil {
-		return o, nil, fmt.Errorf("read order of the mnode: %w", err)
+		return o, nil, fmt.Errorf("decode request from the mnode: %w", err)
 	}
 	if len(o.Unite) == 0 && len(o.Align) == 0 {
 		parsed, err = sql.Parse(string(o.Text))

@@ -155,7 +155,7 @@ func (e *Engine) Run(ctx context.Context, s Session, statement []byte) (*Result,
 	}
 	err = e.routed(waiting, func() error { return e.Allow(waiting, s, parsed, parsed.Needs()...) })
 	if err == nil && isAudited(parsed) && !e.userOf(s).Super {
-		leave, err := enter(waiting, e.changing, s, 1, "changes of schemas or deletions")
+		leave, err := enter(waiting, e.changing, s, 1, "schema changes or deletions")
 		if err != nil {
 			return nil, err
 		}

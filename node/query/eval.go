@@ -197,7 +197,7 @@ func (k *compiler) binary(e *sql.Binary) (operand, error) {
 		return likeness(e, x, y)
 	case sql.OpAdd, sql.OpSub, sql.OpMul, sql.OpDiv, sql.OpMod:
 		if x.column.Type.Storage() == sql.StoreBytes || y.column.Type.Storage() == sql.StoreBytes {
-			return operand{}, wrongType(e, "text is no number")
+			return operand{}, wrongType(e, "arithmetic requires numbers, not text")
 		}
 		return arithmetic(operators[e.Op], x, y), nil
 	}
@@ -318,7 +318,7 @@ func noFunction(name string) error {
 // jsonKey compiles x->y and x CONTAINS y. x->y is NULL if the key is missing or null.
 func jsonKey(e *sql.Binary, x, y operand) (operand, error) {
 	if x.column.Type != sql.TypeJSON || y.column.Type != sql.TypeVarchar {
-		return operand{}, wrongType(e, e.Op.String()+" takes a JSON tag and a text")
+		return operand{}, wrongType(e, e.Op.String()+" takes a JSON tag and a string")
 	}
 	member := func(c *cursor) string {
 		var object map[string]json.RawMessage

@@ -104,12 +104,12 @@ func TestExpressionsThatCannotBe(t *testing.T) {
 	for expr, want := range map[string]string{
 		"nosuch":         "Invalid column name",
 		"sqrt(4)":        "not supported in this version",
-		"'a' + 1":        "text is no number",
+		"'a' + 1":        "arithmetic requires numbers, not text",
 		"1 = 'x'":        "not a number",
 		"SUM(1)":         "not supported in this version",
 		"foo(1)":         "does not exist: foo()",
-		"1 LIKE 'a'":     "not for BIGINT",
-		"'a' LIKE 1":     "not for BIGINT",
+		"1 LIKE 'a'":     "LIKE requires text, not BIGINT",
+		"'a' LIKE 1":     "LIKE requires text, not BIGINT",
 		"NOW() = 'when'": "is not a time",
 	} {
 		if got, err := evaluate(t, expr); err == nil || !strings.Contains(err.Error(), want) {
@@ -198,7 +198,7 @@ func TestWindows(t *testing.T) {
 
 func TestPartialErrorNamesTables(t *testing.T) {
 	err := error(&PartialError{Tables: []string{"t1", "t2"}, Rows: 5, Err: context.DeadlineExceeded})
-	if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "5 rows are stored, those of t1, t2") {
+	if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "5 rows of this statement were stored, in t1, t2") {
 		t.Errorf("got %v", err)
 	}
 }

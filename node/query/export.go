@@ -153,7 +153,7 @@ type relayed struct {
 	last []byte     // previous chunk, kept for retries
 }
 
-var errRelay = &sql.Error{Code: outcome.Uncoded, Text: "the master of the group has changed, or has waited too long: this part of the backup begins anew"}
+var errRelay = &sql.Error{Code: outcome.Uncoded, Text: "the master of the vgroup changed or timed out: the backup of this vgroup must start again"}
 
 // relay copies the backup of g from its leader to the writer.
 func (e *Engine) relay(ctx context.Context, g id.Group, known backup.Known, to io.Writer) error {

@@ -143,7 +143,7 @@ func (e *Engine) Handlers() map[string]host.Handler {
 // maxAnswer bounds a handler's response, leaving 1 KiB of the message for the forwarding layer.
 const maxAnswer = peer.MaxBody - 1<<10
 
-var errAnswerTooLarge = &sql.Error{Code: sql.CodeInvalid, Text: "Invalid parameters: the answer of one vgroup exceeds 32 MiB: " +
+var errAnswerTooLarge = &sql.Error{Code: sql.CodeInvalid, Text: "Invalid parameters: the result of one vgroup exceeds 32 MiB: " +
 	"narrow the statement with LIKE or WHERE, or split the database with ALTER DATABASE ... VGROUPS"}
 
 // answering adapts run to a host.Handler. It encodes the part, replaces an oversized aggregate
@@ -269,7 +269,7 @@ func partly(r *request, answers []*part, err error) error {
 // that is, if part of the statement has taken effect. It returns other errors unchanged.
 func inPart(done bool, err error) error {
 	if o := outcome.Of(err); err != nil && done && (o == outcome.Elsewhere || o == outcome.Later) {
-		return fmt.Errorf("%w: done in part only: %w", consensus.ErrUnknownOutcome, err)
+		return fmt.Errorf("%w: only partly executed: %w", consensus.ErrUnknownOutcome, err)
 	}
 	return err
 }

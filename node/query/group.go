@@ -100,9 +100,9 @@ func (s *groupScope) ref(r *sql.Ref) (operand, error) {
 		}
 	}
 	if len(s.calls) == 1 && picksRow(s.calls[0]) {
-		return operand{}, unsupported("column " + r.Name + " of the row that " + sql.Brief(s.calls[0]) + " is from")
+		return operand{}, unsupported("column " + r.Name + " of the row selected by " + sql.Brief(s.calls[0]))
 	}
-	return operand{}, &sql.Error{Code: sql.CodeNotGrouped, Text: "Not a single-group group function: " + r.Name + " stands beside aggregates and is neither one nor grouped by"}
+	return operand{}, &sql.Error{Code: sql.CodeNotGrouped, Text: "Not a single-group group function: " + r.Name + " must be used in an aggregate or appear in GROUP BY or PARTITION BY"}
 }
 
 // jsonMember resolves tag->'key' if the query groups by that expression.
@@ -356,7 +356,7 @@ func (k *compiler) zoneShift(ts int64) int64 {
 
 func (k *compiler) monthWindows(months, offset int64) (func(int64) (int64, int64), error) {
 	if months <= 0 {
-		return nil, &sql.Error{Code: sql.CodeOutOfRange, Text: "Value out of range: INTERVAL of no months"}
+		return nil, &sql.Error{Code: sql.CodeOutOfRange, Text: "Value out of range: INTERVAL must be at least one month"}
 	}
 	start := func(month int64) int64 {
 		return k.precision.Of(sql.FirstInstant(time.Date(1970, time.Month(1+month), 1, 0, 0, 0, 0, time.UTC), k.moment.Zone)) + offset

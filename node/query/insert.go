@@ -94,7 +94,7 @@ func (e *Engine) readTable(ctx context.Context, s Session, q *sql.Insert, m sql.
 	t.To = t.Rows.Len()
 	if u := target.Using; u != nil {
 		if u.Table.Database != "" && u.Table.Database != to.db.Name {
-			return &sql.Error{Code: sql.CodeInvalid, Text: "Invalid parameters: " + u.Table.String() + " is in another database than " + target.Table.String()}
+			return &sql.Error{Code: sql.CodeInvalid, Text: "Invalid parameters: " + u.Table.String() + " is not in the same database as " + target.Table.String()}
 		}
 		first := len(work.tags)
 		if work.tags, err = m.AppendTagValues(work.tags, u, p.shape.tags, to.precision); err != nil {
@@ -194,7 +194,7 @@ func (p *PartialError) Stored() string {
 	if len(names) > maxNamed {
 		names, more = names[:maxNamed], fmt.Sprintf(" and %d more", len(p.Tables)-maxNamed)
 	}
-	return fmt.Sprintf("of this statement %d rows are stored, those of %s%s", p.Rows, strings.Join(names, ", "), more)
+	return fmt.Sprintf("%d rows of this statement were stored, in %s%s", p.Rows, strings.Join(names, ", "), more)
 }
 
 func (p *PartialError) Unwrap() error { return p.Err }

@@ -142,7 +142,7 @@ func (l *listing) plan(columns []sql.Column) error {
 		return nil
 	}
 	if !plain || aggregates(q) {
-		return unsupported("grouping in information_schema, or another aggregate than one COUNT(*),")
+		return unsupported("grouping in information_schema, or any aggregate other than a single COUNT(*),")
 	}
 	items := expanded(q.Items, columns)
 	out, order, err := l.outputs(items, q.OrderBy)

@@ -15,7 +15,7 @@ import (
 )
 
 // errAltered reports that a super table was altered while a query was running.
-var errAltered = &sql.Error{Code: sql.CodeInvalid, Text: "the table was altered while the query ran, repeat it"}
+var errAltered = &sql.Error{Code: sql.CodeInvalid, Text: "the table was altered while the query ran; retry the query"}
 
 // distinct removes duplicate rows, keeping the first of each.
 func distinct(p *part) { distinctFrom(p, make(map[string]bool, p.rows)) }

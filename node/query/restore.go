@@ -233,14 +233,14 @@ func alteredSince(v *vnode.Vnode, database string, tables []backup.Table, err er
 	if !slices.ContainsFunc(misfits, func(misfit error) bool { return errors.Is(err, misfit) }) {
 		return err
 	}
-	err = fmt.Errorf("%w: the table was altered since the backup; --as puts the backup beside it under another name", err)
+	err = fmt.Errorf("%w: the table was altered since the backup; use --as to restore the backup under another name", err)
 	for i := range tables {
 		t := &tables[i]
 		name := sql.TableName{Database: database, Name: cmp.Or(t.Stable, t.Name)}
 		if src, _ := sourceOf(v, &sql.Source{Table: name}); src != nil {
 			today := backup.Stable{Columns: src.schema.All(), Tags: src.tags()}
 			if steps := today.Unite(backup.Stable{Columns: t.Columns(), Tags: t.Tags}); len(steps) > 0 {
-				return fmt.Errorf("%w. Or make it fit, and restore again: RENAME back what was renamed, else %s", err, &sql.AlterTable{Table: name, Alteration: steps[0]})
+				return fmt.Errorf("%w. Or make the schema match and restore again: undo any RENAME, otherwise run %s", err, &sql.AlterTable{Table: name, Alteration: steps[0]})
 			}
 		}
 	}

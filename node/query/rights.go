@@ -175,14 +175,14 @@ func (e *Engine) mayTouch(ctx context.Context, s Session, u *mnode.User, n sql.N
 // denied returns a permission error that names the user, the missing right and how to grant it.
 func denied(s Session, what fmt.Stringer, n sql.Need) error {
 	on := sql.Scope{Database: inDatabase(s, n.On), Table: n.On.Name}
-	lacks := "is no super user, and that takes one"
+	lacks := "is not a super user, which this requires"
 	switch n.Right {
 	case sql.RightCreateDB:
 		lacks = fmt.Sprintf("may not create databases (ALTER USER %s CREATEDB 1)", s.User)
 	case sql.RightImportUsers:
 		lacks = fmt.Sprintf("may not import users (ALTER USER %s IMPORTUSERS 1)", s.User)
 	case sql.RightSysinfo:
-		lacks = "may not see the state of the cluster: that takes SYSINFO 1 and a grant on anything"
+		lacks = "may not see the state of the cluster, which requires SYSINFO 1 and at least one grant"
 	case sql.RightRead, sql.RightSee, sql.RightReadAll:
 		lacks = fmt.Sprintf("has no READ on %s (GRANT READ ON %s TO %s)", on, on, s.User)
 	case sql.RightReplicate:

@@ -18,7 +18,7 @@ func (e *Engine) query(ctx context.Context, s Session, q *sql.Select, m sql.Mome
 		return r, inTime(ctx, err)
 	}
 	if q.From.Query != nil {
-		return nil, unsupported("a query in FROM")
+		return nil, unsupported("a subquery in FROM")
 	}
 	name := inDatabase(s, q.From.Table)
 	if q.Tags && aggregates(q) {
@@ -264,7 +264,7 @@ func (s *rowScope) call(c *sql.Call) (operand, bool, error) {
 		return o, true, err
 	}
 	if isAggregate(c) {
-		return operand{}, false, &sql.Error{Code: sql.CodeAggregateHere, Text: "Illegal use of an aggregate: " + sql.Brief(c) + " can't stand here"}
+		return operand{}, false, &sql.Error{Code: sql.CodeAggregateHere, Text: "Illegal use of an aggregate: " + sql.Brief(c) + " is not allowed here"}
 	}
 	return operand{}, false, nil
 }

@@ -246,7 +246,7 @@ func (e *Engine) showPart(ctx context.Context, v *vnode.Vnode, q *sql.Show, shar
 
 // showTable runs a SHOW about one table in that table's vgroup.
 func (e *Engine) showTable(ctx context.Context, s Session, q *sql.Show) (*Result, error) {
-	leave, err := enter(ctx, e.describing, s, 1, "descriptions of tables")
+	leave, err := enter(ctx, e.describing, s, 1, "table metadata queries")
 	if err != nil {
 		return nil, err
 	}
@@ -270,7 +270,7 @@ func showTablePart(v *vnode.Vnode, q *sql.Show) (*part, error) {
 	case err != nil:
 		return nil, err
 	case q.Kind == sql.ShowCreateStable && src.table != nil:
-		return nil, wrongTable("%s is no super table: use SHOW CREATE TABLE", src.name)
+		return nil, wrongTable("%s is not a super table: use SHOW CREATE TABLE", src.name)
 	case q.Kind != sql.ShowTags:
 		statement := creation(src)
 		t = newTable(varchar("Table", vnode.MaxNameBytes), varchar("Create Table", len(statement)))
@@ -325,7 +325,7 @@ func tagText(v sql.Value) string {
 // checkTags rejects a SELECT TAGS that refers to columns or timestamps.
 func (p *rowPlan) checkTags() error {
 	if p.scope.perRow || len(p.scope.columns)+len(p.where.rows) > 0 || p.where.span != (vnode.Range{From: math.MinInt64, To: math.MaxInt64}) {
-		return wrongTable("SELECT TAGS takes tags and tbname only: for columns, leave TAGS out")
+		return wrongTable("SELECT TAGS takes tags and tbname only: to select columns, omit TAGS")
 	}
 	return nil
 }

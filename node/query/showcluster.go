@@ -230,7 +230,7 @@ func inForce(list []conf.Variable, s mnode.Switch) []conf.Variable {
 		return list
 	}
 	list = slices.Clone(list)
-	list[i].Value, list[i].Info = "0", "set by ALTER CLUSTER BALANCE; this host's configuration says "+list[i].Value
+	list[i].Value, list[i].Info = "0", "set by ALTER CLUSTER BALANCE; the value in this host's configuration is "+list[i].Value
 	if s == mnode.BalanceOn {
 		list[i].Value = "1"
 	}

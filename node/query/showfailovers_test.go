@@ -36,7 +36,7 @@ func TestFailoverColumns(t *testing.T) {
 		{"killed", killed, map[string]string{
 			"time": "1700000009000", "from_dnode": "1", "to_dnode": "5", "cause": "'killed'", "vgId": "3", "groups": "2",
 			"last_contact": "1700000008300", "detection_ms": "600", "vote_ms": "70", "first_write_ms": "800", "mode": "'async'",
-			"info": "'the process of dnode 1 ended without a word'",
+			"info": "'the process of dnode 1 exited unexpectedly'",
 		}},
 		{"a hung disk counts from its last word", hung, map[string]string{
 			"last_contact": "1700000007800", "detection_ms": "1100", "vote_ms": "70", "first_write_ms": "1300",

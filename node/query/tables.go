@@ -387,7 +387,7 @@ func siblings(db mnode.Database, g id.Group) ([]id.Group, error) {
 	if groups := db.Siblings(g); groups != nil {
 		return groups, nil
 	}
-	return nil, fmt.Errorf("%w: vgroup %d is not known to be of database %s", outcome.ErrNotRun, g, db.Name)
+	return nil, fmt.Errorf("%w: vgroup %d does not belong to database %s in this host's metadata", outcome.ErrNotRun, g, db.Name)
 }
 
 // handOver sends the operations that a superseded vgroup has not executed to its successors.

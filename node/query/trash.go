@@ -54,7 +54,7 @@ func matchesDropped(u sql.Untrash, name string, dropped int64) bool {
 func ambiguousError(u sql.Untrash, list string, n int, last int64) error {
 	u.ID = last
 	return &sql.Error{Code: sql.CodeInvalid, Text: fmt.Sprintf(
-		"Invalid parameters: %d of that name were dropped; SHOW DROPPED %s lists their ids. For the last one: %s", n, list, &u)}
+		"Invalid parameters: %d dropped objects have that name; SHOW DROPPED %s lists their ids. For the most recent one, run: %s", n, list, &u)}
 }
 
 func (e *Engine) untrash(ctx context.Context, s Session, u sql.Untrash) error {
@@ -74,7 +74,7 @@ func (e *Engine) untrash(ctx context.Context, s Session, u sql.Untrash) error {
 		return err
 	}
 	if err := e.releaseGrants(ctx, db, u); err != nil && !u.Purge { // after PURGE they can never be restored
-		return unfinished(err, "the table is back, but its grants may be missing: check SHOW GRANTS")
+		return unfinished(err, "the table was restored, but its grants may be missing: check SHOW GRANTS")
 	}
 	return nil
 }
@@ -138,7 +138,7 @@ func (e *Engine) untrashDatabase(ctx context.Context, u sql.Untrash) error {
 // 20 µs each. Only one vgroup checks it: names are hashed, so the others have about as many.
 const maxDisplaced = 1000
 
-var errNamesInUse = fmt.Errorf("%w: other tables have the names of more than 1,000 children of this super table. "+
+var errNamesInUse = fmt.Errorf("%w: the names of more than 1,000 child tables of this super table are in use by other tables. "+
 	"DROP those tables or their super table, which keeps them in the trash, and then repeat the UNDROP", vnode.ErrTableExists)
 
 // untrashPart runs the statement in the group that the name hashes to. The answer has the id in

@@ -118,8 +118,8 @@ func TestUndropAsCopiesInBatches(t *testing.T) {
 
 func TestInterruptedUndropAsSaysSo(t *testing.T) {
 	for want, interrupt := range map[string]func(*trashGateway){
-		"no such dropped table": func(g *trashGateway) { g.all(t, "PURGE TABLE large") },
-		"not exist":             func(g *trashGateway) { g.all(t, "DROP TABLE back") },
+		"not in the trash": func(g *trashGateway) { g.all(t, "PURGE TABLE large") },
+		"not exist":        func(g *trashGateway) { g.all(t, "DROP TABLE back") },
 		"nearly full": func(g *trashGateway) {
 			g.overview.Dnodes = make([]host.DnodeRow, 1)
 			g.overview.Dnodes[0].ID, g.overview.Dnodes[0].Findings = 1, []alarm.Finding{{Code: alarm.DiskNearlyFull}}

@@ -58,7 +58,7 @@ type place struct {
 	given uint64 // number of rows returned so far
 }
 
-var errPart = errors.New("answer of another host is damaged or from a newer version")
+var errPart = errors.New("response from another host is damaged or from a newer version")
 
 func (p *part) encode() []byte {
 	b := make([]byte, 0, 64+p.bytes())
@@ -250,7 +250,7 @@ func (r *reader) texts(v *sql.Values, rows int) {
 	for i := range v.Ends {
 		v.Ends[i] = binary.LittleEndian.Uint32(b[4*i:])
 		if v.Ends[i] < last {
-			r.fail("texts overlap")
+			r.fail("string offsets overlap")
 			return
 		}
 		last = v.Ends[i]

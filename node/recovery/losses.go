@@ -129,7 +129,7 @@ func withElsewhere(list []Loss, v *mnode.View, self id.UUID) []Loss {
 		}
 		list[i].Absent, list[i].Unfinished = !mine || m.Leaving, m.Joining
 		if db.Split.Filling() {
-			list[i].Counted, list[i].Why = false, "it was getting more vgroups; if those took over unknown to this host, all that was written since"
+			list[i].Counted, list[i].Why = false, "it was being split; if the new vgroups took over without this host, all writes since then"
 		}
 	}
 	return list
@@ -138,7 +138,7 @@ func withElsewhere(list []Loss, v *mnode.View, self id.UUID) []Loss {
 // count computes the loss from the arbitrator's log positions. While the arbitrator's replica is
 // being replaced there are two. Neither is ahead of the real log, so count takes the maximum.
 func (l *Loss) count(g consensus.Remains, positions map[witness]peer.Message) {
-	l.Why = "the arbitrator has no part in it"
+	l.Why = "the arbitrator is not a member of this group"
 	for _, w := range g.Members {
 		if !w.Witness {
 			continue
@@ -148,9 +148,9 @@ func (l *Loss) count(g consensus.Remains, positions map[witness]peer.Message) {
 			least, most := g.Missing(wal.Position{Index: m.Index, Term: m.Term})
 			l.Counted, l.Least, l.Most = true, max(l.Least, least), max(l.Most, most)
 		case told:
-			l.Why = "the arbitrator refuses: " + m.Refusal.String()
+			l.Why = "the arbitrator refused the request: " + m.Refusal.String()
 		default:
-			l.Why = "the arbitrator does not answer"
+			l.Why = "the arbitrator is unreachable"
 		}
 	}
 }

@@ -15,7 +15,7 @@ import (
 
 // ErrOutlived means that other hosts may have continued without this one. Recovering this host
 // too would create two leaders.
-var ErrOutlived = errors.New("others went on without this host")
+var ErrOutlived = errors.New("other hosts continued without this host")
 
 // arbitrator is an arbitrator whose permission the recovery needs.
 type arbitrator struct {
@@ -145,7 +145,7 @@ func (r *StoppedHost) askPermission(ctx context.Context, a arbitrator, othersLos
 			}
 		case <-patience.C:
 			if r.heard[a.uuid] {
-				return fmt.Errorf("the arbitrator at %s lives and does not say whether this host may go on alone%s: if its program is older than this one, upgrade it; else look at its log", a.addr, r.fault(a.uuid))
+				return fmt.Errorf("the arbitrator at %s is running but did not respond to the recovery request%s: if it runs an older version than this program, upgrade it; otherwise check its log", a.addr, r.fault(a.uuid))
 			}
 			return fmt.Errorf("%w at %s%s", ErrNoArbitrator, a.addr, r.fault(a.uuid))
 		case <-ctx.Done():
@@ -169,19 +169,19 @@ func (r *StoppedHost) verdict(a arbitrator, m peer.Message) error {
 	s := m.Survivor
 	other := fmt.Sprintf("dnode %d", s.Dnode)
 	if s.Dnode == r.Dnode() {
-		other += fmt.Sprintf(" with another data directory (%s)", s.Directory.Short())
+		other += fmt.Sprintf(" with a different data directory (%s)", s.Directory.Short())
 	}
 	switch s.Permission {
 	case peer.Permitted:
 		r.over = r.over || !s.Directory.IsZero()
 		return nil
 	case peer.OtherLives:
-		return fmt.Errorf("%s is connected to the arbitrator at %s: it is not lost; start this host, and see tnode status (if it lost its power just now, ask again in half a minute)", other, a.addr)
+		return fmt.Errorf("%s is connected to the arbitrator at %s: it is not lost; start this host, and run tnode status (if the other host has just lost power, try again in half a minute)", other, a.addr)
 	case peer.OtherWentOn:
-		return fmt.Errorf("%w: tnode recover let %s go on alone on %s, says the arbitrator at %s",
+		return fmt.Errorf("%w: tnode recover allowed %s to continue alone on %s, according to the arbitrator at %s",
 			ErrOutlived, other, time.Unix(int64(s.At), 0).UTC().Format(time.RFC3339), a.addr)
 	case peer.LeftBehind:
-		return fmt.Errorf("%w: the arbitrator at %s has no vote any more that this host's log gives it in group %d, so the members may be others now", ErrOutlived, a.addr, m.Group)
+		return fmt.Errorf("%w: the arbitrator at %s no longer has the vote in group %d that this host's WAL lists, so the membership may have changed", ErrOutlived, a.addr, m.Group)
 	}
-	return fmt.Errorf("the arbitrator at %s gives an answer that this program does not know (%d): upgrade it", a.addr, s.Permission)
+	return fmt.Errorf("the arbitrator at %s sent an unknown response (%d): upgrade this program", a.addr, s.Permission)
 }

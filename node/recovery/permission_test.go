@@ -88,7 +88,7 @@ func TestLeaveOfEveryArbitrator(t *testing.T) {
 		says string // ... and its words; both empty: there is permission
 	}{
 		"both agree":                       {list: []arbitrator{newArbitrator(t, w1, yes), newArbitrator(t, w2, yes)}},
-		"the second one refuses":           {[]arbitrator{newArbitrator(t, w1, yes), newArbitrator(t, w2, &peer.Survivor{Permission: peer.OtherWentOn, Dnode: 2})}, true, ErrOutlived, "dnode 2 go on alone"},
+		"the second one refuses":           {[]arbitrator{newArbitrator(t, w1, yes), newArbitrator(t, w2, &peer.Survivor{Permission: peer.OtherWentOn, Dnode: 2})}, true, ErrOutlived, "dnode 2 to continue alone"},
 		"one is lost, one refuses":         {[]arbitrator{gone, newArbitrator(t, w2, &peer.Survivor{Permission: peer.OtherLives, Dnode: 2})}, true, nil, "dnode 2 is connected"},
 		"one is lost, one agrees":          {list: []arbitrator{gone, newArbitrator(t, w2, yes)}, lost: true},
 		"one does not answer":              {[]arbitrator{gone, newArbitrator(t, w2, yes)}, false, ErrNoArbitrator, ""},

@@ -64,7 +64,7 @@ type frame struct {
 
 // ErrNoArbitrator means that an arbitrator did not answer, so it could still vote for an
 // abandoned host.
-var ErrNoArbitrator = errors.New("the arbitrator does not answer")
+var ErrNoArbitrator = errors.New("the arbitrator is unreachable")
 
 // Open locks and reads the data directory of a stopped host. enrol is the key in the enrolKey file.
 func Open(config conf.Config, enrol peer.Secret, log *slog.Logger) (r *StoppedHost, err error) {
@@ -91,7 +91,7 @@ func Open(config conf.Config, enrol peer.Secret, log *slog.Logger) (r *StoppedHo
 		return r, err
 	}
 	if r.log, err = wal.Open(files, wal.OptionsFor(config.DataDir)); err != nil {
-		return r, fmt.Errorf("open log: %w", err)
+		return r, fmt.Errorf("open WAL: %w", err)
 	}
 	if err = r.record.Begin(r.log.StartSequence()); err != nil {
 		return r, err
@@ -119,7 +119,7 @@ func (r *StoppedHost) Close() error {
 func (r *StoppedHost) readView() (*mnode.View, error) {
 	g, ok := r.remains(id.Mnode)
 	if !ok {
-		return nil, errors.New("this host holds no replica of the metadata, so it can't go on alone")
+		return nil, errors.New("this host has no replica of the metadata, so it cannot continue alone")
 	}
 	m, err := mnode.Open(filepath.Join(r.config.DataDir, "mnode"), g.Checkpoint)
 	if err != nil {
@@ -185,7 +185,7 @@ func (r *StoppedHost) Connect(ctx context.Context) (done <-chan struct{}, err er
 	r.net.SetPeers(peers)
 	l, err := net.Listen("tcp", r.config.Listen(r.config.ServerPort))
 	if err != nil {
-		return nil, fmt.Errorf("take this host's port (is tnode still running?): %w", err)
+		return nil, fmt.Errorf("listen on this host's port (is tnode still running?): %w", err)
 	}
 	ended := make(chan struct{})
 	var running sync.WaitGroup
@@ -197,7 +197,7 @@ func (r *StoppedHost) Connect(ctx context.Context) (done <-chan struct{}, err er
 	}()
 	for _, d := range r.Lost() {
 		if r.answers(ctx, d) {
-			return ended, fmt.Errorf("dnode %d answers at %s: it is not lost; start this host, and see tnode status", d.ID, d.EndPoint)
+			return ended, fmt.Errorf("dnode %d is reachable at %s: it is not lost; start this host, and run tnode status", d.ID, d.EndPoint)
 		}
 	}
 	return ended, nil
@@ -257,7 +257,7 @@ func (r *StoppedHost) rewriteLog(plan host.Recovery) error {
 		g, ok := r.remains(n.Group)
 		switch {
 		case !ok:
-			return fmt.Errorf("the log has lost the replica of group %d: it can't go on", n.Group)
+			return fmt.Errorf("cannot recover group %d: its replica is missing from the WAL", n.Group)
 		case g.Replica == n.To:
 			continue // the interrupted run has already rewritten it
 		case n.Group == id.Mnode:
@@ -274,7 +274,7 @@ func (r *StoppedHost) rewriteLog(plan host.Recovery) error {
 		err = r.log.Sync()
 	}
 	if err != nil {
-		return fmt.Errorf("rewrite the log: %w", err)
+		return fmt.Errorf("rewrite the WAL: %w", err)
 	}
 	return nil
 }

@@ -146,7 +146,7 @@ func (s *shipping) run(ctx context.Context) {
 		}
 		if said != err.Error() {
 			said = err.Error()
-			s.log.Warn("shipping to new vgroups is tried again", "group", g, "err", err)
+			s.log.Warn("copying data to new vgroups failed; retrying", "group", g, "err", err)
 		}
 	}
 }

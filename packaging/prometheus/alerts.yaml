@@ -1,26 +1,26 @@
-# Alert rules for a cluster: what is lost or stops now, or with the next failure.
+# Alert rules for a cluster: data loss and outages, current or one failure away.
 #
-# docs/operate/alerts.md explains each, and has the lines that scrape the hosts: the data
-# hosts as job "tnode", the arbitrator as job "tarbitrator". Every data host shows the alarms of the whole cluster, so "without (instance)" makes one
-# alert of them. Clusters that share a Prometheus want a label "cluster" each.
+# docs/operate/alerts.md explains each rule and has the scrape configuration: the data
+# hosts as job "tnode", the arbitrator as job "tarbitrator". Every data host exports the alarms of the whole cluster, so "without (instance)" merges
+# them into one alert. If clusters share a Prometheus server, give each a "cluster" label.
 groups:
   - name: tarbitrator
     rules:
-      # ---- now ----
+      # ---- current failures ----
       - alert: StatementsRefused
         expr: max without (instance) (tnode_alarm{code=~"NO_MASTER|CUT_OFF"}) == 1
         labels: {severity: critical}
         annotations: &alarm
           summary: "{{ $labels.object }}: {{ $labels.code }}"
-          description: "tnode status on a data host says what is wrong and what to do."
+          description: "Run tnode status on a data host for the cause and the remedy."
           runbook: "docs/operate/alerts.md#{{ $labels.code | toLower }}"
       - alert: NobodyAnswers
         expr: max without (instance) (up{job="tnode"}) == 0
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "no data host answers: there may be no service, and nobody knows of alarms"
-          description: "Look whether tnode runs on the data hosts, and whether Prometheus reaches them."
+          summary: "no data host is reachable: the cluster may be down, and its alarms cannot be collected"
+          description: "Check that tnode is running on the data hosts and that Prometheus can reach them."
           runbook: "docs/operate/alerts.md#nobodyanswers"
       - alert: HostTakesNoRows
         expr: max without (instance) (tnode_alarm{code=~"DISK_FULL|DISK_HUNG"}) == 1
@@ -45,11 +45,11 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "clients are refused again and again, and no alarm says why"
-          description: "Look at the log of the clients for the text of the error."
+          summary: "statements fail repeatedly, and no alarm explains the failures"
+          description: "Check the client logs for the error message."
           runbook: "docs/operate/alerts.md#statementsfail"
 
-      # ---- with the next failure ----
+      # ---- reduced redundancy ----
       - alert: RowsOnOneDisk
         expr: max without (instance) (tnode_alarm{code=~"HOST_OFFLINE|ASYNC|REMOVAL_BLOCKED|SINGLE_REPLICA"}) == 1
         labels: {severity: warning}
@@ -69,7 +69,7 @@ groups:
         labels: {severity: warning}
         annotations: *alarm
 
-      # ---- soon ----
+      # ---- approaching limits ----
       - alert: DiskFillsUp
         expr: max without (instance) (tnode_alarm{code="DISK_NEARLY_FULL"}) == 1
         labels: {severity: warning}
@@ -86,14 +86,14 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} takes no more rows in four days, if its disk goes on to fill like this"
-          description: "{{ $value | humanize1024 }}B would be free then. Make the disk larger, or shorten KEEP of a database."
+          summary: "{{ $labels.instance }} will reject writes within four days if its disk keeps filling at this rate"
+          description: "{{ $value | humanize1024 }}B would be free in four days. Enlarge the disk, or shorten the KEEP of a database."
           runbook: "docs/operate/alerts.md#diskfullinfourdays"
       - alert: ArbitratorDiskFull
         expr: tarbitrator_disk_full == 1
         labels: {severity: warning}
         annotations:
-          summary: "the arbitrator's disk is full: it votes on, but could not begin anew"
+          summary: "the arbitrator's disk is full: it still votes, but would be unable to reinitialize its data directory"
           description: "Free space on the disk of {{ $labels.instance }}, but delete nothing in its data directory."
           runbook: "docs/operate/alerts.md#arbitratordiskfull"
       - alert: ClientsWillBeRefused
@@ -101,7 +101,7 @@ groups:
         labels: {severity: warning}
         annotations: *alarm
 
-      # ---- whoever set it up has something left to do ----
+      # ---- configuration and administration ----
       - alert: AnybodyGetsIn
         expr: max without (instance) (tnode_alarm{code="DEFAULT_PASSWORD"}) == 1
         labels: {severity: warning}

@@ -1,4 +1,4 @@
-# The witness alone: it needs nothing but a kernel.
+# The arbitrator only. It has no runtime dependencies.
 name: tarbitrator
 arch: ${ARCH}
 version: ${VERSION}
@@ -9,10 +9,10 @@ priority: optional
 maintainer: The tarbitrator authors <tarbitrator@users.noreply.github.com>
 homepage: https://github.com/tarbitrator/tarbitrator
 description: |
-  Arbitrator of clusters with two data hosts
-  It gives two servers the third vote that they need to go on when one of them
-  dies, hangs or is cut off. It stores no data: a small machine serves many
-  clusters.
+  Arbitrator for clusters with two data hosts
+  It provides the third vote that two servers need to stay available when one
+  fails, hangs or is unreachable. It stores no data, so a small machine can
+  serve many clusters.
 contents:
   - {src: "${STAGE}/root/usr", expand: true, dst: /usr, type: tree}
   - {src: "${STAGE}/root/etc/default/tarbitrator", expand: true, dst: /etc/default/tarbitrator, type: config|noreplace, file_info: {mode: 0644}}

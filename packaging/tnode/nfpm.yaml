@@ -1,4 +1,4 @@
-# A data host and the tools that speak to one.
+# The data host and its client tools.
 name: tnode
 arch: ${ARCH}
 version: ${VERSION}
@@ -10,8 +10,8 @@ maintainer: The tarbitrator authors <tarbitrator@users.noreply.github.com>
 homepage: https://github.com/tarbitrator/tarbitrator
 description: |
   Data host of a time-series cluster for two servers
-  Two of them hold all rows; with a third, cheap machine that runs tarbitrator
-  any one of the three may die, and the rest serves on within a second.
+  Two data hosts store all rows, and a small third machine runs tarbitrator.
+  If any one of the three fails, service resumes within a second.
 contents:
   - {src: "${STAGE}/root/usr", expand: true, dst: /usr, type: tree}
   - {src: "${STAGE}/root/etc/tnode/tnode.cfg", expand: true, dst: /etc/tnode/tnode.cfg, type: config|noreplace, file_info: {mode: 0644}}

@@ -1,5 +1,5 @@
 #!/bin/sh
-# After the files are gone. Only dpkg --purge removes what the program has written;
+# Runs after the files are removed. Only dpkg --purge deletes the program's data;
 # rpm has no such step.
 set -e
 if [ "$1" = purge ]; then

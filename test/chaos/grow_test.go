@@ -55,8 +55,8 @@ func TestTally(t *testing.T) {
 	}
 	seen.read(`msg="master changed" groups=2 from=70913808 cause="asked for" detection=0s
 msg="master changed" groups=5 from=70913808 cause=killed detection=0s
-msg="vgroup moves" group=2 reason="dnode 3 is empty"
-msg="vgroup moves" group=2 reason="dnode 1 takes more writes than dnode 3"`)
+msg="vgroup move started" group=2 reason="dnode 3 is empty"
+msg="vgroup move started" group=2 reason="dnode 1 takes more writes than dnode 3"`)
 	if want := map[string]int{leaderMoved: 2, replicaMoved: 3, balanced: 2, cooled: 1}; !maps.Equal(seen.counts, want) {
 		t.Errorf("got %v, want %v", seen.counts, want)
 	}

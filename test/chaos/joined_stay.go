@@ -63,7 +63,7 @@ func (j *joined) firstStay(ctx context.Context) error {
 	return errors.New("no stream has found its log cut and mended the rows")
 }
 
-var mendedRows = regexp.MustCompile(`stream has compared all rows.* mended_rows=(\d+)`)
+var mendedRows = regexp.MustCompile(`stream resync finished.* mended_rows=(\d+)`)
 
 // countRepairs reads in the hosts' logs how often a stream of database d has found its log cut, and
 // how many rows its repairs have brought.
@@ -95,4 +95,4 @@ func (p *proof) note(line string) {
 	}
 }
 
-var logWasCut = regexp.MustCompile(`stream compares all rows.*(was cut|does not have the sink's position)`)
+var logWasCut = regexp.MustCompile(`stream resync started.*(was truncated|the sink's position is not in the WAL)`)

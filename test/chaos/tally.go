@@ -44,14 +44,14 @@ func (t *tally) see(l layout) {
 }
 
 var (
-	movedForHeat = regexp.MustCompile(`msg="vgroup moves" .*takes more writes`)
+	movedForHeat = regexp.MustCompile(`msg="vgroup move started" .*takes more writes`)
 	handedOver   = regexp.MustCompile(`msg="master changed" groups=(\d+) .*cause="asked for"`)
 )
 
 // read counts what only the logs tell, of all hosts and from their beginning: from outside
 // a leader move looks like a failover.
 func (t *tally) read(logs string) {
-	t.counts[balanced], t.counts[leaderMoved] = strings.Count(logs, `msg="vgroup moves"`), 0
+	t.counts[balanced], t.counts[leaderMoved] = strings.Count(logs, `msg="vgroup move started"`), 0
 	t.counts[cooled] = len(movedForHeat.FindAllString(logs, -1))
 	for _, m := range handedOver.FindAllStringSubmatch(logs, -1) {
 		groups, _ := strconv.Atoi(m[1]) // digits

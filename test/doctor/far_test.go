@@ -19,10 +19,10 @@ func TestFarHost(t *testing.T) {
 	s.start(a)
 	s.longLine(a, 120*time.Millisecond)
 	s.set(a, "secondEp", farAddress)
-	s.finds(a, "critical", "after 100ms of silence")
+	s.finds(a, "critical", "after 100ms without a response")
 	s.set(a, "electionTimeout", "500ms")
 	s.set(a, "waitReplicaTimeout", "400ms")
-	s.finds(a, "ok", farAddress+" answers")
+	s.finds(a, "ok", farAddress+" is reachable")
 }
 
 func TestFarArbitrator(t *testing.T) {
@@ -30,7 +30,7 @@ func TestFarArbitrator(t *testing.T) {
 	s.start(a) // it only has to take connections
 	s.longLine(a, 1100*time.Millisecond)
 	s.set(a, "arbitrator", farAddress+":6030")
-	s.finds(a, "critical", "elections wait 1s")
+	s.finds(a, "critical", "elections wait only 1s")
 }
 
 // longLine gives a machine a TUN device that returns each packet late, with its addresses

@@ -18,28 +18,28 @@ func (s site) firewall(name string, port int, verdict string) {
 func TestFirewalls(t *testing.T) {
 	s := newSite(t)
 	s.start(w, a)
-	s.finds(b, "ok", "reaches "+s.PeerEndPoint(b))
+	s.finds(b, "ok", "can reach "+s.PeerEndPoint(b))
 	s.firewall(b, 6030, "drop")
-	s.finds(b, "critical", "does not reach "+s.PeerEndPoint(b))
+	s.finds(b, "critical", "cannot reach "+s.PeerEndPoint(b))
 	s.firewall(b, 6031, "reject")
-	s.finds(b, "warning", "does not reach "+s.Address(b)+":6031")
+	s.finds(b, "warning", "cannot reach "+s.Address(b)+":6031")
 	s.firewall(a, 6030, "reject with icmp type admin-prohibited")
-	s.finds(b, "critical", s.PeerEndPoint(a)+" does not answer")
+	s.finds(b, "critical", s.PeerEndPoint(a)+" is unreachable")
 }
 
 func TestArbitrator(t *testing.T) {
 	s := newSite(t)
-	s.finds(w, "warning", "does not run here")
+	s.finds(w, "warning", "tarbitrator is not running on this machine")
 	s.start(w, a)
-	s.finds(w, "warning", "anybody who reaches")
-	s.finds(b, "ok", ":6042 answers")
+	s.finds(w, "warning", "any client that can reach")
+	s.finds(b, "ok", ":6042 is reachable")
 	s.firewall(w, 6042, "drop")
-	s.finds(b, "critical", ":6042 does not answer")
+	s.finds(b, "critical", ":6042 is unreachable")
 
 	s.sh(b, "ip address add 10.78.0.1/32 dev eth0")
 	for _, address := range []string{"10.78.0.1", "127.0.0.1", s.Address(a)} {
 		s.set(b, "arbitrator", address)
-		s.finds(b, "critical", "two of three are gone")
+		s.finds(b, "critical", "two of three votes are lost")
 	}
 }
 
@@ -55,7 +55,7 @@ func TestArbitratorLooksAtHosts(t *testing.T) {
 	s.must(s.Kill(b))
 	s.finds(w, "warning", s.PeerEndPoint(b)+" is not connected")
 	s.sh(w, "ip address add "+s.Address(a)+"/32 dev lo; ip route del local "+s.Address(a)+" table local") // a stays connected
-	s.finds(w, "critical", "two of three are gone")
+	s.finds(w, "critical", "two of three votes are lost")
 }
 
 func TestKeysDiffer(t *testing.T) {
@@ -64,8 +64,8 @@ func TestKeysDiffer(t *testing.T) {
 	s.set(a, "enrolKey", enrol)
 	s.set(a, "joinKey", newKey(t))
 	s.start(w, a)
-	s.finds(a, "ok", ":6042 answers")
-	s.finds(b, "ok", "those that must be equal are")
+	s.finds(a, "ok", ":6042 is reachable")
+	s.finds(b, "ok", "settings that must be equal match")
 	s.finds(b, "critical", "same enrolment key")
 
 	s.set(b, "enrolKey", newKey(t))
@@ -73,11 +73,11 @@ func TestKeysDiffer(t *testing.T) {
 	s.set(b, "gossipKey", strings.Repeat("ab", 32))
 	s.set(b, "offlineThreshold", "1d")
 	s.finds(b, "critical", "same enrolment key")
-	s.finds(b, "critical", "another joinKey")
-	s.finds(b, "warning", "another gossipKey, offlineThreshold")
+	s.finds(b, "critical", "a different joinKey")
+	s.finds(b, "warning", "different values for gossipKey, offlineThreshold")
 
 	s.must(os.Chmod(enrol, 0o644))
-	s.finds(a, "critical", "can be read by others")
+	s.finds(a, "critical", "is accessible to other users")
 }
 
 // Somebody starts the second host before tnode init, and it bootstraps a cluster.
@@ -91,10 +91,10 @@ func TestClusterOfItsOwn(t *testing.T) {
 
 	s.set(b, "secondEp", s.PeerEndPoint(w)) // it knows nothing of a
 	s.start(b)
-	s.finds(a, "critical", "each bootstrapped a cluster")
+	s.finds(a, "critical", "bootstrapped separate clusters")
 	s.must(s.Kill(b))
 	s.set(b, "firstEp", s.PeerEndPoint(a))
-	s.finds(b, "critical", "each bootstrapped a cluster")
+	s.finds(b, "critical", "bootstrapped separate clusters")
 }
 
 func TestEvenReplicasWithoutArbitrator(t *testing.T) {
@@ -117,16 +117,16 @@ func TestDisks(t *testing.T) {
 	s.must(os.WriteFile(etc+"/fstab", []byte("LABEL=rows "+dir+" ext4 nofail\n"), 0o600))
 	s.finds(a, "critical", "is not mounted", mounted("mount --bind "+etc+" /etc")...)
 	for _, name := range []string{a, w} {
-		s.finds(name, "warning", "every statement waits", "strace", "-fqq", "-o", "/dev/null", "-e", "trace=fsync", "-e", "inject=fsync:delay_enter=30ms")
+		s.finds(name, "warning", "every write waits", "strace", "-fqq", "-o", "/dev/null", "-e", "trace=fsync", "-e", "inject=fsync:delay_enter=30ms")
 	}
 }
 
 // Of a host that runs it is its own limit that counts, not that of the operator's shell.
 func TestFileLimit(t *testing.T) {
 	s := newSite(t)
-	s.finds(a, "critical", "files, and wants", "prlimit", "--nofile=512")
+	s.finds(a, "critical", "but tnode needs", "prlimit", "--nofile=512")
 	s.start(a)
-	s.finds(a, "ok", "may open", "prlimit", "--nofile=512")
+	s.finds(a, "ok", "open file limit is", "prlimit", "--nofile=512")
 	s.sh(a, fmt.Sprint("prlimit --nofile=1024 --pid ", s.Pid(a)))
-	s.finds(a, "critical", "may open 1024 files")
+	s.finds(a, "critical", "open file limit is 1024,")
 }

@@ -128,7 +128,7 @@ func TestBackupGoesOn(t *testing.T) {
 		}
 	}
 	for _, ask := range [][]string{{"backup", "verify", dir}, {"restore", "-h", h.HTTP, "--as", "half", dir}} {
-		if code, out := tool(t, ask...); code != 1 || !strings.Contains(out, "not whole") {
+		if code, out := tool(t, ask...); code != 1 || !strings.Contains(out, "backup is truncated") {
 			t.Errorf("%v of a half one: exit code %d: %s", ask, code, out)
 		}
 	}
@@ -138,7 +138,7 @@ func TestBackupGoesOn(t *testing.T) {
 	query(t, c, "DROP DATABASE half")
 	query(t, c, "INSERT INTO d.p1 VALUES (1700200000000, 3, 'meanwhile')")
 	want := contents(t, c, "d")
-	if out := must(t, "backup", "-h", h.HTTP, dir); !strings.Contains(out, "(1 rows were there already") {
+	if out := must(t, "backup", "-h", h.HTTP, dir); !strings.Contains(out, "(1 rows unchanged") {
 		t.Errorf("it began anew: %s", out)
 	}
 	must(t, "restore", "-h", h.HTTP, "--as", "e", dir)
@@ -160,7 +160,7 @@ func TestBackupOfBothHosts(t *testing.T) {
 	want := contents(t, c, "d")
 	dir := t.TempDir()
 	for i, h := range []*process{a, b} {
-		if out := must(t, "backup", "-h", h.HTTP, "-d", "d", "--keep", "1", dir); strings.Count(out, "there already") != 4*i {
+		if out := must(t, "backup", "-h", h.HTTP, "-d", "d", "--keep", "1", dir); strings.Count(out, "rows unchanged") != 4*i {
 			t.Errorf("backup %d, want %d vgroups from its base: %s", i, 4*i, out)
 		}
 		as := fmt.Sprint("e", i)
@@ -234,6 +234,6 @@ func TestBackupAge(t *testing.T) {
 	must(t, "backup", "-h", b.HTTP, "-d", "saved", t.TempDir())
 	await(t, "the other host shows the backup", func() bool {
 		_, out := statusOf(t, a)
-		return strings.Contains(out, " ago; none of forgotten")
+		return strings.Contains(out, " ago; never backed up: forgotten")
 	})
 }

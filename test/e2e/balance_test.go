@@ -158,10 +158,10 @@ func TestThreeHostsByHand(t *testing.T) {
 	cl.arb.Stop()
 	query(t, cl.c, "REDISTRIBUTE VGROUP 4 DNODE 3")
 	await(t, "the new replica is being made", func() bool { r, _ := cl.spread("single"); return len(r) == 2 })
-	cl.planSays("status", "under way")
+	cl.planSays("status", "in progress")
 	number := column(t, query(t, cl.c, "SHOW TRANSACTIONS"), "id")[0]
 	query(t, cl.c, "KILL TRANSACTION "+number)
-	refusedWith(t, cl.c, "KILL TRANSACTION "+number, 0x03D1, "is over")
+	refusedWith(t, cl.c, "KILL TRANSACTION "+number, 0x03D1, "has finished")
 	cl.arb.Start()
 	cl.awaitSpread("it is taken back", "single", func(r, _ map[string]int) bool { return len(r) == 1 && r["2"] == 1 })
 	query(t, cl.c, "REDISTRIBUTE VGROUP 4 DNODE 3")

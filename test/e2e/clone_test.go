@@ -60,7 +60,7 @@ func TestClone(t *testing.T) {
 			if !only(t, dial(t, h), "SHOW DNODES", "status", "ready") {
 				t.Errorf("%s does not show all as ready", h.Peer)
 			}
-			if h.Says("this directory is an old copy") > 0 || h.Says("this host has stopped") > 0 {
+			if h.Says("this is a stale data directory") > 0 || h.Says("stopped serving") > 0 {
 				t.Errorf("%s was taken for a copy", h.Peer)
 			}
 		}

@@ -54,7 +54,7 @@ func saysOldCopy(t *testing.T, h *process, by string) {
 			Desc string
 		}
 		err = json.Unmarshal([]byte(body), &answer)
-		return err == nil && answer.Code == client.CodeOutOfService && strings.Contains(answer.Desc, "this directory is an old copy of dnode 2") &&
+		return err == nil && answer.Code == client.CodeOutOfService && strings.Contains(answer.Desc, "this is a stale data directory of dnode 2") &&
 			strings.Contains(answer.Desc, "found by "+by) && strings.Contains(answer.Desc, "RESTORE DNODE 2")
 	})
 }
@@ -81,7 +81,7 @@ func TestOldCopyOfHost(t *testing.T) {
 		if err != nil || len(rows.Data) != 3 {
 			return false
 		}
-		return column(t, rows, "status")[1] == "offline" && strings.Contains(strings.Join(column(t, rows, "offline reason"), "\n"), "old copy of its directory")
+		return column(t, rows, "status")[1] == "offline" && strings.Contains(strings.Join(column(t, rows, "offline reason"), "\n"), "stale data directory, see")
 	})
 	put(t, onA, 10, 20)
 	if code := b.End(syscall.SIGTERM); code != 0 {
@@ -172,7 +172,7 @@ func TestOldCopyOfArbitrator(t *testing.T) {
 		st, err := truth(t, arb)
 		return err == nil && st.Identity != was.Identity && len(st.Clusters) == 1 && st.Clusters[0].Replicas >= 3 && st.Clusters[0].Tainted == 0
 	})
-	if arb.Says("this directory is an old copy") == 0 {
+	if arb.Says("data directory is stale: voting disabled") == 0 {
 		t.Error("its log does not say why it is another one")
 	}
 	whole(t, c)

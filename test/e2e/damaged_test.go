@@ -126,7 +126,7 @@ func TestDamageWithoutAnotherCopy(t *testing.T) {
 	flipByte(t, h, vgroup, "*.rows")
 	h.Start()
 	serving(t, h)
-	const lost = "rows of table t from 2023-11-14T22:13:20Z to 2023-11-14T22:29:58.001Z can't be read"
+	const lost = "cannot read rows of table t from 2023-11-14T22:13:20Z to 2023-11-14T22:29:58.001Z"
 	if _, err := c.Query(t.Context(), "SELECT * FROM d.t"); err == nil || !strings.Contains(err.Error(), lost) {
 		t.Fatalf("got %v, want %q", err, lost)
 	}

@@ -23,14 +23,14 @@ func TestDroppedHostServesNobody(t *testing.T) {
 	onB := dial(t, b)
 	refuses := func() bool {
 		_, err := onB.Query(t.Context(), "SELECT * FROM d.t")
-		return err != nil && strings.Contains(err.Error(), "was dropped: to let it in as another one, stop it, move what is in its dataDir aside, start it and type CREATE DNODE '"+b.Peer+"'")
+		return err != nil && strings.Contains(err.Error(), "was dropped: to add it as a new dnode, stop it, move the contents of its dataDir aside, start it and run CREATE DNODE '"+b.Peer+"'")
 	}
 	await(t, "the dropped host refuses, and says what to do", refuses)
 	code, out := statusOf(t, b)
 	if code != 1 {
 		t.Errorf("its status has exit code %d, want 1", code)
 	}
-	has(t, out, "was dropped", "move what is in its dataDir aside")
+	has(t, strings.Join(strings.Fields(out), " "), "was dropped", "move the contents of its dataDir aside")
 	b.End(syscall.SIGKILL)
 	b.Start()
 	await(t, "it refuses after a restart", refuses)

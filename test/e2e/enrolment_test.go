@@ -64,7 +64,7 @@ func TestEnrolmentKey(t *testing.T) {
 	arb.Args = append(arb.Args, "--enrol-key", key)
 	arb.Start()
 	a := newHost(t, "", arb.Peer).Start()
-	await(t, "the host says what is missing", func() bool { return a.Says("name it in enrolKey") > 0 })
+	await(t, "the host says what is missing", func() bool { return a.Says("set enrolKey to its path") > 0 })
 	a.End(syscall.SIGTERM)
 	a.Configure("enrolKey " + key)
 	a.Start()
@@ -96,7 +96,7 @@ func TestClusterNumberTaken(t *testing.T) {
 	query(t, c, "CREATE DNODE '"+b.Peer+"'")
 	await(t, "the alarm", func() bool { return strings.Contains(raised(t, c), "ARBITRATOR_REFUSES arbitrator") })
 	rows := query(t, c, "SHOW DNODES")
-	if status, why := column(t, rows, "status"), column(t, rows, "offline reason"); status[len(status)-1] != "offline" || !strings.Contains(why[len(why)-1], "another secret") {
+	if status, why := column(t, rows, "status"), column(t, rows, "offline reason"); status[len(status)-1] != "offline" || !strings.Contains(why[len(why)-1], "different secret") {
 		t.Errorf("the arbitrator is %q, %q", status, why)
 	}
 	arb.End(syscall.SIGTERM)

@@ -217,7 +217,7 @@ func TestCommandLine(t *testing.T) {
 		want string
 	}{
 		{"version", []string{"-V"}, 0, "3.3.6.0"},
-		{"no such command", []string{"begin"}, 2, "no such command"},
+		{"no such command", []string{"begin"}, 2, "unknown command"},
 		{"no such flag", []string{"sql", "--nosuch"}, 2, "nosuch"},
 		{"a statement", []string{"sql", "-h", host, "-P", port, "-s", "show databases; select 1"}, 0, "1 rows"},
 		{"a password file", []string{"sql", "-h", host, "-P", port, "--password-file", password, "-s", "select 1"}, 0, "1 rows"},
@@ -230,7 +230,7 @@ func TestCommandLine(t *testing.T) {
 		{"configuration in force", append([]string{"start", "-C"}, h.Args[1:]...), 0, "numOfMnodes"},
 		{"a misspelt key", []string{"start", "-c", bad}, 2, "electionTimeout"},
 		{"an unknown time zone", []string{"start", "-C", "-c", mars}, 2, "timezone Mars/Olympus is not known"},
-		{"no configuration", []string{"start", "-c", filepath.Join(t.TempDir(), "none")}, 2, "no such file or directory: tnode init writes it"},
+		{"no configuration", []string{"start", "-c", filepath.Join(t.TempDir(), "none")}, 2, "no such file or directory: run tnode init to create it"},
 		{"a port that is taken", h.Args, 1, "address already in use"},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -315,7 +315,7 @@ func (f *fire) saw(acts ...string) {
 	for _, act := range acts {
 		said := false
 		for line := range f.told {
-			said = said || strings.HasPrefix(line, act)
+			said = said || strings.HasPrefix(strings.Replace(line, ": waiting for ", ": ", 1), act)
 		}
 		if !said {
 			f.t.Errorf("SHOW TRANSACTIONS never told %q; it told %q", act, slices.Sorted(maps.Keys(f.told)))

@@ -61,7 +61,7 @@ func (cl *cluster) ready() bool {
 	}
 	status, why := column(cl.t, dnodes, "status"), column(cl.t, dnodes, "offline reason")
 	last := len(cl.hosts)
-	return !slices.Contains(status[:last], "offline") && (status[last] == "ready" || strings.HasPrefix(why[last], "not asked"))
+	return !slices.Contains(status[:last], "offline") && (status[last] == "ready" || strings.HasPrefix(why[last], "not in use"))
 }
 
 // shortPauses lets the vgroups of a dropped dnode follow each other at once.

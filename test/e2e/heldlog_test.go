@@ -34,7 +34,7 @@ func TestDropsBeyondTheBudgetOfAPipe(t *testing.T) {
 	run("STOP PIPE p", "DROP TABLE d.gone, d.anew", "CREATE TABLE d.anew"+columns, "DROP STABLE d.s", "ALTER DATABASE d WAL_RETENTION_SIZE 1")
 	await(t, "the pipe has stopped", func() bool { return only(t, source, "SHOW PIPES", "status", "PAUSED") })
 	put(t, source, 1, 50)
-	await(t, "the log is cut at its budget", func() bool { return a.Says("held for pipes is cut") > 0 })
+	await(t, "the log is cut at its budget", func() bool { return a.Says("retained for pipes was truncated") > 0 })
 	run("START PIPE p")
 	arrive(50, 51)
 	await(t, "grants have ended with their tables", func() bool {

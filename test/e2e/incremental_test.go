@@ -130,7 +130,7 @@ func TestBackupAsStream(t *testing.T) {
 	}
 	other, there := single(t)
 	code, out := programs.Run(t, string(stream[:len(stream)-1]), "tnode", "restore", "-h", other.HTTP, "-")
-	if code != 1 || !strings.Contains(out, "not whole") || !strings.Contains(out, "stopped after 3 rows") {
+	if code != 1 || !strings.Contains(out, "backup is truncated") || !strings.Contains(out, "stopped after 3 rows") {
 		t.Errorf("a stream that is cut off: exit code %d: %s", code, out)
 	}
 	if code, out := programs.Run(t, string(stream), "tnode", "restore", "-h", other.HTTP, "--merge", "-"); code != 0 {

@@ -87,7 +87,7 @@ func TestStartWithoutLogDir(t *testing.T) {
 		t.Fatal(err)
 	}
 	serving(t, h.Start())
-	if out, err := os.ReadFile(h.Log); err != nil || !strings.Contains(string(out), "the disk of logDir does not answer") {
+	if out, err := os.ReadFile(h.Log); err != nil || !strings.Contains(string(out), "logDir disk is unresponsive") {
 		t.Errorf("standard error does not say that logDir is missing: %v\n%s", err, out)
 	}
 	h.Stop()

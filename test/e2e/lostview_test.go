@@ -29,7 +29,7 @@ func TestMemberLosesItsView(t *testing.T) {
 	b.Start()
 	serving(t, b)
 	await(t, "both hosts are ready", func() bool { return only(t, dial(t, b), "SHOW DNODES", "status", "ready") })
-	if a.Says("different keys")+b.Says("different keys") > 0 {
+	if a.Says("key mismatch")+b.Says("key mismatch") > 0 {
 		t.Error("the hosts gossiped with different keys")
 	}
 }

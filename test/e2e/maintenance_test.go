@@ -35,7 +35,7 @@ func TestMaintenance(t *testing.T) {
 		})
 	}
 	put(t, c, 0, 10)
-	want(a, "safe nobody", 2, "name one of 1 (")
+	want(a, "safe nobody", 2, "specify one of 1 (")
 	soon(b, "safe 1", "yes: dnode 1")
 	frozen(t, arb, func() { want(b, "safe 1", 1, "no: do not switch off dnode 1") }) // nobody has missed it yet
 
@@ -55,7 +55,7 @@ func TestMaintenance(t *testing.T) {
 	want(b, "status", 0, "drained dnode 1 for", "tnode undrain 1")
 	want(b, "undrain 1", 0, "no longer drained") // too early
 	want(b, "safe 2", 1)
-	soon(b, "drain --timeout 2s 2", "dnode 1 does not answer: bring it back first tnode: do not switch it off yet")
+	soon(b, "drain --timeout 2s 2", "dnode 1 is unreachable: bring it back first tnode: do not switch off the machine yet")
 	a.Start()
 	want(b, "drain 2", 0, "yes: dnode 2")
 

@@ -105,13 +105,13 @@ func TestOfflineByHint(t *testing.T) {
 	})
 	b.End(syscall.SIGKILL)
 	await(t, "the other host says that the process has ended", func() bool {
-		return offline(t, onA, "2") == "its process has ended"
+		return offline(t, onA, "2") == "its process has exited"
 	})
 	b.Start()
 	whole(t, c)
 	frozen(t, b, func() {
 		await(t, "the other host says that it does not answer", func() bool {
-			return offline(t, onA, "2") == "it does not answer"
+			return offline(t, onA, "2") == "it is unreachable"
 		})
 	})
 	whole(t, c)
@@ -130,7 +130,7 @@ func TestGossipOfTwoKeys(t *testing.T) {
 		h.Start()
 		whole(t, c)
 	}
-	const words = "have different keys"
+	const words = "gossip: key mismatch"
 	restart(b, "gossipKey "+key)
 	await(t, "both hosts say that the keys differ", func() bool { return a.Says(words) == 1 && b.Says(words) == 1 })
 	restart(a, "gossipKey "+key)

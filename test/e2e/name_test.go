@@ -28,7 +28,7 @@ func TestCopiedConfiguration(t *testing.T) {
 		third := copied(t, h, "127.0.0.9").Start()
 		await(t, "it names the mistake", func() bool {
 			_, out := statusOf(t, third)
-			return strings.Contains(out, "set fqdn here to this machine's own name")
+			return strings.Contains(strings.Join(strings.Fields(out), " "), "set fqdn here to this machine's own name")
 		})
 		if third.Says("RESTORE DNODE") > 0 {
 			t.Error("it tells to type RESTORE DNODE")

@@ -44,7 +44,7 @@ func TestOfflineReasons(t *testing.T) {
 	keys := "arbitrator '127.0.0.1:1' (master: '" + arb.Peer + "'), offlineThreshold '60' (master: '864000')"
 	for why, advice := range map[string][]string{
 		"cfg parameters inconsistent: " + keys:   {keys},
-		"it has founded a cluster of its own":    {"DROP DNODE 3", "set its firstEp"},
+		"it has bootstrapped its own cluster":    {"DROP DNODE 3", "set its firstEp"},
 		"the name " + typo + " does not resolve": {"DROP DNODE 4", "make " + typo + " resolve"},
 	} {
 		awaitCell(t, c, "SHOW DNODES", "offline reason", why)
@@ -82,7 +82,7 @@ func TestArbitratorOnlyWhenEven(t *testing.T) {
 	}
 	query(t, cl.c, "CREATE DATABASE one REPLICA 1 VGROUPS 1")
 	query(t, cl.c, "CREATE DATABASE three REPLICA 3 VGROUPS 1")
-	awaitCell(t, cl.c, "SHOW DNODES", "offline reason", "not asked")
+	awaitCell(t, cl.c, "SHOW DNODES", "offline reason", "not in use")
 	await(t, "no host is connected", connected(0))
 
 	query(t, cl.c, "CREATE DATABASE two REPLICA 2 VGROUPS 1")

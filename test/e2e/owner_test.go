@@ -90,5 +90,5 @@ func TestRootAtOthersDirectory(t *testing.T) {
 	if err := os.Chown(filepath.Join(host.Dir, "log"), 0, 0); err != nil {
 		t.Fatal(err)
 	}
-	host.Refuses("a directory of logs that belongs to root", "permission denied", "goes on as user 54321")
+	host.Refuses("a directory of logs that belongs to root", "permission denied", "now running as user 54321")
 }

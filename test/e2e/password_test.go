@@ -56,7 +56,7 @@ func TestLostPassword(t *testing.T) {
 
 	arb.End(syscall.SIGKILL)
 	a.End(syscall.SIGKILL)
-	if code, out := programs.Run(t, "the third one\n", "tnode", "password", "-c", b.Conf); code != 1 || !strings.Contains(out, "waits for") || !strings.Contains(out, a.Peer) {
+	if code, out := programs.Run(t, "the third one\n", "tnode", "password", "-c", b.Conf); code != 1 || !strings.Contains(out, "is waiting for") || !strings.Contains(out, a.Peer) {
 		t.Errorf("without a master: code %d, %s", code, out)
 	}
 	b.End(syscall.SIGKILL)

@@ -134,7 +134,7 @@ func TestTwoOfThreeLost(t *testing.T) {
 	if code, out := tool(t, "recover", "-c", a.Conf, "--yes-i-accept-the-loss"); code != 0 {
 		t.Fatalf("the restored host outlives the survivor: code %d, %s", code, out)
 	}
-	if code, out := tool(t, "recover", "-c", b.Conf, "--yes-i-accept-the-loss"); code != 1 || !strings.Contains(out, "let dnode 1 go on alone") {
+	if code, out := tool(t, "recover", "-c", b.Conf, "--yes-i-accept-the-loss"); code != 1 || !strings.Contains(out, "allowed dnode 1 to continue alone") {
 		t.Errorf("the first survivor: code %d, %s", code, out)
 	}
 }
@@ -144,7 +144,7 @@ func TestRecoverRefuses(t *testing.T) {
 	takesLong(t)
 	_, a, b, _ := pair(t)
 	b.End(syscall.SIGTERM)
-	if code, out := tool(t, "recover", "-c", b.Conf, "--yes-i-accept-the-loss"); code != 1 || !strings.Contains(out, fmt.Sprintf("answers at %s", a.Peer)) {
+	if code, out := tool(t, "recover", "-c", b.Conf, "--yes-i-accept-the-loss"); code != 1 || !strings.Contains(out, fmt.Sprintf("is reachable at %s", a.Peer)) {
 		t.Errorf("while the other host serves: code %d, %s", code, out)
 	}
 	fresh := newHost(t, a.Peer, "")

@@ -91,7 +91,7 @@ func TestArbitratorReplaced(t *testing.T) {
 		}
 	}
 	await(t, "the first one votes in all groups", votes(arb, 3))
-	refusedWith(t, c, fmt.Sprintf("ALTER CLUSTER ARBITRATOR '127.0.0.1:%d'", programs.FreePort(t)), 0x03D3, "no arbitrator answers")
+	refusedWith(t, c, fmt.Sprintf("ALTER CLUSTER ARBITRATOR '127.0.0.1:%d'", programs.FreePort(t)), 0x03D3, "no arbitrator responds")
 
 	second := newArbitrator(t).Start()
 	await(t, "the second one answers", func() bool { _, err := second.ArbitratorStatus(); return err == nil })
@@ -274,14 +274,14 @@ func TestOfflineThreshold(t *testing.T) {
 		awaitCell(t, dial(t, h), "SHOW ALARMS", "code", "HOST_REMOVED")
 	}
 	third.Start()
-	await(t, "it is told why it was dropped", func() bool { return third.Says("away for longer than offlineThreshold") > 0 })
+	await(t, "it is told why it was dropped", func() bool { return third.Says("offline for longer than offlineThreshold") > 0 })
 	if member(t, c, "3") {
 		t.Error("a removed host came back by itself")
 	}
 	await(t, "it raises an alarm about itself", func() bool { return third.Says("code=HOST_REMOVED") > 0 })
 	query(t, c, "CREATE DNODE '"+third.Peer+"'") // too soon
-	awaitCell(t, c, "SHOW DNODES", "offline reason", "the directory of a dnode that was dropped")
-	awaitCell(t, c, "SHOW ALARMS", "next_step", "move what is in its dataDir aside and start it")
+	awaitCell(t, c, "SHOW DNODES", "offline reason", "the data directory of a dropped dnode")
+	awaitCell(t, c, "SHOW ALARMS", "next_step", "move the contents of its dataDir aside and start it")
 	if third.Says("code=NO_MASTER") > 0 {
 		t.Error("a removed host has raised an alarm about the cluster")
 	}
@@ -357,7 +357,7 @@ func TestRestoreFromACopy(t *testing.T) {
 	load.outrun(t)
 	b.Start()
 	query(t, onA, "RESTORE DNODE 2")
-	await(t, "the copy is installed", func() bool { return b.Says("copy installed") > 0 })
+	await(t, "the copy is installed", func() bool { return b.Says("snapshot installed") > 0 })
 	load.write(t)
 	whole(t, c)
 	quiet(t, c)

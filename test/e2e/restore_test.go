@@ -70,7 +70,7 @@ func TestRestoreDoesWhatItSays(t *testing.T) {
 	t.Run("a refusal changes nothing", func(t *testing.T) {
 		query(t, c, "DROP DATABASE a")
 		fails(t, "database A exists", restore()...)
-		fails(t, "--database says which", restore("--as", "either")...)
+		fails(t, "select one with --database", restore("--as", "either")...)
 		fails(t, "no database typo", restore("-d", "a", "-d", "typo")...)
 		if exists("a") || exists("either") {
 			t.Error("a database was made")

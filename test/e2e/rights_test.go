@@ -70,7 +70,7 @@ func TestWhoMayDoWhat(t *testing.T) {
 	for _, d := range table {
 		method, path, body := asRequest(d.ask)
 		status, answer, err := ask(h, method, path, "", "", body)
-		if err != nil || status != http.StatusUnauthorized && !strings.Contains(answer, "does not let the pipe's account") {
+		if err != nil || status != http.StatusUnauthorized && !strings.Contains(answer, "cannot authenticate the pipe's account") {
 			t.Errorf("a stranger, %s: got %d %s, %v; want a refusal of the login", d.ask, status, answer, err)
 		}
 	}
@@ -147,7 +147,7 @@ func asRequest(cell string) (method, path, body string) {
 func checkComplete(t *testing.T, h *process, table []request) {
 	t.Helper()
 	_, answer, err := ask(h, http.MethodGet, "/no-such-path", "", "", "")
-	_, paths, listed := strings.Cut(answer, "the paths are: ")
+	_, paths, listed := strings.Cut(answer, "available paths: ")
 	if err != nil || !listed {
 		t.Fatalf("no list of paths in %q: %v", answer, err)
 	}

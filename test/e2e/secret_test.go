@@ -33,7 +33,7 @@ func TestChangeOfSecret(t *testing.T) {
 		rows := query(t, c, "SHOW TRANSACTIONS")
 		return len(rows.Data) == 1
 	})
-	refusedWith(t, c, "ALTER CLUSTER SECRET", 0x03D3, "is being changed already")
+	refusedWith(t, c, "ALTER CLUSTER SECRET", 0x03D3, "a secret change is already in progress")
 	b.Start()
 	await(t, "the old secret ends", func() bool { return b.Says("number=2 former_valid=false") > 0 })
 }
@@ -94,7 +94,7 @@ func TestSecretUnderFire(t *testing.T) {
 	alter := func() {
 		await(t, "the secret is changed", func() bool {
 			_, err := f.c.Query(context.Background(), "ALTER CLUSTER SECRET")
-			return err == nil || strings.Contains(err.Error(), "is being changed already") // the answer was lost
+			return err == nil || strings.Contains(err.Error(), "a secret change is already in progress") // the answer was lost
 		})
 	}
 	for range *rounds {

@@ -123,9 +123,9 @@ func TestWrongDataDirectory(t *testing.T) {
 		words     []string
 	}{
 		{"a file", file, []string{"open data directory", file}},
-		{"data without the record of its host", headless, []string{headless, `but not the file "host"`, "put that file back"}},
-		{"a record that can't be read", garbled, []string{"open the record of this host", filepath.Join(garbled, "host")}},
-		{"an arbitrator's directory", filepath.Join(arb.Dir, "data"), []string{filepath.Join(arb.Dir, "data"), "that of a tarbitrator", "dataDir"}},
+		{"data without the record of its host", headless, []string{headless, `but not the file "host"`, "restore that file"}},
+		{"a record that can't be read", garbled, []string{"open host record", filepath.Join(garbled, "host")}},
+		{"an arbitrator's directory", filepath.Join(arb.Dir, "data"), []string{filepath.Join(arb.Dir, "data"), "belongs to a tarbitrator", "dataDir"}},
 	} {
 		h.Configure("dataDir " + c.dir)
 		h.Refuses("dataDir is "+c.what, c.words...)
@@ -136,7 +136,7 @@ func TestWrongDataDirectory(t *testing.T) {
 	h.Configure("dataDir " + data)
 	own := arb.Args[slices.Index(arb.Args, "--data-dir")+1]
 	arb.Option("--data-dir", data)
-	arb.Refuses("--data-dir is a data host's directory", data, "that of a data host", "--data-dir")
+	arb.Refuses("--data-dir is a data host's directory", data, "belongs to a data host", "--data-dir")
 	arb.Option("--data-dir", own)
 	serving(t, h.Start())
 	arb.Start()
@@ -179,19 +179,19 @@ func TestArbitratorAddressOfNone(t *testing.T) {
 	for _, c := range []struct{ what, at, words string }{
 		{"nobody", programs.Local(programs.FreePort(t)), "connection refused"},
 		{"a web server", web.Addr, "neither a tnode nor a tarbitrator"},
-		{"a silent port", mute.Addr().String(), "says nothing"},
+		{"a silent port", mute.Addr().String(), "connected but got no response"},
 		{"another data host", alone.Peer, "is a data host, not a tarbitrator"},
 		{"a name that is none", "no.such.host.invalid:6042", "no.such.host.invalid"},
 	} {
 		h := newHost(t, "", c.at).Start()
 		await(t, c.what+": the first host says that it waits, and why", func() bool {
-			return h.Says("waiting for the arbitrator") == 1 && h.Says("--new-cluster") == 1 && h.Says(c.words) > 0
+			return h.Says("waiting for the arbitrator before bootstrapping") == 1 && h.Says("--new-cluster") == 1 && h.Says(c.words) > 0
 		})
 		code, out := statusOf(t, h)
 		if code != 1 {
 			t.Errorf("%s: status has exit code %d, want 1", c.what, code)
 		}
-		has(t, out, "waits for the arbitrator at "+c.at, "--new-cluster")
+		has(t, out, "is waiting for the arbitrator at "+c.at, "--new-cluster")
 		if code := h.End(syscall.SIGTERM); code != 0 {
 			t.Errorf("%s: exit code %d at SIGTERM, want 0", c.what, code)
 		}

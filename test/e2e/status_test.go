@@ -62,7 +62,7 @@ func TestStatus(t *testing.T) {
 		t.Errorf("a screen without a master: exit code %d\n%s", code, out)
 	}
 	b.Start()
-	shows("two of three are back", "fully available", "data      sync", "may fail  nothing", "last changes of master")
+	shows("two of three are back", "fully available", "data      sync", "may fail  nothing", "recent master changes")
 }
 
 // TestStatusOfAHostThatServesNothing: it says why, at once.
@@ -75,10 +75,10 @@ func TestStatusOfAHostThatServesNothing(t *testing.T) {
 	if code != 1 {
 		t.Errorf("exit code %d, want 1", code)
 	}
-	has(t, out, "in no cluster yet", "CREATE DNODE '"+h.Peer+"'")
+	has(t, out, "not in a cluster yet", "CREATE DNODE '"+h.Peer+"'")
 	frozen(t, h, func() { code, out = statusOf(t, h) })
 	if code != 3 {
 		t.Errorf("a frozen host: exit code %d, want 3:\n%s", code, out)
 	}
-	has(t, out, "no answer within")
+	has(t, out, "no response within")
 }

@@ -46,7 +46,7 @@ func TestBothRecover(t *testing.T) {
 		t.Fatalf("the first to ask: code %d, %s", code, out)
 	}
 	code, out := recovers(t, b)
-	if code != 1 || !strings.Contains(out, "let dnode 1 go on alone") || !strings.Contains(out, "--other-survivor-is-lost") {
+	if code != 1 || !strings.Contains(out, "allowed dnode 1 to continue alone") || !strings.Contains(out, "--other-survivor-is-lost") {
 		t.Fatalf("the second to ask: code %d, %s", code, out)
 	}
 	t.Log(out)
@@ -71,7 +71,7 @@ func TestBothRecover(t *testing.T) {
 	b.Start()
 	await(t, "the second survivor takes rows", func() bool { return !refuses(t, b) })
 	a.Start() // it was not lost
-	await(t, "the one that was called lost stops", func() bool { return a.Says("this host has stopped") > 0 })
+	await(t, "the one that was called lost stops", func() bool { return a.Says("stopped serving") > 0 })
 	if refuses(t, b) || !refuses(t, a) {
 		t.Error("the second survivor must serve, and nobody else")
 	}
@@ -96,7 +96,7 @@ func TestBothRecoverArbitratorWiped(t *testing.T) {
 	if code, out := recovers(t, a, "--arbitrator-is-lost"); code != 0 {
 		t.Fatalf("the first to ask: code %d, %s", code, out)
 	}
-	if code, out := recovers(t, b, "--arbitrator-is-lost"); code != 1 || !strings.Contains(out, "let dnode 1 go on alone") {
+	if code, out := recovers(t, b, "--arbitrator-is-lost"); code != 1 || !strings.Contains(out, "allowed dnode 1 to continue alone") {
 		t.Fatalf("the second to ask: code %d, %s", code, out)
 	}
 

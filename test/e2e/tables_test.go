@@ -58,7 +58,7 @@ func TestSuperTableWithAHostAway(t *testing.T) {
 		"ALTER STABLE " + kept + " RENAME TAG x y",
 	} {
 		_, err := c.Query(context.Background(), statement)
-		if err == nil || !strings.Contains(err.Error(), "goes on by itself") {
+		if err == nil || !strings.Contains(err.Error(), "continues in the background") {
 			t.Errorf("%s with a vgroup away: got %v, want that it goes on by itself", statement, err)
 		}
 	}

@@ -77,7 +77,7 @@ func TestUndropAs(t *testing.T) {
 
 	query(t, c, "DROP STABLE d.pumps")
 	refusedWith(t, c, "UNDROP STABLE d.pumps AS old", 0x0100, "docs/operate/undo.md")
-	refusedWith(t, c, "UNDROP TABLE d.p1 AS again", 0x0362, "UNDROP that first")
+	refusedWith(t, c, "UNDROP TABLE d.p1 AS again", 0x0362, "UNDROP the super table first")
 }
 
 func TestUndropAsNeedsOnlyReadAndWrite(t *testing.T) {

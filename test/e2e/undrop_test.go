@@ -44,7 +44,7 @@ func TestUndrop(t *testing.T) {
 	pumpRound(t, c, 2) // makes p1 anew
 	query(t, onB, "DROP STABLE d.pumps")
 	refusedWith(t, c, "SELECT * FROM d.t", 0x2603, "")
-	refusedWith(t, onB, "UNDROP TABLE d.p1", 0x0362, "UNDROP that first")
+	refusedWith(t, onB, "UNDROP TABLE d.p1", 0x0362, "UNDROP the super table first")
 	if got := column(t, query(t, onB, "SHOW d.DROPPED TABLES"), "name"); !slices.Equal(got, []string{"p1", "pumps", "t"}) {
 		t.Errorf("dropped are %q", got)
 	}
@@ -70,7 +70,7 @@ func TestUndrop(t *testing.T) {
 	query(t, onB, "CREATE TABLE d.t (ts TIMESTAMP, other DOUBLE)")
 	refusedWith(t, onB, "UNDROP TABLE d.t", 0x0603, "another table has that name")
 	query(t, onB, "DROP TABLE d.t")
-	refusedWith(t, onB, "UNDROP TABLE d.t", 0x0118, "2 of that name")
+	refusedWith(t, onB, "UNDROP TABLE d.t", 0x0118, "2 dropped objects have that name")
 	first, _ := query(t, onB, "SHOW d.DROPPED TABLES").Int(0, 2)
 	query(t, onB, fmt.Sprint("UNDROP TABLE d.t ID ", first))
 	query(t, onB, "PURGE TABLE d.t") // the other one
@@ -97,7 +97,7 @@ func TestDropGraceEnds(t *testing.T) {
 	query(t, c, createPumps)
 	query(t, c, "CREATE TABLE d.t (ts TIMESTAMP, n BIGINT)")
 	query(t, c, "DROP TABLE d.t, d.pumps")
-	await(t, "the tables are purged", func() bool { return h.Says("dropGrace is over") == 2 })
+	await(t, "the tables are purged", func() bool { return h.Says("dropGrace expired") == 2 })
 	refusedWith(t, c, "UNDROP TABLE d.pumps", 0x2603, "")
 	query(t, c, "DROP DATABASE d")
 	await(t, "the database leaves the disk", func() bool {

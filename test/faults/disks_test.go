@@ -171,7 +171,7 @@ func TestLogsOnHungDisk(t *testing.T) {
 	})
 	cl.must(cl.UnhangDisk(master))
 	cl.intact()
-	for _, line := range []string{"disk hangs", "disk answers again"} {
+	for _, line := range []string{"disk not responding", "disk responding again"} {
 		cl.await("the log of the host says: "+line, func() bool {
 			log, err := os.ReadFile(filepath.Join(cl.LogDir(master), "tnode.log"))
 			return err == nil && strings.Contains(string(log), line)
@@ -238,7 +238,7 @@ func TestTrashMakesRoom(t *testing.T) {
 	cl.await("the database is kept", kept)
 	cl.must(cl.FillDisk(other, 460<<20)) // 340 MiB beside those of root: the trash goes below 430, rows below 260
 	cl.await("the database is purged", func() bool { return !kept() })
-	cl.await("the log says why", func() bool { return cl.Logged(other, "the disk needs the room") })
+	cl.await("the log says why", func() bool { return cl.Logged(other, "low disk space") })
 	cl.write(master, other)
 	cl.must(cl.EmptyDisk(other))
 	cl.intact()

@@ -148,7 +148,7 @@ func TestGossipPortBlocked(t *testing.T) {
 		if dnodes := cl.query(cl.both(), "SHOW DNODES"); slices.ContainsFunc(cells(dnodes, "status"), func(s string) bool { return s != "ready" }) {
 			t.Fatalf("a host that gossip does not hear counts as away: %v", dnodes.Data)
 		}
-		const words = "gossip does not reach a host that is connected"
+		const words = "gossip cannot reach a connected host"
 		return cl.count(rig.A, words) == 1 && cl.count(rig.B, words) == 1
 	})
 	if after := cl.terms(master); after != before {

@@ -45,7 +45,7 @@ func (b *bulk) add(host string) (taken bool) {
 		said := b.answer(host, rig.BulkInsert(b.name, b.first+int64(b.count)))
 		taken = strings.HasPrefix(said, `{"code":0,`)
 		unsure = unsure || strings.Contains(said, "outcome unknown")
-		return taken || strings.Contains(said, "no room for rows")
+		return taken || strings.Contains(said, "not enough disk space")
 	})
 	if taken || unsure && b.stored(host) > b.count {
 		b.count += rig.BulkRows
@@ -205,7 +205,7 @@ func TestFullOfRowsAlone(t *testing.T) {
 
 	cl.must(cl.FillDisk(other, 100<<20))
 	cl.start(other)
-	cl.await("the alarm says why it stays behind", func() bool { return strings.Contains(cl.answer(master, "SHOW ALARMS"), "finds no room") })
+	cl.await("the alarm says why it stays behind", func() bool { return strings.Contains(cl.answer(master, "SHOW ALARMS"), "no space for a snapshot") })
 	cl.frees("ALTER DATABASE b KEEP 7", b.bytes()*2/3, master)
 	cl.intact()
 }

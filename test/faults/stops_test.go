@@ -179,7 +179,7 @@ func TestLongAbsence(t *testing.T) {
 }
 
 // copyInstalled is what a log says once a copy of a group has become its state.
-const copyInstalled = "copy installed"
+const copyInstalled = "snapshot installed"
 
 // count is how often a machine's processes have printed a text.
 func (cl *cluster) count(name, text string) int {

@@ -14,7 +14,7 @@ import (
 
 // costly finds the texts that could cost somebody data who obeys them for the wrong
 // reason.
-var costly = regexp.MustCompile(`RESTORE DNODE|\bDROP (DNODE|DATABASE)|PURGE DATABASE|--new-cluster|start --trust-directory|--[a-z-]+-is-lost|\baside\b|empty (it|its|the|one|directory)\b|lost for good|give up that range|[Ss]top (it|tnode|that|this|the other)\b|replace (its|the) disk|kill this|free space`)
+var costly = regexp.MustCompile(`RESTORE DNODE|\bDROP (DNODE|DATABASE)|PURGE DATABASE|--new-cluster|start --trust-directory|--[a-z-]+-is-lost|\baside\b|empty (it|its|the|one|directory)\b|lost for good|permanently lost|give up that range|[Ss]top (it|tnode|that|this|the other)\b|replace (its|the) disk|kill this|free space`)
 
 // excerpt is the first column of a row in the manual's table of such texts.
 var excerpt = regexp.MustCompile("^\\| `([^`]+)`")

@@ -72,7 +72,7 @@ func TestManual(t *testing.T) {
 
 // checkServices looks at the units as systemd sees them.
 func (b *boxes) checkServices() {
-	for name, status := range map[string]string{rig.A: "serves: master of", rig.Arbitrator: "votes for 1 cluster;"} {
+	for name, status := range map[string]string{rig.A: "is serving: master of", rig.Arbitrator: "votes for 1 cluster;"} {
 		unit := program(name) + "d"
 		if out := b.sh(name, "systemd-analyze verify --man=no /usr/lib/systemd/system/"+unit+".*"); strings.Contains(out, unit) {
 			b.t.Errorf("systemd-analyze verify: %s", out) // an unknown key leaves its exit code 0
@@ -91,7 +91,7 @@ func (b *boxes) followArbitrator(clients *client.Client) {
 	b.followChecked("arbitrator.md",
 		func() { // the key is root's, and the service has it all the same
 			b.says(w, "stat -c '%U %a' /etc/tarbitrator/enrol.key", "root 600")
-			b.says(w, "tarbitrator status", "with the key")
+			b.says(w, "tarbitrator status", "key required")
 			b.whole(clients)
 		},
 		whole, whole,
@@ -102,7 +102,7 @@ func (b *boxes) followArbitrator(clients *client.Client) {
 		},
 		func() { // the hosts connect to the socket, and that starts the service
 			b.sh(w, "systemctl stop tarbitratord.service")
-			b.says(w, "tarbitrator status", "with the key")
+			b.says(w, "tarbitrator status", "key required")
 			b.whole(clients)
 		},
 		func() { must(b.t, clients, "INSERT INTO plant.p1 VALUES (NOW, 22.5)") },

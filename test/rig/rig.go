@@ -188,7 +188,7 @@ func (r *Rig) admission(ctx context.Context) (string, error) {
 	}
 	for {
 		log, err := os.ReadFile(r.Log(B))
-		if _, after, ok := strings.Cut(string(log), `type="`); ok {
+		if _, after, ok := strings.Cut(string(log), `run="`); ok {
 			if statement, _, ok := strings.Cut(after, `"`); ok {
 				return statement, nil
 			}

@@ -39,7 +39,7 @@ func TestCheck(t *testing.T) {
 		for _, f := range left.want(t, 2, "subject=user ann") {
 			b.run(t, strings.Replace(client.Text(f["statement"]), "<password>", "'another one'", 1))
 		}
-		tnode(t, 1, "replica check -c "+a.Conf+" -t "+b.Peer, "the same accounts and rights", "by hand at "+b.Peer+": ALTER DATABASE plant KEEP 100d;")
+		tnode(t, 1, "replica check -c "+a.Conf+" -t "+b.Peer, "the same accounts and privileges", "run manually at "+b.Peer+": ALTER DATABASE plant KEEP 100d;")
 	})
 	step(t, "C8 what can't be changed is refused in words", func(t *testing.T) {
 		found.want(t, 1, "subject=database fine", "verdict=differs", "what=PRECISION.*")
@@ -54,7 +54,7 @@ func TestCheck(t *testing.T) {
 	step(t, "one value of the sink's own is found, and fix leaves it", func(t *testing.T) {
 		b.run(t, fmt.Sprintf("INSERT INTO plant.m0 VALUES (%d, 7)", yesterday))
 		left := a.replica(t, 1, "check p plant --fix").want(t, 2, "verdict=differs", "statement=")
-		left.want(t, 1, "what=100 rows.*nothing leads back.*")
+		left.want(t, 1, "what=100 rows.*no reverse pipe from.*")
 		left.want(t, 1, "what=.*the sink has newer values.*")
 		b.show(t, "SELECT v FROM plant.m0").want(t, 1, "v=7")
 	})

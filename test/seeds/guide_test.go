@@ -67,7 +67,7 @@ func TestGuides(t *testing.T) {
 	a.run(t, "CREATE USER ann PASS 'a long one'", "GRANT READ ON plant.* TO ann")
 	var join string
 	step(t, "B1 B33 join", func(t *testing.T) {
-		join = g.follow(t, "Join", "replica twin", "copied 100 rows")
+		join = g.follow(t, "Join", "pipe twin", "copied 100 rows")
 		g.follow(t, "Join", "running", "100 rows")
 		g.follow(t, "Does it ship?", a.Peer, b.Peer)
 		g.follow(t, "How far behind is it?", "lag_ms")
@@ -139,7 +139,7 @@ func (g *guide) conflict(t *testing.T) {
 	g.follow(t, "A conflict")
 	settle(t, b, a)
 	password := filepath.Join(g.dir, "root.txt")
-	a.replica(t, 1, "check --password-file "+password, "is not sent the password of the source", "--sink-password-file")
+	a.replica(t, 1, "check --password-file "+password, "the source password is not sent to it", "--sink-password-file")
 	a.replica(t, 1, "check --fix twin plant -t "+b.Peer+" --password-file "+password).want(t, 1, "verdict=differs").want(t, 1, "what=.*--any-order.*")
 	converge(t, a, b, "plant", 202)
 	for _, s := range []*site{a, b} {

@@ -38,7 +38,7 @@ func TestRefusals(t *testing.T) {
 		converge(t, a, b, "ship", 100)
 	})
 	step(t, "D28 a skipped task is listed, and the rest flows", func(t *testing.T) {
-		a.replica(t, 1, "start -i p plant", "level INT", "level DOUBLE", "Replica p stays")
+		a.replica(t, 1, "start -i p plant", "level INT", "level DOUBLE", "Pipe p is kept")
 		task := a.replica(t, 0, "status").want(t, 1, "note=.*level INT.* at the source and .*level DOUBLE.* at the sink.*").cell("task")
 		a.replica(t, 1, "skip p 99-1")
 		a.replica(t, 0, "skip p "+task)

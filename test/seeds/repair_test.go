@@ -24,7 +24,7 @@ func TestRepairs(t *testing.T) {
 		a.write(t, "plant", rows, rows+n)
 		rows += n
 	}
-	const cut = "held for pipes is cut"
+	const cut = "retained for pipes was truncated"
 
 	step(t, "B6 the runway is shown", func(t *testing.T) {
 		a.await(t, "SHOW PIPES", "a runway", func(l listing) bool {
@@ -64,7 +64,7 @@ func TestRepairs(t *testing.T) {
 		a.awaitRows(t, showStreams, "note=.*was dropped at the sink.*")
 		a.replica(t, 1, "check --fix").want(t, 1, "verdict=differs", "statement=UNDROP DATABASE plant")
 		b.show(t, "SHOW DATABASES").want(t, 0)
-		tnode(t, 1, "restore -h "+b.HTTP+" "+backup, "ships it to this cluster", "CREATE DATABASE plant ")
+		tnode(t, 1, "restore -h "+b.HTTP+" "+backup, "replicates it to this cluster", "CREATE DATABASE plant ")
 		b.run(t, "CREATE DATABASE plant")
 		a.replica(t, 0, "start -i p")
 		converge(t, a, b, "plant", rows)

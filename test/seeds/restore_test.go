@@ -29,7 +29,7 @@ func TestRestoreOverHealthyClusterIsRefused(t *testing.T) {
 	a.run(t, "DROP DATABASE d")
 
 	for _, option := range []string{"", "--merge", "--overwrite"} {
-		tnode(t, 1, fmt.Sprint("restore -h ", a.HTTP, " ", option, " ", backup), "pipe p would ship", "CREATE DATABASE d ", "tnode replica start -f")
+		tnode(t, 1, fmt.Sprint("restore -h ", a.HTTP, " ", option, " ", backup), "pipe p would replicate", "CREATE DATABASE d ", "tnode replica start -f")
 	}
 	a.show(t, "SHOW DATABASES").want(t, 0)
 	tnode(t, 0, "restore -h "+a.HTTP+" --as old "+backup)
@@ -38,7 +38,7 @@ func TestRestoreOverHealthyClusterIsRefused(t *testing.T) {
 	converge(t, a, b, "d", 8)
 
 	// The backup has the old column name, which a restore must not add.
-	tnode(t, 1, "restore -h "+a.HTTP+" --merge "+backup, "RENAME back")
+	tnode(t, 1, "restore -h "+a.HTTP+" --merge "+backup, "undo any RENAME")
 	settle(t, a, b)
 	for _, s := range []*site{a, b} {
 		s.show(t, "SELECT k FROM d.m0").want(t, 1, "k=99")

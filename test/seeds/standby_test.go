@@ -167,7 +167,7 @@ func TestFixRefillsStandby(t *testing.T) {
 	}
 	step(t, "a row that only the standby has is kept", func(t *testing.T) {
 		b.run(t, ownRow)
-		advice(t, "d.m0", ".*unite both with tnode replica start --both.*")
+		advice(t, "d.m0", ".*merge both sides with tnode replica start --both.*")
 		a.replica(t, 0, "start --both -t "+b.Peer)
 		converge(t, a, b, "d", 21)
 	})

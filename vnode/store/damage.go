@@ -122,7 +122,7 @@ func (f *file) gapError(l *loss, g Gap) *DamageError {
 	return &DamageError{Gap: g, file: f, known: l, text: what}
 }
 
-var errChanged = errors.New("they have changed")
+var errChanged = errors.New("checksum mismatch")
 
 // provesDamage reports whether err is a disk fault, as opposed to a failure such as too many
 // open files. A file system reports a mismatch of its own checksums as EBADMSG.
@@ -143,7 +143,7 @@ func (c *fileCursor) failed(p part, cause error) error {
 	}
 	e := &DamageError{file: c.file, known: c.lost, text: fmt.Sprintf("%s: %v: %d bytes at %d: %v", c.path, ErrDamaged, p.size, p.offset, cause)}
 	if errors.Is(cause, fs.ErrNotExist) {
-		p, e.text = c.trailer(), fmt.Sprintf("%s: %v: the file is gone", c.path, ErrDamaged)
+		p, e.text = c.trailer(), fmt.Sprintf("%s: %v: the file is missing", c.path, ErrDamaged)
 	}
 	c.mark(e, p)
 	return e
@@ -272,7 +272,7 @@ func (s *Store) firstStamp(f *file, newest hlc.Stamp) hlc.Stamp {
 		}
 	}
 	if err := checkfile.Write(path, markMagic, binary.BigEndian.AppendUint64(nil, uint64(newest))); err != nil {
-		s.cfg.Log.Warn("damage can't be noted: after a restart the alarm may name ranges again that were deleted", "err", err)
+		s.cfg.Log.Warn("writing damage marker failed: after a restart, the alarm may list deleted ranges again", "err", err)
 	}
 	return newest
 }

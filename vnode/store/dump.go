@@ -80,7 +80,7 @@ func (d *Dump) Walk(ctx context.Context, after []byte, do func(key, value []byte
 	case len(after) == blockKeyBytes:
 		run, n = int(binary.BigEndian.Uint32(after[1:])), int(binary.BigEndian.Uint32(after[5:]))+1
 	case len(after) > 1:
-		return fmt.Errorf("%w: position %x of a copy", ErrCorrupt, after)
+		return fmt.Errorf("%w: invalid snapshot position %x", ErrCorrupt, after)
 	}
 	files := d.reader.files
 	for ; run < len(files); run, n = run+1, 0 {
@@ -188,7 +188,7 @@ func (l *Loader) Add(key, value []byte) error {
 			return l.w.add(&b)
 		}
 	}
-	return fmt.Errorf("%w: key %.40x in a copy", ErrCorrupt, key)
+	return fmt.Errorf("%w: invalid snapshot key %.40x", ErrCorrupt, key)
 }
 
 // Cut syncs the added data, but not the directory, and returns the state that NewLoader needs to

@@ -90,7 +90,7 @@ func parsePages(src []byte) (pages []page, err error) {
 		p.high, p.first = p.low+Series(r.Uvarint()), r.Varint()
 		p.last, p.offset, p.size, p.sum = p.first+int64(r.Uvarint()), int64(r.Uvarint()), int(r.Uvarint()), r.Uint32()
 		if r.Err() != nil || p.offset < 0 || p.size <= 0 || p.size > pageBlocks*entryBytes {
-			return nil, fmt.Errorf("%w: list of pages", ErrCorrupt)
+			return nil, fmt.Errorf("%w: invalid page list", ErrCorrupt)
 		}
 		pages = append(pages, p)
 	}
@@ -104,7 +104,7 @@ func parsePage(blocks []Block, src []byte, offset int64) ([]Block, error) {
 		var b Block
 		ok := b.readEntry(&r, from)
 		if b.sum = r.Uint32(); !ok || r.Err() != nil {
-			return nil, fmt.Errorf("%w: page at %d", ErrCorrupt, offset)
+			return nil, fmt.Errorf("%w: invalid index page at offset %d", ErrCorrupt, offset)
 		}
 		blocks, from = append(blocks, b), b.base()
 	}
@@ -117,7 +117,7 @@ func parsePage(blocks []Block, src []byte, offset int64) ([]Block, error) {
 
 var (
 	// ErrDamaged means that the disk did not return the data that was written to it.
-	ErrDamaged = errors.New("the disk does not return what was written to it")
+	ErrDamaged = errors.New("data on disk is damaged")
 	// ErrCorrupt means that stored or received bytes are not in this version's format.
 	ErrCorrupt = errors.New("corrupt data")
 )
@@ -300,7 +300,7 @@ func (w *writer) add(b *Block) error {
 		}
 	}
 	if b.Series < w.last.series || b.Series == w.last.series && b.First < w.last.first {
-		return fmt.Errorf("%w: block %d of series %d behind block %d of %d", ErrCorrupt, b.First, b.Series, w.last.first, w.last.series)
+		return fmt.Errorf("%w: blocks out of order: block %d of series %d follows block %d of series %d", ErrCorrupt, b.First, b.Series, w.last.first, w.last.series)
 	}
 	if w.count == 0 {
 		w.page, w.last = b.part(), base{}

@@ -81,7 +81,7 @@ func (s *Store) compactOnce(p *pacer) (did bool, err error) {
 	}
 	if look {
 		if err := s.survey.take(files, catalog, saved.index, tight, p); err != nil {
-			return false, fmt.Errorf("look for garbage: %w", err)
+			return false, fmt.Errorf("scan for garbage: %w", err)
 		}
 	}
 	files, release := s.choose(files, saved, tight)
@@ -110,7 +110,7 @@ func (s *Store) merge(files []*file, catalog Catalog, saved *generation, p *pace
 		err = w.cut()
 	}
 	if err != nil {
-		return fmt.Errorf("merge %d files: %w", len(files), errors.Join(err, w.discard()))
+		return fmt.Errorf("compact %d files: %w", len(files), errors.Join(err, w.discard()))
 	}
 	return s.replace(files, w, nil)
 }

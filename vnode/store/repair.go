@@ -220,7 +220,7 @@ func (s *Store) renewOne(p *pacer) (did bool, err error) {
 			return false, fmt.Errorf("repair %s: %w", f.path, err)
 		}
 		s.cfg.Disk.repaired.Add(1)
-		s.cfg.Log.Warn("damaged file was replaced", "found", what)
+		s.cfg.Log.Warn("damaged file replaced", "detail", what)
 		return true, nil
 	}
 	return false, nil
@@ -250,9 +250,9 @@ func (s *Store) Examine(ctx context.Context, met *DamageError) error {
 // examine finds all lost parts of f. Damage is rarely limited to one part.
 func (s *Store) examine(f *file, p *pacer) error {
 	what, _ := f.finding()
-	s.cfg.Log.Warn("file is damaged", "found", what)
+	s.cfg.Log.Warn("file is damaged", "detail", what)
 	if err := s.leaveMark(f); err != nil {
-		s.cfg.Log.Warn("damage can't be noted: after a restart a reader or the scrub has to find it again", "err", err)
+		s.cfg.Log.Warn("writing damage marker failed: after a restart, a read or scrub must detect the damage again", "err", err)
 	}
 	known := s.lossOf(f)
 	err := f.findDamage(&known, p)
@@ -300,7 +300,7 @@ func ParseRequest(src []byte) (Request, error) {
 	version := r.Byte()
 	q := Request{Applied: id.Index(r.Uvarint()), Gaps: decodeGaps(&r)}
 	if r.End() != nil || version != patchVersion {
-		return q, fmt.Errorf("%w: request for rows, version %d", ErrCorrupt, version)
+		return q, fmt.Errorf("%w: invalid repair request, version %d", ErrCorrupt, version)
 	}
 	return q, nil
 }
@@ -329,7 +329,7 @@ func (q Request) ParsePatch(src []byte) (*Patch, error) {
 		p.Blocks = append(p.Blocks, b)
 	}
 	if !ok || r.Err() != nil || p.Answered == 0 {
-		return nil, fmt.Errorf("%w: rows of another host", ErrCorrupt)
+		return nil, fmt.Errorf("%w: invalid repair data from another host", ErrCorrupt)
 	}
 	return p, nil
 }

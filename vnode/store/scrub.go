@@ -152,7 +152,7 @@ func (s *Store) scrubSaved(rest func(bytes int) error) error {
 	s.Unlock()
 	if current {
 		s.cfg.Disk.repaired.Add(1)
-		s.cfg.Log.Warn("damaged file is written again from memory", "path", path, "err", err)
+		s.cfg.Log.Warn("rewriting damaged file from memory", "path", path, "err", err)
 	}
 	return nil
 }

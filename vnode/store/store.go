@@ -174,7 +174,7 @@ func (s *Store) unflushedLocked() int64 {
 func (s *Store) Run(ctx context.Context) {
 	var both sync.WaitGroup
 	both.Go(func() { s.repeat(ctx, "flush", s.flushDue, s.flushIfDue) })
-	both.Go(func() { s.repeat(ctx, "merge", s.mergeDue, s.Compact) })
+	both.Go(func() { s.repeat(ctx, "compaction", s.mergeDue, s.Compact) })
 	both.Wait()
 }
 
@@ -189,9 +189,9 @@ func (s *Store) repeat(ctx context.Context, name string, bell loop.Bell, work fu
 		case ctx.Err() != nil:
 			return
 		case err != nil && !failing:
-			s.cfg.Log.Warn("background work fails", "work", name, "err", err)
+			s.cfg.Log.Warn("background task failed", "task", name, "err", err)
 		case err == nil && failing:
-			s.cfg.Log.Info("background work goes on", "work", name)
+			s.cfg.Log.Info("background task recovered", "task", name)
 		}
 		failing = err != nil
 		select {

@@ -57,7 +57,7 @@ func (t *Tool) progress(p backup.Part) {
 		all += d.Rows
 	}
 	if p.Rows == 0 {
-		text = "looking at " + screen.Count(grouped(p.Tables), "table")
+		text = "scanning " + screen.Count(grouped(p.Tables), "table")
 	} else if all > 0 {
 		text += fmt.Sprintf(" (%d %%)", 100*p.Rows/all)
 	}

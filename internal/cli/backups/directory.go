@@ -100,7 +100,7 @@ func claim(dir string) (lock io.Closer, err error) {
 		return nil, fmt.Errorf("write backup: %w", err)
 	}
 	if at := mounts.Missing(absolute); at != "" {
-		return nil, fmt.Errorf("the disk that /etc/fstab has at %s is not mounted: mount it, or name another directory than %s", at, dir)
+		return nil, fmt.Errorf("%s is listed in /etc/fstab but is not mounted: mount it, or use a directory other than %s", at, dir)
 	}
 	if err = os.Mkdir(dir, 0o700); err == nil {
 		err = checkfile.SyncDir(filepath.Dir(absolute))
@@ -114,7 +114,7 @@ func claim(dir string) (lock io.Closer, err error) {
 	}
 	// Any other error means that the file system cannot lock directories. Continue without a lock.
 	if err := syscall.Flock(int(d.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); errors.Is(err, syscall.EWOULDBLOCK) {
-		return nil, finish(d, fmt.Errorf("another tnode backup is writing to %s: wait for it to end", dir))
+		return nil, finish(d, fmt.Errorf("another tnode backup is writing to %s: wait for it to finish", dir))
 	}
 	return d, nil
 }
@@ -128,9 +128,9 @@ func checkUnused(dir string) error {
 	for _, f := range files {
 		switch {
 		case f.Name() == wholeName:
-			return fmt.Errorf("%s holds a finished backup already: name a new directory", dir)
+			return fmt.Errorf("%s already contains a finished backup: use a new directory", dir)
 		case !ownName.MatchString(f.Name()):
-			return fmt.Errorf("%s holds other files, as %s: name a new directory", dir, f.Name())
+			return fmt.Errorf("%s contains other files, such as %s: use a new directory", dir, f.Name())
 		}
 	}
 	return nil
@@ -208,7 +208,7 @@ func (t *Tool) SaveNext(ctx context.Context, databases []string, dir string, cou
 	}
 	defer lock.Close()
 	if isThere(filepath.Join(dir, wholeName)) {
-		return fmt.Errorf("%s is a single backup; with --keep, name the directory that contains the series", dir)
+		return fmt.Errorf("%s is a single backup; with --keep, specify the directory that contains the series", dir)
 	}
 	older, err := series(dir)
 	if err != nil {
@@ -229,9 +229,9 @@ func (t *Tool) SaveNext(ctx context.Context, databases []string, dir string, cou
 	}
 	path := filepath.Join(dir, fmt.Sprintf("%06d-%s", number, time.Now().UTC().Format(seriesLayout)))
 	if err := checkfile.Rename(next, path); err != nil {
-		return fmt.Errorf("name backup: %w", err)
+		return fmt.Errorf("rename backup: %w", err)
 	}
-	t.say("It is in %s.", path)
+	t.say("Saved to %s.", path)
 	for _, old := range expired(append(older, path), count) {
 		if err := remove(old); err != nil {
 			return fmt.Errorf("remove an old backup: %w", err)

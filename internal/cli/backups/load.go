@@ -60,10 +60,10 @@ func (t *Tool) Load(ctx context.Context, from string, c Choice) error {
 	}
 	t.say("Restored: %s.", rowsOfTables(stored, l.tables))
 	if c.Merge {
-		t.say("That number includes the rows that already existed; their values were kept.")
+		t.say("The count includes rows that already existed; their values were kept.")
 	}
 	if stored < l.rows {
-		t.say("%s rows are older than KEEP and were left out: to get them, create a database with a longer KEEP and restore into it with --as and --merge.", grouped(l.rows-stored))
+		t.say("%s rows are older than KEEP and were skipped: to get them, create a database with a longer KEEP and restore into it with --as and --merge.", grouped(l.rows-stored))
 	}
 	return lacks()
 }
@@ -170,7 +170,7 @@ func (l *load) send(ctx context.Context, f backup.Frame) error {
 		Rows uint64 `json:"rows"`
 	}
 	if err := json.NewDecoder(answer).Decode(&stored); err != nil {
-		return fmt.Errorf("read how many rows were put back: %w", err)
+		return fmt.Errorf("read the number of restored rows: %w", err)
 	}
 	l.stored.Add(stored.Rows)
 	return nil
@@ -314,7 +314,7 @@ func (c *Choice) span(p sql.Precision) (from, to int64) {
 // filters reports whether only some tables or rows of a database are chosen.
 func (c *Choice) filters() bool { return len(c.Tables) > 0 || !c.From.IsZero() || !c.To.IsZero() }
 
-var errSeveral = errors.New("--as names one database, and the backup has several: --database says which")
+var errSeveral = errors.New("--as applies to one database, but the backup has several: select one with --database")
 
 // fits returns an error if parts lack a chosen database, or span several databases while As is set.
 func (c *Choice) fits(parts []backup.Part) error {
@@ -324,7 +324,7 @@ func (c *Choice) fits(parts []backup.Part) error {
 	}
 	for _, name := range c.Databases {
 		if !has[name] {
-			return fmt.Errorf("the backup has no database %s: tnode backup verify lists those that it has", name)
+			return fmt.Errorf("the backup has no database %s: tnode backup verify lists its databases", name)
 		}
 	}
 	if c.As != "" && len(has) > 1 {
@@ -388,7 +388,7 @@ func (l *load) exists(ctx context.Context, q *sql.CreateDatabase) (bool, error) 
 		return false, l.checkPipes(ctx, q)
 	}
 	if !l.choice.Merge && !l.choice.Overwrite {
-		return true, fmt.Errorf("database %s exists, and was left alone: --as puts the backup beside it under another name, --merge adds what it lacks (also to go on with a restore that was interrupted), --overwrite replaces what was written since", q.Name)
+		return true, fmt.Errorf("database %s exists and was not changed: use --as to restore under another name, --merge to add missing data or resume an interrupted restore, or --overwrite to replace values written since the backup", q.Name)
 	}
 	shown, err := l.tool.client.Query(ctx, (&sql.Show{Kind: sql.ShowCreateDatabase, Database: q.Name}).String())
 	if err != nil {
@@ -396,7 +396,7 @@ func (l *load) exists(ctx context.Context, q *sql.CreateDatabase) (bool, error) 
 	}
 	// Timestamps are integers, so a different precision would change their meaning.
 	if _, has, _ := strings.Cut(shown.Text(0, 1), " PRECISION '"); !strings.HasPrefix(has, q.Options.Precision.String()) {
-		return true, fmt.Errorf("database %s has the precision %.2s, the backup %s: --as puts the backup beside it under another name", q.Name, has, q.Options.Precision)
+		return true, fmt.Errorf("database %s has precision %.2s, but the backup has %s: use --as to restore under another name", q.Name, has, q.Options.Precision)
 	}
 	return true, nil
 }
@@ -431,13 +431,13 @@ func (l *load) checkPipes(ctx context.Context, q *sql.CreateDatabase) error {
 	return nil
 }
 
-const sinkAdvice = `database %[1]s was not restored: %[2]s ships it to this cluster, and the backup would win over its newer data.
-Create the database empty, and the pipe fills it:
+const sinkAdvice = `database %[1]s was not restored: %[2]s replicates it to this cluster, and the backup would override its newer data.
+Create an empty database, which the pipe will fill:
   %[3]s
 If that cluster has lost the data too, restore it there. To read the backup only, use --as`
 
-const pipedAdvice = `database %[1]s was not restored: pipe %[2]s would ship the backup over the newer data of the other cluster.
-Create the database empty:
+const pipedAdvice = `database %[1]s was not restored: pipe %[2]s would replicate the backup, overwriting newer data in the other cluster.
+Create an empty database:
   %[3]s
 If the other cluster has the data, resync from it:
   tnode replica start -f OTHER_HOST -t THIS_HOST %[1]s
@@ -454,7 +454,7 @@ func (l *load) create(ctx context.Context, q *sql.CreateDatabase) error {
 	_, err := l.tool.client.Exec(ctx, q.String())
 	l.created[q.Name] = err == nil
 	if refused, ok := errors.AsType[*client.Error](err); ok && refused.Code == codeFewDnodes {
-		return fmt.Errorf("create database %s: %w; --replica 1 restores it with one copy", q.Name, err)
+		return fmt.Errorf("create database %s: %w; --replica 1 restores it with one replica", q.Name, err)
 	}
 	return err
 }

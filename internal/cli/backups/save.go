@@ -31,7 +31,7 @@ func (t *Tool) Save(ctx context.Context, databases []string, dir, base string) e
 		return t.save(ctx, databases, dir, nil)
 	}
 	if !isThere(filepath.Join(base, wholeName)) {
-		return fmt.Errorf("%s is not the directory of a whole backup: name one with --base, or leave that out", base)
+		return fmt.Errorf("%s does not contain a finished backup: pass one to --base, or omit the flag", base)
 	}
 	return t.save(ctx, databases, dir, []string{base})
 }
@@ -55,7 +55,7 @@ func (t *Tool) save(ctx context.Context, databases []string, dir string, bases [
 		return p, refused(err) || errors.Is(err, errCut), err
 	})
 	if err != nil {
-		return fmt.Errorf("%w; run the same command again, and it goes on", err)
+		return fmt.Errorf("%w; run the same command again to resume", err)
 	}
 	if err := prune(dir, whole.Parts); err != nil {
 		return err
@@ -143,7 +143,7 @@ func (t *Tool) saved(ctx context.Context, w backup.Whole) error {
 // report prints the totals of a backup, and returns an error if data is missing.
 func (t *Tool) report(parts []backup.Part, lacks []string, remedy string) error {
 	tables, rows := sum(parts)
-	state := "is whole:"
+	state := "is complete:"
 	if len(lacks) > 0 {
 		state = "has only"
 	}
@@ -173,7 +173,7 @@ func (t *Tool) shards(ctx context.Context, databases []string) ([]backup.Shard, 
 	defer answer.Close()
 	var list backup.Plan
 	if err := json.NewDecoder(answer).Decode(&list); err != nil {
-		return nil, fmt.Errorf("read what there is to back up: %w", err)
+		return nil, fmt.Errorf("read the backup plan: %w", err)
 	}
 	if len(list.Shards) == 0 {
 		return nil, errors.New("there is no database to back up")
@@ -203,7 +203,7 @@ func (t *Tool) saveGroup(ctx context.Context, s backup.Shard, dir string, bases 
 		if try == partTries || !errors.Is(err, errCut) {
 			return p, err
 		}
-		t.say("%s, vgroup %d: %v; asking again", s.Database, s.Group, err)
+		t.say("%s, vgroup %d: %v; retrying", s.Database, s.Group, err)
 	}
 }
 
@@ -227,7 +227,7 @@ func (t *Tool) inherit(ctx context.Context, dir string, bases []string, g id.Gro
 	}
 	names, err := dayFiles(base, g)
 	if err != nil {
-		return fmt.Errorf("read the base: %w", err)
+		return fmt.Errorf("read the base backup: %w", err)
 	}
 	for _, name := range names {
 		if ctx.Err() != nil {
@@ -238,7 +238,7 @@ func (t *Tool) inherit(ctx context.Context, dir string, bases []string, g id.Gro
 			continue
 		}
 		if err := t.keep(dir, name, func(to io.Writer) error { return copyRange(to, from, 0, math.MaxInt64) }); err != nil {
-			t.say("%v: this day is taken from the cluster", err)
+			t.say("%v: downloading its rows from the cluster instead", err)
 		}
 	}
 	return nil
@@ -295,7 +295,7 @@ func (t *Tool) soundDays(ctx context.Context, dir string, g id.Group) (stock, er
 		}
 		if damage != nil {
 			delete(s.files, name)
-			t.say("%v: the damaged rows are taken from the cluster; verify the older backups, which may share the file", damage)
+			t.say("%v: downloading the damaged rows from the cluster; verify the older backups, which may share the file", damage)
 		}
 	}
 	return s, nil
@@ -314,13 +314,13 @@ func readFile(name string) (backup.Part, error) {
 		return p, fmt.Errorf("%s: %w", name, err)
 	}
 	if _, err := from.ReadByte(); !errors.Is(err, io.EOF) {
-		return p, fmt.Errorf("%s: %w: it goes on after its end", name, backup.ErrDamaged)
+		return p, fmt.Errorf("%s: %w: unexpected data after the end frame", name, backup.ErrDamaged)
 	}
 	return p, nil
 }
 
 // errCut reports that a download ended early.
-var errCut = errors.New("the connection broke (if the host runs, its log says why)")
+var errCut = errors.New("connection lost (if the host is running, see its log for the cause)")
 
 // store writes one file of a backup. name is the name that the file has in a backup directory.
 type store func(name string, write func(io.Writer) error) error
@@ -356,7 +356,7 @@ func (t *Tool) fetch(ctx context.Context, s backup.Shard, there stock, put store
 		}
 	}
 	if d.unchanged > 0 {
-		t.say("%s (%s rows were there already)", line(d.group), grouped(d.unchanged))
+		t.say("%s (%s rows unchanged)", line(d.group), grouped(d.unchanged))
 	} else {
 		t.say("%s", line(d.group))
 	}
@@ -404,7 +404,7 @@ func (d *download) day(to io.Writer, day backup.Day) (err error) {
 		p, err = copyPart(to, d.from, func(p backup.Part) { d.progress(d.group.With(p)) })
 	}
 	if err == nil && p.Day != day {
-		err = fmt.Errorf("%w: the rows of %s are not those that the host has listed", backup.ErrDamaged, day)
+		err = fmt.Errorf("%w: the rows of %s do not match the host's list of days", backup.ErrDamaged, day)
 	}
 	d.group = d.group.With(p)
 	return err

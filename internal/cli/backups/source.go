@@ -51,7 +51,7 @@ func (t *Tool) open(from string, c Choice) (*source, error) {
 	}
 	if s.dir = from; len(all) > 0 {
 		s.dir = all[len(all)-1]
-		t.say("The newest backup there is %s.", s.dir)
+		t.say("Using the newest backup, %s.", s.dir)
 	}
 	whole, err := readWhole(s.dir)
 	if err != nil { // salvage the readable parts; the caller reports s.lacks and fails
@@ -134,7 +134,7 @@ func (s *source) walkStream(visit visitor) error {
 		case errors.Is(err, io.EOF) && ended:
 			return nil
 		case errors.Is(err, io.EOF):
-			return fmt.Errorf("%w: its end is missing", backup.ErrNotWhole)
+			return fmt.Errorf("%w: the trailer is missing", backup.ErrNotWhole)
 		case err != nil:
 			return err
 		case f.Kind == backup.KindWhole:

@@ -58,7 +58,7 @@ type story struct {
 func Run(ctx context.Context, config Config) (err error) {
 	dir, err := os.MkdirTemp("", "tarbitrator-demo-")
 	if err != nil {
-		return fmt.Errorf("make a directory for the demo: %w", err)
+		return fmt.Errorf("create the demo directory: %w", err)
 	}
 	if config.Pair {
 		return runPair(ctx, config, dir)
@@ -109,7 +109,7 @@ func (s *story) leave(ctx context.Context, dir string, err error) error {
 	}
 	s.rig.stop()
 	if err != nil && ctx.Err() == nil {
-		s.say("data and logs stay in %s", dir)
+		s.say("data and logs are kept in %s", dir)
 		return nil
 	}
 	return os.RemoveAll(dir)
@@ -185,7 +185,7 @@ func (s *story) exec(ctx context.Context, statements ...string) error {
 
 // paired waits until both hosts replicate the metadata and all three machines are ready.
 func (s *story) paired(ctx context.Context) error {
-	return await(ctx, "host B joins and the arbitrator answers", startWithin, func(ctx context.Context) (bool, error) {
+	return await(ctx, "host B joins and the arbitrator responds", startWithin, func(ctx context.Context) (bool, error) {
 		mnodes, err := s.client.Query(ctx, "SHOW MNODES")
 		if err != nil {
 			return false, err
@@ -247,7 +247,7 @@ func (s *story) blow(ctx context.Context, p *process) error {
 	}
 	s.journal.killed(p, at)
 	s.say("SIGKILL %s, %s", p.name, role)
-	err = await(ctx, "writes go on", failOver, func(context.Context) (bool, error) {
+	err = await(ctx, "writes resume", failOver, func(context.Context) (bool, error) {
 		_, _, failed := s.load.counts()
 		return s.load.ackedAfter(at), failed
 	})
@@ -258,17 +258,17 @@ func (s *story) blow(ctx context.Context, p *process) error {
 		return err
 	}
 	longest := s.load.stall(at, time.Now())
-	s.say("writes went on; the longest time without an acknowledgement was %d ms", longest.Milliseconds())
+	s.say("writes continued; the longest time without an acknowledgement was %d ms", longest.Milliseconds())
 	if err := p.start(); err != nil {
 		return err
 	}
 	back := time.Now()
 	s.journal.started(p)
-	s.say("%s started again (pid %d)", p.name, p.pid())
+	s.say("%s restarted (pid %d)", p.name, p.pid())
 	if err := s.whole(ctx); err != nil {
 		return s.withLog(err, p)
 	}
-	s.say("whole again after %.1f s: both hosts in sync, the arbitrator is told nothing more", time.Since(back).Seconds())
+	s.say("recovered after %.1f s: both hosts in sync, arbitrator idle", time.Since(back).Seconds())
 	return s.write(ctx)
 }
 
@@ -279,7 +279,7 @@ func (s *story) write(ctx context.Context) error {
 	}
 	_, n, err := s.load.counts()
 	if err != nil {
-		return fmt.Errorf("a write was given up: %w", err)
+		return fmt.Errorf("write failed: %w", err)
 	}
 	s.say("%d counted rows acknowledged", n)
 	return nil
@@ -288,7 +288,7 @@ func (s *story) write(ctx context.Context) error {
 // whole waits until every group has both replicas in sync, the arbitrator is idle, and all
 // processes respond.
 func (s *story) whole(ctx context.Context) error {
-	return await(ctx, "both hosts in sync and the feed shut", catchUpWithin, func(ctx context.Context) (bool, error) {
+	return await(ctx, "both hosts in sync and the arbitrator idle", catchUpWithin, func(ctx context.Context) (bool, error) {
 		groups, err := s.client.Query(ctx, "SHOW demo.VGROUPS")
 		if err != nil {
 			return false, err
@@ -331,7 +331,7 @@ func (s *story) withLog(err error, p *process) error {
 	if len(b) > logTail {
 		b = b[len(b)-logTail:]
 	}
-	return fmt.Errorf("%w\nthe end of %s:\n%s", err, filepath.Base(p.log), b)
+	return fmt.Errorf("%w\nlast lines of %s:\n%s", err, filepath.Base(p.log), b)
 }
 
 // kept returns commands to try on a cluster that is left running, and the command to stop it.
@@ -346,11 +346,11 @@ func (r *rig) kept(query string) string {
 		return fmt.Sprintf("%s %s -h %s -P %s%s", at.path, command, host, port, more)
 	}
 	return fmt.Sprintf(`
-The cluster stays. Try
+The cluster is still running. Try
 
   %s
 
-Logs and configuration are in %s. End it with
+Logs and configuration are in %s. Stop and remove it with
 
   kill %s%d; sleep 5; rm -r %s
 `, strings.Join([]string{
@@ -365,14 +365,14 @@ Logs and configuration are in %s. End it with
 }
 
 // errLost ends the demo with exit code 1.
-var errLost = errors.New("the cluster did not keep what it acknowledged")
+var errLost = errors.New("the stored rows do not match the acknowledged writes")
 
 // verdict verifies that all acknowledged rows are stored. It reads each row through the cluster,
 // and compares the row counts and digests of each host's replicas.
 func (s *story) verdict(ctx context.Context) error {
 	acked, counted, err := s.load.counts()
 	if err != nil {
-		return fmt.Errorf("a write was given up: %w", err)
+		return fmt.Errorf("write failed: %w", err)
 	}
 	lost, err := s.missing(ctx, s.load.base, acked[:])
 	if err != nil {
@@ -400,7 +400,7 @@ func (s *story) verdict(ctx context.Context) error {
 		s.say("VERDICT              FAILED: lost %d, digests equal: %v", lost, equal)
 		return errLost
 	}
-	s.say("VERDICT              every acknowledged row is on both hosts, and both hosts hold the same")
+	s.say("VERDICT              every acknowledged row is on both hosts, and their data is identical")
 	return nil
 }
 
@@ -420,7 +420,7 @@ func (s *story) missing(ctx context.Context, base int64, acked []int64) (int64, 
 				at, err := time.Parse(time.RFC3339Nano, rows.Text(i, 0))
 				n, ok := rows.Int(i, 1)
 				if err != nil || !ok {
-					return 0, fmt.Errorf("row reads %v", rows.Data[i])
+					return 0, fmt.Errorf("unexpected row %v", rows.Data[i])
 				}
 				if row := at.UnixMilli() - base; row == n && row >= 0 && row < count {
 					found[row] = true

@@ -23,10 +23,10 @@ func TestLeave(t *testing.T) {
 		says        string
 	}{
 		{"it ends well", false, nil, false, false, ""},
-		{"it fails", false, wrong, false, true, "data and logs stay in"},
+		{"it fails", false, wrong, false, true, "data and logs are kept in"},
 		{"it is interrupted", false, context.Canceled, false, false, ""},
-		{"kept", true, nil, true, true, "The cluster stays"},
-		{"to be kept, but it fails", true, wrong, false, true, "data and logs stay in"},
+		{"kept", true, nil, true, true, "The cluster is still running"},
+		{"to be kept, but it fails", true, wrong, false, true, "data and logs are kept in"},
 		{"to be kept, but it is interrupted", true, context.Canceled, false, false, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -49,7 +49,7 @@ func (s *story) grow(ctx context.Context) error {
 		return err
 	}
 	syscall.Sync() // flushing the initial data later would inflate the baseline latency
-	s.say("from now on %d writes a second of %d rows each; measuring the pair", steadyRate, steadyRows)
+	s.say("starting %d writes per second of %d rows each; measuring with two hosts", steadyRate, steadyRows)
 	var phases []phase
 	err := l.during(ctx, func(ctx context.Context) (err error) {
 		phases, err = s.phases(ctx)
@@ -77,12 +77,12 @@ func (s *story) phases(ctx context.Context) ([]phase, error) {
 			return nil, err
 		}
 	}
-	s.say("nothing more is typed but SHOW")
+	s.say("from here on, only SHOW statements are run")
 	moving, err := s.watchMoves(ctx)
 	if err != nil {
 		return nil, err
 	}
-	s.say("nothing moves any more; measuring the four")
+	s.say("no more moves; measuring with four hosts")
 	return []phase{
 		{"before", calmUntil.Add(-measureFor), calmUntil}, moving, {"after", moving.to, moving.to.Add(measureFor)},
 	}, loop.Pause(ctx, measureFor)
@@ -137,16 +137,16 @@ func (s *story) sayPlan(plan *client.Rows) {
 func (s *story) sayLatencies(l *steady, phases []phase) {
 	ms := func(d time.Duration) string { return fmt.Sprintf("%.1f ms", d.Seconds()*1000) }
 	before := l.between(phases[0].from, phases[0].to)
-	s.say("%s writes       p50       p99   longest   p99 against before", strings.Repeat(" ", 12))
+	s.say("%s writes       p50       p99   longest   p99 vs. before", strings.Repeat(" ", 12))
 	for _, p := range phases {
 		x := l.between(p.from, p.to)
 		s.say("%-12s %6d %9s %9s %9s   %.2f x", p.name, x.writes, ms(x.p50), ms(x.p99), ms(x.longest), float64(x.p99)/float64(before.p99))
 	}
-	s.say("(from when a write was due; all hosts share this machine's processors and disk)")
+	s.say("(measured from each write's scheduled time; all hosts share this machine's processors and disk)")
 }
 
 // errNoSpread ends the demo with exit code 1.
-var errNoSpread = errors.New("the data did not spread")
+var errNoSpread = errors.New("the data was not rebalanced")
 
 // shares holds each host's share of the database, in dnode order.
 type shares [grownHosts]struct {
@@ -240,7 +240,7 @@ func (c census) judge(acked, lost int64) error {
 		rows += r[0].Rows
 	}
 	if lost > 0 || rows != uint64(acked) {
-		return fmt.Errorf("%w: of %d rows %d are stored, %d can't be read", errLost, acked, rows, lost)
+		return fmt.Errorf("%w: %d rows acknowledged, %d stored, %d unreadable", errLost, acked, rows, lost)
 	}
 	return c.shares().spread()
 }
@@ -305,7 +305,7 @@ func (s *story) grownVerdict(ctx context.Context, l *steady) error {
 		s.say("VERDICT  FAILED")
 		return err
 	}
-	s.say("VERDICT  nothing lost: every row is on two hosts that agree, and all four hosts hold and lead")
+	s.say("VERDICT  nothing lost: every row is on two identical replicas, and all four hosts have replicas and leaders")
 	return nil
 }
 
@@ -365,7 +365,7 @@ func (l *steady) insert(ctx context.Context, t int, rows int64, note int) error 
 		statement = fmt.Appendf(statement, " (%d, %d, '%x')", l.base+n, n, noise)
 	}
 	if _, err := l.client.Exec(ctx, string(statement)); err != nil {
-		return fmt.Errorf("a write was given up: %w", err)
+		return fmt.Errorf("write failed: %w", err)
 	}
 	l.tables[t].acked += rows
 	return nil

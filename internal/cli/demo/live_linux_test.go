@@ -93,7 +93,7 @@ func TestLiveView(t *testing.T) {
 	screen.await(t, "killed in turn")
 	screen.await(t, "first thing")
 	resize(t, user, 40, 10)
-	screen.await(t, "64 x 14 or more shows all")
+	screen.await(t, "full view needs 64 x 14")
 	stop()
 	s.say("last thing")
 	screen.await(t, "last thing")

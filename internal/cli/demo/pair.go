@@ -49,7 +49,7 @@ func runPair(ctx context.Context, config Config, dir string) error {
 		}
 	}
 	if err != nil && ctx.Err() == nil {
-		j.say("data and logs stay in %s", dir)
+		j.say("data and logs are kept in %s", dir)
 		return err
 	}
 	return errors.Join(err, os.RemoveAll(dir))
@@ -66,7 +66,7 @@ func (j *joined) tell(ctx context.Context, dir string) error {
 	if err := j.join(ctx); err != nil {
 		return err
 	}
-	j.say("both sides write, to the same tables")
+	j.say("both clusters write to the same tables")
 	if err := j.writing(ctx, j.east, j.outage); err != nil {
 		return err
 	}
@@ -80,7 +80,7 @@ func (j *joined) open(ctx context.Context, s *site, dir string) (err error) {
 		hosts = 1
 	}
 	if err := os.Mkdir(dir, 0o700); err != nil {
-		return fmt.Errorf("make a directory for the demo: %w", err)
+		return fmt.Errorf("create the demo directory: %w", err)
 	}
 	if s.rig, err = newRig(dir, hosts, "", j.config.Keep); err != nil {
 		return err
@@ -126,7 +126,7 @@ func (j *joined) join(ctx context.Context) error {
 			return err
 		}
 	}
-	j.say("tables are made in the east only")
+	j.say("tables are created in the east only")
 	for w := range writers {
 		if err := j.east.exec(ctx, fmt.Sprintf("CREATE TABLE "+tableName+" (ts TIMESTAMP, n BIGINT)", w)); err != nil {
 			return err
@@ -166,7 +166,7 @@ func (j *joined) outage(ctx context.Context) (err error) {
 	if err := loop.Pause(ctx, awayFor); err != nil {
 		return err
 	}
-	j.say("the east took %d rows meanwhile; its longest time without an acknowledgement was %d ms",
+	j.say("the east accepted %d rows during the outage; its longest time without an acknowledgement was %d ms",
 		j.east.written()-before, j.east.loads[0].stall(at, time.Now()).Milliseconds())
 	if err := j.west.start(j.west.processes()...); err != nil {
 		return err
@@ -174,7 +174,7 @@ func (j *joined) outage(ctx context.Context) (err error) {
 	if _, err := j.west.rows(ctx); err != nil { // blocks until masters are elected
 		return err
 	}
-	j.say("both sides write again; nothing was typed")
+	j.say("both clusters write again, without manual intervention")
 	return j.writing(ctx, j.west, stayCalm)
 }
 
@@ -188,7 +188,7 @@ func (j *joined) inSync(ctx context.Context) error {
 				return false, err
 			}
 			if len(streams.Data) == 0 || !all(streams, "status", "RUNNING") || !all(streams, "diff", "0") {
-				return false, fmt.Errorf("those of the %s are %v", s.name, streams.Data)
+				return false, fmt.Errorf("streams of the %s cluster: %v", s.name, streams.Data)
 			}
 		}
 		return true, nil
@@ -205,12 +205,12 @@ func (j *joined) kept(dir string) string {
 	}
 	east, west := j.east.rig.hosts[0], j.west.rig.hosts[0]
 	return fmt.Sprintf(`
-The clusters stay. Try
+The clusters are still running. Try
 
   %[1]s sql -h %[2]s -s "INSERT INTO demo.counted0 VALUES (NOW, 42); SHOW PIPES"
   %[1]s sql -h %[3]s -s "SELECT LAST(n) FROM demo.counted0"
 
-Logs and configuration are in %[4]s. End them with
+Logs and configuration are in %[4]s. Stop and remove them with
 
   kill%[5]s; sleep 5; rm -r %[4]s
 `, east.path, east.http, west.http, dir, pids)
@@ -223,7 +223,7 @@ type shipped struct{ sent, stored, filtered int64 }
 func (s *site) shipped(ctx context.Context) (n shipped, _ error) {
 	rows, err := s.client.Query(ctx, "SHOW REPLICATION METRICS")
 	if err != nil {
-		return n, fmt.Errorf("ask what the %s has shipped: %w", s.name, err)
+		return n, fmt.Errorf("read replication metrics of the %s cluster: %w", s.name, err)
 	}
 	for column, sum := range map[string]*int64{"sent_rows": &n.sent, "stored_rows": &n.stored, "filtered_rows": &n.filtered} {
 		for i := range rows.Data {
@@ -248,7 +248,7 @@ func (s *site) rows(ctx context.Context) (total int64, _ error) {
 	for w := range writers {
 		rows, err := s.client.Query(ctx, fmt.Sprintf("SELECT COUNT(*) FROM "+tableName, w))
 		if err != nil {
-			return 0, fmt.Errorf("count the rows of the %s: %w", s.name, err)
+			return 0, fmt.Errorf("count the rows of the %s cluster: %w", s.name, err)
 		}
 		for i := range rows.Data {
 			n, _ := rows.Int(i, 0)
@@ -330,15 +330,15 @@ func (j *joined) judge(east, west findings) error {
 		twice += max(0, f.delivered-f.written) + max(0, f.rows+f.lost-east.written-west.written)
 	}
 	j.say("rows acknowledged    %d in the east, %d in the west", east.written, west.written)
-	j.say("rows there now       %d in the east, %d in the west; checksums %016x and %016x", east.rows, west.rows, east.summary.Sum, west.summary.Sum)
+	j.say("rows stored          %d in the east, %d in the west; checksums %016x and %016x", east.rows, west.rows, east.summary.Sum, west.summary.Sum)
 	j.say("lost                 %d (each row was read back on both sides)", lost)
-	j.say("twice                %d (deliveries of %d and %d rows were counted)", twice, east.delivered, west.delivered)
+	j.say("duplicated           %d (deliveries of %d and %d rows were counted)", twice, east.delivered, west.delivered)
 	j.say("echo                 %d (rows that a side sent while only the other wrote)", echo)
 	counted := min(east.delivered, west.delivered, east.listening.filtered, west.listening.filtered) > 0
 	if lost != 0 || twice != 0 || echo != 0 || !counted || east.summary != west.summary {
 		j.say("VERDICT              FAILED")
 		return errors.New("the two clusters do not have each acknowledged row exactly once")
 	}
-	j.say("VERDICT              nothing lost, nothing twice, no echo: both clusters hold the same")
+	j.say("VERDICT              nothing lost, duplicated or echoed: both clusters have identical data")
 	return nil
 }

@@ -50,7 +50,7 @@ func newRig(dir string, hosts int, config string, keep bool) (*rig, error) {
 	}
 	tarbitrator := filepath.Join(filepath.Dir(tnode), "tarbitrator")
 	if _, err := os.Stat(tarbitrator); err != nil {
-		return nil, fmt.Errorf("the demo needs tarbitrator beside tnode: %w", err)
+		return nil, fmt.Errorf("the demo needs tarbitrator in the same directory as tnode: %w", err)
 	}
 	ports, err := freePorts(2 + 3*hosts)
 	if err != nil {
@@ -127,7 +127,7 @@ func (p *process) start() error {
 // kill sends SIGKILL and waits for the process to exit. It returns the time of the signal.
 func (p *process) kill() (time.Time, error) {
 	if p.cmd == nil {
-		return time.Time{}, fmt.Errorf("%s does not run", p.name)
+		return time.Time{}, fmt.Errorf("%s is not running", p.name)
 	}
 	at := time.Now()
 	if err := p.cmd.Process.Kill(); err != nil {
@@ -142,15 +142,15 @@ func (p *process) kill() (time.Time, error) {
 func (p *process) get(ctx context.Context, path string) ([]byte, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+p.http+path, nil)
 	if err != nil {
-		return nil, fmt.Errorf("ask %s: %w", p.name, err)
+		return nil, fmt.Errorf("request to %s: %w", p.name, err)
 	}
 	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
-		return nil, fmt.Errorf("ask %s: %w", p.name, err)
+		return nil, fmt.Errorf("request to %s: %w", p.name, err)
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("ask %s: HTTP status %d", p.name, resp.StatusCode)
+		return nil, fmt.Errorf("request to %s: HTTP status %d", p.name, resp.StatusCode)
 	}
 	return io.ReadAll(io.LimitReader(resp.Body, 1<<20))
 }
@@ -192,5 +192,5 @@ func await(ctx context.Context, what string, within time.Duration, so func(conte
 			last = err
 		}
 	}
-	return errors.Join(fmt.Errorf("%s: not within %v", what, within), last)
+	return errors.Join(fmt.Errorf("%s: timed out after %v", what, within), last)
 }

@@ -70,7 +70,7 @@ func frame(v *view, width, height int, paint screen.Paint) []string {
 	}
 	lines = append(lines, "arbitrator  "+traffic)
 	if room := height - len(lines); room >= 10 && len(v.columns) > 0 {
-		lines = append(lines, "", fmt.Sprintf("rows acknowledged, a column for %v", columnSpan), bars(v.columns, width), v.marks(width))
+		lines = append(lines, "", fmt.Sprintf("rows acknowledged, one column per %v", columnSpan), bars(v.columns, width), v.marks(width))
 	}
 	lines = append(lines, "")
 	for _, e := range v.events[max(0, len(v.events)-(height-len(lines))):] {
@@ -81,7 +81,7 @@ func frame(v *view, width, height int, paint screen.Paint) []string {
 
 // small renders only the newest events, for a terminal that is too small for the full view.
 func small(v *view, width, height int) []string {
-	lines := []string{cut(fmt.Sprintf("%.1f s (%d x %d or more shows all)", v.elapsed.Seconds(), leastWidth, leastHeight), width)}
+	lines := []string{cut(fmt.Sprintf("%.1f s (full view needs %d x %d)", v.elapsed.Seconds(), leastWidth, leastHeight), width)}
 	for _, e := range v.events[max(0, len(v.events)-max(height-1, 0)):] {
 		lines = append(lines, cut(e.line(), width))
 	}
@@ -98,13 +98,13 @@ func (v *view) safety(paint screen.Paint) string {
 	}
 	text := mode
 	if v.feed != "" {
-		text += ", feed " + v.feed
+		text += ", arbitrator " + map[string]string{"shut": "idle", "open": "engaged", "closing": "releasing"}[v.feed]
 	}
 	switch v.service {
 	case "none":
 		text += ", no master"
 	case "partly":
-		text += ", someone is away"
+		text += ", degraded"
 	}
 	return text
 }
@@ -127,7 +127,7 @@ func (v *view) stalls() string {
 	}
 	text := fmt.Sprintf("%d ms at worst", v.stall.Milliseconds())
 	if v.sinceBlow >= 0 {
-		text += fmt.Sprintf(", %d ms since the last blow", v.sinceBlow.Milliseconds())
+		text += fmt.Sprintf(", %d ms since the last kill", v.sinceBlow.Milliseconds())
 	}
 	return text
 }

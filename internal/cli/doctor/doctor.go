@@ -108,7 +108,7 @@ type Host struct {
 func (h Host) Examine(ctx context.Context) []Finding {
 	var service []Finding
 	if h.PID == 0 {
-		service = []Finding{warning("cluster", "systemctl enable --now tnoded, or tnode start", "tnode does not run here")}
+		service = []Finding{warning("cluster", "systemctl enable --now tnoded, or tnode start", "tnode is not running on this machine")}
 	} else if s, err := h.Status(ctx); err != nil {
 		service = []Finding{critical("cluster", "", "%v", err)}
 	} else {
@@ -128,10 +128,10 @@ func (h Host) network(ctx context.Context) []Finding {
 	defer release()
 	keys, err := keyfile.Configured(h.Config)
 	if errors.Is(err, fs.ErrPermission) { // the service gets the keys from systemd
-		return append(list, warning("keys", "run this as root", "the other machines are not asked: %v", err))
+		return append(list, warning("keys", "run this as root", "the other machines were not checked: %v", err))
 	}
 	if err != nil {
-		return append(list, critical("keys", "correct the file, or the line that names it", "tnode does not start with this: %v", err))
+		return append(list, critical("keys", "correct the key file, or its path in the configuration", "tnode cannot start: %v", err))
 	}
 	for _, endPoint := range others(h.Config) {
 		list = append(list, h.otherHost(ctx, endPoint, keys.Join)...)
@@ -149,10 +149,10 @@ func cluster(s *client.Status) (list []Finding) {
 		list = append(list, f)
 	}
 	if s.Service != "full" {
-		list = append(list, critical("cluster", "tnode status says which", "it does not serve everything"))
+		list = append(list, critical("cluster", "run tnode status for details", "the cluster is not fully available"))
 	}
 	if len(list) == 0 {
-		list = append(list, fine("cluster", "it serves everything, and has no alarm"))
+		list = append(list, fine("cluster", "fully available, no alarms"))
 	}
 	return list
 }
@@ -162,12 +162,12 @@ func cluster(s *client.Status) (list []Finding) {
 func files(pid int) Finding {
 	var limit unix.Rlimit
 	if err := unix.Prlimit(pid, unix.RLIMIT_NOFILE, nil, &limit); err != nil {
-		return warning("files", "", "the limit of open files can't be read: %v", err)
+		return warning("files", "", "cannot read the open file limit: %v", err)
 	}
 	if limit.Cur < leastFiles && (pid != 0 || limit.Max < leastFiles) { // a new process raises its soft limit
-		return critical("files", "LimitNOFILE=65536 in its service, or ulimit -n", "tnode may open %d files, and wants %d", limit.Cur, leastFiles)
+		return critical("files", "set LimitNOFILE=65536 in the service unit, or raise ulimit -n", "the open file limit is %d, but tnode needs %d", limit.Cur, leastFiles)
 	}
-	return fine("files", "tnode may open %d", max(limit.Cur, limit.Max))
+	return fine("files", "the open file limit is %d", max(limit.Cur, limit.Max))
 }
 
 const (
@@ -182,7 +182,7 @@ const (
 func Disk(dir string, least uint64) []Finding {
 	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) || empty(dir) {
 		if at := mounts.Missing(dir); at != "" {
-			return []Finding{critical("disk", "mount "+at, "%s is empty, and the disk that /etc/fstab has at %s is not mounted", dir, at)}
+			return []Finding{critical("disk", "mount "+at, "%s is empty, and %s is listed in /etc/fstab but is not mounted", dir, at)}
 		}
 	}
 	there := dir
@@ -192,22 +192,22 @@ func Disk(dir string, least uint64) []Finding {
 	var list []Finding
 	var room unix.Statfs_t
 	if err := unix.Statfs(there, &room); err != nil {
-		return []Finding{critical("disk", "", "%s can't be looked at: %v", there, err)}
+		return []Finding{critical("disk", "", "cannot read the disk usage of %s: %v", there, err)}
 	}
 	free := room.Bavail * uint64(room.Bsize) //nolint:gosec // a size is not negative
 	if free < least {
-		list = append(list, critical("disk", "make room, or set another directory", "%s has %d MB free, and wants %d", dir, free>>20, least>>20))
+		list = append(list, critical("disk", "free disk space, or configure another directory", "%s has %d MB free, but needs %d MB", dir, free>>20, least>>20))
 	}
 	took, err := syncTime(there)
 	switch {
 	case err != nil:
-		list = append(list, critical("disk", "look at the owner of the directory, and at the log of the kernel (dmesg)", "%s takes no file: %v", there, err))
+		list = append(list, critical("disk", "check the owner of the directory and the kernel log (dmesg)", "%s is not writable: %v", there, err))
 	case took > slowSync:
-		list = append(list, warning("disk", "a disk with a cache that survives a power cut makes all writes faster",
-			"a write to %s is safe after %v, and every statement waits for that", there, took.Round(time.Millisecond)))
+		list = append(list, warning("disk", "use a disk with a power-loss-protected cache to speed up all writes",
+			"fsync in %s takes %v, and every write waits for it", there, took.Round(time.Millisecond)))
 	}
 	if len(list) == 0 {
-		list = append(list, fine("disk", "%s has %.1f GB free, and a write is safe after %v", dir, float64(free)/(1<<30), took.Round(10*time.Microsecond)))
+		list = append(list, fine("disk", "%s has %.1f GB free, and fsync takes %v", dir, float64(free)/(1<<30), took.Round(10*time.Microsecond)))
 	}
 	return list
 }
@@ -252,7 +252,7 @@ func (h Host) arbitrator(ctx context.Context, enrolKey peer.Secret) []Finding {
 	if c.Arbitrator == "" {
 		if h.PID == 0 && len(others(c)) == 1 { // a running host raises NO_ARBITRATOR itself
 			return []Finding{critical("arbitrator", "install tarbitrator on a third machine: tnode init --arbitrator HOST ... on both hosts",
-				"none is configured: when one of two hosts dies the other stops serving")}
+				"none is configured: if one of the two hosts fails, the other stops serving")}
 		}
 		return nil
 	}
@@ -270,8 +270,8 @@ func (h Host) arbitrator(ctx context.Context, enrolKey peer.Secret) []Finding {
 		return []Finding{unreachable("arbitrator", c.Arbitrator, "tarbitrator", err)}
 	}
 	if took > farArbitrator {
-		return []Finding{critical("arbitrator", "move it nearer: docs/operate/arbitrator.md",
-			"a round trip to %s takes %v, and elections wait %v for it", c.Arbitrator, took.Round(time.Millisecond), farArbitrator)}
+		return []Finding{critical("arbitrator", "move the arbitrator closer: docs/operate/arbitrator.md",
+			"a round trip to %s takes %v, but elections wait only %v for its vote", c.Arbitrator, took.Round(time.Millisecond), farArbitrator)}
 	}
 	return []Finding{h.askArbitrator(ctx, enrolKey, took)}
 }
@@ -283,16 +283,16 @@ func (h Host) askArbitrator(ctx context.Context, enrolKey peer.Secret, took time
 	var answer struct{ Witness string }
 	switch err := call(ctx, at, enrolKey, "cluster.lookup", map[string]string{"end_point": h.Config.EndPoint()}, &answer); {
 	case errors.Is(err, peer.ErrNeedsKey), errors.Is(err, peer.ErrOtherKey):
-		return Finding{"keys", h.keyLevel(), "this host and the arbitrator at " + at + " do not have the same enrolment key", "give enrolKey here and --enrol-key there the same file"}
+		return Finding{"keys", h.keyLevel(), "this host and the arbitrator at " + at + " do not have the same enrolment key", "use the same key file for enrolKey on this host and --enrol-key on the arbitrator"}
 	case err != nil:
-		return critical("arbitrator", "correct arbitrator in the configuration, or type tarbitrator doctor there", "%s does not answer as an arbitrator: %v", at, err)
+		return critical("arbitrator", "correct arbitrator in the configuration, or run tarbitrator doctor on that machine", "%s does not respond as an arbitrator: %v", at, err)
 	case answer.Witness == "":
 		return critical("arbitrator", "correct arbitrator in the configuration", "%s is a data host, not an arbitrator", at)
 	case took > slowArbitrator:
-		return warning("arbitrator", "put it nearer, if there is a choice",
-			"a round trip to %s takes %v: a change of master takes four times that on top of the usual", at, took.Round(time.Millisecond))
+		return warning("arbitrator", "move the arbitrator closer if possible",
+			"a round trip to %s takes %v: this adds four round trips to each failover", at, took.Round(time.Millisecond))
 	}
-	return fine("arbitrator", "%s answers, %v away", at, took.Round(10*time.Microsecond))
+	return fine("arbitrator", "%s is reachable, round trip %v", at, took.Round(10*time.Microsecond))
 }
 
 // OnThisMachine reports whether endPoint resolves to an address of this machine. Loopback
@@ -305,5 +305,5 @@ func OnThisMachine(ctx context.Context, endPoint string) bool {
 // SharedMachine returns the finding that the arbitrator shares a machine with dataHost.
 func SharedMachine(dataHost string) Finding {
 	return critical("arbitrator", "move it to a third machine: docs/operate/replace-the-arbitrator.md",
-		"it runs on the machine of data host %s: when that one dies two of three are gone, and nothing serves", hostOf(dataHost))
+		"it runs on the machine of data host %s: if that machine fails, two of three votes are lost and service stops", hostOf(dataHost))
 }

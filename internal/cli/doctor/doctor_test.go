@@ -32,19 +32,19 @@ func TestFaults(t *testing.T) {
 		level Level
 		says  string
 	}{
-		{"well", func(_ *testing.T, c conf.Config) []Finding { return names(t.Context(), c) }, Fine, "lead to an address"},
+		{"well", func(_ *testing.T, c conf.Config) []Finding { return names(t.Context(), c) }, Fine, "all configured names resolve"},
 		{"a name that nobody knows", func(_ *testing.T, c conf.Config) []Finding {
 			c.SecondEp = "b.invalid:6030"
 			return names(t.Context(), c)
-		}, Critical, "b.invalid leads to no address"},
+		}, Critical, "cannot resolve b.invalid"},
 		{"the own name leads to the loopback interface", func(_ *testing.T, c conf.Config) []Finding {
 			c.FQDN, c.FirstEp, c.SecondEp = "localhost", "localhost:6030", "203.0.113.1:6030"
 			return names(t.Context(), c)
-		}, Critical, "sent to themselves"},
+		}, Critical, "connect to themselves"},
 		{"the own name is another machine's", func(_ *testing.T, c conf.Config) []Finding {
 			c.FQDN = "203.0.113.1"
 			return names(t.Context(), c)
-		}, Critical, "does not have that address"},
+		}, Critical, "not an address of this machine"},
 		{"a port is taken", func(t *testing.T, c conf.Config) []Finding {
 			c.HTTPPort = listen(t, "127.0.0.1")
 			c.Bind = "127.0.0.1"
@@ -54,25 +54,25 @@ func TestFaults(t *testing.T) {
 		}, Critical, "address already in use"},
 		{"nothing runs on the other host", func(_ *testing.T, c conf.Config) []Finding {
 			return Host{Config: c}.otherHost(t.Context(), c.SecondEp, peer.Secret{})
-		}, Critical, "nothing listens on 127.0.0.2:6030"},
+		}, Critical, "nothing is listening on 127.0.0.2:6030"},
 		{"the other host's clock is wrong", func(t *testing.T, c conf.Config) []Finding {
 			other := answering(t, probe.Host{Config: c, Cluster: func() id.Cluster { return 0 }, Now: func() time.Time { return time.Now().Add(-time.Hour) }})
 			return Host{Config: c, Cluster: 1}.otherHost(t.Context(), other, peer.Secret{})[1:2]
-		}, Warning, "is -1h0m"},
+		}, Warning, "differs by -1h0m"},
 		{"two hosts and no arbitrator", func(_ *testing.T, c conf.Config) []Finding {
 			return Host{Config: c}.arbitrator(t.Context(), peer.Secret{})
 		}, Critical, "the other stops serving"},
 		{"an arbitrator that does not run", func(_ *testing.T, c conf.Config) []Finding {
 			c.Arbitrator = "127.0.0.3:6042"
 			return Host{Config: c}.arbitrator(t.Context(), peer.Secret{})
-		}, Critical, "nothing listens on 127.0.0.3:6042"},
+		}, Critical, "nothing is listening on 127.0.0.3:6042"},
 		{"an arbitrator on a data host", func(_ *testing.T, c conf.Config) []Finding {
 			c.SecondEp, c.Arbitrator = "203.0.113.1:6030", "203.0.113.1:6042"
 			return Host{Config: c}.arbitrator(t.Context(), peer.Secret{})
-		}, Critical, "two of three are gone"},
+		}, Critical, "two of three votes are lost"},
 		{"a full disk", func(_ *testing.T, c conf.Config) []Finding { return Disk(c.DataDir, 1<<62) }, Critical, "MB free"},
-		{"a directory that takes nothing", func(_ *testing.T, _ conf.Config) []Finding { return Disk("/proc/self", 0) }, Critical, "takes no file"},
-		{"a directory that is not there yet", func(_ *testing.T, c conf.Config) []Finding { return Disk(filepath.Join(c.DataDir, "a/b"), 0) }, Fine, "a write is safe after"},
+		{"a directory that takes nothing", func(_ *testing.T, _ conf.Config) []Finding { return Disk("/proc/self", 0) }, Critical, "is not writable"},
+		{"a directory that is not there yet", func(_ *testing.T, c conf.Config) []Finding { return Disk(filepath.Join(c.DataDir, "a/b"), 0) }, Fine, "and fsync takes"},
 		{"a host that is in no cluster", func(_ *testing.T, c conf.Config) []Finding {
 			refuses := func(context.Context) (*client.Status, error) { return nil, errors.New("type CREATE DNODE") }
 			return Host{Config: c, PID: os.Getpid(), Status: refuses}.Examine(t.Context())

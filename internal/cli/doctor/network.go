@@ -33,17 +33,17 @@ func names(ctx context.Context, c conf.Config) (list []Finding) {
 		addresses, err := lookup(ctx, name)
 		switch {
 		case err != nil:
-			list = append(list, critical("names", "add it to the name server, or to /etc/hosts on all machines", "%s leads to no address: %v", name, err))
+			list = append(list, critical("names", "add the name to DNS, or to /etc/hosts on all machines", "cannot resolve %s: %v", name, err))
 		case name == c.FQDN && len(others) > 0 && !loopback(lookupFirst(ctx, hostOf(others[0]))) && loopback(addresses[0]):
-			list = append(list, critical("names", "take it out of that line of /etc/hosts, and give it the address that others use",
-				"%s, this host, leads to %s here: the other machines would be sent to themselves", name, addresses[0]))
+			list = append(list, critical("names", "remove the name from the loopback line of /etc/hosts, and map it to the address that other machines use",
+				"%s (this host) resolves to %s here: with that address, other machines would connect to themselves", name, addresses[0]))
 		case name == c.FQDN && !slices.ContainsFunc(addresses, isOwn):
-			list = append(list, critical("names", "set fqdn to the name of this machine (tnode init finds it)",
-				"%s, this host by its configuration, leads to %s, and this machine does not have that address", name, addresses[0]))
+			list = append(list, critical("names", "set fqdn to the name of this machine (tnode init detects it)",
+				"%s (the configured fqdn) resolves to %s, which is not an address of this machine", name, addresses[0]))
 		}
 	}
 	if len(list) == 0 {
-		list = append(list, fine("names", "all names of the configuration lead to an address; %s to this machine", c.FQDN))
+		list = append(list, fine("names", "all configured names resolve; %s resolves to this machine", c.FQDN))
 	}
 	return list
 }
@@ -52,7 +52,7 @@ func names(ctx context.Context, c conf.Config) (list []Finding) {
 // release is called, so that the other host can test the reverse connection.
 func ports(c conf.Config, runs bool) (list []Finding, release func()) {
 	if runs {
-		return []Finding{fine("ports", "tnode runs here and has its ports")}, func() {}
+		return []Finding{fine("ports", "in use by the running tnode")}, func() {}
 	}
 	var held []net.Listener
 	for _, p := range []struct {
@@ -88,17 +88,17 @@ func Listen(address, key string) Finding {
 
 func taken(address, key string, err error) Finding {
 	_, port, _ := net.SplitHostPort(address)
-	return critical("ports", fmt.Sprintf("stop what has it (ss -ltnp 'sport = :%s'), or set %s", port, key), "nothing can listen on %s: %v", address, cause(err))
+	return critical("ports", fmt.Sprintf("stop the process that uses the port (ss -ltnp 'sport = :%s'), or set %s", port, key), "cannot listen on %s: %v", address, cause(err))
 }
 
 // unreachable returns the finding for a failed connection. A refused connection and a missing
 // response have different remedies.
 func unreachable(check, endPoint, program string, err error) Finding {
 	if errors.Is(err, syscall.ECONNREFUSED) {
-		return critical(check, "start "+program+" there; if it runs, look at its bind and its ports", "nothing listens on %s", endPoint)
+		return critical(check, "start "+program+" there; if it is running, check its bind address and ports", "nothing is listening on %s", endPoint)
 	}
 	_, port, _ := net.SplitHostPort(endPoint)
-	return critical(check, "is that machine up? Then let port "+port+" through its firewall, and through those on the way", "%s does not answer: %v", endPoint, cause(err))
+	return critical(check, "check that the machine is up, and open port "+port+" in its firewall and any in between", "%s is unreachable: %v", endPoint, cause(err))
 }
 
 // reach opens and closes a connection to endPoint, and returns the resolved address.
@@ -212,14 +212,14 @@ func (h Host) otherHost(ctx context.Context, endPoint string, joinKey peer.Secre
 	request := probe.NewRequest(h.Config)
 	err = call(ctx, endPoint, joinKey, probe.Method, request, &a)
 	if errors.Is(err, peer.ErrOtherKey) {
-		list = append(list, Finding{"keys", h.keyLevel(), name + " has another joinKey, or none: neither host lets the other in", "copy the file of joinKey from one host to the other, and restart tnode there"})
+		list = append(list, Finding{"keys", h.keyLevel(), name + " has a different joinKey, or none: neither host admits the other", "copy the joinKey file from one host to the other, and restart tnode there"})
 		err = call(ctx, endPoint, peer.Secret{}, probe.Method, request, &a)
 	}
 	switch {
 	case errors.Is(err, peer.ErrNoMethod):
-		return append(list, warning("other host", "upgrade it, or correct firstEp and secondEp", "%s is an older tnode, or an arbitrator: the way back, its clock and its keys are not checked", endPoint))
+		return append(list, warning("other host", "upgrade it, or correct firstEp and secondEp", "%s is an older tnode, or an arbitrator: the reverse connection, its clock and its keys were not checked", endPoint))
 	case err != nil:
-		return append(list, critical("other host", "correct firstEp and secondEp, or read the log of that host", "%s does not answer as a data host: %v", endPoint, err))
+		return append(list, critical("other host", "correct firstEp and secondEp, or read the log of that host", "%s does not respond as a data host: %v", endPoint, err))
 	}
 	list = append(list, clock(name, time.Until(a.Time)+took/2), settings(name, a))
 	for _, port := range []uint16{a.GossipPort, a.HTTPPort} {
@@ -245,11 +245,11 @@ func (h Host) keyLevel() Level {
 func (h Host) distance(name string, took time.Duration) Finding {
 	limit := h.Config.WaitReplicaTimeout
 	if took < limit/2 {
-		return fine("other host", "%s answers, %v away", name, took.Round(10*time.Microsecond))
+		return fine("other host", "%s is reachable, round trip %v", name, took.Round(10*time.Microsecond))
 	}
 	ms := took.Milliseconds()
 	f := warning("other host", fmt.Sprintf("use a faster link, or set waitReplicaTimeout %dms and electionTimeout %dms on all hosts", 4*ms, max(8*ms, h.Config.ElectionTimeout.Milliseconds())),
-		"a round trip to %s takes %dms, and after %v of silence a host counts as away", name, ms, limit)
+		"a round trip to %s takes %dms, and a host counts as unreachable after %v without a response", name, ms, limit)
 	if took >= limit {
 		f.Level = Critical
 	}
@@ -261,31 +261,31 @@ const maxSkew = 2 * time.Second
 
 func clock(name string, ahead time.Duration) Finding {
 	if ahead.Abs() > maxSkew {
-		return warning("clock", "run a time service on all machines, chrony for example",
-			"%s is %v off: NOW depends on the host that takes a statement", name, ahead.Round(time.Second))
+		return warning("clock", "run a time service, such as chrony, on all machines",
+			"the clock of %s differs by %v: NOW depends on which host receives a statement", name, ahead.Round(time.Second))
 	}
-	return fine("clock", "within %v of that of %s", maxSkew, name)
+	return fine("clock", "within %v of the clock of %s", maxSkew, name)
 }
 
 // settings reports the settings that must be equal on both hosts but differ.
 func settings(name string, a probe.Answer) Finding {
 	switch {
 	case len(a.Back) == 0:
-		return fine("settings", "not compared, and the way back not tried: %s was not started with this host as firstEp or secondEp", name)
+		return fine("settings", "not compared, and the reverse connection was not tested: %s was not started with this host as firstEp or secondEp", name)
 	case len(a.Differ) > 0:
 		return warning("settings", "make them equal in both files (tnode start -C prints them), and restart the host that was changed",
-			"%s runs with another %s", name, strings.Join(a.Differ, ", "))
+			"%s has different values for %s", name, strings.Join(a.Differ, ", "))
 	}
-	return fine("settings", "those that must be equal are as on %s", name)
+	return fine("settings", "all settings that must be equal match those of %s", name)
 }
 
 // wayBack returns a finding for each of the other host's attempts to connect to this one.
 func wayBack(name string, dials []probe.Dial) (list []Finding) {
 	for i, d := range dials {
-		f := fine("way back", "%s reaches %s", name, d.Address)
+		f := fine("way back", "%s can reach %s", name, d.Address)
 		if d.Error != "" {
-			f = warning("way back", "open that port in the firewall of this machine and of those on the way; look where the name leads on "+name,
-				"%s does not reach %s: %s", name, d.Address, d.Error)
+			f = warning("way back", "open that port in this machine's firewall and any in between; check how the name resolves on "+name,
+				"%s cannot reach %s: %s", name, d.Address, d.Error)
 			if i == 0 { // serverPort
 				f.Level = Critical
 			}
@@ -299,10 +299,10 @@ func wayBack(name string, dials []probe.Dial) (list []Finding) {
 func (h Host) oneCluster(name string, a probe.Answer) []Finding {
 	switch {
 	case h.Cluster != 0 && a.Cluster != 0 && h.Cluster != a.Cluster:
-		return []Finding{critical("cluster", "docs/operate/alerts.md#two_clusters says how to make one of them and lose nothing",
-			"this host and %s have each bootstrapped a cluster of their own (%d and %d)", name, h.Cluster, a.Cluster)}
+		return []Finding{critical("cluster", "see docs/operate/alerts.md#two_clusters to merge them without data loss",
+			"this host and %s have bootstrapped separate clusters (%d and %d)", name, h.Cluster, a.Cluster)}
 	case h.Cluster == 0 && a.Bootstraps && h.Config.FirstEp == h.Config.EndPoint():
-		return []Finding{critical("cluster", "give tnode init the hosts in the same order as on "+name,
+		return []Finding{critical("cluster", "run tnode init with the hosts in the same order as on "+name,
 			"this host and %s both have themselves as firstEp: only one can bootstrap the cluster", name)}
 	}
 	return nil

@@ -21,7 +21,7 @@ import (
 )
 
 // ErrUnsafe is returned by Safe if the machine must stay on. The reasons have been printed.
-var ErrUnsafe = errors.New("it may not be switched off")
+var ErrUnsafe = errors.New("the machine must not be switched off")
 
 // askEvery is the polling interval of Drain.
 const askEvery = 500 * time.Millisecond
@@ -62,11 +62,11 @@ func (t Tool) Drain(ctx context.Context) error {
 		v, err := t.ask(ctx)
 		switch {
 		case ctx.Err() != nil:
-			return fmt.Errorf("do not switch it off yet; it stays drained: tnode drain %s waits on, tnode undrain %[1]s takes it back", t.Machine)
+			return fmt.Errorf("do not switch off the machine yet; it remains drained: run tnode drain %s to resume waiting, or tnode undrain %[1]s to cancel", t.Machine)
 		case err != nil:
-			return fmt.Errorf("it stays drained, and tnode drain %s waits on: %w", t.Machine, err)
+			return fmt.Errorf("the machine remains drained; run tnode drain %s to resume waiting: %w", t.Machine, err)
 		case !v.Drained:
-			return errors.New("somebody has undrained it meanwhile: do not switch it off")
+			return errors.New("the machine was undrained by another command: do not switch it off")
 		case v.Safe && v.Leads == 0:
 			_, err := io.WriteString(t.Out, t.answer(v))
 			return err
@@ -131,14 +131,14 @@ func (t Tool) answer(v *client.Verdict) string {
 		return p.String()
 	}
 	p.Printf("%s: %s may be switched off\n", p.Paint.Good("yes"), name(v))
-	p.Field("stall", fmt.Sprintf("writes wait up to %d ms if it loses its power", v.StallMilliseconds))
+	p.Field("stall", fmt.Sprintf("writes wait up to %d ms if it loses power", v.StallMilliseconds))
 	switch {
 	case v.Drained:
 		p.Field("next", "when it is back, run tnode undrain "+t.Machine)
 	case v.Leads > 0:
-		p.Field("next", "tnode drain "+t.Machine+" shortens the stall, and tells other operators")
+		p.Field("next", "tnode drain "+t.Machine+" shortens the stall and is visible to other operators")
 	default:
-		p.Field("next", "tnode drain "+t.Machine+" tells other operators")
+		p.Field("next", "tnode drain "+t.Machine+" makes the work visible to other operators")
 	}
 	return p.String()
 }
@@ -146,7 +146,7 @@ func (t Tool) answer(v *client.Verdict) string {
 func progress(v *client.Verdict) string {
 	var p screen.Page
 	if v.Leads > 0 {
-		p.Field("waiting", fmt.Sprintf("groups to hand over: %d", v.Leads))
+		p.Field("waiting", fmt.Sprintf("master roles to transfer: %d", v.Leads))
 	}
 	for _, reason := range v.Reasons {
 		p.Field("waiting", reason)

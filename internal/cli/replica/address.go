@@ -30,7 +30,7 @@ type address struct{ scheme, host, port string }
 func (a address) String() string { return net.JoinHostPort(a.host, a.port) }
 
 // errAddress omits the invalid address, which may contain a password.
-var errAddress = errors.New("a host is NAME, NAME:PORT, http://NAME:PORT or https://NAME:PORT, without an account or a path")
+var errAddress = errors.New("a host must be NAME, NAME:PORT, http://NAME:PORT or https://NAME:PORT, without credentials or a path")
 
 func parseAddress(written string) (a address, _ error) {
 	rest := strings.TrimSuffix(strings.ToLower(strings.TrimSpace(written)), "/")
@@ -61,7 +61,7 @@ func (c *cluster) resolve(ctx context.Context) error {
 	for _, written := range c.Hosts {
 		a, err := parseAddress(written)
 		if scheme = cmp.Or(scheme, a.scheme); a.scheme != "" && a.scheme != scheme {
-			err = errors.New("name all its hosts with http://, or all with https://")
+			err = errors.New("use either http:// or https:// for all its hosts")
 		}
 		if err != nil {
 			return fmt.Errorf("the %s: %w", c.role, err)

@@ -30,7 +30,7 @@ func (t *Tool) Check(ctx context.Context, ids, databases []string, fix bool) (Ve
 	}
 	worst, all := Equal, newTable("source", "sink", "verdict", "subject", "what", "at", "statement", "or_at_the_other")
 	for _, p := range pairs {
-		fmt.Fprintf(t.Log, "Comparing %s with %s. This reads all rows, at the pace of a backup.\n", p.sides[0].name, p.sides[1].name)
+		fmt.Fprintf(t.Log, "Comparing %s with %s. This reads all rows, with the same rate limit as a backup.\n", p.sides[0].name, p.sides[1].name)
 		findings, err := p.compare(ctx, nil)
 		if err == nil && fix {
 			findings, err = t.fix(ctx, p, findings)
@@ -58,14 +58,14 @@ func (t *Tool) printFinding(f finding, p pair, repeated bool) {
 	if !repeated {
 		fmt.Fprintf(t.Out, "%-9s  %s: %s\n", f.verdict, f.subject, f.what)
 	}
-	if who := "by hand"; f.statement != "" {
+	if who := "run manually"; f.statement != "" {
 		if f.safe {
 			who = "--fix tries"
 		}
 		fmt.Fprintf(t.Out, "%13s%s at %s: %s;\n", "", who, p.sides[f.side].name, f.statement)
 	}
 	if f.otherwise != "" {
-		fmt.Fprintf(t.Out, "%13sor, if that was meant, at %s: %s;\n", "", p.sides[1-f.side].name, f.otherwise)
+		fmt.Fprintf(t.Out, "%13sor, if that was intended, at %s: %s;\n", "", p.sides[1-f.side].name, f.otherwise)
 	}
 }
 
@@ -89,7 +89,7 @@ func (t *Tool) pairs(ctx context.Context, ids, databases []string) (pairs []pair
 			return nil, err
 		}
 		if sink.id == source.id {
-			return nil, fmt.Errorf("%s and %s are hosts of one cluster: -t takes a host of another one", source.name, sink.name)
+			return nil, fmt.Errorf("%s and %s belong to the same cluster: -t needs a host of another cluster", source.name, sink.name)
 		}
 		forth, failed := source.pipesTo(ctx, sink)
 		back, err := sink.pipesTo(ctx, source)
@@ -174,7 +174,7 @@ func (p pair) listSkips(ctx context.Context, c *comparison, databases []string) 
 		}
 		for _, r := range rows {
 			if r["pipe"] == pipe.name && slices.Contains(databases, r["db_name"]) {
-				c.add(Note, "replica "+pipe.name, remedy{}, "task %s of %s was SKIPPED at %s: %s", r["task"], r["db_name"], pipe.at.name, r["reason"])
+				c.add(Note, "pipe "+pipe.name, remedy{}, "task %s of %s was SKIPPED at %s: %s", r["task"], r["db_name"], pipe.at.name, r["reason"])
 			}
 		}
 	}
@@ -283,10 +283,10 @@ func (c *comparison) leftovers(db string, sides [2]census, pipes [2]string) {
 			r, why = c.missing(table, lacks, sides[lacks].trash[name], pipes[1-lacks] != "", own)
 		case dropped >= 0 && a.stable != "": // its super table is reported
 		case dropped >= 0:
-			why = "the sink has a replicated DROP or RENAME of " + a.fields[dropped].name + " that the source does not know. To lift it, run at the source " +
+			why = "the sink has a replicated DROP or RENAME of " + a.fields[dropped].name + " that the source lacks. To clear it, run at the source " +
 				renaming(db, name, a.fields[dropped]) + ", and rename it back"
 		case a.rows > b.rows && pipes[0] != "" || b.rows > a.rows && pipes[1] != "":
-			why = c.both(fmt.Sprint(a.rows, " rows"), fmt.Sprint(b.rows, " rows")) + ": the side with fewer rows has a replicated DELETE that is newer than them. " +
+			why = c.both(fmt.Sprint(a.rows, " rows"), fmt.Sprint(b.rows, " rows")) + ": the side with fewer rows has a replicated DELETE that is newer than the missing rows. " +
 				"Export the missing rows and insert them again"
 		case a.rows != b.rows:
 			why = c.both(fmt.Sprint(a.rows, " rows"), fmt.Sprint(b.rows, " rows")) + ": the sink has rows that the source lacks; " + own
@@ -299,13 +299,13 @@ func (c *comparison) leftovers(db string, sides [2]census, pipes [2]string) {
 	}
 	if len(c.findings) == before {
 		c.add(Differs, "rows of "+db, remedy{}, "all tables have the same tags and numbers of rows, so the sink has newer values or columns of its own, "+
-			"or a replicated DROP COLUMN that the source does not know (checksums do not say in which table); %s", own)
+			"or a replicated DROP COLUMN that the source lacks (checksums do not identify the table); %s", own)
 	}
 }
 
 // ownDataRemedy returns advice for data that only the sink has.
 func (c *comparison) ownDataRemedy(db string, pipes [2]string) string {
-	const unite = "no pipe leads back, and --fix removes nothing. If the sink is right, unite both with tnode replica start --both. If the source is right, "
+	const unite = "there is no reverse pipe, and --fix removes nothing. If the sink is right, merge both sides with tnode replica start --both. If the source is right, "
 	switch {
 	case pipes[1] != "":
 		return "check again; if the difference remains, write the right data again"
@@ -327,8 +327,8 @@ func (c *comparison) missing(table string, side int, inTrash, shipped bool, own 
 	case !shipped:
 		return remedy{}, "only at " + other + ": " + own
 	case inTrash:
-		return remedy{side: side, statement: "UNDROP TABLE " + table}, "in the trash at " + here + ", and a repair does not undo a replicated DROP"
+		return remedy{side: side, statement: "UNDROP TABLE " + table}, "in the trash at " + here + ", and a resync does not undo a replicated DROP"
 	}
-	return remedy{}, fmt.Sprintf("hidden at %s by a replicated DROP that %s does not know. To lift it, take a backup of %[2]s, "+
+	return remedy{}, fmt.Sprintf("hidden at %s by a replicated DROP that %s lacks. To clear it, take a backup of %[2]s, "+
 		"make sure that its dropGrace is not 0, and run there: DROP TABLE %s; UNDROP TABLE %[3]s", here, other, table)
 }

@@ -37,7 +37,7 @@ func (a Access) along(p pipe) (_ Access, err error) {
 }
 
 // ErrUnreachable is wrapped by the errors for a cluster that does not respond.
-var ErrUnreachable = errors.New("does not answer")
+var ErrUnreachable = errors.New("is unreachable")
 
 // cluster is a connection to one cluster.
 type cluster struct {
@@ -123,13 +123,13 @@ func (c *cluster) explain(err error) error {
 	case errors.Is(err, client.ErrUnknownOutcome):
 		return fmt.Errorf("%s: %w: run the same command again", who, err)
 	case said && refused.Code == client.CodeAuthFailure:
-		return fmt.Errorf("%s does not let %s in: %w: %spassword asks for the password, %[4]spassword-file FILE has it", who, c.Config.User, err, flag)
+		return fmt.Errorf("%s rejected the login of %s: %w: use %spassword to be prompted for the password, or %[4]spassword-file FILE", who, c.Config.User, err, flag)
 	case said:
-		return fmt.Errorf("%s refuses: %w", who, err)
+		return fmt.Errorf("%s rejected the request: %w", who, err)
 	case errors.Is(err, client.ErrTLS):
-		return fmt.Errorf("%s %w: %w: %sca FILE names whom to believe and encrypts, http:// does not encrypt", who, ErrUnreachable, err, flag)
+		return fmt.Errorf("%s %w: %w: use %sca FILE for TLS with the trusted certificates in FILE, or http:// for no encryption", who, ErrUnreachable, err, flag)
 	}
-	return fmt.Errorf("%s %w: %w: start tnode there, or name another host of that cluster", who, ErrUnreachable, err)
+	return fmt.Errorf("%s %w: %w: start tnode there, or specify another host of that cluster", who, ErrUnreachable, err)
 }
 
 // table is an in-memory result that shell.Table can print.

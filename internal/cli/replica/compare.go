@@ -113,13 +113,13 @@ func (c *comparison) users() {
 		for _, g := range slices.SortedFunc(maps.Keys(c.sides[1-side].grants), order) {
 			if !inv.gives(g) {
 				c.add(c.felt(), "user "+g.user, remedy{side: side, statement: "GRANT " + g.right() + " TO " + quoted(g.user)},
-					"lacks %s at %s; a pipe with --users brings a new right within seconds, but none that was revoked there, or has ended with a DROP", g.right(), inv.host)
+					"lacks %s at %s; a pipe with --users replicates a new privilege within seconds, unless it was revoked there or removed by a DROP", g.right(), inv.host)
 				c.or("REVOKE " + g.right() + " FROM " + quoted(g.user))
 			}
 		}
 	}
 	if len(c.findings) == before {
-		c.add(Equal, "users", remedy{}, "the same accounts and rights; passwords are not compared")
+		c.add(Equal, "users", remedy{}, "the same accounts and privileges; passwords are not compared")
 	}
 }
 
@@ -134,7 +134,7 @@ func (c *comparison) database(name string, wanted [2]bool) bool {
 		if wanted[1-lacks] {
 			verdict = Differs
 		}
-		c.add(verdict, subject, remedy{side: lacks, statement: "UNDROP DATABASE " + quoted(name)}, "dropped at %s only: that does not travel", c.sides[lacks].host)
+		c.add(verdict, subject, remedy{side: lacks, statement: "UNDROP DATABASE " + quoted(name)}, "dropped at %s only: dropping a database is not replicated", c.sides[lacks].host)
 		c.or(keepApart)
 	case lacks >= 0 && wanted[1-lacks]:
 		create := c.sides[1-lacks].databases[name].creation(name, c.sides[lacks].replicas)
@@ -142,11 +142,11 @@ func (c *comparison) database(name string, wanted [2]bool) bool {
 		c.add(Differs, subject, remedy{lacks, create, !c.joined}, "missing at %s", c.sides[lacks].host)
 		c.or(keepApart)
 	case lacks >= 0:
-		c.add(Note, subject, remedy{}, "only at %s, and not shipped", c.sides[1-lacks].host)
+		c.add(Note, subject, remedy{}, "only at %s, and not replicated", c.sides[1-lacks].host)
 	case wanted == [2]bool{}:
-		c.add(Note, subject, remedy{}, "on both sides, but not shipped and so not compared")
+		c.add(Note, subject, remedy{}, "on both sides, but not replicated, so not compared")
 	case a.precision != b.precision:
-		c.add(Differs, subject, remedy{}, "%s: they can't be joined", c.both(a.options["precision"], b.options["precision"]))
+		c.add(Differs, subject, remedy{}, "%s: databases with different precisions cannot be replicated", c.both(a.options["precision"], b.options["precision"]))
 	default:
 		c.options(name, a, b)
 		return true
@@ -210,7 +210,7 @@ func (c *comparison) tables(db string, sides [2]definitions, pending Verdict) {
 			if c.anyOrder {
 				verdict = Note
 			}
-			c.add(verdict, subject, remedy{}, "%s: the order differs, so clients have to name their columns; --any-order says that they do", texts)
+			c.add(verdict, subject, remedy{}, "%s: the order differs, so clients must name their columns; pass --any-order if they do", texts)
 		case named < mostTables:
 			named++
 			c.add(pending, subject, remedy{}, "%s", texts)
@@ -311,22 +311,22 @@ func (c *comparison) contents(db string, has [2]contents, t traffic) (repairFail
 	if size(a) == size(b) {
 		sizes = size(a) + " on each side, but not from the same writes"
 		if a.settled.Definitions != b.settled.Definitions {
-			sizes = size(a) + " on each side, with other names, columns or tags"
+			sizes = size(a) + " on each side, with different names, columns or tags"
 		}
 	}
 	switch {
 	case a.settled == b.settled && a.recent == b.recent:
 		if c.add(Equal, subject, remedy{}, "%s", size(a)); halted {
-			c.add(Note, "replica "+f.name, remedy{}, "%s", f.describe())
+			c.add(Note, "pipe "+f.name, remedy{}, "%s", f.describe())
 		}
 	case halted:
 		c.add(verdict, subject, remedy{}, "%s; %s", sizes, f.describe())
 	case verdict == Undecided && a.settled == b.settled:
-		c.add(verdict, subject, remedy{}, "the same %d rows up to a minute ago; later ones differ, and may be on their way: check again with writers paused", a.settled.Rows)
+		c.add(verdict, subject, remedy{}, "the same %d rows up to a minute ago; later ones differ, and may be in transit: check again with writers paused", a.settled.Rows)
 	case verdict == Undecided:
-		c.add(verdict, subject, remedy{}, "%s, while writers were at work: check again, if need be with writers paused", sizes)
+		c.add(verdict, subject, remedy{}, "%s, while writes were in progress: check again, with writers paused if necessary", sizes)
 	case cmp.Or(t.pipes[:]...) == "":
-		c.add(Note, subject, remedy{}, "%s: tnode replica start --both unites them", sizes)
+		c.add(Note, subject, remedy{}, "%s: tnode replica start --both merges them", sizes)
 	default:
 		return c.repairs(subject, sizes, t.pipes)
 	}
@@ -337,7 +337,7 @@ func (c *comparison) contents(db string, has [2]contents, t traffic) (repairFail
 // It omits resyncs that have already run, and reports whether all of them have.
 func (c *comparison) repairs(subject, sizes string, pipes [2]string) (allDone bool) {
 	if side := slices.Index(pipes[:], ""); side >= 0 {
-		sizes += "; nothing leads back from " + c.sides[side].host + ", so what was written there stays there"
+		sizes += "; there is no reverse pipe from " + c.sides[side].host + ", so writes made there are not replicated"
 	}
 	allDone = true
 	for side, name := range pipes {
@@ -347,7 +347,7 @@ func (c *comparison) repairs(subject, sizes string, pipes [2]string) (allDone bo
 		}
 	}
 	if allDone {
-		c.add(Differs, subject, remedy{}, "%s; a repair did not make them equal", sizes)
+		c.add(Differs, subject, remedy{}, "%s; a resync did not make them equal", sizes)
 	}
 	return allDone
 }

@@ -76,12 +76,12 @@ func (c *cluster) pipesTo(ctx context.Context, sink *cluster) ([]pipe, error) {
 // pick returns the pipes with the given ids, or all pipes if ids is empty.
 func pick(all []pipe, ids []string) ([]pipe, error) {
 	if len(all) == 0 {
-		return nil, errors.New("replication is not enabled: no replica leaves this cluster. tnode replica start -f SOURCE -t SINK makes one")
+		return nil, errors.New("replication is not enabled: this cluster has no outgoing pipe. Create one with tnode replica start -f SOURCE -t SINK")
 	}
 	known := namesOf(all)
 	for _, id := range ids {
 		if !slices.Contains(known, id) {
-			return nil, fmt.Errorf("no replica %s leaves this cluster: it has %s", id, strings.Join(known, ", "))
+			return nil, fmt.Errorf("this cluster has no outgoing pipe %s: it has %s", id, strings.Join(known, ", "))
 		}
 	}
 	return slices.DeleteFunc(all, func(p pipe) bool { return len(ids) > 0 && !slices.Contains(ids, p.name) }), nil
@@ -128,14 +128,14 @@ func (t *Tool) withWayBack(ctx context.Context, pipes []pipe) ([]pipe, error) {
 		}
 		sink, err := t.sinkOf(ctx, p)
 		if err != nil {
-			return nil, fmt.Errorf("%w. Nothing was changed; without --both only the source is asked", err)
+			return nil, fmt.Errorf("%w. Nothing was changed; without --both only the source is contacted", err)
 		}
 		back, err := sink.pipesTo(ctx, p.at)
 		if err != nil {
 			return nil, err
 		}
 		if len(back) == 0 {
-			fmt.Fprintf(t.Log, "No replica is known to lead back from %s.\n", sink.name)
+			fmt.Fprintf(t.Log, "No reverse pipe from %s was found.\n", sink.name)
 		}
 		pipes, seen = append(pipes, back...), append(seen, sink)
 	}
@@ -190,10 +190,10 @@ func (t *Tool) carryOut(ctx context.Context, steps []step) (err error) {
 		}
 		sink := strings.Join(s.urls, ",")
 		if done.add(s.name, s.at.name, sink, s.done); !t.JSON {
-			fmt.Fprintf(t.Out, "replica %s from %s to %s: %s\n", s.name, s.at.name, sink, s.done)
+			fmt.Fprintf(t.Out, "pipe %s from %s to %s: %s\n", s.name, s.at.name, sink, s.done)
 		}
 		if s.abandons && sql.IsPipeAccount(s.user) {
-			fmt.Fprintf(t.Log, "The former account of replica %s remains at %s. Remove it there with: %s\n", s.name, sink, &sql.DropUser{Name: s.user})
+			fmt.Fprintf(t.Log, "The former account of pipe %s remains at %s. Remove it there with: %s\n", s.name, sink, &sql.DropUser{Name: s.user})
 		}
 	}
 	if t.JSON {
@@ -207,7 +207,7 @@ func (t *Tool) carryOut(ctx context.Context, steps []step) (err error) {
 func (t *Tool) Stop(ctx context.Context, ids, databases []string) error {
 	err := t.switchPipes(ctx, ids, sql.SwitchPipe{Stop: true, Databases: databases}, "stopped")
 	if err == nil {
-		fmt.Fprintln(t.Log, "tnode replica restart goes on from here. The log is kept for it up to WAL_RETENTION_SIZE; beyond that all rows will be compared.")
+		fmt.Fprintln(t.Log, "tnode replica restart resumes from this position. The WAL is retained up to WAL_RETENTION_SIZE; beyond that, a resync will compare all rows.")
 	}
 	return err
 }
@@ -241,7 +241,7 @@ func (t *Tool) Remove(ctx context.Context, id string, force bool) error {
 		return err
 	}
 	if pipes = slices.DeleteFunc(pipes, func(p pipe) bool { return p.name != id }); len(pipes) == 0 {
-		fmt.Fprintf(t.Log, "No replica %s leaves %s: nothing to remove.\n", id, source.name)
+		fmt.Fprintf(t.Log, "No outgoing pipe %s at %s: nothing to remove.\n", id, source.name)
 	}
 	if pipes, err = t.withWayBack(ctx, pipes); err != nil {
 		return err
@@ -249,7 +249,7 @@ func (t *Tool) Remove(ctx context.Context, id string, force bool) error {
 	var steps []step
 	for _, p := range slices.Backward(pipes) { // the forward pipe is needed to find the reverse one, so drop it last
 		if p.state != "DISABLED" && !force {
-			return fmt.Errorf("replica %s at %s is not paused: run tnode replica stop %[1]s first, or add --force. tnode replica diff says what it has yet to ship", p.name, p.at.name)
+			return fmt.Errorf("pipe %s at %s is not paused: run tnode replica stop %[1]s first, or add --force. tnode replica diff shows its backlog", p.name, p.at.name)
 		}
 		steps = append(steps, step{pipe: p, done: "removed", statements: []string{(&sql.DropPipe{Name: p.name, IfExists: true}).String()}})
 	}
@@ -269,7 +269,7 @@ func (t *Tool) Skip(ctx context.Context, id, task string) error {
 	}
 	statement := "SKIP PIPE " + quoted(id) + " TASK " + literal(task)
 	if err = t.carryOut(ctx, []step{{pipe: pipes[0], done: "skipped " + task, statements: []string{statement}}}); err == nil {
-		fmt.Fprintln(t.Log, "The source keeps these rows, and SHOW REPLICATION SKIPS lists the task. Once the cause is mended, tnode replica check --fix sends them.")
+		fmt.Fprintln(t.Log, "The source keeps these rows, and SHOW REPLICATION SKIPS lists the task. Once the cause is fixed, tnode replica check --fix sends them.")
 	}
 	return err
 }

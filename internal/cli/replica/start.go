@@ -38,7 +38,7 @@ func (t *Tool) Start(ctx context.Context, w Wish) error {
 	for _, s := range steps {
 		pipes = append(pipes, s.pipe)
 		if len(w.Databases) == 0 && !w.All && s.databases != "" && !s.takesAll() {
-			fmt.Fprintf(t.Log, "Replica %s at %s ships only %s, as before: --all adds all other databases.\n", s.name, s.at.name, s.databases)
+			fmt.Fprintf(t.Log, "Pipe %s at %s replicates only %s, as before: --all adds all other databases.\n", s.name, s.at.name, s.databases)
 		}
 	}
 	if err := t.carryOut(ctx, steps); err != nil || !w.Wait {
@@ -117,7 +117,7 @@ func (t *Tool) additionKeys(ctx context.Context, w Wish, s *step, chosen bool) (
 	sink := t.openedSink(s.pipe)
 	if sink == nil {
 		if sink, err = t.sinkOf(ctx, s.pipe); err != nil {
-			return nil, fmt.Errorf("change the account of replica %s: %w", s.name, err)
+			return nil, fmt.Errorf("change the account of pipe %s: %w", s.name, err)
 		}
 	}
 	if keys, err = w.planAccount(ctx, s, sink, false); len(keys) > 0 {
@@ -138,7 +138,7 @@ func (t *Tool) planJoin(ctx context.Context, w Wish) ([]step, error) {
 		return nil, err
 	}
 	if source.id == sink.id {
-		return nil, fmt.Errorf("%s and %s are hosts of one cluster, and share their data already: -t takes a host of another one", source.name, sink.name)
+		return nil, fmt.Errorf("%s and %s belong to the same cluster and already share their data: -t needs a host of another cluster", source.name, sink.name)
 	}
 	var there []pipe
 	if t.Both {
@@ -165,7 +165,7 @@ func (t *Tool) planJoin(ctx context.Context, w Wish) ([]step, error) {
 func (t *Tool) explored(ctx context.Context, c *cluster) *cluster {
 	c.explore(ctx)
 	for _, host := range c.silent {
-		fmt.Fprintf(t.Log, "%s does not answer, and is left out: run this again when it does.\n", host)
+		fmt.Fprintf(t.Log, "%s is unreachable and was skipped: run this command again when it is reachable.\n", host)
 	}
 	return c
 }
@@ -176,7 +176,7 @@ func (w Wish) join(ctx context.Context, from, to *cluster, have []pipe, word str
 	i := slices.IndexFunc(have, func(p pipe) bool { return p.name == w.ID })
 	// A sink that was reinstalled at a new address is indistinguishable from another cluster.
 	if i >= 0 && !have[i].leadsTo(to) && (!to.Chosen || have[i].status == running || have[i].status == repairing) {
-		return step{}, fmt.Errorf("replica %s at %s leads to %s: choose another id. If this cluster replaces that one, add --sink-user root; the replica must be interrupted or stopped",
+		return step{}, fmt.Errorf("pipe %s at %s already has the sink %s: choose another id. If this cluster replaces that one, add --sink-user root; the pipe must be interrupted or stopped",
 			w.ID, from.name, strings.Join(have[i].urls, ","))
 	}
 	if i < 0 {
@@ -230,7 +230,7 @@ func (w Wish) findDatabases(ctx context.Context, in ...*cluster) error {
 		missing = slices.DeleteFunc(missing, func(name string) bool { return slices.Contains(existing, name) })
 	}
 	if len(missing) > 0 {
-		return errors.New("there is no database " + strings.Join(missing, ", ") + ": create it first, or use --all to have all shipped, also later ones")
+		return errors.New("there is no database " + strings.Join(missing, ", ") + ": create it first, or use --all to replicate all databases, including future ones")
 	}
 	return nil
 }

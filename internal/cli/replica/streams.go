@@ -89,7 +89,7 @@ func (t *Tool) Status(ctx context.Context, ids []string) error {
 		}
 		sink := strings.Join(p.urls, ",")
 		if len(flows) == 0 {
-			result.add(p.name, "", p.at.name, sink, "", "idle", "it has no database to ship")
+			result.add(p.name, "", p.at.name, sink, "", "idle", "no database to replicate")
 		}
 		for _, f := range flows {
 			r := f.worst()
@@ -119,7 +119,7 @@ func (t *Tool) Diff(ctx context.Context, ids, databases []string) error {
 	}
 	for _, db := range databases {
 		if !slices.ContainsFunc(flows, func(f flow) bool { return f.database == db }) {
-			return fmt.Errorf("replica %s ships no database %s: tnode replica status lists those that it does", pipes[0].name, db)
+			return fmt.Errorf("pipe %s does not replicate database %s: tnode replica status lists its databases", pipes[0].name, db)
 		}
 	}
 	result := newTable("replica", "database", "source", "sink", "vgroup_id", "current", "latest", "diff")
@@ -167,7 +167,7 @@ func (t *Tool) await(ctx context.Context, pipes []pipe, databases []string) erro
 		for _, f := range flows {
 			if r := f.worst(); r["status"] == interrupted {
 				if broken = true; r.count("refusals") >= refusedTimes || time.Since(well) > interruptedFor {
-					return fmt.Errorf("%s\nReplica %s stays, and goes on once that is mended", f.describe(), f.name)
+					return fmt.Errorf("%s\nPipe %s is kept, and resumes once the cause is fixed", f.describe(), f.name)
 				}
 			}
 		}
@@ -176,11 +176,11 @@ func (t *Tool) await(ctx context.Context, pipes []pipe, databases []string) erro
 		}
 		line, over := progress(flows)
 		if left := waiting.left(flows); over && left > 0 {
-			line, over = fmt.Sprintf("Catching up: %d entries of the log are left.", left), false
+			line, over = fmt.Sprintf("Catching up: %d WAL entries are left.", left), false
 		}
 		if over || line != last && time.Since(told) >= tellEvery {
 			if !over && last == "" {
-				fmt.Fprintln(t.Log, "Ctrl-C ends the waiting, not the copy.")
+				fmt.Fprintln(t.Log, "Ctrl-C stops waiting; replication continues.")
 			}
 			fmt.Fprintln(t.Log, line)
 			told, last = time.Now(), line
@@ -189,7 +189,7 @@ func (t *Tool) await(ctx context.Context, pipes []pipe, databases []string) erro
 			return nil
 		}
 	}
-	return errors.New("the copy goes on: tnode replica status says how far it is")
+	return errors.New("replication continues: tnode replica status shows its progress")
 }
 
 // backlog holds the last log index of each stream when the stream was first seen. The status is
@@ -227,9 +227,9 @@ func progress(flows []flow) (line string, over bool) {
 	}
 	switch streams {
 	case 0:
-		return "There is no database to ship yet.", true
+		return "There is no database to replicate yet.", true
 	case done:
-		return fmt.Sprintf("Running: the last comparison has copied %d rows, and new ones follow as they are written.", rows), true
+		return fmt.Sprintf("Running: the last resync copied %d rows, and new rows are replicated as they are written.", rows), true
 	}
 	return fmt.Sprintf("Comparing: %d %% of this pass, %d rows copied, %d of %d vgroups done.", percent/streams, rows, done, streams), false
 }

@@ -15,11 +15,11 @@ func TestHelp(t *testing.T) {
 		{"HELP Types;", "BIGINT UNSIGNED", "SELECT"},
 		{`\h drop stable`, "DROP {TABLE | STABLE}", "DROP USER"},
 		{"help keep", "1m to 365000d", "SELECT"},
-		{"help me", "no help on that", "SELECT"},
-		{"help all", "ALTER CLUSTER SECRET", "no help"},
+		{"help me", "No matching help topic", "SELECT"},
+		{"help all", "ALTER CLUSTER SECRET", "No matching help"},
 	}
 	for _, topic := range sql.Grammar {
-		questions = append(questions, question{"help " + topic.Name, helpPage(topic), "no help"})
+		questions = append(questions, question{"help " + topic.Name, helpPage(topic), "No matching help"})
 	}
 	for _, q := range questions {
 		var out strings.Builder

@@ -66,7 +66,7 @@ func (s *Shell) Interact(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(printable.NewWriter(s.out), "Connected to %s, version %s.\nStatements end with a semicolon; help helps, exit leaves.\n", strings.Join(s.config.EndPoints, ", "), rows.Text(0, 0))
+	fmt.Fprintf(printable.NewWriter(s.out), "Connected to %s, version %s.\nStatements end with a semicolon. Enter help for help, or exit to quit.\n", strings.Join(s.config.EndPoints, ", "), rows.Text(0, 0))
 	prompt := edit.New(s.in, s.out)
 	prompt.Complete, prompt.Hint, prompt.Secret = complete, hint, sql.HasSinkPassword
 	for {
@@ -127,7 +127,7 @@ func (s *Shell) answer(ctx context.Context, line string) {
 	case ctx.Err() == nil:
 		fmt.Fprintln(printable.NewWriter(s.out), "error:", err)
 	case errors.Is(err, client.ErrUnknownOutcome):
-		fmt.Fprintln(s.out, "interrupted: it may have run all the same")
+		fmt.Fprintln(s.out, "interrupted: the statement may still have run")
 	default:
 		fmt.Fprintln(s.out, "interrupted")
 	}
@@ -166,11 +166,11 @@ func hint(text string) string {
 	if !strings.Contains(text, "\n") || complete(text) {
 		return ""
 	}
-	return "a semicolon ends the statement, Ctrl-C drops it"
+	return "a semicolon ends the statement, Ctrl-C discards it"
 }
 
 // errLetters rejects input that is not UTF-8, which would be stored as unreadable text.
-var errLetters = errors.New("this is not UTF-8, and was not run: set the terminal and LANG to UTF-8, or convert the file (iconv)")
+var errLetters = errors.New("the statement is not valid UTF-8 and was not run: set the terminal and LANG to UTF-8, or convert the file (iconv)")
 
 func (s *Shell) run(ctx context.Context, statement string) error {
 	if !utf8.ValidString(statement) {
@@ -183,7 +183,7 @@ func (s *Shell) run(ctx context.Context, statement string) error {
 	start := time.Now()
 	rows, err := s.client.Stream(ctx, statement)
 	if refused, ok := errors.AsType[*client.Error](err); ok && refused.Code == int(sql.CodeNoDatabase) {
-		return fmt.Errorf("%w: USE one of SHOW DATABASES", err)
+		return fmt.Errorf("%w: select one with USE; SHOW DATABASES lists them", err)
 	}
 	if err != nil {
 		return err
@@ -208,7 +208,7 @@ func (s *Shell) run(ctx context.Context, statement string) error {
 	}
 	count := Table(s.out, rows)
 	if err := rows.Err(); err != nil {
-		return fmt.Errorf("these are not all rows: %w", err)
+		return fmt.Errorf("the result is incomplete: %w", err)
 	}
 	fmt.Fprintf(s.out, "%d rows (%.3f s)\n", count, time.Since(start).Seconds())
 	return nil
@@ -281,11 +281,11 @@ func skip(text string, i int, end string) int {
 // helpWidth is the line width of help text, in columns.
 const helpWidth = 80
 
-const firstSteps = `Where to begin:
+const firstSteps = `Getting started:
   SHOW DATABASES;  USE d;  SHOW TABLES;  DESCRIBE t;
   SHOW DNODES;  SHOW VGROUPS;  SHOW ALARMS;  SHOW FAILOVERS;
-A statement may have several lines; its semicolon ends it. Ctrl-C ends the one
-that runs, or drops what was typed; Ctrl-D leaves. "tnode status" shows the
+A statement may span several lines and ends with a semicolon. Ctrl-C cancels the
+running statement or discards the input; Ctrl-D exits. "tnode status" shows the
 whole cluster on one screen.
 `
 
@@ -314,7 +314,7 @@ func help(about string) string {
 			mentioned = append(mentioned, page)
 		}
 	}
-	topics := "For syntax, options and examples, type help and one of:\n" + wrap(append(names, "all"))
+	topics := "For syntax, options and examples, enter help and one of:\n" + wrap(append(names, "all"))
 	switch {
 	case len(wanted) == 0:
 		return firstSteps + topics
@@ -323,7 +323,7 @@ func help(about string) string {
 	case len(mentioned) > 0:
 		return strings.Join(mentioned, "\n")
 	}
-	return "There is no help on that.\n" + topics
+	return "No matching help topic.\n" + topics
 }
 
 func helpPage(topic sql.Topic) string {

@@ -41,12 +41,12 @@ func (p *page) head(s *client.Status) {
 	p.Printf("seen by   dnode %d (%s) at %s\n\n", s.Dnode, s.EndPoint, s.At.Format(time.DateTime))
 	service := map[string]string{
 		"full":   p.Paint.Good("fully available"),
-		"partly": p.Paint.Bad("partly available") + ": someone is away, or some of it has no master",
+		"partly": p.Paint.Bad("partly available") + ": a host or replica is offline, or a master is missing",
 		"none":   p.Paint.Bad("not available") + ": no master",
 	}[s.Service]
 	refused := refusals(s.Machines)
 	if len(refused) > 0 && s.Service == "partly" {
-		service = p.Paint.Bad("partly available") + ": reads go on, but not all writes"
+		service = p.Paint.Bad("partly available") + ": reads continue, but some writes are rejected"
 	}
 	p.Printf("service   %s\n", service)
 	for _, r := range refused {
@@ -84,7 +84,7 @@ func (p *page) backups(databases []client.Database) {
 	}
 	text := "last completed " + screen.Span(max(0, p.at.Sub(oldest))) + " ago"
 	if len(never) > 0 {
-		text += "; none of " + some(never, 3)
+		text += "; never backed up: " + some(never, 3)
 	}
 	p.Field("backup", text)
 }
@@ -119,7 +119,7 @@ func (p *page) scrubs(machines []client.Machine) {
 func refusals(machines []client.Machine) (list []string) {
 	for _, m := range machines {
 		if len(m.Refuses) > 0 {
-			list = append(list, fmt.Sprintf("%s takes no writes to %s (%s)", m.Name, some(m.Refuses, 3), m.Reason))
+			list = append(list, fmt.Sprintf("%s rejects writes to %s (%s)", m.Name, some(m.Refuses, 3), m.Reason))
 		}
 	}
 	return list
@@ -134,11 +134,11 @@ func (p *page) safety(s *client.Status) string {
 	case "sync":
 		return p.Paint.Good("sync") + " for " + since + ": every acknowledged row is on all its replicas"
 	case "async":
-		return p.Paint.Bad("async") + " for " + since + ": replicas are away, new rows are not on them"
+		return p.Paint.Bad("async") + " for " + since + ": offline replicas are missing new rows"
 	case "sync-recover":
-		return p.Paint.Bad("sync-recover") + " for " + since + ": a replica catches up"
+		return p.Paint.Bad("sync-recover") + " for " + since + ": a replica is catching up"
 	}
-	return p.Paint.Bad("unknown") + ": something has no master"
+	return p.Paint.Bad("unknown") + ": at least one vgroup has no master"
 }
 
 // mayFail describes which single machine could fail now without an outage.
@@ -189,7 +189,7 @@ func (p *page) machines(machines []client.Machine) {
 			note = "seen " + screen.Span(time.Duration(m.SeenSeconds*float64(time.Second))) + " ago"
 		}
 		if m.SeenSeconds < 0 && note == "" {
-			note = "never heard of"
+			note = "never seen"
 		}
 		rows = append(rows, []string{m.Name, m.EndPoint, m.State, leads, note})
 	}
@@ -229,7 +229,7 @@ func (p *page) tasks(list []client.Task) {
 	if len(list) == 0 {
 		return
 	}
-	rows := [][]string{{"under way", "", "for", "state"}}
+	rows := [][]string{{"in progress", "", "for", "state"}}
 	for _, t := range list[:min(len(list), shownTasks)] {
 		since := ""
 		if !t.Since.IsZero() {
@@ -247,7 +247,7 @@ func (p *page) failovers(list []client.Failover) {
 	if len(list) == 0 {
 		return
 	}
-	rows := [][]string{{"last changes of master", "", "after", ""}}
+	rows := [][]string{{"recent master changes", "", "after", ""}}
 	for _, f := range list {
 		rows = append(rows, []string{
 			f.At.In(p.at.Location()).Format(time.DateTime), strings.TrimPrefix(f.From+" to "+f.To, " to "),
@@ -321,7 +321,7 @@ const sourcesFor = 7 * 24 * time.Hour
 
 // sources prints a row for each incoming pipe. The streams of a pipe must be adjacent in list.
 func (p *page) sources(list []client.PipeSource) {
-	rows := [][]string{{"pipe into here", "from", "streams connected", "last delivery"}}
+	rows := [][]string{{"incoming pipe", "from", "streams connected", "last delivery"}}
 	for len(list) > 0 {
 		newest, connected := list[0], 0
 		for ; len(list) > 0 && list[0].Pipe == newest.Pipe && list[0].Cluster == newest.Cluster; list = list[1:] {

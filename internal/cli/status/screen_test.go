@@ -197,8 +197,8 @@ func TestWhoIsAsked(t *testing.T) {
 	}{
 		{"one", []string{good}, "by   dnode 2", 0},
 		{"the second", []string{closed, starting, good}, "by   dnode 2", 0},
-		{"one that starts", []string{closed, starting}, "says: this host is starting", client.CodeOutOfService},
-		{"one that knows us not", []string{stranger, closed}, "says: Authentication failure", client.CodeAuthFailure},
+		{"one that starts", []string{closed, starting}, "returned an error: this host is starting", client.CodeOutOfService},
+		{"one that knows us not", []string{stranger, closed}, "returned an error: Authentication failure", client.CodeAuthFailure},
 		{"nobody", []string{closed}, "refused", 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {

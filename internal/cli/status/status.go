@@ -48,7 +48,7 @@ func ask(ctx context.Context, config client.Config) (*client.Status, error) {
 		}
 		var said *client.Error
 		if errors.As(err, &said) {
-			err = fmt.Errorf("%s says: %w", host, err)
+			err = fmt.Errorf("%s returned an error: %w", host, err)
 		}
 		if best == nil || said != nil && !errors.As(best, new(*client.Error)) {
 			best = err

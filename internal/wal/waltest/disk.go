@@ -18,7 +18,7 @@ const sectorBytes = 512
 
 // ErrDead is returned by every operation between a crash caused by DieAfter and the next Kill or
 // PowerOff. A handle opened before a crash returns it permanently.
-var ErrDead = errors.New("the process that opened this is dead")
+var ErrDead = errors.New("the simulated process has crashed")
 
 // A Disk is an in-memory directory that implements wal.FS. It simulates two kinds of crash. After a
 // process crash, all written data remains. After a power failure, any subset of the unsynced

@@ -34,17 +34,17 @@ func RunFS(t *testing.T, open func(t *testing.T) wal.FS) {
 			create(t, fs, name, name)
 		}
 		if _, err := fs.Create("a"); err == nil {
-			t.Error("a file was created over another")
+			t.Error("Create overwrote an existing file")
 		}
 		if _, err := fs.Open("c"); err == nil {
-			t.Error("a file that is not there was opened")
+			t.Error("Open succeeded for a missing file")
 		}
 		held := create(t, fs, "c", "c")
 		if err := fs.Rename("c", "b"); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := held.WriteAt([]byte("C"), 0); err != nil {
-			t.Errorf("write to a file that got another name: %v", err)
+			t.Errorf("write to a renamed file: %v", err)
 		}
 		if err := fs.Remove("a"); err != nil {
 			t.Fatal(err)
@@ -72,7 +72,7 @@ func RunFS(t *testing.T, open func(t *testing.T) wal.FS) {
 			t.Errorf("got %q", got)
 		}
 		if n, err := f.ReadAt(make([]byte, 9), 0); n != 8 || err == nil {
-			t.Errorf("read behind the end: got %d, %v", n, err)
+			t.Errorf("read past the end: got %d, %v", n, err)
 		}
 		if err := f.Close(); err != nil {
 			t.Error(err)

@@ -67,7 +67,7 @@ func (h *handler) answering(run method) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodPost {
 			w.Header().Set("Allow", http.MethodPost)
-			http.Error(w, "send a POST", http.StatusMethodNotAllowed)
+			http.Error(w, "method not allowed: use POST", http.StatusMethodNotAllowed)
 			return
 		}
 		answer, err := replication.EncodeAnswer(h.admit(r, run))
@@ -86,7 +86,7 @@ func (h *handler) admit(r *http.Request, run method) (any, error) {
 	s, err := h.auth.Authenticate(r)
 	if err != nil {
 		name, _, _ := r.BasicAuth()
-		f := replication.FailureOf(fmt.Errorf("the sink does not let the pipe's account %.32q in: %w", name, err))
+		f := replication.FailureOf(fmt.Errorf("the sink cannot authenticate the pipe's account %.32q: %w", name, err))
 		f.Login = true
 		return nil, f
 	}
@@ -118,7 +118,7 @@ func (h *handler) mayReplicate(ctx context.Context, s query.Session, database st
 		return err
 	}
 	if db, ok := h.host.View().Database(database); ok && db.Unpiped {
-		return fmt.Errorf("database %s has REPLICATE 0 at the sink. To keep the two apart, at the source: ALTER DATABASE %[1]s REPLICATE 0; to unite them, REPLICATE 1 at the sink", database)
+		return fmt.Errorf("database %s has REPLICATE 0 at the sink. To keep the two databases separate, run ALTER DATABASE %[1]s REPLICATE 0 at the source; to merge them, set REPLICATE 1 at the sink", database)
 	}
 	return nil
 }
@@ -137,7 +137,7 @@ func (h *handler) greet(ctx context.Context, s query.Session, body []byte) (any,
 		return nil, err
 	}
 	if hello.Stream.Source == h.host.Origin() {
-		return nil, errors.New("the sink is the source itself, or was cloned from its disks: name the hosts of another cluster")
+		return nil, errors.New("the sink is the source itself, or was cloned from its disks: specify the hosts of another cluster")
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, greetWithin, outcome.ErrWaited)
 	defer cancel()
@@ -207,7 +207,7 @@ func (h *handler) noteSchemaOwner(ctx context.Context, s query.Session, database
 // sender treats the error like an unreachable host.
 func (h *handler) isMeant(to id.Cluster) error {
 	if to != 0 && to != h.host.View().Cluster.ID {
-		return &replication.Failure{Cause: replication.Silent, Text: "another cluster answers where a host of the sink was"}
+		return &replication.Failure{Cause: replication.Silent, Text: "the address of a sink host now belongs to a different cluster"}
 	}
 	return nil
 }
@@ -233,7 +233,7 @@ func (h *handler) create(ctx context.Context, s query.Session, hello *replicatio
 	}
 	if slices.Contains(view.DroppedNames, name) {
 		h.host.Greeted(*hello) // so that tnode restore can see the waiting stream
-		return fmt.Errorf("database %s was dropped at the sink. UNDROP or CREATE it there to have it filled again; or at the source: ALTER DATABASE %[1]s REPLICATE 0", name)
+		return fmt.Errorf("database %s was dropped at the sink. To replicate it again, UNDROP or CREATE it at the sink; otherwise run ALTER DATABASE %[1]s REPLICATE 0 at the source", name)
 	}
 	if err := h.rights.Allow(ctx, s, into(name), sql.Need{Right: sql.RightCreateDB}); err != nil {
 		return err
@@ -301,7 +301,7 @@ func (h *handler) users(ctx context.Context, s query.Session, body []byte) (any,
 			return nil, err
 		}
 		if err := h.host.Exec(ctx, mnode.AdoptUser{User: u}); err != nil {
-			return nil, fmt.Errorf("take user %s: %w", u.Name, err)
+			return nil, fmt.Errorf("import user %s: %w", u.Name, err)
 		}
 		taken++
 		h.rights.AuditChange(s, fmt.Sprint("pipe: import user with grants on ", u.Grants), u.Name)

@@ -85,7 +85,7 @@ func TestWhoIsLetIn(t *testing.T) {
 		greet, deliver           string
 	}{
 		{"root", "right", "d", 1, "silent: group 2 has no master", "silent: group 2 has no master"},
-		{"root", "wrong", "d", 1, `refused: the sink does not let the pipe's account "root"`, "refused: the sink does not let"},
+		{"root", "wrong", "d", 1, `refused: the sink cannot authenticate the pipe's account "root"`, "refused: the sink cannot authenticate"},
 		{"guest", "right", "d", 1, "refused: denied", "refused: denied"},
 		{"guest", "right", "new", 1, "refused: denied", "refused: denied"},
 		{"root", "right", "new", 2, "refused: the sink is the source itself", "stale"},
@@ -123,7 +123,7 @@ func TestWhatEvenRootIsRefused(t *testing.T) {
 	s := newSink()
 	s.view.Databases[0].Unpiped = true
 	h := &handler{rights: s, host: s, log: quiet}
-	for want, padding := range map[string]int{"REPLICATE 0 at the sink": 0, "bytes of JSON": 64 << 10} {
+	for want, padding := range map[string]int{"REPLICATE 0 at the sink": 0, "JSON header has": 64 << 10} {
 		for _, run := range []method{h.greet, h.deliver} {
 			_, err := run(t.Context(), query.Session{User: "root"}, []byte(`{"Database":"d"}`+strings.Repeat(" ", padding)))
 			if err == nil || !strings.Contains(err.Error(), want) {

@@ -249,7 +249,7 @@ func (a *answer) write(w http.ResponseWriter, r *http.Request, result *query.Res
 // brokenError reports that a later page of a result could not be fetched.
 type brokenError struct{ err error }
 
-func (b *brokenError) Error() string { return "the answer is not whole: " + b.err.Error() }
+func (b *brokenError) Error() string { return "the response is incomplete: " + b.err.Error() }
 
 // appendBroken terminates a response that has been partly sent with status 200. To keep
 // clients from treating it as complete, the body is left as invalid JSON and the caller aborts

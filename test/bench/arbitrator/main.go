@@ -136,7 +136,7 @@ func look(r *rig.Rig) (s sight, err error) {
 		if err != nil {
 			return s, err
 		}
-		s.elections += strings.Count(string(log), "leads now")
+		s.elections += strings.Count(string(log), "became leader")
 		s.openings += strings.Count(string(log), "to=open")
 	}
 	return s, nil

@@ -220,7 +220,7 @@ func measure(ctx context.Context, r *rig.Rig) (one round, err error) {
 // installed is how many copies B has taken so far.
 func installed(r *rig.Rig) (int, error) {
 	log, err := os.ReadFile(r.Log(rig.B))
-	return strings.Count(string(log), "copy installed"), err
+	return strings.Count(string(log), "snapshot installed"), err
 }
 
 func (o round) print() {

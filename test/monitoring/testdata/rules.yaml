@@ -12,8 +12,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: tnode}
             exp_annotations:
-              summary: "no data host answers: there may be no service, and nobody knows of alarms"
-              description: "Look whether tnode runs on the data hosts, and whether Prometheus reaches them."
+              summary: "no data host is reachable: the cluster may be down, and its alarms cannot be collected"
+              description: "Check that tnode is running on the data hosts and that Prometheus can reach them."
               runbook: "docs/operate/alerts.md#nobodyanswers"
 
   # Refusals that go on, without an alarm and with one.

@@ -87,7 +87,7 @@ func (w *world) laggard() (found *pipe, status replication.Status) {
 	return found, status
 }
 
-var twoTypes = regexp.MustCompile(`(\w+) has two types; RENAME`)
+var twoTypes = regexp.MustCompile(`(\w+) has conflicting types; RENAME`)
 
 // followAdvice does what the text of a conflict says, on one side or the other.
 func (p *pipe) followAdvice(f replication.Failure, turn int) {
