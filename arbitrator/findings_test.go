@@ -25,12 +25,12 @@ func TestFindings(t *testing.T) {
 			for i := range c.Hosts {
 				c.Hosts[i].Connected, c.Hosts[i].Refuses = false, true
 			}
-		}, "OLD_COPY arbitrator"},
+		}, "STALE_DIRECTORY arbitrator"},
 		{"it is an old copy, and a host is away", func(s *Status) {
 			c := &s.Clusters[0]
 			c.OldCopy, c.Tainted = true, 3
 			c.Hosts[0].Connected, c.Hosts[0].Refuses, c.Hosts[1].Connected = false, true, false
-		}, "OLD_COPY arbitrator, HOST_OFFLINE dnode 2 of cluster 5"},
+		}, "STALE_DIRECTORY arbitrator, HOST_OFFLINE dnode 2 of cluster 5"},
 		{"it has just started, and nobody has said yet that it is an old copy", func(s *Status) {
 			c := &s.Clusters[0]
 			c.Tainted = 3
@@ -45,14 +45,14 @@ func TestFindings(t *testing.T) {
 		{"one cluster of an open arbitrator calls it an old copy", func(s *Status) {
 			s.Open, s.Clusters = true, append(s.Clusters, ClusterStatus{Cluster: 66, Replicas: 1, OldCopy: true})
 		}, "UNVERIFIED_CLAIM arbitrator"},
-		{"all clusters of an open arbitrator call it an old copy", func(s *Status) { s.Open, s.Clusters[0].OldCopy = true, true }, "OLD_COPY arbitrator"},
+		{"all clusters of an open arbitrator call it an old copy", func(s *Status) { s.Open, s.Clusters[0].OldCopy = true, true }, "STALE_DIRECTORY arbitrator"},
 		{"a host of an open arbitrator is an old copy", func(s *Status) {
 			s.Open, s.Clusters[0].Hosts[1].OldCopy = true, true
 		}, "UNVERIFIED_CLAIM dnode 2 of cluster 5"},
 		{"a host is away", func(s *Status) { s.Clusters[0].Hosts[1].Connected = false }, "HOST_OFFLINE dnode 2 of cluster 5"},
 		{"a host is an old copy", func(s *Status) {
 			s.Clusters[0].Hosts[1].OldCopy, s.Clusters[0].Hosts[1].Connected = true, false
-		}, "OLD_COPY dnode 2 of cluster 5"},
+		}, "STALE_DIRECTORY dnode 2 of cluster 5"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s := Status{Disk: Disk{State: DiskOK}, Clusters: []ClusterStatus{{Cluster: 5, Replicas: 3, Hosts: []HostStatus{

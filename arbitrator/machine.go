@@ -69,7 +69,7 @@ type Counts struct {
 	Feeds      uint64 `json:"feeds"`
 	Superseded uint64 `json:"feeds_superseded"` // dropped for a newer one in the same batch (R12)
 	Refusals   uint64 `json:"refusals"`
-	Dropped    uint64 `json:"answers_dropped"` // responses dropped because maxWaits was reached
+	Dropped    uint64 `json:"responses_dropped"` // responses dropped because maxWaits was reached
 }
 
 // cluster is the machine's state for one cluster.

@@ -25,7 +25,7 @@ type Status struct {
 	Disk       Disk            `json:"disk"`
 	Free       uint64          `json:"disk_free_bytes"`
 	Counts     Counts          `json:"counts"`
-	Room       Room            `json:"room"`
+	Room       Room            `json:"capacity"`
 	Clusters   []ClusterStatus `json:"clusters"`
 	Sent       uint64          `json:"bytes_sent"`
 	Received   uint64          `json:"bytes_received"`
@@ -39,7 +39,7 @@ type ClusterStatus struct {
 	Tainted  int          `json:"tainted"`
 	Heard    *time.Time   `json:"heard,omitempty"` // last frame; nil if none since this process started
 	Data     DataStatus   `json:"data"`
-	OldCopy  bool         `json:"old_copy,omitempty"` // a host has reported this arbitrator's directory as stale
+	OldCopy  bool         `json:"stale_directory,omitempty"` // a host has reported this arbitrator's directory as stale
 	Hosts    []HostStatus `json:"hosts"`
 }
 
@@ -49,10 +49,10 @@ type HostStatus struct {
 	UUID      string  `json:"uuid"`
 	EndPoint  string  `json:"end_point"`
 	Connected bool    `json:"connected"`
-	OldCopy   bool    `json:"old_copy,omitempty"` // the host is refused because its directory is stale
-	Leads     int     `json:"leads"`              // how many of the groups in ClusterStatus.Data it leads
-	Refuses   bool    `json:"refuses,omitempty"`  // the host refuses this arbitrator's directory as stale
-	Awaited   bool    `json:"awaited,omitempty"`  // not connected, but this process has only just started
+	OldCopy   bool    `json:"stale_directory,omitempty"` // the host is refused because its directory is stale
+	Leads     int     `json:"leads"`                     // how many of the groups in ClusterStatus.Data it leads
+	Refuses   bool    `json:"refuses,omitempty"`         // the host refuses this arbitrator's directory as stale
+	Awaited   bool    `json:"awaited,omitempty"`         // not connected, but this process has only just started
 }
 
 // Status returns the current status, or an error if ctx ends before the server's loop accepts the
@@ -181,8 +181,8 @@ func writeMetrics(w io.Writer, st Status) {
 		{"replicas", "gauge", "Live vote records.", st.Counts.Replicas},
 		{"replicas_retired", "gauge", "Tombstones of retired replicas, which cannot be enrolled again.", st.Counts.Retired},
 		{"replicas_tainted", "gauge", "Records that can no longer vote and must be replaced.", st.Counts.Tainted},
-		{"room_bytes", "gauge", "Bytes in use of the record capacity that clusters share.", st.Room.Common},
-		{"room_limit_bytes", "gauge", "Size of the shared record capacity; once it is full, a cluster cannot enrol beyond its own quota.", st.Room.Limit},
+		{"capacity_used_bytes", "gauge", "Bytes in use of the record capacity that clusters share.", st.Room.Common},
+		{"capacity_bytes", "gauge", "Size of the shared record capacity; once it is full, a cluster cannot enrol beyond its own quota.", st.Room.Limit},
 		{"disk_ok", "gauge", "1 while the disk accepts writes.", healthy},
 		{"disk_full", "gauge", "1 while the disk is full; voting continues as long as disk_ok is 1.", full},
 		{"disk_free_bytes", "gauge", "Available bytes on the disk of the data directory; 0 if unknown.", st.Free},
@@ -193,7 +193,7 @@ func writeMetrics(w io.Writer, st Status) {
 		{"feeds_total", "counter", "Log position updates from masters that were processed.", st.Counts.Feeds},
 		{"feeds_superseded_total", "counter", "Log position updates dropped in favour of a newer one.", st.Counts.Superseded},
 		{"refusals_total", "counter", "Messages refused.", st.Counts.Refusals},
-		{"answers_dropped_total", "counter", "Responses dropped while the disk was slow.", st.Counts.Dropped},
+		{"responses_dropped_total", "counter", "Responses dropped while the disk was slow.", st.Counts.Dropped},
 		{"sent_bytes", "gauge", "Bytes sent over the currently open connections.", st.Sent},
 		{"received_bytes", "gauge", "Bytes received over the currently open connections.", st.Received},
 		{"start_time_seconds", "gauge", "Start time of the process, in seconds since the Unix epoch.", st.Started.Unix()},

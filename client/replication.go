@@ -26,7 +26,7 @@ const (
 // Values of PipeHealth.Status, which describes the current activity of a pipe or stream.
 const (
 	PipeRunning     = "RUNNING" // the sink is up to date except for Diff
-	PipeRepairing   = "REPAIRING"
+	PipeRepairing   = "RESYNCING"
 	PipeInterrupted = "INTERRUPTED"
 	PipePaused      = "PAUSED"
 )
@@ -69,8 +69,8 @@ type PipeStream struct {
 	Source        string `json:"source"` // the host that leads the vgroup; empty if none has responded
 	Current       uint64 `json:"current"`
 	Latest        uint64 `json:"latest"`
-	RepairPercent *int64 `json:"repair_percent,omitempty"` // nil unless a resync is running
-	MendedRows    int64  `json:"mended_rows"`              // rows repaired by the last resync
+	RepairPercent *int64 `json:"resync_percent,omitempty"` // nil unless a resync is running
+	MendedRows    int64  `json:"resynced_rows"`            // rows repaired by the last resync
 }
 
 // PipeTask is one batch of a stream.
@@ -96,13 +96,13 @@ type PipeMetrics struct {
 	Sent     int64   `json:"sent_rows"`
 	Stored   int64   `json:"stored_rows"`
 	Filtered int64   `json:"filtered_rows"` // not sent: the sink has them or gets them from their origin
-	Mended   int64   `json:"mended_rows"`   // the stored rows that came from a resync
+	Mended   int64   `json:"resynced_rows"` // the stored rows that came from a resync
 	TooOld   int64   `json:"too_old_rows"`  // older than the sink's KEEP
 	Dropped  int64   `json:"dropped_rows"`  // their table or one of their columns was dropped
 	Skipped  int64   `json:"skipped_rows"`
 	// Overruled counts the rows that lost a conflict at the sink to a newer value or DELETE from
 	// another cluster.
-	Overruled int64 `json:"overruled_rows"`
+	Overruled int64 `json:"conflict_rows"`
 }
 
 // PipeSource is an incoming stream from another cluster. Pipe, Cluster and From are empty until the

@@ -19,7 +19,7 @@ type Status struct {
 	Started  time.Time `json:"started"` // by the same clock
 	Cluster  string    `json:"cluster"` // the cluster's id
 	Level    int       `json:"level"`   // feature level that all hosts support; rises at the end of an upgrade
-	Service  string    `json:"service"` // full, partly, none
+	Service  string    `json:"service"` // full, degraded, none
 	// Mode is the durability of the writes being acknowledged now: sync, async or sync-recover, or
 	// unknown if there is no master. The host tracks it only since its own start.
 	Mode        string     `json:"mode"`

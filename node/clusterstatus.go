@@ -99,7 +99,7 @@ func name(d id.Host) string { return fmt.Sprintf("dnode %d", d) }
 func describe(o host.Overview, now outlook, s client.Status) client.Status {
 	s.Dnode, s.Cluster = uint32(o.Self), strconv.FormatUint(uint64(o.View.Cluster.ID), 10)
 	s.Level = int(o.View.Level)
-	s.Service = [...]string{"none", "full", "partly"}[o.Alive]
+	s.Service = [...]string{"none", "full", "degraded"}[o.Alive]
 	// The last alarm check may be a second old. If it saw another mode, this one has just begun.
 	mode := o.Mode()
 	s.Mode, s.ModeSince = mode.String(), s.At

@@ -56,7 +56,7 @@ func TestDescribe(t *testing.T) {
  "started": "2026-05-01T12:00:00Z",
  "cluster": "7",
  "level": 0,
- "service": "partly",
+ "service": "degraded",
  "mode": "async",
  "mode_since": "2026-05-01T11:59:00Z",
  "machines": [

@@ -176,7 +176,7 @@ func (n *Node) collectPipes(t *api.MetricText) {
 	per("tnode_pipe_diff_entries", "Entries of a vgroup's log that the sink lacks.", func(x client.PipeStream) *int64 { return new(int64(x.Diff)) })
 	per("tnode_pipe_refusals", "Consecutive refusals by the sink; at 30 the stream is stopped.", func(x client.PipeStream) *int64 { return new(int64(x.Refusals)) })
 	per("tnode_pipe_runway_seconds", "How long the WAL can be retained at the current write rate.", func(x client.PipeStream) *int64 { return x.RunwaySeconds })
-	per("tnode_pipe_repair_percent", "Progress of the current resync pass, while one is running.", func(x client.PipeStream) *int64 { return x.RepairPercent })
+	per("tnode_pipe_resync_percent", "Progress of the current resync pass, while one is running.", func(x client.PipeStream) *int64 { return x.RepairPercent })
 	connected := 0
 	for _, x := range o.Sources {
 		if x.Connected {
@@ -207,11 +207,11 @@ func (n *Node) collectShipped(t *api.MetricText) {
 		add("sent", x.Sent)
 		add("stored", x.Stored)
 		add("filtered", x.Filtered)
-		add("mended", x.Mended)
+		add("resynced", x.Mended)
 		add("too_old", x.TooOld)
 		add("dropped", x.Dropped+x.Partial)
 		add("skipped", x.Skipped)
-		add("overruled", x.Overruled)
+		add("conflict", x.Overruled)
 	}
 }
 

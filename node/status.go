@@ -93,7 +93,7 @@ func (n *Node) collect(t *api.MetricText) {
 	t.Sample(float64(n.server.Connections()))
 	t.Family("tnode_goroutines", "gauge", "Goroutines of this process.")
 	t.Sample(float64(runtime.NumGoroutine()))
-	t.Family("tnode_old_copy", "gauge", "1 if the data directory is stale: this host does not serve or vote, and needs operator action.")
+	t.Family("tnode_stale_directory", "gauge", "1 if the data directory is stale: this host does not serve or vote, and needs operator action.")
 	t.Sample(oneIf(n.isOldCopy()))
 	statuses := n.groups.Statuses()
 	per := func(name, kind, help string, of func(i int) float64) {
@@ -210,7 +210,7 @@ func (t *timed) collect(text *api.MetricText) {
 
 // collectTotals writes the statement metrics that are not broken down by kind.
 func (t *timed) collectTotals(text *api.MetricText) {
-	text.Family("tnode_rows_taken_total", "counter", "Rows that were acknowledged to clients of this host.")
+	text.Family("tnode_rows_written_total", "counter", "Rows that were acknowledged to clients of this host.")
 	text.Sample(float64(t.rows.Load()))
 	text.Family("tnode_statement_bytes_total", "counter", "Bytes of the statements that clients sent.")
 	text.Sample(float64(t.bytes.Load()))

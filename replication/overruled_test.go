@@ -9,7 +9,7 @@ import (
 )
 
 func TestFullDiskLeavesNoHalfLine(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "overruled.sql")
+	path := filepath.Join(t.TempDir(), "conflicts.sql")
 	var was syscall.Rlimit
 	if err := errors.Join(appendWhole(path, []byte("one\n")), os.Truncate(path, 1<<30), syscall.Getrlimit(syscall.RLIMIT_FSIZE, &was)); err != nil {
 		t.Fatal(err)

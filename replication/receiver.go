@@ -215,7 +215,7 @@ func (f *OverruledFile) keep(ctx context.Context, database string, rows []vnode.
 	}
 	if err := appendWhole(f.path, text); err != nil {
 		return &Failure{Cause: Refused, Text: fmt.Sprintf(
-			"the sink cannot save conflicting rows: %v; make its overruledFile writable, or remove that setting and restart the sink", err)}
+			"the sink cannot save conflicting rows: %v; make its conflictFile writable, or remove that setting and restart the sink", err)}
 	}
 	return nil
 }

@@ -287,7 +287,7 @@ func (s *Sender) tell(now Status) {
 	case now.Repair.Pass > 0 && was.Pass == 0:
 		s.cfg.Log.Info("stream resync started", "reason", now.Repair.Why)
 	case now.Repair.Pass == 0 && was.Pass > 0:
-		s.cfg.Log.Info("stream resync finished", "mended_rows", now.Repair.Mended)
+		s.cfg.Log.Info("stream resync finished", "resynced_rows", now.Repair.Mended)
 	}
 	s.said = now
 }

@@ -116,7 +116,7 @@ func recoverHost(ctx context.Context, r *recovery.StoppedHost, a accepted, out i
 	}
 	fmt.Fprintf(out, "dnode %d will continue alone. To be abandoned permanently: %s.\n\n", r.Dnode(), lost)
 	printLosses(out, losses)
-	if err := a.confirm(ctx, "give up "+lost, out); err != nil {
+	if err := a.confirm(ctx, "abandon "+lost, out); err != nil {
 		return err
 	}
 	if err := fence(ctx, r, a, lost, out); err != nil {

@@ -13,16 +13,16 @@ func TestConfirm(t *testing.T) {
 	for _, c := range []struct {
 		typed string
 		want  bool
-	}{{"give up dnode 2\n", true}, {"yes\n", false}, {"", false}} {
+	}{{"abandon dnode 2\n", true}, {"yes\n", false}, {"", false}} {
 		a := accepted{in: bufio.NewReader(strings.NewReader(c.typed))}
-		if err := a.confirm(t.Context(), "give up dnode 2", io.Discard); (err == nil) != c.want {
+		if err := a.confirm(t.Context(), "abandon dnode 2", io.Discard); (err == nil) != c.want {
 			t.Errorf("typed %q: %v", c.typed, err)
 		}
 	}
 	nobody, _ := io.Pipe()
 	interrupted, stop := context.WithCancel(t.Context())
 	stop()
-	if err := (accepted{in: bufio.NewReader(nobody)}).confirm(interrupted, "give up dnode 2", io.Discard); err == nil {
+	if err := (accepted{in: bufio.NewReader(nobody)}).confirm(interrupted, "abandon dnode 2", io.Discard); err == nil {
 		t.Error("an interrupted question counts as consent")
 	}
 	nobody.Close()

@@ -88,7 +88,7 @@ func keysOf(c *Config) []key {
 			doc: "how long DROP and a shorter KEEP can be undone, unless disk space is low; 0 disables undo"},
 		{name: "maxFutureTime", field: &c.MaxFutureTime, preset: "0", unit: time.Hour, max: 24 * 365 * 100, shared: true,
 			doc: "how far ahead of the server's clock the timestamp of an inserted row may be; 0 means no limit"},
-		{name: "overruledFile", field: &c.OverruledFile, kind: kindPath,
+		{name: "conflictFile", field: &c.OverruledFile, kind: kindPath,
 			doc: "file that records, as INSERT statements, rows from a pipe that lose a conflict to a newer write here; if empty, they are only counted"},
 		{name: "scrubInterval", field: &c.ScrubInterval, preset: "1d", unit: time.Hour, max: 24 * 365,
 			doc: "how often all stored rows are read and verified, at 4 MiB/s; 0 means never"},

@@ -151,7 +151,7 @@ type DamageError struct {
 func (e *DamageError) Error() string {
 	return fmt.Sprintf("WAL file %s is damaged at offset %d: %s; "+
 		"acknowledged writes may be lost, so this host must not continue with the remaining data: "+
-		"check the disk, move the data directory aside and restore this host from the other hosts",
+		"check the disk and keep the data directory; if another host has the data, move the directory aside and restore this host from it; otherwise restore a backup",
 		e.Path, e.Offset, e.Reason)
 }
 

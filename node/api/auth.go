@@ -563,7 +563,7 @@ func (t *loginThrottle) collect(text *MetricText) {
 	defer t.mu.Unlock()
 	text.Family("tnode_wrong_passwords_total", "counter", "Client passwords that were checked and found wrong.")
 	text.Sample(float64(t.wrong))
-	text.Family("tnode_slowed_logins_total", "counter", "Logins refused without a password check after too many wrong passwords.")
+	text.Family("tnode_rate_limited_logins_total", "counter", "Logins refused without a password check after too many wrong passwords.")
 	text.Sample(float64(t.slowed))
 }
 

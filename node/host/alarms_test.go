@@ -116,14 +116,14 @@ func TestFindings(t *testing.T) {
 		{"no arbitrator is configured", func(o *Overview) { o.View.Arbitrator, o.Arbitrator = mnode.Arbitrator{}, nil },
 			"NO_ARBITRATOR cluster", "ALTER CLUSTER ARBITRATOR 'HOST:6042'"},
 		{"the arbitrator was wiped", func(o *Overview) { o.groups(func(g *GroupRow) { g.Refusal = peer.UnknownGroup }) },
-			"WRONG_WITNESS arbitrator", "keep both data hosts up"},
+			"WRONG_ARBITRATOR arbitrator", "keep both data hosts up"},
 		{"another directory answers for the arbitrator", func(o *Overview) { o.Arbitrator.Emptied, o.Arbitrator.Status = true, DnodeOffline },
-			"WRONG_WITNESS arbitrator", "keep both data hosts up"},
+			"WRONG_ARBITRATOR arbitrator", "keep both data hosts up"},
 		{"the arbitrator was wiped while the other host is down", func(o *Overview) {
 			o.otherDies()
 			o.Arbitrator.Emptied, o.Arbitrator.Status = true, DnodeOffline
 			o.noMaster()
-		}, "HOST_OFFLINE dnode 2, WRONG_WITNESS arbitrator, NO_MASTER cluster", ""},
+		}, "HOST_OFFLINE dnode 2, WRONG_ARBITRATOR arbitrator, NO_MASTER cluster", ""},
 		{"the arbitrator serves others only, and the other host is down", func(o *Overview) {
 			o.otherDies()
 			o.Arbitrator.Refuses, o.Arbitrator.Status = peer.ErrOtherSecret, DnodeOffline
@@ -132,9 +132,9 @@ func TestFindings(t *testing.T) {
 		{"the arbitrator has forgotten", func(o *Overview) { o.Groups[0].Refusal = peer.Tainted },
 			"TAINTED arbitrator", "keep both data hosts up"},
 		{"the arbitrator is an old copy", func(o *Overview) { o.Arbitrator.Copy, o.Arbitrator.Status = true, DnodeOffline },
-			"OLD_COPY arbitrator", "it resets"},
+			"STALE_DIRECTORY arbitrator", "it resets"},
 		{"the other host is an old copy", func(o *Overview) { o.Dnodes[1].Copy, o.Dnodes[1].Status = true, DnodeOffline },
-			"OLD_COPY dnode 2", "restore its current data directory"},
+			"STALE_DIRECTORY dnode 2", "restore its current data directory"},
 		{"the other host has lost its directory", func(o *Overview) {
 			o.Dnodes[1].Status, o.Dnodes[1].Cause = DnodeOffline, mnode.NewDirectory
 		}, "HOST_OFFLINE dnode 2", "run RESTORE DNODE 2"},
@@ -144,8 +144,8 @@ func TestFindings(t *testing.T) {
 		{"the other host's settings differ", func(o *Overview) {
 			o.Dnodes[1].Status, o.Dnodes[1].Cause, o.Dnodes[1].Detail = DnodeOffline, mnode.SettingsDiffer, "timezone"
 		}, "SETTINGS_DIFFER dnode 2", "you change: timezone"},
-		{"its clock is ahead", func(o *Overview) { o.Dnodes[1].Ahead = time.Minute }, "CLOCK_APART dnode 2", "NTP"},
-		{"its clock is behind", func(o *Overview) { o.Dnodes[1].Ahead = -time.Minute }, "CLOCK_APART dnode 2", "NTP"},
+		{"its clock is ahead", func(o *Overview) { o.Dnodes[1].Ahead = time.Minute }, "CLOCK_SKEW dnode 2", "NTP"},
+		{"its clock is behind", func(o *Overview) { o.Dnodes[1].Ahead = -time.Minute }, "CLOCK_SKEW dnode 2", "NTP"},
 		{"its clock is nearly right", func(o *Overview) { o.Dnodes[1].Ahead = clocksApart }, "", ""},
 		{"a replica has failed", func(o *Overview) { o.Groups[0].Members[1].Fault = "open: bad block" },
 			"FAULTY vgroup 2 on dnode 2", "check the log"},

@@ -46,7 +46,7 @@ const (
 )
 
 func (s ReadyState) String() string {
-	return [...]string{"outside", "unadmitted", "starting", "bootstrapping", "serving", "dropped", "old copy"}[s]
+	return [...]string{"outside", "unadmitted", "starting", "bootstrapping", "serving", "dropped", "stale"}[s]
 }
 
 // Err returns the error for clients, or nil if the host serves. In the states Unadmitted and

@@ -53,7 +53,7 @@ func (s *Streams) watch(ctx context.Context) {
 	}
 }
 
-// findings returns at most one finding per pipe and alarm code. A CLOCK_APART finding keeps the times
+// findings returns at most one finding per pipe and alarm code. A CLOCK_SKEW finding keeps the times
 // from when it was first raised.
 func (s survey) findings(now time.Time, before []alarm.Finding) (found []alarm.Finding) {
 	for _, p := range s.view.Pipes {

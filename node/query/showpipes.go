@@ -97,7 +97,7 @@ func listPipes(pipes []client.Pipe, view *mnode.View, u mnode.User) *part {
 
 func listStreams(pipes []client.Pipe, sees func(string) bool) *part {
 	t := newTable(pipeColumn, databaseName, vgroupColumn, taskColumn, stateColumn, statusColumn, varchar("source", 134), sinkColumn,
-		bigint("current"), bigint("latest"), bigint("diff"), refusalsColumn, column("repair_percent", sql.TypeInt), bigint("mended_rows"),
+		bigint("current"), bigint("latest"), bigint("diff"), refusalsColumn, column("resync_percent", sql.TypeInt), bigint("resynced_rows"),
 		bigint("runway_seconds"), noteColumn)
 	for _, p := range pipes {
 		for _, x := range p.Streams {
@@ -135,8 +135,8 @@ func listTasks(pipes []client.Pipe, sees func(string) bool) *part {
 
 func listMetrics(pipes []client.Pipe) *part {
 	t := newTable(pipeColumn, bigint("tasks"), column("mean_ms", sql.TypeDouble), column("lag_ms", sql.TypeDouble), bigint("bytes"), bigint("sent_rows"),
-		bigint("stored_rows"), bigint("filtered_rows"), bigint("mended_rows"), bigint("too_old_rows"), bigint("dropped_rows"), bigint("skipped_rows"),
-		bigint("overruled_rows"))
+		bigint("stored_rows"), bigint("filtered_rows"), bigint("resynced_rows"), bigint("too_old_rows"), bigint("dropped_rows"), bigint("skipped_rows"),
+		bigint("conflict_rows"))
 	for _, p := range pipes {
 		m := p.Metrics
 		t.add(text(p.Name), integer(m.Tasks), fraction(m.MeanMs), fraction(m.LagMs), integer(m.Bytes), integer(m.Sent),

@@ -14,7 +14,7 @@ groups:
           summary: "{{ $labels.object }}: {{ $labels.code }}"
           description: "Run tnode status on a data host for the cause and the remedy."
           runbook: "docs/operate/alerts.md#{{ $labels.code | toLower }}"
-      - alert: NobodyAnswers
+      - alert: AllHostsDown
         expr: max without (instance) (up{job="tnode"}) == 0
         for: 30s
         labels: {severity: critical}
@@ -22,12 +22,12 @@ groups:
           summary: "no data host is reachable: the cluster may be down, and its alarms cannot be collected"
           description: "Check that tnode is running on the data hosts and that Prometheus can reach them."
           runbook: "docs/operate/alerts.md#nobodyanswers"
-      - alert: HostTakesNoRows
+      - alert: HostRejectsWrites
         expr: max without (instance) (tnode_alarm{code=~"DISK_FULL|DISK_HUNG"}) == 1
         labels: {severity: critical}
         annotations: *alarm
-      - alert: RowsMayBeWrong
-        expr: max without (instance) (tnode_alarm{code=~"DISK_DAMAGED|FAULTY|OLD_COPY|TWO_CLUSTERS"}) == 1
+      - alert: DataIntegrityAtRisk
+        expr: max without (instance) (tnode_alarm{code=~"DISK_DAMAGED|FAULTY|STALE_DIRECTORY|TWO_CLUSTERS"}) == 1
         labels: {severity: critical}
         annotations: *alarm
       - alert: PipeIsStopped
@@ -56,21 +56,21 @@ groups:
         annotations: *alarm
       - alert: NextFailureStopsService
         expr: >-
-          max without (instance) (tnode_alarm{code=~"ARBITRATOR_UNREACHABLE|ARBITRATOR_FAR|ARBITRATOR_REFUSES|ARBITRATOR_FULL|TAINTED|WRONG_WITNESS|NO_ARBITRATOR"}) == 1
+          max without (instance) (tnode_alarm{code=~"ARBITRATOR_UNREACHABLE|ARBITRATOR_FAR|ARBITRATOR_REFUSES|ARBITRATOR_FULL|TAINTED|WRONG_ARBITRATOR|NO_ARBITRATOR"}) == 1
         labels: {severity: warning}
         annotations: *alarm
-      - alert: OtherClusterFallsBehind
+      - alert: PipeLagging
         expr: max without (instance) (tnode_alarm{code=~"STREAM_INTERRUPTED|RUNWAY_LOW"}) == 1
         labels: {severity: warning}
         annotations: *alarm
-      - alert: CopyDoesNotEnd
+      - alert: SnapshotStalled
         expr: max without (instance) (tnode_alarm{code="SYNC_RECOVER"}) == 1
         for: 1h
         labels: {severity: warning}
         annotations: *alarm
 
       # ---- approaching limits ----
-      - alert: DiskFillsUp
+      - alert: DiskNearlyFull
         expr: max without (instance) (tnode_alarm{code="DISK_NEARLY_FULL"}) == 1
         labels: {severity: warning}
         annotations: *alarm
@@ -102,7 +102,7 @@ groups:
         annotations: *alarm
 
       # ---- configuration and administration ----
-      - alert: AnybodyGetsIn
+      - alert: DefaultPassword
         expr: max without (instance) (tnode_alarm{code="DEFAULT_PASSWORD"}) == 1
         labels: {severity: warning}
         annotations: *alarm
@@ -115,10 +115,10 @@ groups:
         labels: {severity: warning}
         annotations: *alarm
       - alert: HostsDisagree
-        expr: max without (instance) (tnode_alarm{code=~"SETTINGS_DIFFER|CLOCK_APART|CLOCK_JUMP"}) == 1
+        expr: max without (instance) (tnode_alarm{code=~"SETTINGS_DIFFER|CLOCK_SKEW|CLOCK_JUMP"}) == 1
         labels: {severity: warning}
         annotations: *alarm
-      - alert: NobodyIsTold
+      - alert: AlertCommandFailing
         expr: max without (instance) (tnode_alarm{code="ALERT_FAILS"}) == 1
         labels: {severity: warning}
         annotations: *alarm

@@ -175,7 +175,7 @@ func (j *joined) hear(metrics []row) error {
 		if r["pipe"] != j.sides[1].echoPipe {
 			continue
 		}
-		if r["stored_rows"] != "0" || r["mended_rows"] != "0" {
+		if r["stored_rows"] != "0" || r["resynced_rows"] != "0" {
 			return fmt.Errorf("echo: the east has stored its own rows again: %v", r)
 		}
 		j.proved.filtered = j.proved.filtered || r["filtered_rows"] != "0"

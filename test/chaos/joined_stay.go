@@ -63,7 +63,7 @@ func (j *joined) firstStay(ctx context.Context) error {
 	return errors.New("no stream has found its log cut and mended the rows")
 }
 
-var mendedRows = regexp.MustCompile(`stream resync finished.* mended_rows=(\d+)`)
+var mendedRows = regexp.MustCompile(`stream resync finished.* resynced_rows=(\d+)`)
 
 // countRepairs reads in the hosts' logs how often a stream of database d has found its log cut, and
 // how many rows its repairs have brought.

@@ -315,7 +315,7 @@ func TestArbitratorWipedWithAHostDown(t *testing.T) {
 			return false
 		}
 		codes, next := column(t, rows, "code"), column(t, rows, "next_step")
-		at := slices.Index(codes, "WRONG_WITNESS")
+		at := slices.Index(codes, "WRONG_ARBITRATOR")
 		return at >= 0 && strings.Contains(next[at], b.Peer) && slices.Contains(codes, "NO_MASTER") &&
 			!slices.Contains(codes, "CUT_OFF") && !slices.Contains(codes, "ARBITRATOR_UNREACHABLE")
 	})

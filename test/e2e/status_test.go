@@ -50,10 +50,10 @@ func TestStatus(t *testing.T) {
 		t.Errorf("--check: exit code %d\n%s", code, out)
 	}
 	b.End(syscall.SIGKILL)
-	shows("the other host is away", "partly available", "async", "may fail  nothing", "HOST_OFFLINE dnode 2", "ASYNC database plant")
+	shows("the other host is away", "degraded", "async", "may fail  nothing", "HOST_OFFLINE dnode 2", "ASYNC database plant")
 	code, out := statusOf(t, a, "--json")
 	var s client.Status
-	if err := json.Unmarshal([]byte(out), &s); err != nil || code != 0 || s.Dnode != 1 || s.Service != "partly" || s.Mode != "async" {
+	if err := json.Unmarshal([]byte(out), &s); err != nil || code != 0 || s.Dnode != 1 || s.Service != "degraded" || s.Mode != "async" {
 		t.Errorf("--json: exit code %d, %v:\n%s", code, err, out)
 	}
 	arb.End(syscall.SIGKILL)

@@ -35,10 +35,10 @@ func TestFaultsFireTheirAlerts(t *testing.T) {
 	}{
 		{"a data host dies", func() { cl.kill(rig.B) }, func() { cl.start(rig.B) }, []string{"RowsOnOneDisk"}},
 		{"the arbitrator dies", func() { cl.kill(rig.Arbitrator) }, func() { cl.start(rig.Arbitrator) }, []string{"NextFailureStopsService"}},
-		{"a disk is full", func() { cl.must(cl.FillDisk(rig.A, 8<<20)) }, func() { cl.must(cl.EmptyDisk(rig.A)) }, []string{"HostTakesNoRows"}},
+		{"a disk is full", func() { cl.must(cl.FillDisk(rig.A, 8<<20)) }, func() { cl.must(cl.EmptyDisk(rig.A)) }, []string{"HostRejectsWrites"}},
 		{"two of three die", func() { cl.kill(rig.Arbitrator, rig.B) }, func() { cl.start(rig.Arbitrator, rig.B) },
 			[]string{"NextFailureStopsService", "RowsOnOneDisk", "StatementsRefused"}},
-		{"both data hosts die", func() { cl.kill(rig.A, rig.B) }, func() { cl.start(rig.A, rig.B) }, []string{"NobodyAnswers"}},
+		{"both data hosts die", func() { cl.kill(rig.A, rig.B) }, func() { cl.start(rig.A, rig.B) }, []string{"AllHostsDown"}},
 	} {
 		t.Log(fault.name)
 		cl.whole()

@@ -61,7 +61,7 @@ func TestStatusOfFullDisks(t *testing.T) {
 	}
 	cl.await("the status names the database that takes no rows, and why", func() bool {
 		s := status()
-		return s.Service == "partly" && slices.ContainsFunc(s.Machines, func(m client.Machine) bool {
+		return s.Service == "degraded" && slices.ContainsFunc(s.Machines, func(m client.Machine) bool {
 			return slices.Contains(m.Refuses, "database d") && strings.Contains(m.Reason, "disk full")
 		})
 	})

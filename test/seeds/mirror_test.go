@@ -44,8 +44,8 @@ func TestMirror(t *testing.T) {
 // TestOverruledRows has both sides write one row while they are apart.
 func TestOverruledRows(t *testing.T) {
 	t.Parallel()
-	file := filepath.Join(t.TempDir(), "not-yet", "overruled.sql")
-	a, b := siteOf(t, programs.NewHost(t, "", "").Start()).ready(t), siteOf(t, programs.NewHost(t, "", "", "overruledFile "+file).Start()).ready(t)
+	file := filepath.Join(t.TempDir(), "not-yet", "conflicts.sql")
+	a, b := siteOf(t, programs.NewHost(t, "", "").Start()).ready(t), siteOf(t, programs.NewHost(t, "", "", "conflictFile "+file).Start()).ready(t)
 	a.create(t, "plant", "")
 	a.run(t, "CREATE PIPE ab WITH SINK ('sink.node-urls'='"+b.HTTP+"')")
 	b.run(t, "CREATE PIPE ba WITH SINK ('sink.node-urls'='"+a.HTTP+"')")
@@ -64,13 +64,13 @@ func TestOverruledRows(t *testing.T) {
 	a.run(t, fmt.Sprintf("INSERT INTO plant.t VALUES (%d, 1, 'it''s') (%d, 2, 'same')", yesterday, yesterday+1))
 	b.run(t, fmt.Sprintf("INSERT INTO plant.t VALUES (%d, 1, 'later') (%d, 2, 'same')", yesterday, yesterday+1))
 	a.run(t, "START PIPE ab")
-	a.await(t, showStreams, "a refusal that names the key", func(l listing) bool { return strings.Contains(fmt.Sprint(l), "overruledFile") })
+	a.await(t, showStreams, "a refusal that names the key", func(l listing) bool { return strings.Contains(fmt.Sprint(l), "conflictFile") })
 	if err := os.Mkdir(filepath.Dir(file), 0o700); err != nil {
 		t.Fatal(err)
 	}
 	settle(t, a, b)
-	a.show(t, "SHOW REPLICATION METRICS").want(t, 1, "overruled_rows=1")
-	b.show(t, "SHOW REPLICATION METRICS").want(t, 1, "overruled_rows=0")
+	a.show(t, "SHOW REPLICATION METRICS").want(t, 1, "conflict_rows=1")
+	b.show(t, "SHOW REPLICATION METRICS").want(t, 1, "conflict_rows=0")
 	a.show(t, "SELECT note FROM plant.t").want(t, 1, "note=later")
 
 	shell := command(t, programs.Path("tnode"), "sql", "-h", b.HTTP)
@@ -149,7 +149,7 @@ func outages(t *testing.T, a, b *site) {
 		b.write(t, "plant", 2000, 3000)
 		a.boot(t)
 		converge(t, a, b, "plant", 3000)
-		a.show(t, "SHOW REPLICATION METRICS").want(t, 1, "mended_rows=0") // it came from the log
+		a.show(t, "SHOW REPLICATION METRICS").want(t, 1, "resynced_rows=0") // it came from the log
 	})
 	step(t, "C15 stop the pipes, then the hosts", func(t *testing.T) {
 		a.run(t, "stop pipe AB")

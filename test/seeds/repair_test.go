@@ -38,7 +38,7 @@ func TestRepairs(t *testing.T) {
 		b.boot(t)
 		a.replica(t, 0, "restart")
 		converge(t, a, b, "plant", rows)
-		a.show(t, "SHOW REPLICATION METRICS").want(t, 1, "mended_rows=1000") // the first copy
+		a.show(t, "SHOW REPLICATION METRICS").want(t, 1, "resynced_rows=1000") // the first copy
 	})
 	step(t, "B7 B34 beyond the budget the gap is found and filled", func(t *testing.T) {
 		settle(t, a)
@@ -47,7 +47,7 @@ func TestRepairs(t *testing.T) {
 		programs.Await(t, "the log is cut", func() bool { return a.Says(cut) > 0 })
 		b.boot(t)
 		converge(t, a, b, "plant", rows)
-		a.awaitRows(t, showStreams, "status=RUNNING", "mended_rows=100000")
+		a.awaitRows(t, showStreams, "status=RUNNING", "resynced_rows=100000")
 	})
 	step(t, "the sink's directory is put back", func(t *testing.T) {
 		b.kill()
@@ -124,6 +124,6 @@ func TestLargerCluster(t *testing.T) {
 		c.boot(t)
 		c.write(t, "plant", 400, 500) // in entries whose numbers the other side has seen
 		converge(t, far, c, "plant", 500)
-		far.awaitRows(t, "SHOW REPLICATION METRICS", "mended_rows=[2-4][0-9][0-9]")
+		far.awaitRows(t, "SHOW REPLICATION METRICS", "resynced_rows=[2-4][0-9][0-9]")
 	})
 }

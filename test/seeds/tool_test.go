@@ -100,7 +100,7 @@ func steering(t *testing.T, a, b *site, id string) {
 	step(t, "B29 D25 restart goes on from there", func(t *testing.T) {
 		a.replica(t, 0, "restart "+id+" ship")
 		converge(t, a, b, "ship", 1000)
-		a.show(t, showStreams).want(t, 1, "db_name=ship", "state=ENABLED", "mended_rows=100") // by the first copy, and none since
+		a.show(t, showStreams).want(t, 1, "db_name=ship", "state=ENABLED", "resynced_rows=100") // by the first copy, and none since
 	})
 	step(t, "B27 B30 while the sink is down, and after", func(t *testing.T) {
 		settle(t, a)

@@ -20,7 +20,7 @@ type view struct {
 	now       time.Time
 	elapsed   time.Duration
 	processes []shownProcess
-	service   string // full, partly or none; empty if no host responds
+	service   string // full, degraded or none; empty if no host responds
 	mode      string // sync, async, ...
 	feed      string // shut, open, closing
 	rows      int64  // acknowledged so far
@@ -103,7 +103,7 @@ func (v *view) safety(paint screen.Paint) string {
 	switch v.service {
 	case "none":
 		text += ", no master"
-	case "partly":
+	case "degraded":
 		text += ", degraded"
 	}
 	return text

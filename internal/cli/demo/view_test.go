@@ -15,7 +15,7 @@ import (
 func second() *view {
 	now := time.Date(2026, 5, 1, 12, 0, 20, 0, time.UTC)
 	v := &view{
-		now: now, elapsed: 20 * time.Second, service: "partly", mode: "sync-recover", feed: "closing",
+		now: now, elapsed: 20 * time.Second, service: "degraded", mode: "sync-recover", feed: "closing",
 		rows: 31_800, stall: 131 * time.Millisecond, sinceBlow: 131 * time.Millisecond, arbBytes: 412.4,
 		processes: []shownProcess{
 			{"host A", "127.0.0.1:34567", 4712, "slave"}, {"host B", "127.0.0.1:34569", 4713, "master"}, {"arbitrator", "127.0.0.1:34571", 0, ""},

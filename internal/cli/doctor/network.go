@@ -282,9 +282,9 @@ func settings(name string, a probe.Answer) Finding {
 // wayBack returns a finding for each of the other host's attempts to connect to this one.
 func wayBack(name string, dials []probe.Dial) (list []Finding) {
 	for i, d := range dials {
-		f := fine("way back", "%s can reach %s", name, d.Address)
+		f := fine("reverse", "%s can reach %s", name, d.Address)
 		if d.Error != "" {
-			f = warning("way back", "open that port in this machine's firewall and any in between; check how the name resolves on "+name,
+			f = warning("reverse", "open that port in this machine's firewall and any in between; check how the name resolves on "+name,
 				"%s cannot reach %s: %s", name, d.Address, d.Error)
 			if i == 0 { // serverPort
 				f.Level = Critical

@@ -90,7 +90,7 @@ func TestWaitingEndsThoughClientsWrite(t *testing.T) {
 
 func TestProgress(t *testing.T) {
 	line, over := progress([]flow{{streams: []record{
-		{"status": running, "mended_rows": "7"}, {"status": repairing, "repair_percent": "50", "mended_rows": "3"}, {"status": paused},
+		{"status": running, "resynced_rows": "7"}, {"status": repairing, "resync_percent": "50", "resynced_rows": "3"}, {"status": paused},
 	}}})
 	if want := "Comparing: 75 % of this pass, 10 rows copied, 1 of 2 vgroups done."; line != want || over {
 		t.Errorf("got %q, %v, want %q", line, over, want)

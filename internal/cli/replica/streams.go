@@ -46,7 +46,7 @@ type flow struct {
 // Values of the status column.
 const (
 	running     = "RUNNING"
-	repairing   = "REPAIRING"
+	repairing   = "RESYNCING"
 	paused      = "PAUSED"
 	interrupted = "INTERRUPTED"
 )
@@ -64,7 +64,7 @@ func (f flow) worst() record {
 		return slices.Index([]string{running, repairing, paused, interrupted}, r["status"])
 	}
 	return slices.MaxFunc(f.streams, func(a, b record) int {
-		return cmp.Or(rank(a)-rank(b), a.count("refusals")-b.count("refusals"), b.count("repair_percent")-a.count("repair_percent"), a.count("diff")-b.count("diff"))
+		return cmp.Or(rank(a)-rank(b), a.count("refusals")-b.count("refusals"), b.count("resync_percent")-a.count("resync_percent"), a.count("diff")-b.count("diff"))
 	})
 }
 
@@ -214,14 +214,14 @@ func (b backlog) left(flows []flow) (entries int) {
 func progress(flows []flow) (line string, over bool) {
 	var streams, done, percent, rows int
 	for _, f := range flows {
-		rows += f.sum("mended_rows")
+		rows += f.sum("resynced_rows")
 		for _, r := range f.streams {
 			switch r["status"] {
 			case paused:
 			case running:
 				streams, done, percent = streams+1, done+1, percent+100
 			default:
-				streams, percent = streams+1, percent+r.count("repair_percent")
+				streams, percent = streams+1, percent+r.count("resync_percent")
 			}
 		}
 	}

@@ -29,7 +29,7 @@ func TestCheck(t *testing.T) {
 		{"well", 200, client.Status{Service: "full", Mode: "sync"}, Fine, "OK: service full, data sync, alarms: 0"},
 		{"a notice", 200, client.Status{Service: "full", Alarms: alarms("notice")}, Fine, "X dnode 2 (notice): w; next: n"},
 		{"equal alarms", 200, client.Status{Service: "full", Alarms: alarms("notice", "notice")}, Fine, "alarms: 2\nX dnode 2, dnode 2 (notice)"},
-		{"a warning", 200, client.Status{Service: "partly", Alarms: alarms("warning", "notice")}, Warning, "WARNING"},
+		{"a warning", 200, client.Status{Service: "degraded", Alarms: alarms("warning", "notice")}, Warning, "WARNING"},
 		{"the worst first", 200, client.Status{Service: "full", Alarms: alarms("critical", "warning")}, Critical, "CRITICAL"},
 		{"no master, and no alarm yet", 200, client.Status{Service: "none"}, Critical, "CRITICAL"},
 		{"a host that serves nothing", 503, map[string]any{"code": 32, "desc": "this host is starting"}, Critical, "this host is starting"},

@@ -40,13 +40,13 @@ func (p *page) head(s *client.Status) {
 	p.Printf("cluster   %s, level %d\n", s.Cluster, s.Level)
 	p.Printf("seen by   dnode %d (%s) at %s\n\n", s.Dnode, s.EndPoint, s.At.Format(time.DateTime))
 	service := map[string]string{
-		"full":   p.Paint.Good("fully available"),
-		"partly": p.Paint.Bad("partly available") + ": a host or replica is offline, or a master is missing",
-		"none":   p.Paint.Bad("not available") + ": no master",
+		"full":     p.Paint.Good("fully available"),
+		"degraded": p.Paint.Bad("degraded") + ": a host or replica is offline, or a master is missing",
+		"none":     p.Paint.Bad("not available") + ": no master",
 	}[s.Service]
 	refused := refusals(s.Machines)
-	if len(refused) > 0 && s.Service == "partly" {
-		service = p.Paint.Bad("partly available") + ": reads continue, but some writes are rejected"
+	if len(refused) > 0 && s.Service == "degraded" {
+		service = p.Paint.Bad("degraded") + ": reads continue, but some writes are rejected"
 	}
 	p.Printf("service   %s\n", service)
 	for _, r := range refused {

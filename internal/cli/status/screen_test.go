@@ -44,7 +44,7 @@ func TestScreen(t *testing.T) {
 	}{
 		{"well", func(*client.Status) {}},
 		{"other_away", func(s *client.Status) {
-			s.Service, s.Mode, s.ModeSince = "partly", "async", at.Add(-12*time.Second)
+			s.Service, s.Mode, s.ModeSince = "degraded", "async", at.Add(-12*time.Second)
 			all := []string{"metadata", "database plant"}
 			s.Machines[0].Stops, s.Machines[2].Stops = all, all
 			s.Machines[1].State, s.Machines[1].Reason, s.Machines[1].SeenSeconds = "offline", "status msg timeout", 12
@@ -67,7 +67,7 @@ func TestScreen(t *testing.T) {
 			}
 		}},
 		{"disk_full", func(s *client.Status) {
-			s.Service = "partly"
+			s.Service = "degraded"
 			s.Machines[0].Refuses = []string{"metadata", "database plant"}
 			for i := range s.Machines[:2] {
 				s.Machines[i].Reason = "disk full: see the alarms"
@@ -100,7 +100,7 @@ func TestScreen(t *testing.T) {
 				})
 			}
 			last := &s.Databases[len(s.Databases)-1]
-			last.Mode, last.Led, last.Masters, s.Service = "unknown", 1, []string{"dnode 1"}, "partly"
+			last.Mode, last.Led, last.Masters, s.Service = "unknown", 1, []string{"dnode 1"}, "degraded"
 			s.Machines[1].Stops = []string{"database a", "database b", "database c"}
 		}},
 		{"under_way", func(s *client.Status) {

@@ -6,8 +6,8 @@ tests:
       - {series: 'up{job="tnode",instance="a"}', values: '1x19 0x40'}
       - {series: 'up{job="tnode",instance="b"}', values: '1x39 0x20'}
     alert_rule_test:
-      - {alertname: NobodyAnswers, eval_time: 9m}
-      - alertname: NobodyAnswers
+      - {alertname: AllHostsDown, eval_time: 9m}
+      - alertname: AllHostsDown
         eval_time: 11m
         exp_alerts:
           - exp_labels: {severity: critical, job: tnode}
