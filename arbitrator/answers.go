@@ -8,8 +8,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// owed tracks the responses of one record or cluster that wait for the disk.
-type owed struct {
+// pendingResponses tracks the responses of one record or cluster that wait for the disk.
+type pendingResponses struct {
 	due   uint64 // Seq of the Write that they wait for
 	waits int    // number of them in Machine.waiting
 }
@@ -17,7 +17,7 @@ type owed struct {
 // pendingAnswer is an answer that waits for a Write.
 type pendingAnswer struct {
 	due     uint64
-	by      *owed
+	by      *pendingResponses
 	cluster id.Cluster
 	to      id.UUID
 	msg     peer.Message
@@ -29,11 +29,11 @@ const maxWaits = 8
 
 // answer sends msg as soon as the record's last Write is durable.
 func (m *Machine) answer(rep *replica, to id.UUID, msg peer.Message) {
-	m.owe(&rep.owed, rep.Cluster, to, msg)
+	m.sendWhenDurable(&rep.pendingResponses, rep.Cluster, to, msg)
 }
 
-// owe sends msg as soon as Write by.due is durable, or drops it if maxWaits is reached.
-func (m *Machine) owe(by *owed, c id.Cluster, to id.UUID, msg peer.Message) {
+// sendWhenDurable sends msg as soon as Write by.due is durable, or drops it if maxWaits is reached.
+func (m *Machine) sendWhenDurable(by *pendingResponses, c id.Cluster, to id.UUID, msg peer.Message) {
 	switch {
 	case by.due <= m.durable:
 		m.send(c, to, msg)
@@ -46,7 +46,7 @@ func (m *Machine) owe(by *owed, c id.Cluster, to id.UUID, msg peer.Message) {
 }
 
 // forgetAnswers drops the pending responses of by, which have become invalid.
-func (m *Machine) forgetAnswers(by *owed) {
+func (m *Machine) forgetAnswers(by *pendingResponses) {
 	m.waiting = slices.DeleteFunc(m.waiting, func(a pendingAnswer) bool { return a.by == by })
 	by.waits = 0
 }
@@ -104,10 +104,10 @@ func (r refusals) lately(c id.Cluster, host id.UUID, now time.Time) bool {
 	return ok && now.Sub(at) < refusesAgain
 }
 
-// stand reports whether cluster c still considers this directory stale. The refusal of a
+// inEffect reports whether cluster c still considers this directory stale. The refusal of a
 // disconnected host stays in effect while it is recent, or until another directory replaces that
 // host.
-func (r refusals) stand(c id.Cluster, hosts map[id.Host]Member, connected map[id.UUID]bool, now time.Time) bool {
+func (r refusals) inEffect(c id.Cluster, hosts map[id.Host]Member, connected map[id.UUID]bool, now time.Time) bool {
 	for host := range r[c] {
 		if !connected[host] && r.lately(c, host, now) {
 			return true

@@ -22,11 +22,11 @@ const MaxClusters = 1024
 
 // Budget costs in bytes. They were measured, and include the overhead in the program and the WAL.
 const (
-	// groupBytes covers a group with groupRoom records: the current one, its replacement and a
+	// groupBytes covers a group with recordsPerGroup records: the current one, its replacement and a
 	// tombstone. An enrolled group can thus always replace its record.
-	groupBytes  = 2 << 10
-	groupRoom   = 3
-	recordBytes = 1 << 10 // for each record beyond groupRoom
+	groupBytes      = 2 << 10
+	recordsPerGroup = 3
+	recordBytes     = 1 << 10 // for each record beyond recordsPerGroup
 )
 
 // maxRecords limits the records of one group. A valid cluster never needs more.
@@ -41,12 +41,12 @@ func bytesOf(records int) int {
 	if records == 0 {
 		return 0
 	}
-	return groupBytes + recordBytes*max(0, records-groupRoom)
+	return groupBytes + recordBytes*max(0, records-recordsPerGroup)
 }
 
-// takes reports whether the limits allow one more record in group g. It may evict tombstones of
+// hasCapacity reports whether the limits allow one more record in group g. It may evict tombstones of
 // dropped groups.
-func (m *Machine) takes(c *cluster, g id.Group) bool {
+func (m *Machine) hasCapacity(c *cluster, g id.Group) bool {
 	n := len(c.groups[g])
 	return n < maxRecords && (n > 0 || len(c.groups)-len(c.dropped) < m.cfg.MaxGroups) && m.fits(c, bytesOf(n+1)-bytesOf(n))
 }
@@ -121,9 +121,9 @@ func (c *cluster) noteDropped(g id.Group) {
 	}
 }
 
-// outdate removes the older tombstones that tombstone by makes redundant. Replica ids increase
+// pruneTombstones removes the older tombstones that tombstone by makes redundant. Replica ids increase
 // within a group, so no id below a retired one is ever enrolled again (R38).
-func (m *Machine) outdate(c *cluster, by *replica) {
+func (m *Machine) pruneTombstones(c *cluster, by *replica) {
 	for _, rep := range c.groups[by.Group] {
 		if rep.Retired && rep.Replica < by.Replica && !rep.inDirty && rep.waits == 0 {
 			m.remove(c, rep)
@@ -131,18 +131,18 @@ func (m *Machine) outdate(c *cluster, by *replica) {
 	}
 }
 
-// Room is the usage of the memory budget that all clusters share.
-type Room struct {
+// Budget is the usage of the memory budget that all clusters share.
+type Budget struct {
 	Common int `json:"common_bytes"` // bytes in use
 	Limit  int `json:"common_limit_bytes"`
 }
 
 // Full reports whether the shared budget is too small for another group. Clusters can then grow
 // only within their own share.
-func (r Room) Full() bool { return r.Common+groupBytes > r.Limit }
+func (r Budget) Full() bool { return r.Common+groupBytes > r.Limit }
 
 // Room returns how much of the budget is in use.
-func (m *Machine) Room() Room { return Room{Common: m.common, Limit: m.cfg.Common} }
+func (m *Machine) Room() Budget { return Budget{Common: m.common, Limit: m.cfg.Common} }
 
 // Limits on the frames queued for the machine.
 const (

@@ -83,19 +83,19 @@ func (s *Server) disk() Disk {
 }
 
 const (
-	// leastRoom is one segment plus the space that the WAL leaves for other users. With less
+	// minFreeBytes is one segment plus the space that the WAL leaves for other users. With less
 	// free space, the WAL overwrites old segments instead of creating new ones.
-	leastRoom = 20 << 20
-	// roomEvery is the polling interval for free space. It affects only reporting.
-	roomEvery = time.Second
+	minFreeBytes = 20 << 20
+	// diskPollInterval is the polling interval for free space. It affects only reporting.
+	diskPollInterval = time.Second
 )
 
-// room monitors free disk space. The arbitrator keeps working on a full disk, so WAL errors would
+// diskMonitor monitors free disk space. The arbitrator keeps working on a full disk, so WAL errors would
 // come too late to warn an operator.
 //
 // Querying a hung disk may block, so only run does that, never the server's loop.
-type room struct {
-	disk wal.Roomy // nil if free space is unavailable; it is then assumed sufficient
+type diskMonitor struct {
+	disk wal.SpaceReporter // nil if free space is unavailable; it is then assumed sufficient
 	log  *slog.Logger
 	none atomic.Bool
 	free atomic.Uint64 // bytes; zero until the first poll
@@ -104,12 +104,12 @@ type room struct {
 }
 
 // run polls the free space until ctx ends.
-func (r *room) run(ctx context.Context) {
+func (r *diskMonitor) run(ctx context.Context) {
 	if r.disk == nil {
 		return
 	}
-	for range loop.NowAndEvery(ctx, roomEvery) {
-		if free, err := r.disk.Room(); err == nil {
+	for range loop.NowAndEvery(ctx, diskPollInterval) {
+		if free, err := r.disk.FreeBytes(); err == nil {
 			r.free.Store(free)
 			r.note(free)
 		}
@@ -117,9 +117,9 @@ func (r *room) run(ctx context.Context) {
 }
 
 // note updates and logs the disk-full state. To avoid flapping, the state clears only when the free
-// space exceeds leastRoom by a quarter.
-func (r *room) note(free uint64) {
-	was, least := r.none.Load(), uint64(leastRoom)
+// space exceeds minFreeBytes by a quarter.
+func (r *diskMonitor) note(free uint64) {
+	was, least := r.none.Load(), uint64(minFreeBytes)
 	if was {
 		least += least / 4
 	}
@@ -129,7 +129,7 @@ func (r *room) note(free uint64) {
 	}
 	r.none.Store(none)
 	if none {
-		r.log.Error("disk full, voting continues by overwriting old records: free space on the disk, but delete nothing in the data directory", "free_mib", free>>20, "wanted_mib", leastRoom*5/4>>20)
+		r.log.Error("disk full, voting continues by overwriting old records: free space on the disk, but delete nothing in the data directory", "free_mib", free>>20, "wanted_mib", minFreeBytes*5/4>>20)
 	} else {
 		r.log.Info("disk space available again", "free_mib", free>>20)
 	}

@@ -111,7 +111,7 @@ func (m *Machine) enroll(r *Received, msg *peer.Message) {
 	switch {
 	case r.To != m.self || msg.Enroll.Witness != m.self:
 		why = peer.WrongWitness
-	case r.NoPlace:
+	case r.ClusterLimit:
 		if !retire {
 			why = peer.Full
 		}
@@ -145,7 +145,7 @@ func (m *Machine) enroll(r *Received, msg *peer.Message) {
 // admit creates the record of a new replica, or returns peer.Full.
 func (m *Machine) admit(key Key) (*replica, peer.Refusal) {
 	c := m.cluster(key.Cluster)
-	if !m.takes(c, key.Group) {
+	if !m.hasCapacity(c, key.Group) {
 		if !c.full { // log once, until an enrolment succeeds again
 			c.full = true
 			m.report(true, "record capacity exhausted, replica not enrolled: see tarbitrator status", key, "replicas", c.live)
@@ -170,14 +170,14 @@ func (m *Machine) retire(key Key, rep *replica) *replica {
 	switch {
 	case rep != nil:
 		m.leaveTombstone(c, rep)
-	case !m.takes(c, key.Group):
+	case !m.hasCapacity(c, key.Group):
 		return nil
 	default:
 		rep = &replica{Record: Record{Key: key, Retired: true}, changed: mustSync}
 		m.add(c, rep)
 		m.settle(rep, nil)
 	}
-	m.outdate(c, rep)
+	m.pruneTombstones(c, rep)
 	m.report(false, "replica retired", key)
 	return rep
 }
@@ -190,7 +190,7 @@ func (m *Machine) leaveTombstone(c *cluster, rep *replica) {
 		m.counts.Tainted--
 	}
 	rep.Record, rep.leaseUntil = Record{Key: rep.Key, Retired: true}, 0
-	m.forgetAnswers(&rep.owed)
+	m.forgetAnswers(&rep.pendingResponses)
 	rep.changed = mustSync
 	m.settle(rep, nil)
 	c.noteDropped(rep.Group)
@@ -222,8 +222,8 @@ func (k *knownCluster) follows(r *peer.Remote) bool {
 	return r.Votes.Follows(k.newest()) && r.Proved == k.votes.Newest
 }
 
-// TellsKeys reports whether host r presents newer keys that Announce would accept.
-func (s *Store) TellsKeys(r peer.Remote) bool {
+// HasNewerKeys reports whether host r presents newer keys that Announce would accept.
+func (s *Store) HasNewerKeys(r peer.Remote) bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	k := s.mu.clusters[r.Cluster]

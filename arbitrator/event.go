@@ -88,8 +88,8 @@ type (
 		// Others lists the cluster's connected hosts, except From. It is set only if a message
 		// requests a forced recovery.
 		Others []Present
-		// NoPlace is true if the cluster is unknown and MaxClusters is reached.
-		NoPlace bool
+		// ClusterLimit is true if the cluster is unknown and MaxClusters is reached.
+		ClusterLimit bool
 	}
 
 	// Synced reports that every Write up to and including Seq is durable.

@@ -17,7 +17,7 @@ func TestFindings(t *testing.T) {
 		{"the disk is full and nothing can be written over", func(s *Status) { s.Disk.State = DiskStuck }, "DISK_FULL arbitrator"},
 		{"the disk hangs", func(s *Status) { s.Disk.State = DiskHung }, "DISK_HUNG arbitrator"},
 		{"it has forgotten something", func(s *Status) { s.Clusters[0].Tainted = 2 }, "TAINTED cluster 5"},
-		{"its room is used up", func(s *Status) { s.Room = Room{Common: 28 << 20, Limit: 28 << 20} }, "ARBITRATOR_FULL arbitrator"},
+		{"its room is used up", func(s *Status) { s.Room = Budget{Common: 28 << 20, Limit: 28 << 20} }, "ARBITRATOR_FULL arbitrator"},
 		{"it takes no more clusters", func(s *Status) { s.Clusters = append(s.Clusters, make([]ClusterStatus, MaxClusters)...) }, "ARBITRATOR_FULL arbitrator"},
 		{"it is an old copy", func(s *Status) {
 			c := &s.Clusters[0]

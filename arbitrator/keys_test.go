@@ -17,7 +17,7 @@ func TestKeysCountOnceDurable(t *testing.T) {
 	second := peer.VotesKeys{Number: 1, Newest: peer.VotesKey{2}, Former: first.Newest}
 	tell := func(votes peer.VotesKeys, proved peer.VotesKey) (durable peer.VotesKeys, news bool) {
 		r := peer.Remote{Cluster: tale, Host: 1, UUID: id.UUID{1}, Addr: "a:6030", Votes: votes, Proved: proved}
-		news = s.TellsKeys(r)
+		news = s.HasNewerKeys(r)
 		op, written := s.Announce(r)
 		if written != news {
 			t.Errorf("%+v is news: %v, and is written: %v", votes, news, written)

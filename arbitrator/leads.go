@@ -6,13 +6,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// talk records when this process last saw leader and election activity in a group. Times are on the
+// activity records when this process last saw leader and election activity in a group. Times are on the
 // clock of Step, and zero means never. It is used only for status output and is not stored.
 //
 // No message states whether the data hosts are in sync, so that is inferred. Heartbeats arrive only
 // while the arbitrator is not idle (R9), which means that a data host is down or catching up.
 // Without heartbeats, a leader's messages are the pulses of a group in sync (R19).
-type talk struct {
+type activity struct {
 	leader time.Duration // last message from the leader of the record's term
 	needs  time.Duration // last such message while the arbitrator was not idle
 	// seekFrom and seekTo delimit the latest series of vote requests with no message from a
@@ -36,20 +36,20 @@ const (
 )
 
 // heard records a message from the leader. needs is true if the arbitrator is not idle.
-func (t *talk) heard(now time.Duration, needs bool) {
+func (t *activity) heard(now time.Duration, needs bool) {
 	if t.leader, t.seekFrom, t.seekTo = now, 0, 0; needs {
 		t.needs = now
 	}
 }
 
-// again returns the longest time after which a failed candidate in cluster c retries.
-func (m *Machine) again(c id.Cluster) time.Duration {
+// voteRetryWindow returns the longest time after which a failed candidate in cluster c retries.
+func (m *Machine) voteRetryWindow(c id.Cluster) time.Duration {
 	return max(seekWithin, seekElections*m.electionOf(c))
 }
 
-// sought records a vote request. It starts a new series if the previous request is older than
+// noteVoteRequest records a vote request. It starts a new series if the previous request is older than
 // again.
-func (t *talk) sought(now, again time.Duration) {
+func (t *activity) noteVoteRequest(now, again time.Duration) {
 	if t.seekFrom == 0 || now-t.seekTo > again {
 		t.seekFrom = now
 	}
@@ -65,25 +65,25 @@ type DataStatus struct {
 	Leaderless int `json:"leaderless"` // elections keep failing
 }
 
-// sight is the server's current view of a cluster's connections.
-type sight struct {
+// connView is the server's current view of a cluster's connections.
+type connView struct {
 	now       time.Duration // as in Step
 	heard     time.Duration // the last frame of any host; zero: none yet
 	connected map[id.UUID]bool
 	all       bool          // all hosts of the cluster are connected
-	again     time.Duration // Machine.again; leads fills it in
+	again     time.Duration // Machine.voteRetryWindow; leads fills it in
 }
 
 // leads returns the group counts of cluster c, and the number of groups that each host leads.
-func (m *Machine) leads(c id.Cluster, s *sight) (d DataStatus, by map[id.UUID]int) {
+func (m *Machine) leads(c id.Cluster, s *connView) (d DataStatus, by map[id.UUID]int) {
 	by = make(map[id.UUID]int)
 	cl := m.clusters[c]
 	if cl == nil {
 		return d, by
 	}
-	s.again = m.again(c)
+	s.again = m.voteRetryWindow(c)
 	for _, replicas := range cl.groups {
-		rep := spokenTo(replicas)
+		rep := activeRecord(replicas)
 		if rep == nil {
 			continue
 		}
@@ -104,17 +104,17 @@ func (m *Machine) leads(c id.Cluster, s *sight) (d DataStatus, by map[id.UUID]in
 	return d, by
 }
 
-// standing is the state of a group as inferred by the arbitrator.
-type standing uint8
+// groupState is the state of a group as inferred by the arbitrator.
+type groupState uint8
 
 const (
-	standsUnknown standing = iota
+	standsUnknown groupState = iota
 	standsLeaderless
 	standsAsync
 	standsInSync
 )
 
-func (r *replica) standing(s *sight) standing {
+func (r *replica) standing(s *connView) groupState {
 	switch t := &r.talk; {
 	case r.Tainted, s.heard == 0, s.now-s.heard > aliveWithin:
 		return standsUnknown
@@ -130,9 +130,9 @@ func (r *replica) standing(s *sight) standing {
 	return standsInSync
 }
 
-// spokenTo returns the live record of a group that a leader contacted last, or nil if there is
+// activeRecord returns the live record of a group that a leader contacted last, or nil if there is
 // none. A group has two live records while the arbitrator's replica is being replaced.
-func spokenTo(replicas map[id.Replica]*replica) (last *replica) {
+func activeRecord(replicas map[id.Replica]*replica) (last *replica) {
 	for _, rep := range replicas {
 		if !rep.Retired && (last == nil || rep.talk.leader > last.talk.leader) {
 			last = rep

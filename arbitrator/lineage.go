@@ -16,7 +16,7 @@ import (
 // before anything else is appended to the WAL.
 func (s *Store) Begin(nonce uint64) error {
 	if s.startsSlot == 0 {
-		s.startsSlot = s.take()
+		s.startsSlot = s.allocSlot()
 	}
 	s.starts = s.starts.Next(nonce, s.generation)
 	if err := s.write([]wal.Op{{Group: s.startsSlot, Meta: appendStarts(nil, &s.starts)}}); err != nil {
@@ -47,14 +47,14 @@ func (s *Store) Verify(c id.Cluster, u id.UUID, l peer.Lineage) (news bool, err 
 		}
 		seen, err := m.Seen.Verify(l)
 		if err != nil {
-			news, m.OldCopy = !m.OldCopy, true
+			news, m.Stale = !m.Stale, true
 			k.hosts[host] = m
 			return news, err
 		}
 		if seen != m.Seen {
 			s.mu.unsaved[c] = true
 		}
-		m.Seen, m.OldCopy = seen, false
+		m.Seen, m.Stale = seen, false
 		k.hosts[host] = m
 	}
 	return false, nil
@@ -82,15 +82,15 @@ func (s *Store) Heard(from peer.Remote, sequence uint64) {
 func (s *Store) overrule(x *Survivor) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if k := s.mu.clusters[x.Cluster]; k != nil && k.over != x.Over {
-		k.over, k.serves = x.Over, 0
+	if k := s.mu.clusters[x.Cluster]; k != nil && k.over != x.Superseded {
+		k.over, k.serves = x.Superseded, 0
 	}
 }
 
-// Overruled reports whether from uses the directory of a survivor that was declared lost. If so,
+// DeclaredLost reports whether from uses the directory of a survivor that was declared lost. If so,
 // Verify refuses that process from now on. The server calls it on sequence reports, which only
 // serving hosts send, so tnode recover can still use that directory.
-func (s *Store) Overruled(from peer.Remote) bool {
+func (s *Store) DeclaredLost(from peer.Remote) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	k := s.mu.clusters[from.Cluster]

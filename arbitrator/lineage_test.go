@@ -114,7 +114,7 @@ func TestLineagesAreKept(t *testing.T) {
 			t.Errorf("%+v: news %v, %v", c, news, err)
 		}
 	}
-	if m := s.Clusters()[tale][1]; m.Seen.Nonce != 13 || !m.OldCopy {
+	if m := s.Clusters()[tale][1]; m.Seen.Nonce != 13 || !m.Stale {
 		t.Errorf("in the end %+v", m)
 	}
 }

@@ -84,10 +84,10 @@ type cluster struct {
 	// election is the election timeout that the cluster's hosts last reported.
 	election time.Duration
 
-	owed              // pending responses to forced recovery requests
-	survivor Survivor // zero: there was never a forced recovery
-	watch    watch
-	tools    map[id.UUID]uint64 // process nonces of tnode recover, by directory
+	pendingResponses          // pending responses to forced recovery requests
+	survivor         Survivor // zero: there was never a forced recovery
+	watch            watch
+	tools            map[id.UUID]uint64 // process nonces of tnode recover, by directory
 }
 
 // replica is a Record with its in-memory state.
@@ -95,8 +95,8 @@ type replica struct {
 	Record
 	leaseUntil time.Duration // R26; zero: none
 	leaseFrom  id.UUID       // the host of the most recent leader
-	talk       talk
-	owed
+	talk       activity
+	pendingResponses
 	inDirty  bool
 	changed  change
 	newest   newestFeed
@@ -171,7 +171,7 @@ func (m *Machine) receive(now time.Duration, r *Received, msg *peer.Message) {
 			m.enroll(r, msg)
 		}
 	case peer.KindSurvive:
-		if msg.Survive != nil && !r.NoPlace {
+		if msg.Survive != nil && !r.ClusterLimit {
 			m.survive(now, r, msg.Survive)
 		}
 	case peer.KindPosition:
@@ -325,7 +325,7 @@ func (m *Machine) settle(rep *replica, err error) {
 	if rep.changed == unchanged {
 		return
 	}
-	rep.forget(m.cfg.Runs)
+	rep.trimRuns(m.cfg.Runs)
 	if !rep.inDirty {
 		rep.inDirty = true
 		m.dirty = append(m.dirty, rep)

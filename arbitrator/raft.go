@@ -35,7 +35,7 @@ func (m *Machine) raftMessage(now time.Duration, rep *replica, from id.UUID, msg
 			m.counts.Leased++
 			return // R26: the leader's lease is still valid
 		}
-		rep.talk.sought(now, m.again(rep.Cluster))
+		rep.talk.noteVoteRequest(now, m.voteRetryWindow(rep.Cluster))
 		m.counts.Votes++
 	case raftpb.MsgHeartbeat:
 		if term == rep.Term && id.Index(in.GetCommit()) > rep.Last {
@@ -137,7 +137,7 @@ func (r *replica) run(f *peer.Feed, in ...*raftpb.Message) (out []*raftpb.Messag
 		MaxInflightMsgs: 1,
 		// Committed entries are not used, so load as few as possible.
 		MaxCommittedSizePerReady: 1,
-		Logger:                   quiet{},
+		Logger:                   panicLogger{},
 	})
 	if err != nil {
 		return nil, fmt.Errorf("build node: %w", err)
@@ -177,8 +177,8 @@ func (r *replica) take(rd *raft.Ready, f *peer.Feed) {
 			r.changed = mustSync
 		}
 		if c := id.Index(rd.GetCommit()); c > next.Commit {
-			term, known := told(f, c)
-			if !next.vague(c) {
+			term, known := feedTermAt(f, c)
+			if !next.termDiscarded(c) {
 				term, known = next.termAt(c), true
 			}
 			if known { // otherwise a later message advances the commit index
@@ -190,20 +190,20 @@ func (r *replica) take(rd *raft.Ready, f *peer.Feed) {
 	r.Record = next
 }
 
-// quiet is a raft.Logger that discards all output. It panics on Fatal and Panic, which indicate
+// panicLogger is a raft.Logger that discards all output. It panics on Fatal and Panic, which indicate
 // broken state, and run turns the panic into an error.
-type quiet struct{}
+type panicLogger struct{}
 
-func (quiet) Debug(...any)            {}
-func (quiet) Debugf(string, ...any)   {}
-func (quiet) Info(...any)             {}
-func (quiet) Infof(string, ...any)    {}
-func (quiet) Warning(...any)          {}
-func (quiet) Warningf(string, ...any) {}
-func (quiet) Error(...any)            {}
-func (quiet) Errorf(string, ...any)   {}
+func (panicLogger) Debug(...any)            {}
+func (panicLogger) Debugf(string, ...any)   {}
+func (panicLogger) Info(...any)             {}
+func (panicLogger) Infof(string, ...any)    {}
+func (panicLogger) Warning(...any)          {}
+func (panicLogger) Warningf(string, ...any) {}
+func (panicLogger) Error(...any)            {}
+func (panicLogger) Errorf(string, ...any)   {}
 
-func (quiet) Fatal(v ...any)                 { panic(fmt.Sprint(v...)) }
-func (quiet) Fatalf(format string, v ...any) { panic(fmt.Sprintf(format, v...)) }
-func (quiet) Panic(v ...any)                 { panic(fmt.Sprint(v...)) }
-func (quiet) Panicf(format string, v ...any) { panic(fmt.Sprintf(format, v...)) }
+func (panicLogger) Fatal(v ...any)                 { panic(fmt.Sprint(v...)) }
+func (panicLogger) Fatalf(format string, v ...any) { panic(fmt.Sprintf(format, v...)) }
+func (panicLogger) Panic(v ...any)                 { panic(fmt.Sprint(v...)) }
+func (panicLogger) Panicf(format string, v ...any) { panic(fmt.Sprintf(format, v...)) }

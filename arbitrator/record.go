@@ -54,20 +54,20 @@ func usable(r id.Replica) bool { return r != 0 && r < math.MaxUint64-1 }
 // an entry is replaced only if it certainly conflicts, so no acknowledged entry is dropped because
 // its term was discarded.
 
-// vague reports whether the term of entry i has been discarded.
-func (r *Record) vague(i id.Index) bool {
+// termDiscarded reports whether the term of entry i has been discarded.
+func (r *Record) termDiscarded(i id.Index) bool {
 	return i > r.Commit && len(r.Runs) > 0 && i < r.Runs[0].First
 }
 
-// forget discards the oldest runs until no more than most remain.
-func (r *Record) forget(most int) {
+// trimRuns discards the oldest runs until no more than most remain.
+func (r *Record) trimRuns(most int) {
 	if n := len(r.Runs); n > most {
 		r.Runs = slices.Clone(r.Runs[n-most:])
 	}
 }
 
-// told returns the term of entry i according to feed f, and false if f does not cover i.
-func told(f *peer.Feed, i id.Index) (id.Term, bool) {
+// feedTermAt returns the term of entry i according to feed f, and false if f does not cover i.
+func feedTermAt(f *peer.Feed, i id.Index) (id.Term, bool) {
 	if f == nil || i < f.Base || i > f.Last {
 		return 0, false
 	}
@@ -92,7 +92,7 @@ func (r *Record) termAt(i id.Index) id.Term {
 
 // holds reports whether entry i of that term is in the record's log.
 func (r *Record) holds(i id.Index, term id.Term) bool {
-	if r.vague(i) {
+	if r.termDiscarded(i) {
 		return r.CommitTerm <= term && term <= r.Runs[0].Term
 	}
 	return r.Commit <= i && i <= r.Last && r.termAt(i) == term
@@ -124,7 +124,7 @@ func (r *Record) replace(entries []*raftpb.Entry) {
 // discards the runs below it.
 func (r *Record) compact(i id.Index, term id.Term) {
 	runs := r.Runs
-	if !r.vague(i + 1) {
+	if !r.termDiscarded(i + 1) {
 		runs = nil
 	}
 	if i < r.Last && runs == nil {
@@ -148,10 +148,10 @@ type storage struct {
 // termAt returns the term of entry i. For a vague entry it returns the leader's term for that
 // entry, clamped to the possible range, so that an impossible term shows as a conflict.
 func (s storage) termAt(i id.Index) id.Term {
-	if !s.rec.vague(i) {
+	if !s.rec.termDiscarded(i) {
 		return s.rec.termAt(i)
 	}
-	term, _ := told(s.feed, i) // the library asks only for entries that the feed covers
+	term, _ := feedTermAt(s.feed, i) // the library asks only for entries that the feed covers
 	return min(max(term, s.rec.CommitTerm), s.rec.Runs[0].Term)
 }
 

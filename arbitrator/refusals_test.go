@@ -30,7 +30,7 @@ func TestRefusals(t *testing.T) {
 		{"it has connected", tale, hosts(hostA), true, time.Second, false, true},
 	} {
 		now, connected := at.Add(c.after), map[id.UUID]bool{hostA: c.connected}
-		if got := r.stand(c.cluster, c.hosts, connected, now); got != c.stand {
+		if got := r.inEffect(c.cluster, c.hosts, connected, now); got != c.stand {
 			t.Errorf("%s: an old copy: %v, want %v", c.name, got, c.stand)
 		}
 		if got := r.lately(c.cluster, hostA, now); got != c.lately {

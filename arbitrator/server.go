@@ -50,7 +50,7 @@ type Server struct {
 
 	done   atomic.Uint64 // number of the last batch that is durable
 	synced loop.Bell     // done has changed
-	room   room
+	room   diskMonitor
 	asked  chan chan<- Status
 	copied chan peer.Remote // hosts that report this directory as stale; dropped if full, as they retry
 
@@ -111,11 +111,11 @@ func (s *Server) Run(ctx context.Context, l net.Listener) error {
 	}
 	s.net = peer.NewNet(peer.Config{
 		Key: s.store.Key(), Keys: s.store, AdmissionKey: s.enrol, // no Addr: hosts use their configured address
-		Lineage: s.store.Lineage(), Verify: s.verify, OnRefusedAsCopy: s.refusedAsCopy,
+		Lineage: s.store.Lineage(), Verify: s.verify, OnRejectedAsStale: s.refusedAsCopy,
 		OnFrame: func(from peer.Remote, _ peer.Class, msgs []peer.Message) { s.intake.put(ctx, frame{from, msgs}) },
 		OnSequence: func(from peer.Remote, sequence uint64) {
 			s.heard(from, sequence)
-			if s.store.TellsKeys(from) { // an idle cluster may send no other frame
+			if s.store.HasNewerKeys(from) { // an idle cluster may send no other frame
 				s.intake.put(ctx, frame{remote: from})
 			}
 		},
@@ -167,7 +167,7 @@ func (s *Server) loop(ctx context.Context) (spent bool) {
 		save.Stop()
 		tell.Stop()
 		s.saveHosts()
-		s.tellGeneration() // final update before shutdown
+		s.broadcastGeneration() // final update before shutdown
 	}()
 	for ctx.Err() == nil {
 		ready := s.intake.ready
@@ -185,7 +185,7 @@ func (s *Server) loop(ctx context.Context) (spent bool) {
 			s.saveHosts()
 			continue
 		case <-tell.C:
-			s.tellGeneration()
+			s.broadcastGeneration()
 			continue
 		case by := <-s.copied:
 			s.refused.note(by.Cluster, by.UUID, time.Now())
@@ -243,7 +243,7 @@ func (s *Server) receive(events []Event) []Event {
 			if op, news := s.store.Note(f.remote); news {
 				s.append([]wal.Op{op}, 0)
 			}
-			s.store.Lives(f.remote, now)
+			s.store.MarkAlive(f.remote, now)
 			if op, news := s.store.Announce(f.remote); news {
 				s.append([]wal.Op{op}, 0)
 				s.pending[len(s.pending)-1].keys = announced{f.remote.Cluster, f.remote.Votes}
@@ -252,7 +252,7 @@ func (s *Server) receive(events []Event) []Event {
 		if len(f.messages) == 0 {
 			continue
 		}
-		r := Received{Cluster: f.remote.Cluster, From: f.remote.UUID, To: s.store.UUID(), Messages: f.messages, Process: f.remote.Start.Nonce, NoPlace: noPlace}
+		r := Received{Cluster: f.remote.Cluster, From: f.remote.UUID, To: s.store.UUID(), Messages: f.messages, Process: f.remote.Start.Nonce, ClusterLimit: noPlace}
 		if slices.ContainsFunc(f.messages, func(m peer.Message) bool { return m.Kind == peer.KindSurvive }) {
 			r.Others = others(links(), f.remote)
 		}
@@ -309,14 +309,14 @@ func (s *Server) verify(c id.Cluster, u id.UUID, l peer.Lineage) error {
 // heard records a host's WAL sequence number, and disconnects a host that was declared lost.
 func (s *Server) heard(from peer.Remote, sequence uint64) {
 	s.store.Heard(from, sequence)
-	s.store.Lives(from, time.Now())
-	if s.store.Overruled(from) {
+	s.store.MarkAlive(from, time.Now())
+	if s.store.DeclaredLost(from) {
 		s.log.Error("host refused: it was declared lost but is still serving", "cluster", uint64(from.Cluster), "host", uint32(from.Host), "addr", from.Source)
 		s.net.Close(from) // on reconnecting it receives the reason and stops
 	}
 }
 
-// refusedAsCopy implements peer.Config.OnRefusedAsCopy.
+// refusedAsCopy implements peer.Config.OnRejectedAsStale.
 func (s *Server) refusedAsCopy(by peer.Remote, _ string) {
 	s.log.Debug("data directory refused by a host", "cluster", uint64(by.Cluster), "host", uint32(by.Host), "addr", by.Source)
 	select {
@@ -325,11 +325,11 @@ func (s *Server) refusedAsCopy(by peer.Remote, _ string) {
 	}
 }
 
-// tellGeneration sends the generation to all hosts if it has advanced (R30).
-func (s *Server) tellGeneration() {
+// broadcastGeneration sends the generation to all hosts if it has advanced (R30).
+func (s *Server) broadcastGeneration() {
 	if g := s.machine.Generation(); g > s.told {
 		s.told = g
-		s.net.TellSequence(g)
+		s.net.AnnounceSequence(g)
 	}
 }
 

@@ -81,7 +81,7 @@ func connect(t *testing.T, addr string, witness id.UUID, self peer.Identity) *cl
 				c.answers <- m
 			}
 		},
-		OnRefusedAsCopy: func(_ peer.Remote, why string) {
+		OnRejectedAsStale: func(_ peer.Remote, why string) {
 			select {
 			case c.refused <- why:
 			default:
@@ -259,7 +259,7 @@ func TestLookupOfTwoSites(t *testing.T) {
 	now := time.Now()
 	alive := func(c id.Cluster) {
 		for _, m := range s.store.Clusters()[c] {
-			s.store.Lives(peer.Remote{Cluster: c, Host: 1, UUID: m.UUID}, now)
+			s.store.MarkAlive(peer.Remote{Cluster: c, Host: 1, UUID: m.UUID}, now)
 		}
 	}
 	for range 2 {
@@ -417,12 +417,12 @@ type roomyDisk struct {
 	free atomic.Uint64
 }
 
-func (d *roomyDisk) Room() (uint64, error) { return d.free.Load(), nil }
+func (d *roomyDisk) FreeBytes() (uint64, error) { return d.free.Load(), nil }
 
 // An operator sees that the disk is full, while votes go on: it is healthy.
 func TestNoRoom(t *testing.T) {
 	disk := &roomyDisk{Disk: waltest.NewDisk(4)}
-	disk.free.Store(leastRoom - 1)
+	disk.free.Store(minFreeBytes - 1)
 	s := serve(t, disk)
 	await := func(want DiskState) {
 		t.Helper()
@@ -443,7 +443,7 @@ func TestNoRoom(t *testing.T) {
 	if rec.Code != 200 {
 		t.Errorf("healthz of an arbitrator that votes: %d %s", rec.Code, rec.Body)
 	}
-	disk.free.Store(2 * leastRoom)
+	disk.free.Store(2 * minFreeBytes)
 	await(DiskOK)
 }
 

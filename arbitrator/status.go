@@ -25,7 +25,7 @@ type Status struct {
 	Disk       Disk            `json:"disk"`
 	Free       uint64          `json:"disk_free_bytes"`
 	Counts     Counts          `json:"counts"`
-	Room       Room            `json:"capacity"`
+	Room       Budget          `json:"capacity"`
 	Clusters   []ClusterStatus `json:"clusters"`
 	Sent       uint64          `json:"bytes_sent"`
 	Received   uint64          `json:"bytes_received"`
@@ -91,7 +91,7 @@ func (s *Server) clusterStatus(cluster id.Cluster, hosts map[id.Host]Member, con
 	c := ClusterStatus{Cluster: cluster, Hosts: []HostStatus{}}
 	c.Replicas, c.Retired, c.Tainted = s.machine.ClusterCounts(cluster)
 	now := time.Now()
-	look := sight{now: now.Sub(s.started), connected: connected, all: true}
+	look := connView{now: now.Sub(s.started), connected: connected, all: true}
 	if at, ok := s.seen[cluster]; ok {
 		c.Heard, look.heard = &at, at.Sub(s.started)
 	}
@@ -99,10 +99,10 @@ func (s *Server) clusterStatus(cluster id.Cluster, hosts map[id.Host]Member, con
 		look.all = look.all && connected[m.UUID]
 	}
 	data, leads := s.machine.leads(cluster, &look)
-	c.Data, c.OldCopy = data, s.refused.stand(cluster, hosts, connected, now)
+	c.Data, c.OldCopy = data, s.refused.inEffect(cluster, hosts, connected, now)
 	for host, m := range hosts {
 		h := HostStatus{
-			Host: host, UUID: m.UUID.String(), EndPoint: m.Addr, Connected: connected[m.UUID], OldCopy: m.OldCopy, Leads: leads[m.UUID],
+			Host: host, UUID: m.UUID.String(), EndPoint: m.Addr, Connected: connected[m.UUID], OldCopy: m.Stale, Leads: leads[m.UUID],
 		}
 		h.Refuses = !h.Connected && s.refused.lately(cluster, m.UUID, now)
 		h.Awaited = !h.Connected && !h.Refuses && look.now < dialsWithin

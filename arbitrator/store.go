@@ -27,11 +27,11 @@ import (
 // which they were returned, and syncs. The identity is stored in the WAL itself, so a wiped or
 // replaced WAL is a different directory (R29).
 //
-// VotesKeys, TellsKeys, Lookup, Clusters, Verify, Heard, Lives and Overruled are safe for
+// VotesKeys, HasNewerKeys, Lookup, Clusters, Verify, Heard, Lives and Overruled are safe for
 // concurrent use. All other methods must be called from one goroutine.
 type Store struct {
 	log        *wal.Log
-	disk       wal.Roomy // nil if the file system does not report free space
+	disk       wal.SpaceReporter // nil if the file system does not report free space
 	key        peer.Key
 	uuid       id.UUID // of key
 	generation uint64
@@ -56,17 +56,17 @@ type knownCluster struct {
 	votes     peer.VotesKeys // authenticate its hosts
 	announced peer.VotesKeys // last announced; newer than votes until they are durable
 	hosts     map[id.Host]Member
-	over      id.UUID // a survivor declared lost (R35); stored in its successor's Survivor.Over
+	over      id.UUID // a survivor declared lost (R35); stored in its successor's Survivor.Superseded
 	serves    uint64  // nonce of the process that was found serving from over
 }
 
 // A Member is the last known state of one host of a cluster.
 type Member struct {
-	UUID    id.UUID
-	Addr    string        // host:port
-	Seen    peer.LastSeen // of its directory (R42)
-	OldCopy bool          // a stale version of its directory was refused; not stored
-	heard   time.Time     // not stored
+	UUID  id.UUID
+	Addr  string        // host:port
+	Seen  peer.LastSeen // of its directory (R42)
+	Stale bool          // a stale version of its directory was refused; not stored
+	heard time.Time     // not stored
 }
 
 // Limits on the state stored for clusters.
@@ -94,7 +94,7 @@ func OpenStore(fs wal.FS, opt wal.Options) (*Store, error) {
 		return nil, fmt.Errorf("open vote store: %w", err)
 	}
 	s := &Store{log: log, slots: make(map[Key]id.Group), next: identitySlot + 1}
-	s.disk, _ = fs.(wal.Roomy)
+	s.disk, _ = fs.(wal.SpaceReporter)
 	s.mu.clusters, s.mu.unsaved = make(map[id.Cluster]*knownCluster), make(map[id.Cluster]bool)
 	if err := s.load(); err != nil {
 		return nil, errors.Join(err, log.Close())
@@ -128,7 +128,7 @@ func (s *Store) load() error {
 	if !s.uuid.IsZero() {
 		return nil
 	}
-	s.draw()
+	s.newIdentity()
 	if err := s.write([]wal.Op{s.identityOp()}); err != nil {
 		return fmt.Errorf("write identity: %w", err)
 	}
@@ -139,7 +139,7 @@ func (s *Store) load() error {
 // ensure that no record can still vote, and must reopen the store afterwards. A power failure
 // leaves either identity, but never a usable vote.
 func (s *Store) Renew() error {
-	s.draw()
+	s.newIdentity()
 	s.generation = 0
 	ops := []wal.Op{s.identityOp()}
 	for _, g := range s.log.Groups() {
@@ -153,8 +153,8 @@ func (s *Store) Renew() error {
 	return nil
 }
 
-// draw generates a new identity.
-func (s *Store) draw() {
+// newIdentity generates a new identity.
+func (s *Store) newIdentity() {
 	s.key = peer.NewKey()
 	s.uuid = s.key.UUID()
 }
@@ -219,14 +219,14 @@ func (s *Store) Ops(w Write) []wal.Op {
 func (s *Store) slot(k Key) id.Group {
 	slot, ok := s.slots[k]
 	if !ok {
-		slot = s.take()
+		slot = s.allocSlot()
 		s.slots[k] = slot
 	}
 	return slot
 }
 
-// take allocates an unused slot.
-func (s *Store) take() id.Group {
+// allocSlot allocates an unused slot.
+func (s *Store) allocSlot() id.Group {
 	if n := len(s.free); n > 0 {
 		slot := s.free[n-1]
 		s.free = s.free[:n-1]
@@ -250,8 +250,8 @@ func (s *Store) VotesKeys(c id.Cluster) (peer.VotesKeys, bool) {
 	return k.votes, true
 }
 
-// A Place describes the host that is registered at an endpoint.
-type Place struct {
+// A HostInfo describes the host that is registered at an endpoint.
+type HostInfo struct {
 	Cluster id.Cluster
 	Dnode   id.Host
 	Others  []string  // endpoints of the cluster's other hosts
@@ -261,7 +261,7 @@ type Place struct {
 // Lookup returns the host with endpoint addr. Several clusters may use the same private address; it
 // then returns the host that has been silent longest. If of is not zero, only that cluster is
 // searched.
-func (s *Store) Lookup(addr string, of id.Cluster) (place Place, ok bool) {
+func (s *Store) Lookup(addr string, of id.Cluster) (place HostInfo, ok bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	for _, c := range slices.Sorted(maps.Keys(s.mu.clusters)) {
@@ -270,7 +270,7 @@ func (s *Store) Lookup(addr string, of id.Cluster) (place Place, ok bool) {
 		}
 		for n, m := range s.mu.clusters[c].hosts {
 			if m.Addr == addr && (!ok || m.heard.Before(place.Heard)) {
-				place, ok = Place{Cluster: c, Dnode: n, Heard: m.heard}, true
+				place, ok = HostInfo{Cluster: c, Dnode: n, Heard: m.heard}, true
 			}
 		}
 	}
@@ -286,8 +286,8 @@ func (s *Store) Lookup(addr string, of id.Cluster) (place Place, ok bool) {
 	return place, true
 }
 
-// Lives records that host r was heard from at now.
-func (s *Store) Lives(r peer.Remote, now time.Time) {
+// MarkAlive records that host r was heard from at now.
+func (s *Store) MarkAlive(r peer.Remote, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if k := s.mu.clusters[r.Cluster]; k != nil {
@@ -317,7 +317,7 @@ func (s *Store) Adopt(c id.Cluster, votes peer.VotesKeys) (wal.Op, bool) {
 	if len(s.mu.clusters) >= MaxClusters {
 		return wal.Op{}, false
 	}
-	k := &knownCluster{slot: s.take(), votes: votes, hosts: make(map[id.Host]Member)}
+	k := &knownCluster{slot: s.allocSlot(), votes: votes, hosts: make(map[id.Host]Member)}
 	s.mu.clusters[c] = k
 	return wal.Op{Group: k.slot, Meta: appendCluster(nil, c, k)}, true
 }
@@ -426,7 +426,7 @@ func appendSurvivor(b []byte, x *Survivor) []byte {
 		flags |= survivorGrown
 	}
 	b = binary.LittleEndian.AppendUint64(append(b, slotSurvivor, flags), uint64(x.Cluster))
-	b = append(append(b, x.Directory[:]...), x.Over[:]...)
+	b = append(append(b, x.Directory[:]...), x.Superseded[:]...)
 	return binary.AppendUvarint(binary.AppendUvarint(b, uint64(x.Dnode)), x.At)
 }
 
@@ -529,7 +529,7 @@ func (d *metaReader) cluster() (id.Cluster, *knownCluster) {
 func (d *metaReader) survivor() Survivor {
 	s := Survivor{Grown: d.Flags(1)&survivorGrown != 0, Cluster: id.Cluster(d.Uint64())}
 	d.Fill(s.Directory[:])
-	d.Fill(s.Over[:])
+	d.Fill(s.Superseded[:])
 	s.Dnode, s.At = id.Host(d.Uvarint()), d.Uvarint()
 	return s
 }

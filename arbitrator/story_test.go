@@ -68,7 +68,7 @@ func (s *story) do(t *testing.T, d *datadriven.TestData) string {
 			case "cluster":
 				arg.Scan(t, 0, &r.Cluster)
 			case "no-place":
-				r.NoPlace = true
+				r.ClusterLimit = true
 			default:
 				d.Fatalf(t, "unknown argument %s", arg.Key)
 			}
@@ -141,7 +141,7 @@ func (s *story) do(t *testing.T, d *datadriven.TestData) string {
 // leads shows what a status screen is told of the groups.
 func (s *story) leads(d *datadriven.TestData) string {
 	hosts := map[string]id.UUID{"a": hostA, "b": hostB}
-	look := sight{now: s.now, heard: s.heard, connected: map[id.UUID]bool{}}
+	look := connView{now: s.now, heard: s.heard, connected: map[id.UUID]bool{}}
 	for _, arg := range d.CmdArgs {
 		look.connected[hosts[arg.Key]] = true
 	}
@@ -248,7 +248,7 @@ func showMessage(m peer.Message) string {
 			return "ask again"
 		case peer.OtherLives:
 			return hostName(m.Survivor.Directory) + " lives"
-		case peer.OtherWentOn:
+		case peer.OtherContinued:
 			return hostName(m.Survivor.Directory) + " went on alone"
 		case peer.LeftBehind:
 			return fmt.Sprintf("group %d has gone on without you", m.Group)

@@ -19,9 +19,9 @@ type Survivor struct {
 	// Grown is true if a replica has been enrolled since. The cluster then has a leader
 	// again, and the permission has expired.
 	Grown bool
-	// Over is the previous survivor if an operator declared it lost, and zero otherwise. It
+	// Superseded is the previous survivor if an operator declared it lost, and zero otherwise. It
 	// is refused if it serves again.
-	Over id.UUID
+	Superseded id.UUID
 }
 
 // Present is a host that is connected to the arbitrator.
@@ -68,9 +68,9 @@ func (m *Machine) survive(now time.Duration, r *Received, ask *peer.Survive) {
 		}})
 	}
 	if answer.Permission == peer.Permitted {
-		answer.Directory = c.survivor.Over // also for a repeated request
+		answer.Directory = c.survivor.Superseded // also for a repeated request
 	}
-	m.owe(&c.owed, c.id, r.From, peer.Message{Kind: peer.KindSurvivor, Group: group, Survivor: &answer})
+	m.sendWhenDurable(&c.pendingResponses, c.id, r.From, peer.Message{Kind: peer.KindSurvivor, Group: group, Survivor: &answer})
 }
 
 // permit decides a forced recovery request. It returns the permission or the reason for refusal
@@ -99,7 +99,7 @@ func (m *Machine) permit(now time.Duration, c *cluster, r *Received, ask *peer.S
 	case dead < 0 && (len(ask.Seats) > 0 || s.Directory.IsZero()):
 		return peer.Survivor{Permission: peer.Permitted}, 0
 	case !s.Directory.IsZero() && s.Directory != r.From:
-		return peer.Survivor{Permission: peer.OtherWentOn, Directory: s.Directory, Dnode: s.Dnode, At: s.At}, 0
+		return peer.Survivor{Permission: peer.OtherContinued, Directory: s.Directory, Dnode: s.Dnode, At: s.At}, 0
 	case dead < 0: // this host was the survivor, and others have joined it since
 		return peer.Survivor{Permission: peer.LeftBehind}, 0
 	}
@@ -111,9 +111,9 @@ func (s Survivor) next(r *Received, ask *peer.Survive) Survivor {
 	n := Survivor{Cluster: r.Cluster, Directory: r.From, Dnode: ask.Dnode, At: ask.At}
 	switch {
 	case s.Directory == r.From:
-		n.Over = s.Over
+		n.Superseded = s.Superseded
 	case ask.OthersLost:
-		n.Over = s.Directory
+		n.Superseded = s.Directory
 	}
 	return n
 }
@@ -127,7 +127,7 @@ func (c *cluster) permitted(directory id.UUID) bool {
 // note adds survivor s to this Step's Write. It drops pending responses, which may grant permission
 // to another host.
 func (m *Machine) note(c *cluster, s Survivor) {
-	m.forgetAnswers(&c.owed)
+	m.forgetAnswers(&c.pendingResponses)
 	m.survivors = slices.DeleteFunc(m.survivors, func(x Survivor) bool { return x.Cluster == c.id })
 	m.survivors = append(m.survivors, s)
 	c.survivor, c.due, m.write = s, m.handed+1, true

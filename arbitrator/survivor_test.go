@@ -51,7 +51,7 @@ func TestOverruledSurvivorIsRefused(t *testing.T) {
 	store := openStore(t, disk)
 	op, _ := store.Adopt(tale, hostOne.VotesKeys())
 	write(t, store, op)
-	over := Survivor{Cluster: tale, Directory: peer.Key{8: 2}.UUID(), Over: peer.Key{8: 1}.UUID()}
+	over := Survivor{Cluster: tale, Directory: peer.Key{8: 2}.UUID(), Superseded: peer.Key{8: 1}.UUID()}
 	write(t, store, store.Ops(Write{Seq: 1, Survivors: []Survivor{over}})...)
 	if err := store.Log().Close(); err != nil {
 		t.Fatal(err)
@@ -62,7 +62,7 @@ func TestOverruledSurvivorIsRefused(t *testing.T) {
 	if got := tool.ask(t, peer.Message{Kind: peer.KindPing}); got.Kind != peer.KindPong {
 		t.Errorf("the tool is not heard: %+v", got)
 	}
-	tool.TellSequence(5) // it is none: it serves
+	tool.AnnounceSequence(5) // it is none: it serves
 	select {
 	case why := <-tool.refused:
 		if !strings.Contains(why, peer.GivenUp) {
@@ -72,7 +72,7 @@ func TestOverruledSurvivorIsRefused(t *testing.T) {
 		t.Error("it may serve on")
 	}
 	other := connect(t, s.addr, s.store.UUID(), hostTwo)
-	other.TellSequence(5)
+	other.AnnounceSequence(5)
 	if got := other.ask(t, peer.Message{Kind: peer.KindPing}); got.Kind != peer.KindPong {
 		t.Errorf("the host that went on is not heard: %+v", got)
 	}
@@ -99,8 +99,8 @@ func TestLeaveCutByACrash(t *testing.T) {
 		}
 		return last
 	}
-	if got := ask(hostB); got != peer.OtherWentOn {
-		t.Errorf("another host gets answer %d, want %d", got, peer.OtherWentOn)
+	if got := ask(hostB); got != peer.OtherContinued {
+		t.Errorf("another host gets answer %d, want %d", got, peer.OtherContinued)
 	}
 	if got := ask(hostA); got != peer.Permitted {
 		t.Errorf("who had asked gets answer %d, want %d", got, peer.Permitted)
@@ -115,7 +115,7 @@ func TestSurvivorsAreKept(t *testing.T) {
 	disk := waltest.NewDisk(1)
 	s := openStore(t, disk)
 	first := Survivor{Cluster: tale, Directory: hostA, Dnode: 1, At: 9}
-	second := Survivor{Cluster: tale, Directory: hostB, Dnode: 2, At: 10, Over: hostA, Grown: true}
+	second := Survivor{Cluster: tale, Directory: hostB, Dnode: 2, At: 10, Superseded: hostA, Grown: true}
 	write(t, s, s.Ops(Write{Seq: 1, Survivors: []Survivor{first, {Cluster: 8, Directory: hostC}}})...)
 	write(t, s, s.Ops(Write{Seq: 2, Survivors: []Survivor{second}})...)
 	disk.PowerOff()

@@ -44,7 +44,7 @@ func table(name string, rows int, r *rand.Rand) Table {
 	t.Rows = sql.NewRows(columns, rows)
 	for i := range rows {
 		t.Rows.Timestamps = append(t.Rows.Timestamps, 1_700_000_000_000+int64(i)*1000+r.Int64N(3))
-		t.Stamps = append(t.Stamps, hlc.Stamp(1_700_000_000_000_000_000+r.Int64N(1e12)))
+		t.Stamps = append(t.Stamps, hlc.Timestamp(1_700_000_000_000_000_000+r.Int64N(1e12)))
 		t.Origins = append(t.Origins, id.Cluster(1+r.Uint64N(2)*math.MaxUint64/2))
 		for c := range t.Rows.Columns {
 			v := &t.Rows.Columns[c]
@@ -92,7 +92,7 @@ func part(t testing.TB, s Shard, tables ...Table) []byte {
 		t.Fatal(err)
 	}
 	for i, rows := range tables {
-		rows.More = true
+		rows.Continued = true
 		begun := w.BeginDay(days[i])
 		_, err := w.Table(&rows)
 		if err := errors.Join(begun, err, w.End()); err != nil {
@@ -114,7 +114,7 @@ func all(from io.Reader) (r *Reader, tables []Table, whole bool, err error) {
 			return r, tables, whole, err
 		}
 		switch f.Kind {
-		case KindWhole:
+		case KindManifest:
 			whole = true
 		case KindStable:
 			_, err = f.Stable()
@@ -122,7 +122,7 @@ func all(from io.Reader) (r *Reader, tables []Table, whole bool, err error) {
 			var more []Table
 			more, err = f.Tables()
 			for _, t := range more {
-				if !t.More {
+				if !t.Continued {
 					tables = append(tables, t)
 					continue
 				}
@@ -157,7 +157,7 @@ func sample(t testing.TB) (b []byte, tables []Table) {
 			t.Fatal(err)
 		}
 	}
-	b, err := Whole{Parts: read.parts, Taken: time.Unix(1_700_000_100, 0).UTC()}.Append(b)
+	b, err := Manifest{Parts: read.parts, Taken: time.Unix(1_700_000_100, 0).UTC()}.Append(b)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -236,7 +236,7 @@ func TestRecorded(t *testing.T) {
 func TestHalfIsNotWhole(t *testing.T) {
 	b, _ := sample(t)
 	for n := range b {
-		if _, _, whole, err := all(bytes.NewReader(b[:n])); whole || err != nil && !errors.Is(err, ErrNotWhole) {
+		if _, _, whole, err := all(bytes.NewReader(b[:n])); whole || err != nil && !errors.Is(err, ErrTruncated) {
 			t.Fatalf("the first %d of %d bytes: whole is %v, %v", n, len(b), whole, err)
 		}
 	}
@@ -246,7 +246,7 @@ func TestHalfIsNotWhole(t *testing.T) {
 			without, swapped := slices.Delete(slices.Clone(parts), from, to), slices.Clone(parts)
 			swapped[from], swapped[to] = swapped[to], swapped[from]
 			for _, wrong := range [][][]byte{without, swapped} {
-				if _, _, whole, err := all(bytes.NewReader(bytes.Join(wrong, []byte(magic)))); !errors.Is(err, ErrDamaged) {
+				if _, _, whole, err := all(bytes.NewReader(bytes.Join(wrong, []byte(magic)))); !errors.Is(err, ErrCorrupt) {
 					t.Errorf("parts %d to %d missing or swapped: whole is %v, %v", from, to, whole, err)
 				}
 			}
@@ -277,7 +277,7 @@ func FuzzRead(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte, kind byte) {
 		_, _, _, _ = all(bytes.NewReader(b))
 		_, _ = DecodeFrame(b)
-		_, _ = DecodeWhole(b)
+		_, _ = DecodeManifest(b)
 		_, _ = DecodeKnown(b)
 		_, _ = DecodeUser(b)
 		_, _ = ReadPart(bytes.NewReader(b), func(Frame, Part) error { return nil })
@@ -296,7 +296,7 @@ func FuzzRead(f *testing.F) {
 				table.Rows.Columns[c].Value(row)
 			}
 		}
-		again := read(table.append(nil, 0, table.Rows.Len(), table.More))
+		again := read(table.append(nil, 0, table.Rows.Len(), table.Continued))
 		if again.table(); again.end() != nil {
 			t.Fatalf("what was read can't be written: %v", again.Err())
 		}

@@ -30,12 +30,12 @@ type Kind byte
 
 // The kinds of frame.
 const (
-	KindShard  Kind = 1 // begins the part of one vgroup
-	KindStable Kind = 2 // one super table
-	KindTables Kind = 3 // tables with rows
-	KindEnd    Kind = 4 // ends the part of a vgroup or a day
-	KindWhole  Kind = 5 // ends the backup and lists its parts
-	KindDay    Kind = 6 // lists a day in the part of its vgroup; also begins the day's own part
+	KindShard    Kind = 1 // begins the part of one vgroup
+	KindStable   Kind = 2 // one super table
+	KindTables   Kind = 3 // tables with rows
+	KindEnd      Kind = 4 // ends the part of a vgroup or a day
+	KindManifest Kind = 5 // ends the backup and lists its parts
+	KindDay      Kind = 6 // lists a day in the part of its vgroup; also begins the day's own part
 )
 
 // Frame is the unit of a backup that has its own checksum.
@@ -44,8 +44,8 @@ type Frame struct {
 	Payload []byte
 }
 
-// ErrDamaged means that a backup is corrupt.
-var ErrDamaged = errors.New("the backup is damaged")
+// ErrCorrupt means that a backup is corrupt.
+var ErrCorrupt = errors.New("the backup is damaged")
 
 const (
 	headBytes = 1 + 4 + 4
@@ -80,40 +80,40 @@ func ReadFrame(from io.Reader) (Frame, error) {
 	}
 	n := binary.LittleEndian.Uint32(head[1:])
 	if n > maxPayload {
-		return Frame{}, fmt.Errorf("%w: frame of %d bytes exceeds the size limit", ErrDamaged, n)
+		return Frame{}, fmt.Errorf("%w: frame of %d bytes exceeds the size limit", ErrCorrupt, n)
 	}
 	f := Frame{Kind: Kind(head[0]), Payload: make([]byte, n)}
 	if _, err := io.ReadFull(from, f.Payload); err != nil {
-		return Frame{}, cut(err)
+		return Frame{}, unexpectedEOF(err)
 	}
 	if got, want := sumOf(head[:5], f.Payload), binary.LittleEndian.Uint32(head[5:]); got != want {
-		return Frame{}, fmt.Errorf("%w: frame checksum is %08x, want %08x", ErrDamaged, got, want)
+		return Frame{}, fmt.Errorf("%w: frame checksum is %08x, want %08x", ErrCorrupt, got, want)
 	}
 	return f, nil
 }
 
-// cut converts io.EOF to io.ErrUnexpectedEOF and returns other errors unchanged.
-func cut(err error) error {
+// unexpectedEOF converts io.EOF to io.ErrUnexpectedEOF and returns other errors unchanged.
+func unexpectedEOF(err error) error {
 	if errors.Is(err, io.EOF) {
 		return io.ErrUnexpectedEOF
 	}
 	return err
 }
 
-// DecodeFrame decodes b, which must contain exactly one frame. All its errors wrap ErrDamaged.
+// DecodeFrame decodes b, which must contain exactly one frame. All its errors wrap ErrCorrupt.
 func DecodeFrame(b []byte) (Frame, error) {
 	if len(b) >= headBytes && int(binary.LittleEndian.Uint32(b[1:])) > len(b)-headBytes { // check before ReadFrame allocates the payload
-		return Frame{}, fmt.Errorf("%w: %w", ErrDamaged, io.ErrUnexpectedEOF)
+		return Frame{}, fmt.Errorf("%w: %w", ErrCorrupt, io.ErrUnexpectedEOF)
 	}
 	from := bytes.NewReader(b)
 	f, err := ReadFrame(from)
 	switch {
-	case errors.Is(err, ErrDamaged):
+	case errors.Is(err, ErrCorrupt):
 		return f, err
 	case err != nil:
-		return f, fmt.Errorf("%w: %w", ErrDamaged, err)
+		return f, fmt.Errorf("%w: %w", ErrCorrupt, err)
 	case from.Len() > 0:
-		return f, fmt.Errorf("%w: %d trailing bytes after a frame", ErrDamaged, from.Len())
+		return f, fmt.Errorf("%w: %d trailing bytes after a frame", ErrCorrupt, from.Len())
 	}
 	return f, nil
 }

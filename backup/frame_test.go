@@ -10,8 +10,8 @@ func TestDecodeFrameReportsDamageOnce(t *testing.T) {
 	for i := range (Frame{KindTables, []byte("rows")}).Append(nil) {
 		b := Frame{KindTables, []byte("rows")}.Append(nil)
 		b[i] ^= 1
-		if _, err := DecodeFrame(b); strings.Count(fmt.Sprint(err), ErrDamaged.Error()) != 1 {
-			t.Errorf("byte %d: got %v, want %q once", i, err, ErrDamaged)
+		if _, err := DecodeFrame(b); strings.Count(fmt.Sprint(err), ErrCorrupt.Error()) != 1 {
+			t.Errorf("byte %d: got %v, want %q once", i, err, ErrCorrupt)
 		}
 	}
 }

@@ -59,15 +59,15 @@ func (j *Joiner) Flush() error {
 func inflate(packed []byte) ([]byte, error) {
 	raw, err := io.ReadAll(io.LimitReader(flate.NewReader(bytes.NewReader(packed)), maxRaw+1))
 	if err != nil || len(raw) > maxRaw {
-		return nil, fmt.Errorf("%w: decompression failed after %d bytes: %w", ErrDamaged, len(raw), cut(err))
+		return nil, fmt.Errorf("%w: decompression failed after %d bytes: %w", ErrCorrupt, len(raw), unexpectedEOF(err))
 	}
 	return raw, nil
 }
 
-// Unite merges the schema of o into s. It adds the columns and tags that s lacks, and widens those
+// Merge merges the schema of o into s. It adds the columns and tags that s lacks, and widens those
 // that have the same type and a greater length in o. It returns the alterations that make the same
 // changes to a table.
-func (s *Stable) Unite(o Stable) (steps []sql.Alteration) {
+func (s *Stable) Merge(o Stable) (steps []sql.Alteration) {
 	unite := func(has, wanted []sql.Column, tag bool) []sql.Column {
 		has = slices.Clone(has)
 		for _, c := range wanted {

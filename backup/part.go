@@ -22,9 +22,9 @@ type Shard struct {
 	Cluster  id.Cluster `json:"cluster"`
 	Index    id.Index   `json:"index"`
 	// Stamp is the HLC timestamp of the last entry up to Index. No row version in the part is newer.
-	Stamp   hlc.Stamp `json:"stamp"`
-	Taken   time.Time `json:"taken"`
-	Version string    `json:"version"` // program version, for information only
+	Stamp   hlc.Timestamp `json:"stamp"`
+	Taken   time.Time     `json:"taken"`
+	Version string        `json:"version"` // program version, for information only
 }
 
 // Plan is a host's response to a backup request.
@@ -59,61 +59,61 @@ func (p Part) With(day Part) Part {
 	return p
 }
 
-// Whole is the last frame of a backup. A backup without it is invalid.
-type Whole struct {
+// Manifest is the last frame of a backup. A backup without it is invalid.
+type Manifest struct {
 	Parts []Part    `json:"parts"`
 	Taken time.Time `json:"taken"` // when the last part was finished
 	// Missing lists the vgroups that could not be read. A backup is complete if there are none.
-	Missing []Gap `json:"missing,omitempty"`
+	Missing []MissingVgroup `json:"missing,omitempty"`
 	// Users is set only in a super user's backup of all databases.
 	Users []User `json:"users,omitempty"`
 }
 
-// Gap is a vgroup that is missing from a backup.
-type Gap struct {
+// MissingVgroup is a vgroup that is missing from a backup.
+type MissingVgroup struct {
 	Database string   `json:"database"`
 	Group    id.Group `json:"vgroup"`
 	Reason   string   `json:"reason"`
 }
 
 // String describes the gap in one line.
-func (g Gap) String() string {
+func (g MissingVgroup) String() string {
 	return fmt.Sprintf("%s, vgroup %d: not backed up: %s", g.Database, g.Group, g.Reason)
 }
 
 // Shard decodes a KindShard frame.
 func (f Frame) Shard() (s Shard, err error) { return s, f.json(KindShard, &s) }
 
-// Whole decodes a KindWhole frame.
-func (f Frame) Whole() (w Whole, err error) { return w, f.json(KindWhole, &w) }
+// Whole decodes a KindManifest frame.
+func (f Frame) Whole() (w Manifest, err error) { return w, f.json(KindManifest, &w) }
 
 func (f Frame) json(want Kind, to any) error {
 	if f.Kind != want {
-		return fmt.Errorf("%w: frame kind is %d, want %d", ErrDamaged, f.Kind, want)
+		return fmt.Errorf("%w: frame kind is %d, want %d", ErrCorrupt, f.Kind, want)
 	}
 	if err := json.Unmarshal(f.Payload, to); err != nil {
-		return fmt.Errorf("%w: %w", ErrDamaged, err)
+		return fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
 	return nil
 }
 
 // Append appends the final part of a backup, which holds w, to dst.
-func (w Whole) Append(dst []byte) ([]byte, error) {
+func (w Manifest) Append(dst []byte) ([]byte, error) {
 	payload, err := json.Marshal(w)
 	if err != nil {
 		return nil, fmt.Errorf("write backup trailer: %w", err)
 	}
-	return Frame{KindWhole, payload}.Append(append(dst, magic...)), nil
+	return Frame{KindManifest, payload}.Append(append(dst, magic...)), nil
 }
 
-// DecodeWhole decodes the final part of a backup.
-func DecodeWhole(b []byte) (Whole, error) {
+// DecodeManifest decodes the final part of a backup.
+func DecodeManifest(b []byte) (Manifest, error) {
 	if err := checkMagic(b); err != nil {
-		return Whole{}, err
+		return Manifest{}, err
 	}
 	f, err := DecodeFrame(b[len(magic):])
 	if err != nil {
-		return Whole{}, err
+		return Manifest{}, err
 	}
 	return f.Whole()
 }
@@ -123,7 +123,7 @@ func DecodeWhole(b []byte) (Whole, error) {
 func ReadPart(from io.Reader, visit func(Frame, Part) error) (Part, error) {
 	r, err := beginPart(from)
 	if err != nil {
-		return Part{}, notWhole(err)
+		return Part{}, asTruncated(err)
 	}
 	for r.last != KindEnd {
 		f, err := r.next()
@@ -162,7 +162,7 @@ func beginPart(from io.Reader) (*partReader, error) {
 	if n, err := io.ReadFull(from, word); n == 0 {
 		return nil, err
 	} else if err != nil {
-		return nil, notWhole(err)
+		return nil, asTruncated(err)
 	}
 	if err := checkMagic(word); err != nil {
 		return nil, err
@@ -175,26 +175,26 @@ func beginPart(from io.Reader) (*partReader, error) {
 func (r *partReader) next() (Frame, error) {
 	f, err := ReadFrame(r.from)
 	if err != nil {
-		return f, notWhole(err)
+		return f, asTruncated(err)
 	}
-	if !r.takes(f.Kind) {
-		return f, fmt.Errorf("%w: unexpected frame of kind %d", ErrDamaged, f.Kind)
+	if !r.allows(f.Kind) {
+		return f, fmt.Errorf("%w: unexpected frame of kind %d", ErrCorrupt, f.Kind)
 	}
 	if r.last = f.Kind; r.first == 0 {
 		r.first = f.Kind
 	}
-	err = r.note(f)
+	err = r.record(f)
 	r.sum.Write(f.head())
 	r.sum.Write(f.Payload)
 	r.part.Bytes += uint64(headBytes + len(f.Payload))
 	return f, err
 }
 
-// takes reports whether a frame of this kind may come next.
-func (r *partReader) takes(k Kind) bool {
+// allows reports whether a frame of this kind may come next.
+func (r *partReader) allows(k Kind) bool {
 	switch r.first {
 	case 0:
-		return k == KindShard || k == KindDay || k == KindWhole
+		return k == KindShard || k == KindDay || k == KindManifest
 	case KindShard:
 		return k == KindTables || k == KindDay || k == KindEnd || k == KindStable && r.last <= KindStable
 	case KindDay:
@@ -203,8 +203,8 @@ func (r *partReader) takes(k Kind) bool {
 	return false
 }
 
-// note adds the contents of f to r.part. For a KindEnd frame, it verifies the counts and checksum.
-func (r *partReader) note(f Frame) (err error) {
+// record adds the contents of f to r.part. For a KindEnd frame, it verifies the counts and checksum.
+func (r *partReader) record(f Frame) (err error) {
 	p := &r.part
 	switch f.Kind {
 	case KindShard:
@@ -225,10 +225,10 @@ func (r *partReader) note(f Frame) (err error) {
 		says := read(f.Payload)
 		tables, rows := says.Uvarint(), says.Uvarint()
 		if says.Err() != nil || tables != p.Tables || rows != p.Rows || !bytes.Equal(says.Rest(), p.Sum) {
-			return fmt.Errorf("%w: counts or checksum do not match the end frame", ErrDamaged)
+			return fmt.Errorf("%w: counts or checksum do not match the end frame", ErrCorrupt)
 		}
 		if r.first == KindDay && rows != p.Day.Rows {
-			return fmt.Errorf("%w: day has %d rows, want %d", ErrDamaged, rows, p.Day.Rows)
+			return fmt.Errorf("%w: day has %d rows, want %d", ErrCorrupt, rows, p.Day.Rows)
 		}
 	}
 	return err

@@ -30,9 +30,9 @@ type Table struct {
 	Rows   *sql.Rows
 	// Stamps and Origins hold the version of each row: the HLC timestamp of the write and the
 	// cluster in which it was made.
-	Stamps  []hlc.Stamp
-	Origins []id.Cluster
-	More    bool // continues a table that appeared earlier in the backup
+	Stamps    []hlc.Timestamp
+	Origins   []id.Cluster
+	Continued bool // continues a table that appeared earlier in the backup
 }
 
 // Frame returns the frame that defines the super table.
@@ -127,9 +127,9 @@ func (t *Table) append(dst []byte, lo, hi int, more bool) []byte {
 	}
 	dst = appendColumns(dst, t.Columns())
 	dst = binary.AppendUvarint(dst, uint64(hi-lo))
-	dst = appendSteps(dst, t.Rows.Timestamps[lo:hi])
-	dst = appendSteps(dst, t.Stamps[lo:hi])
-	dst = appendSteps(dst, t.Origins[lo:hi])
+	dst = appendDeltas(dst, t.Rows.Timestamps[lo:hi])
+	dst = appendDeltas(dst, t.Stamps[lo:hi])
+	dst = appendDeltas(dst, t.Origins[lo:hi])
 	for i := range t.Rows.Columns {
 		dst = appendValues(dst, &t.Rows.Columns[i], lo, hi)
 	}
@@ -137,7 +137,7 @@ func (t *Table) append(dst []byte, lo, hi int, more bool) []byte {
 }
 
 func (r *reader) table() (t Table) {
-	t.More = r.Byte() == 1
+	t.Continued = r.Byte() == 1
 	t.Name, t.Stable, t.Tags = r.Text(maxName), r.Text(maxName), r.columns()
 	for _, c := range t.Tags {
 		tag := r.values(c, 1)
@@ -153,8 +153,8 @@ func (r *reader) table() (t Table) {
 	}
 	t.Time = columns[0]
 	rows := int(r.UpTo(uint64(len(r.Rest()))))
-	t.Rows = &sql.Rows{Timestamps: steps[int64](r, rows)}
-	t.Stamps, t.Origins = steps[hlc.Stamp](r, rows), steps[id.Cluster](r, rows)
+	t.Rows = &sql.Rows{Timestamps: readDeltas[int64](r, rows)}
+	t.Stamps, t.Origins = readDeltas[hlc.Timestamp](r, rows), readDeltas[id.Cluster](r, rows)
 	for _, c := range columns[1:] {
 		if r.Err() != nil {
 			return t
@@ -168,7 +168,7 @@ func (r *reader) table() (t Table) {
 func (f Frame) Counts() (tables, rows uint64, err error) {
 	r := read(f.Payload)
 	tables, rows = r.UpTo(maxRaw), r.UpTo(maxRaw)
-	return tables, rows, r.wrong()
+	return tables, rows, r.corruptErr()
 }
 
 // UnpackedBytes returns the length of a frame's tables once they are decompressed, in constant
@@ -188,7 +188,7 @@ func (f Frame) Tables() ([]Table, error) {
 		packed.fail(fmt.Sprintf("frame of kind %d has no tables", f.Kind))
 	}
 	tables, rows := packed.UpTo(maxRaw), packed.UpTo(maxRaw)
-	if err := packed.wrong(); err != nil {
+	if err := packed.corruptErr(); err != nil {
 		return nil, err
 	}
 	raw, err := inflate(packed.Rest())
@@ -199,17 +199,17 @@ func (f Frame) Tables() ([]Table, error) {
 	var list []Table
 	for len(r.Rest()) > 0 {
 		t := r.table()
-		if err := r.wrong(); err != nil {
+		if err := r.corruptErr(); err != nil {
 			return nil, err
 		}
-		if !t.More {
+		if !t.Continued {
 			tables--
 		}
 		rows -= uint64(t.Rows.Len())
 		list = append(list, t)
 	}
 	if tables != 0 || rows != 0 {
-		return nil, fmt.Errorf("%w: table or row count does not match the frame header", ErrDamaged)
+		return nil, fmt.Errorf("%w: table or row count does not match the frame header", ErrCorrupt)
 	}
 	return list, nil
 }

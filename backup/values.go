@@ -11,9 +11,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
-// appendSteps appends list to dst as delta-encoded varints. Evenly increasing values compress well in
+// appendDeltas appends list to dst as delta-encoded varints. Evenly increasing values compress well in
 // this form.
-func appendSteps[T ~int64 | ~uint64](dst []byte, list []T) []byte {
+func appendDeltas[T ~int64 | ~uint64](dst []byte, list []T) []byte {
 	last := T(0)
 	for _, n := range list {
 		dst = binary.AppendVarint(dst, int64(n-last))
@@ -22,8 +22,8 @@ func appendSteps[T ~int64 | ~uint64](dst []byte, list []T) []byte {
 	return dst
 }
 
-// steps decodes n values that appendSteps encoded.
-func steps[T ~int64 | ~uint64](r *reader, n int) []T {
+// readDeltas decodes n values that appendDeltas encoded.
+func readDeltas[T ~int64 | ~uint64](r *reader, n int) []T {
 	if n > len(r.Rest()) {
 		r.Fail(unpack.ErrShort)
 		return nil
@@ -49,7 +49,7 @@ func appendValues(dst []byte, v *sql.Values, lo, hi int) []byte {
 	dst = appendNulls(dst, v.Nulls, lo, hi)
 	switch v.Type.Storage() {
 	case sql.StoreInts:
-		return appendSteps(dst, v.Ints[lo:hi])
+		return appendDeltas(dst, v.Ints[lo:hi])
 	case sql.StoreFloats:
 		return appendFloats(dst, v.Floats[lo:hi], v.Type == sql.TypeFloat)
 	}
@@ -93,7 +93,7 @@ func (r *reader) values(c sql.Column, rows int) sql.Values {
 	}
 	switch c.Type.Storage() {
 	case sql.StoreInts:
-		v.Ints = steps[int64](r, rows)
+		v.Ints = readDeltas[int64](r, rows)
 	case sql.StoreFloats:
 		v.Floats = r.floats(rows, c.Type == sql.TypeFloat)
 	default:
@@ -173,7 +173,7 @@ func (r *reader) floats(rows int, single bool) []float64 {
 		r.fail(fmt.Sprintf("unsupported decimal scale of %d digits", digits))
 		return nil
 	}
-	scaled := steps[int64](r, rows)
+	scaled := readDeltas[int64](r, rows)
 	list := make([]float64, len(scaled))
 	for i, n := range scaled {
 		list[i] = decimal(n, powers[digits], single)
@@ -188,10 +188,10 @@ func read(b []byte) *reader { return &reader{unpack.From(b)} }
 
 func (r *reader) fail(what string) { r.Fail(errors.New(what)) }
 
-// wrong returns the first decoding error, wrapped in ErrDamaged, or nil.
-func (r *reader) wrong() error {
+// corruptErr returns the first decoding error, wrapped in ErrCorrupt, or nil.
+func (r *reader) corruptErr() error {
 	if err := r.Err(); err != nil {
-		return fmt.Errorf("%w: %w", ErrDamaged, err)
+		return fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
 	return nil
 }
@@ -199,5 +199,5 @@ func (r *reader) wrong() error {
 // end is like wrong but also returns an error if unread bytes remain.
 func (r *reader) end() error {
 	_ = r.End() // wrong returns the error
-	return r.wrong()
+	return r.corruptErr()
 }

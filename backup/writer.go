@@ -55,7 +55,7 @@ func (w *Writer) Stable(s *Stable) error {
 // Table writes a table with zero or more of its rows, and returns the uncompressed size in bytes.
 // Further rows of the same table may follow in the next call, with t.More set.
 func (w *Writer) Table(t *Table) (int, error) {
-	written, more := 0, t.More
+	written, more := 0, t.Continued
 	for lo := 0; lo == 0 || lo < t.Rows.Len(); {
 		hi, size := t.portion(lo)
 		if w.next.rawBytes > 0 && w.next.rawBytes+size > frameBytes || w.next.tables == frameTables {
@@ -148,7 +148,7 @@ func (p *packer) frame() (Frame, error) {
 func Pack(list []Table) (Frame, error) {
 	p := newPacker()
 	for i := range list {
-		p.add(&list[i], 0, list[i].Rows.Len(), list[i].More)
+		p.add(&list[i], 0, list[i].Rows.Len(), list[i].Continued)
 	}
 	return p.frame()
 }

@@ -22,15 +22,15 @@ type Host struct {
 // Disk is the disk space of a host. The zero value means unknown and is treated as sufficient.
 type Disk struct{ DiskBytes, FreeBytes uint64 }
 
-// A disk accepts replicas up to roomyPercent usage and sheds them above FullPercent. The hysteresis
+// A disk accepts replicas up to acceptPercent usage and sheds them above FullPercent. The hysteresis
 // keeps a new replica from being moved away again.
 const (
-	roomyPercent = 80
-	FullPercent  = 90
+	acceptPercent = 80
+	FullPercent   = 90
 )
 
-// Takes reports whether a plan may add more bytes to the disk.
-func (d Disk) Takes(more uint64) bool { return !d.above(roomyPercent, more) }
+// HasSpace reports whether a plan may add more bytes to the disk.
+func (d Disk) HasSpace(more uint64) bool { return !d.above(acceptPercent, more) }
 
 // Full reports whether usage would exceed FullPercent after adding more bytes.
 func (d Disk) Full(more uint64) bool { return d.above(FullPercent, more) }
@@ -62,9 +62,9 @@ const (
 	// replicaBytes is the fixed cost of a replica, roughly its memory use. It spreads empty
 	// replicas evenly by count.
 	replicaBytes = 16 << 20
-	// trickle is the total write rate, in bytes per second, at which writes get half their full
+	// halfWeightWriteRate is the total write rate, in bytes per second, at which writes get half their full
 	// weight. Lower rates are negligible for a host, and their distribution is mostly noise.
-	trickle = 64 << 10
+	halfWeightWriteRate = 64 << 10
 	// margin is the smallest significant load difference: a tenth of a fair share.
 	margin = 0.1
 )
@@ -107,7 +107,7 @@ func NewLayout(c Cluster) *Layout {
 		known = known && h.DiskBytes > 0
 	}
 	n := float64(len(c.Hosts))
-	l := &Layout{byID: map[id.Host]*host{}, perWritten: n / (written + trickle), fair: 1 + written/(written+trickle)}
+	l := &Layout{byID: map[id.Host]*host{}, perWritten: n / (written + halfWeightWriteRate), fair: 1 + written/(written+halfWeightWriteRate)}
 	for _, h := range c.Hosts {
 		parts := n
 		if known {

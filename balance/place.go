@@ -55,7 +55,7 @@ func (l *Layout) choose(g *Group, beside []*host, among []Candidate) *host {
 	least(0, func(rank int, _ *host) float64 { return float64(rank) })
 	least(0, func(_ int, h *host) float64 { return float64(h.crowding(beside, nil)) })
 	least(0, func(_ int, h *host) float64 {
-		if h.welcomes(g) {
+		if h.accepts(g) {
 			return 0
 		}
 		return 1
@@ -67,8 +67,8 @@ func (l *Layout) choose(g *Group, beside []*host, among []Candidate) *host {
 	return l.byID[among[0].ID]
 }
 
-// welcomes reports whether h is not drained and has disk space for a replica of g.
-func (h *host) welcomes(g *Group) bool { return !h.Drained && h.Takes(g.Bytes) }
+// accepts reports whether h is not drained and has disk space for a replica of g.
+func (h *host) accepts(g *Group) bool { return !h.Drained && h.HasSpace(g.Bytes) }
 
 // Move is one step of a plan.
 type Move struct {

@@ -7,9 +7,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// LeastHosts is the minimum number of hosts for balancing (M6). With two hosts, one leads all
+// MinHosts is the minimum number of hosts for balancing (M6). With two hosts, one leads all
 // groups (R44).
-const LeastHosts = 3
+const MinHosts = 3
 
 // Plan returns the moves that balance c, in execution order: leader transfers, which copy no data;
 // replica moves; and leader transfers again, since the new replicas can lead. While a host is
@@ -54,12 +54,12 @@ type option struct {
 	fair     float64
 }
 
-// toll is the fraction of its own weight that a move must gain in addition to margin. It prevents
+// moveCostFraction is the fraction of its own weight that a move must gain in addition to margin. It prevents
 // copying a huge replica only to make another host almost as busy.
-const toll = 0.1
+const moveCostFraction = 0.1
 
 // useful is the criterion of Plan: the target ends well below the source's previous load.
-func (o option) useful() bool { return !less(o.from, o.to+o.on+toll*o.off+margin) }
+func (o option) useful() bool { return !less(o.from, o.to+o.on+moveCostFraction*o.off+margin) }
 
 // direct reports whether a move is useful and brings both hosts closer to their fair share. Direct
 // moves are made first, so that no host sheds load that it must later take back.
@@ -67,14 +67,14 @@ func (o option) direct() bool {
 	return o.useful() && o.from-o.off/2 >= o.fair && o.to+o.on/2 <= o.fair
 }
 
-// swing is the factor by which two loads diverge if one grows and the other shrinks by 20% (M4).
-const swing = 1.2 / 0.8
+// loadFluctuation is the factor by which two loads diverge if one grows and the other shrinks by 20% (M4).
+const loadFluctuation = 1.2 / 0.8
 
 // certain is the criterion of Due: the move would be useful even if a swing had inflated the
 // difference between the hosts. No move is therefore certain after a plan has been executed.
 func (o option) certain() bool {
 	extra := o.on - o.off + margin
-	return swing*(o.to+toll*o.off)+max(extra, swing*extra) <= o.from-o.off
+	return loadFluctuation*(o.to+moveCostFraction*o.off)+max(extra, loadFluctuation*extra) <= o.from-o.off
 }
 
 func (o option) loads() (from, to Change) {
@@ -105,10 +105,10 @@ type group struct {
 
 func newPlanner(c Cluster) *planner {
 	p := &planner{Layout: NewLayout(c), draining: slices.ContainsFunc(c.Hosts, func(h Host) bool { return h.Drained })}
-	if len(c.Hosts) < LeastHosts {
+	if len(c.Hosts) < MinHosts {
 		return p
 	}
-	n, written := float64(len(c.Hosts)), float64(trickle)
+	n, written := float64(len(c.Hosts)), float64(halfWeightWriteRate)
 	for _, g := range c.Groups {
 		written += float64(g.WrittenPerSecond)
 	}
@@ -119,7 +119,7 @@ func newPlanner(c Cluster) *planner {
 			g.lead = n/float64(len(c.Groups)) + n*float64(g.WrittenPerSecond)/written
 			p.fairLeads += g.lead / n
 		}
-		g.handTo(p.byID[g.Leader])
+		g.setLeader(p.byID[g.Leader])
 		p.groups = append(p.groups, g)
 	}
 	slices.SortFunc(p.groups, func(a, b *group) int { return cmp.Or(cmp.Compare(b.order, a.order), cmp.Compare(a.ID, b.ID)) })
@@ -163,14 +163,14 @@ func (p *planner) leader(g *group, worth func(option) bool) bool {
 	m := Move{Kind: Leader, Reason: LeadsMore, Group: g.ID, From: g.leader.ID, To: to.ID}
 	m.FromLoad, m.ToLoad = o.loads()
 	p.moves = append(p.moves, m)
-	g.handTo(to)
+	g.setLeader(to)
 	return true
 }
 
 // less reports whether a < b, ignoring floating-point rounding errors.
 func less(a, b float64) bool { return a < b-1e-9 }
 
-func (g *group) handTo(h *host) {
+func (g *group) setLeader(h *host) {
 	if g.leader != nil {
 		g.leader.leads -= g.lead
 	}
@@ -187,13 +187,13 @@ func (p *planner) exchange(g *group, worth func(option) bool) bool {
 			continue
 		}
 		for _, target := range p.hosts {
-			back := p.inReturn(g, source, target, worth)
+			back := p.exchangeSet(g, source, target, worth)
 			if back == nil {
 				continue
 			}
-			p.take(g, p.route(g, source, target), heavier(source, target))
+			p.addMove(g, p.route(g, source, target), heavier(source, target))
 			for _, small := range back {
-				p.take(small, p.route(small, target, source), Exchange)
+				p.addMove(small, p.route(small, target, source), Exchange)
 			}
 			return true
 		}
@@ -204,17 +204,17 @@ func (p *planner) exchange(g *group, worth func(option) bool) bool {
 // gap returns an option that tests whether high significantly exceeds low.
 func gap(high, low float64) option { return option{from: high, to: low} }
 
-// inReturn selects the replicas to move from target to source in exchange for g, so that both hosts
+// exchangeSet selects the replicas to move from target to source in exchange for g, so that both hosts
 // end well below the source's previous load. It returns nil if it finds no such set.
-func (p *planner) inReturn(g *group, source, target *host, worth func(option) bool) (back []*group) {
+func (p *planner) exchangeSet(g *group, source, target *host, worth func(option) bool) (back []*group) {
 	if !g.mayGo(source, target) {
 		return nil
 	}
 	o := p.route(g, source, target).option
-	load, bytes := toll*o.off, uint64(0) // totals moving to source
+	load, bytes := moveCostFraction*o.off, uint64(0) // totals moving to source
 	for _, small := range p.groups {
 		more := p.weight(small.Group, source)
-		if !small.mayGo(target, source) || !worth(gap(o.off, load+more)) || !source.Takes(bytes+small.Bytes) {
+		if !small.mayGo(target, source) || !worth(gap(o.off, load+more)) || !source.HasSpace(bytes+small.Bytes) {
 			continue
 		}
 		back, load, bytes = append(back, small), load+more, bytes+small.Bytes
@@ -228,19 +228,19 @@ func (p *planner) inReturn(g *group, source, target *host, worth func(option) bo
 // mayGo reports whether g has a replica on source that may move to target for the sake of load.
 func (g *group) mayGo(source, target *host) bool {
 	return g.ID != id.Mnode && slices.Contains(g.on, source) && !slices.Contains(g.on, target) && !slices.Contains(g.pinned, source.ID) &&
-		target.welcomes(g.Group) && target.crowding(g.on, source) <= source.crowding(g.on, source)
+		target.accepts(g.Group) && target.crowding(g.on, source) <= source.crowding(g.on, source)
 }
 
 // route is a candidate move of one replica.
 type route struct {
 	source, target *host
 	option
-	apart int // reduction in crowding
+	crowdingGain int // reduction in crowding
 }
 
 func (p *planner) route(g *group, source, target *host) route {
 	return route{
-		source: source, target: target, apart: source.crowding(g.on, source) - target.crowding(g.on, source),
+		source: source, target: target, crowdingGain: source.crowding(g.on, source) - target.crowding(g.on, source),
 		option: option{from: source.load(), to: target.load(), off: p.weight(g.Group, source), on: p.weight(g.Group, target), fair: p.fair},
 	}
 }
@@ -251,8 +251,8 @@ func (r *route) better(than *route) bool {
 	switch {
 	case than.source == nil:
 		return true
-	case r.apart != than.apart:
-		return r.apart > than.apart
+	case r.crowdingGain != than.crowdingGain:
+		return r.crowdingGain > than.crowdingGain
 	case r.source != than.source:
 		return less(than.from, r.from)
 	}
@@ -264,7 +264,7 @@ func (p *planner) replica(g *group, worth func(option) bool) bool {
 	var best route
 	var why Reason
 	for _, target := range p.hosts {
-		if slices.Contains(g.on, target) || !target.welcomes(g.Group) {
+		if slices.Contains(g.on, target) || !target.accepts(g.Group) {
 			continue
 		}
 		for _, source := range g.on {
@@ -275,7 +275,7 @@ func (p *planner) replica(g *group, worth func(option) bool) bool {
 		}
 	}
 	if best.source != nil {
-		p.take(g, best, why)
+		p.addMove(g, best, why)
 	}
 	return best.source != nil
 }
@@ -283,11 +283,11 @@ func (p *planner) replica(g *group, worth func(option) bool) bool {
 // reasonFor reports whether a replica of g should move along r, and why.
 func (p *planner) reasonFor(g *group, r *route, worth func(option) bool) (Reason, bool) {
 	switch {
-	case r.apart < 0:
+	case r.crowdingGain < 0:
 		return 0, false
 	case p.draining:
 		return DrainedHost, r.source.Drained && g.ID != id.Mnode
-	case r.apart > 0:
+	case r.crowdingGain > 0:
 		return Crowded, true
 	case g.ID == id.Mnode:
 		return 0, false
@@ -310,8 +310,8 @@ func heavier(source, target *host) Reason {
 	return HoldsMore
 }
 
-// take adds a move to the plan. If the leader moves, the oldest replica takes over (R21).
-func (p *planner) take(g *group, r route, why Reason) {
+// addMove adds a move to the plan. If the leader moves, the oldest replica takes over (R21).
+func (p *planner) addMove(g *group, r route, why Reason) {
 	m := Move{Kind: Replica, Reason: why, Group: g.ID, From: r.source.ID, To: r.target.ID, Bytes: g.Bytes}
 	m.FromLoad, m.ToLoad = r.loads()
 	p.moves = append(p.moves, m)
@@ -320,6 +320,6 @@ func (p *planner) take(g *group, r route, why Reason) {
 	g.pinned = append(g.pinned, r.target.ID)
 	g.on = append(slices.DeleteFunc(g.on, func(h *host) bool { return h == r.source }), r.target)
 	if g.leader == r.source {
-		g.handTo(g.on[0])
+		g.setLeader(g.on[0])
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"net/http"
 )
 
-// answer is a streaming decoder for the response to a statement. The response has one of two forms:
+// resultDecoder is a streaming decoder for the response to a statement. The response has one of two forms:
 //
 //	{"code":0,"column_meta":[...],"data":[row,row,...],"rows":2}
 //	{"code":9728,"desc":"..."}
@@ -21,7 +21,7 @@ import (
 //
 // encoding/json decodes everything except the rows. Rows make up most of a long response, so
 // splitRows and appendCells parse them without reflection.
-type answer struct {
+type resultDecoder struct {
 	from  io.Reader
 	start bytes.Buffer // the bytes that open has read, for error messages
 
@@ -46,10 +46,10 @@ const maxValue = 64 << 20
 // maxQuoted bounds how much of a response that is not JSON appears in an error.
 const maxQuoted = 1 << 10
 
-var errAnswer = errors.New("malformed statement response")
+var errMalformedResponse = errors.New("malformed statement response")
 
 // open reads everything before the first row. It returns an error from the server as an *Error.
-func (a *answer) open(status int) error {
+func (a *resultDecoder) open(status int) error {
 	o, err := a.readHead()
 	if a.rows == nil {
 		// Reach the end of a short response, so that its connection is reused.
@@ -71,7 +71,7 @@ func (a *answer) open(status int) error {
 }
 
 // readHead reads the answer up to its first row, or to its end if it has no "data".
-func (a *answer) readHead() (o outcome, err error) {
+func (a *resultDecoder) readHead() (o outcome, err error) {
 	d := json.NewDecoder(io.TeeReader(io.LimitReader(a.from, maxValue), &a.start))
 	d.UseNumber()
 	if err := expect(d, '{'); err != nil {
@@ -106,7 +106,7 @@ func (a *answer) readHead() (o outcome, err error) {
 func expect(d *json.Decoder, want json.Delim) error {
 	token, err := d.Token()
 	if err == nil && token != want {
-		return errAnswer
+		return errMalformedResponse
 	}
 	return err
 }
@@ -128,7 +128,7 @@ func readColumns(d *json.Decoder) ([]Column, error) {
 }
 
 // beginRows consumes the bracket that opens the rows and passes the remaining input from d to a.rows.
-func (a *answer) beginRows(d *json.Decoder) error {
+func (a *resultDecoder) beginRows(d *json.Decoder) error {
 	if err := expect(d, '['); err != nil {
 		return err
 	}
@@ -140,14 +140,14 @@ func (a *answer) beginRows(d *json.Decoder) error {
 
 // splitRows is a bufio.SplitFunc. A token is a row, an error object in place of a row, or the rest
 // of the input, starting at the bracket that closes the rows.
-func (a *answer) splitRows(data []byte, atEOF bool) (advance int, token []byte, err error) {
+func (a *resultDecoder) splitRows(data []byte, atEOF bool) (advance int, token []byte, err error) {
 	rest, hasComma := bytes.CutPrefix(bytes.TrimLeft(data, space), []byte(","))
 	rest = bytes.TrimLeft(rest, space)
 	switch {
 	case len(rest) == 0, rest[0] == ']' && !atEOF:
 		return 0, nil, nil
 	case hasComma != (rest[0] == '[' && a.count > 0): // commas are valid only between rows
-		return 0, nil, errAnswer
+		return 0, nil, errMalformedResponse
 	case rest[0] == ']':
 		return len(data), rest, nil
 	}
@@ -162,7 +162,7 @@ func (a *answer) splitRows(data []byte, atEOF bool) (advance int, token []byte, 
 }
 
 // next reads one row into a.row. It returns false and a nil error at the end of a complete result.
-func (a *answer) next() (bool, error) {
+func (a *resultDecoder) next() (bool, error) {
 	if a.rows == nil {
 		return false, nil
 	}
@@ -176,7 +176,7 @@ func (a *answer) next() (bool, error) {
 	return ok, err
 }
 
-func (a *answer) nextRow() (ok bool, err error) {
+func (a *resultDecoder) nextRow() (ok bool, err error) {
 	if !a.rows.Scan() {
 		if errors.Is(a.rows.Err(), bufio.ErrTooLong) {
 			return false, fmt.Errorf("value exceeds %d bytes", maxValue)
@@ -187,14 +187,14 @@ func (a *answer) nextRow() (ok bool, err error) {
 	switch {
 	case bytes.HasPrefix(token, []byte("]")): // the result is complete only if this closes the JSON object
 		object := append([]byte(`{"data":[`), token...)
-		if err := strict(object, new(struct{})); err != nil {
+		if err := unmarshalUseNumber(object, new(struct{})); err != nil {
 			return false, cmp.Or(a.rows.Err(), err)
 		}
 		return false, nil
 	case bytes.HasPrefix(token, []byte("{")):
 		var o outcome
 		if json.Unmarshal(token, &o) != nil || o.Code == 0 {
-			return false, errAnswer
+			return false, errMalformedResponse
 		}
 		return false, &Error{Code: o.Code, Text: fmt.Sprintf("result truncated after %d rows: %s", a.count, o.Desc)}
 	}
@@ -253,7 +253,7 @@ func (s *scanner) scan(b []byte) (int, bool) {
 // a bool, a json.Number, a string or any other decoded JSON value.
 func appendCells(cells []any, row []byte) ([]any, error) {
 	if len(row) < 2 || row[0] != '[' {
-		return cells, errAnswer
+		return cells, errMalformedResponse
 	}
 	row = bytes.TrimLeft(row[1:len(row)-1], space)
 	for len(row) > 0 {
@@ -271,7 +271,7 @@ func appendCells(cells []any, row []byte) ([]any, error) {
 
 func cellOf(b []byte) (any, error) {
 	if len(b) == 0 {
-		return nil, errAnswer
+		return nil, errMalformedResponse
 	}
 	switch c := b[0]; {
 	case c == '"' && len(b) >= 2 && bytes.IndexByte(b, '\\') < 0:
@@ -286,6 +286,6 @@ func cellOf(b []byte) (any, error) {
 		return false, nil
 	}
 	var v any
-	err := strict(b, &v)
+	err := unmarshalUseNumber(b, &v)
 	return v, err
 }

@@ -22,7 +22,7 @@ func FuzzAnswer(f *testing.F) {
 		if (rows == nil) == (err == nil) {
 			t.Fatalf("got %v, %v", rows, err)
 		}
-		small := &answer{from: oneByOne{bytes.NewReader(body)}}
+		small := &resultDecoder{from: oneByOne{bytes.NewReader(body)}}
 		var again *Rows
 		errAgain := small.open(status)
 		if errAgain == nil {
@@ -66,7 +66,7 @@ func FuzzCells(f *testing.F) {
 		row = strings.TrimSpace(row)
 		got, err := appendCells(nil, []byte(row))
 		var want []any
-		if !utf8.ValidString(row) || !strings.HasPrefix(row, "[") || !json.Valid([]byte(row)) || strict([]byte(row), &want) != nil {
+		if !utf8.ValidString(row) || !strings.HasPrefix(row, "[") || !json.Valid([]byte(row)) || unmarshalUseNumber([]byte(row), &want) != nil {
 			return
 		}
 		if err != nil || len(got)+len(want) > 0 && !reflect.DeepEqual(got, want) {

@@ -101,7 +101,7 @@ func New(config Config) (*Client, error) {
 // EndPoint returns the element of Config.EndPoints that the client currently uses. After a
 // statement has succeeded, it is the host that answered, unless a secondary cluster did.
 func (c *Client) EndPoint() string {
-	endPoint, _ := c.first.next()
+	endPoint, _ := c.first.current()
 	return endPoint
 }
 
@@ -144,12 +144,12 @@ func (c *Client) run(ctx, caller context.Context, statement string, take func(*e
 	if forEitherCluster(statement) {
 		r = c.either
 	}
-	t := tries{config: c.config, hosts: r.hosts, statement: statement, began: time.Now(), silent: map[string]bool{}}
+	t := retryState{config: c.config, hosts: r.hosts, statement: statement, began: time.Now(), timedOut: map[string]bool{}}
 	for {
-		host, at := r.next()
-		x, err := c.exchange(ctx, host, statement, t.time())
+		host, at := r.current()
+		x, err := c.exchange(ctx, host, statement, t.attemptTimeout())
 		if err == nil {
-			err = x.why(take(x))
+			err = x.translateError(take(x))
 		}
 		if err == nil {
 			r.answered(at)
@@ -158,13 +158,13 @@ func (c *Client) run(ctx, caller context.Context, statement string, take func(*e
 		if final(err) {
 			r.answered(at)
 		} else if !errors.Is(context.Cause(ctx), context.Canceled) {
-			t.patient = c.failed(caller, r, at, err) // even after the last attempt, so that the next statement avoids this host
+			t.hostSlow = c.failed(caller, r, at, err) // even after the last attempt, so that the next statement avoids this host
 		}
-		if err, over := t.note(ctx, host, err); over {
+		if err, over := t.recordFailure(ctx, host, err); over {
 			return err
 		}
 		if wait(ctx, t.pause()); ctx.Err() != nil {
-			return t.giveUp()
+			return t.finalError()
 		}
 	}
 }
@@ -185,7 +185,7 @@ func wait(ctx context.Context, d time.Duration) {
 func (c *Client) get(ctx context.Context, host, path string, timeout time.Duration) (body []byte, status int, err error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	r, err := c.ask(ctx, http.MethodGet, host, path, nil, 0)
+	r, err := c.do(ctx, http.MethodGet, host, path, nil, 0)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -193,73 +193,73 @@ func (c *Client) get(ctx context.Context, host, path string, timeout time.Durati
 	return body, r.status, err
 }
 
-// outsideFor is how long to retry while all hosts report that they belong to no cluster. A host that
+// noClusterRetryTime is how long to retry while all hosts report that they belong to no cluster. A host that
 // is being admitted needs about a second.
-const outsideFor = 2 * time.Second
+const noClusterRetryTime = 2 * time.Second
 
-// tries is the retry state of one statement.
-type tries struct {
-	config    Config
-	hosts     int // number of hosts that the statement may be sent to
-	statement string
-	began     time.Time
-	failed    int             // number of failed attempts
-	unsure    bool            // a failed attempt may have run the statement
-	reached   bool            // at least one host accepted a connection
-	patient   bool            // the next host timed out earlier but responds to pings
-	lost      int             // number of hosts that went down while running the statement
-	silent    map[string]bool // hosts that received the statement and timed out
-	outside   int             // consecutive responses with CodeNoDnode
-	last      error           // the most informative error so far
+// retryState is the retry state of one statement.
+type retryState struct {
+	config         Config
+	hosts          int // number of hosts that the statement may be sent to
+	statement      string
+	began          time.Time
+	failed         int             // number of failed attempts
+	mayHaveRun     bool            // a failed attempt may have run the statement
+	reached        bool            // at least one host accepted a connection
+	hostSlow       bool            // the next host timed out earlier but responds to pings
+	lost           int             // number of hosts that went down while running the statement
+	timedOut       map[string]bool // hosts that received the statement and timed out
+	noClusterCount int             // consecutive responses with CodeNoDnode
+	last           error           // the most informative error so far
 }
 
-// time returns the timeout for the next attempt, or zero if only the statement timeout applies.
+// attemptTimeout returns the timeout for the next attempt, or zero if only the statement timeout applies.
 //
 // A host that has accepted a statement may be waiting for a master, so an attempt is cut short only
 // if the statement can be sent to another host. The timeout grows with the elapsed time, because it
 // becomes more likely that the statement itself is slow.
-func (t *tries) time() time.Duration {
-	if t.hosts == 1 || t.patient {
+func (t *retryState) attemptTimeout() time.Duration {
+	if t.hosts == 1 || t.hostSlow {
 		return 0
 	}
-	if first := firstWord(t.statement); first != "INSERT" && !slices.Contains(harmless, first) {
+	if first := firstWord(t.statement); first != "INSERT" && !slices.Contains(readOnlyKeywords, first) {
 		return 0 // the statement cannot be retried on another host
 	}
 	return max(t.config.TryTimeout, time.Since(t.began)/3)
 }
 
-// note records a failed attempt on host. If the statement must not be retried, it returns the final
+// recordFailure records a failed attempt on host. If the statement must not be retried, it returns the final
 // error and true.
-func (t *tries) note(ctx context.Context, host string, err error) (_ error, over bool) {
-	if !t.patient { // otherwise the attempt is repeated and does not count
+func (t *retryState) recordFailure(ctx context.Context, host string, err error) (_ error, over bool) {
+	if !t.hostSlow { // otherwise the attempt is repeated and does not count
 		t.failed++
 	}
 	refused, said := errors.AsType[*Error](err)
 	if said && refused.Code == CodeNoDnode {
-		t.outside++
+		t.noClusterCount++
 	} else {
-		t.outside = 0
+		t.noClusterCount = 0
 	}
 	switch {
-	case t.outside > 0:
-		if t.outside >= t.hosts && time.Since(t.began) >= outsideFor {
+	case t.noClusterCount > 0:
+		if t.noClusterCount >= t.hosts && time.Since(t.began) >= noClusterRetryTime {
 			return err, true
 		}
-	case final(err) && t.unsure && firstWord(t.statement) == "INSERT":
+	case final(err) && t.mayHaveRun && firstWord(t.statement) == "INSERT":
 		return fmt.Errorf("%w on one host, and the next host rejected the statement: %w", ErrUnknownOutcome, err), true
 	case final(err):
 		return err, true
 	case !Repeatable(t.statement) && (mayHaveRun(err) || said && severalTables(t.statement)):
 		return fmt.Errorf("%w: %w", ErrUnknownOutcome, err), true
-	case t.ended(host, err) && t.lost > mostLost:
+	case t.hostCrashed(host, err) && t.lost > maxLostHosts:
 		return fmt.Errorf("not retried: %d hosts became unreachable while running this statement, which may be crashing them; check their logs before running it again: %w", t.lost, err), true
 	}
 	if t.last == nil || ctx.Err() == nil {
 		t.last = err // prefer an earlier error to the expiry of ctx
 	}
-	t.reached, t.unsure = t.reached || !dialFailed(err), t.unsure || mayHaveRun(err)
+	t.reached, t.mayHaveRun = t.reached || !dialFailed(err), t.mayHaveRun || mayHaveRun(err)
 	if t.exhausted() {
-		return t.giveUp(), true
+		return t.finalError(), true
 	}
 	return nil, false
 }
@@ -271,7 +271,7 @@ func final(err error) bool {
 }
 
 // exhausted reports whether the retry budget is used up. Every host gets at least one attempt.
-func (t *tries) exhausted() bool {
+func (t *retryState) exhausted() bool {
 	rounds := t.failed / t.hosts
 	if r := t.config.Reconnect; r.Enabled {
 		return rounds > r.Retries
@@ -281,9 +281,9 @@ func (t *tries) exhausted() bool {
 
 // pause returns the delay before the next attempt. It is zero except after a round in which all hosts
 // failed.
-func (t *tries) pause() time.Duration {
+func (t *retryState) pause() time.Duration {
 	switch {
-	case t.patient || t.failed%t.hosts != 0:
+	case t.hostSlow || t.failed%t.hosts != 0:
 		return 0
 	case t.config.Reconnect.Enabled:
 		return t.config.Reconnect.Interval
@@ -291,34 +291,34 @@ func (t *tries) pause() time.Duration {
 	return min(firstPause<<min(t.failed/t.hosts-1, 10), longestPause)
 }
 
-// mostLost is the number of hosts that may go down during a statement before the statement is
+// maxLostHosts is the number of hosts that may go down during a statement before the statement is
 // suspected of crashing them. One retry is allowed because a host can fail for unrelated reasons.
-const mostLost = 1
+const maxLostHosts = 1
 
-// ended reports whether host went down while running the statement, and if so increments t.lost.
+// hostCrashed reports whether host went down while running the statement, and if so increments t.lost.
 // A host counts as down if it broke the connection, or if it timed out earlier and now cannot be
 // dialed.
-func (t *tries) ended(host string, err error) bool {
+func (t *retryState) hostCrashed(host string, err error) bool {
 	var late net.Error
 	switch {
 	case errors.As(err, new(*Error)):
-		delete(t.silent, host)
+		delete(t.timedOut, host)
 		return false
 	case dialFailed(err):
-		if !t.silent[host] {
+		if !t.timedOut[host] {
 			return false
 		}
-		delete(t.silent, host)
+		delete(t.timedOut, host)
 	case errors.Is(err, context.Canceled), errors.As(err, &late) && late.Timeout():
-		t.silent[host] = true
+		t.timedOut[host] = true
 		return false
 	}
 	t.lost++
 	return true
 }
 
-// giveUp returns the error for a statement that has run out of time or retries.
-func (t *tries) giveUp() error {
+// finalError returns the error for a statement that has run out of time or retries.
+func (t *retryState) finalError() error {
 	if errors.Is(t.last, ErrTLS) { // the host did answer
 		return t.last
 	}
@@ -355,9 +355,9 @@ func dialFailed(err error) bool {
 func Repeatable(statement string) bool {
 	first := firstWord(statement)
 	if first == "INSERT" {
-		return !slices.ContainsFunc(clocks, func(word string) bool { return count(statement, word) > 0 })
+		return !slices.ContainsFunc(timeFunctions, func(word string) bool { return count(statement, word) > 0 })
 	}
-	return slices.Contains(harmless, first)
+	return slices.Contains(readOnlyKeywords, first)
 }
 
 // firstWord returns the leading keyword of a statement, in upper case.
@@ -370,8 +370,8 @@ func firstWord(statement string) string {
 }
 
 var (
-	harmless = []string{"SELECT", "SHOW", "DESCRIBE", "DESC", "USE", "EXPLAIN"}
-	clocks   = []string{"now", "today"}
+	readOnlyKeywords = []string{"SELECT", "SHOW", "DESCRIBE", "DESC", "USE", "EXPLAIN"}
+	timeFunctions    = []string{"now", "today"}
 )
 
 // count returns the number of occurrences of word, which must be in lower case, as a whole word in

@@ -243,7 +243,7 @@ func TestStream(t *testing.T) {
 // again.
 func TestAnswerInPieces(t *testing.T) {
 	const text = `{"code":0,"column_meta":[["n","DOUBLE",8],["j","JSON",9]], "data":[ [-1.5e-7,{"a":[1,"}"]}] ,[true,"\u00e9"],[],[false,12] ],"rows":4}` + "\n"
-	a := &answer{from: iotest.OneByteReader(strings.NewReader(text))}
+	a := &resultDecoder{from: iotest.OneByteReader(strings.NewReader(text))}
 	if err := a.open(http.StatusOK); err != nil {
 		t.Fatal(err)
 	}

@@ -157,7 +157,7 @@ func TestTimeoutChangesClusterOnlyIfAPingFails(t *testing.T) {
 					cancel()
 					time.Sleep(time.Minute)
 				}
-				if got, _ := w.either.next(); got != want {
+				if got, _ := w.either.current(); got != want {
 					t.Errorf("%s, within %v: got %s, want %s", does, deadline, got, want)
 				}
 			})

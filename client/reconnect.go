@@ -133,11 +133,11 @@ func EndPoints(hosts, port string) (list []string) {
 type route struct {
 	clusters [][]string
 	hosts    int // of all clusters
-	at       atomic.Pointer[place]
+	at       atomic.Pointer[position]
 }
 
-// place is a position in a route. It is immutable.
-type place struct {
+// position is a position in a route. It is immutable.
+type position struct {
 	cluster, host int
 	failed        int    // hosts of this cluster that have failed since the last response
 	late          string // the last of those that only timed out, possibly because the statement is slow
@@ -145,33 +145,33 @@ type place struct {
 
 func newRoute(clusters ...[]string) *route {
 	r := &route{clusters: clusters, hosts: len(slices.Concat(clusters...))}
-	r.at.Store(&place{})
+	r.at.Store(&position{})
 	return r
 }
 
-// next returns the current host and its position. It does not advance the route.
-func (r *route) next() (endPoint string, at *place) {
+// current returns the current host and its position. It does not advance the route.
+func (r *route) current() (endPoint string, at *position) {
 	at = r.at.Load()
 	return r.clusters[at.cluster][at.host], at
 }
 
 // after returns the position that follows a failure at at. If that position is in the other cluster
 // and a host of this one only timed out, it also returns that host, to be pinged before the switch.
-func (r *route) after(at *place, late bool) (_ *place, doubted string) {
+func (r *route) after(at *position, late bool) (_ *position, doubted string) {
 	hosts := r.clusters[at.cluster]
-	to := &place{at.cluster, (at.host + 1) % len(hosts), at.failed + 1, at.late}
+	to := &position{at.cluster, (at.host + 1) % len(hosts), at.failed + 1, at.late}
 	if late {
 		to.late = hosts[at.host]
 	}
 	if to.failed == len(hosts) && len(r.clusters) > 1 {
-		return &place{cluster: (at.cluster + 1) % len(r.clusters)}, to.late
+		return &position{cluster: (at.cluster + 1) % len(r.clusters)}, to.late
 	}
 	return to, ""
 }
 
 // failed advances r after a failure at at, unless another statement has already done so. It reports
 // whether r stays on a host that timed out but responds to a ping.
-func (c *Client) failed(ctx context.Context, r *route, at *place, err error) (slow bool) {
+func (c *Client) failed(ctx context.Context, r *route, at *position, err error) (slow bool) {
 	late := ctx.Err() != nil || errors.Is(err, context.DeadlineExceeded) && mayHaveRun(err)
 	to, doubted := r.after(at, late)
 	if doubted == "" {
@@ -183,7 +183,7 @@ func (c *Client) failed(ctx context.Context, r *route, at *place, err error) (sl
 	// never fail over from a frozen cluster.
 	go func() {
 		silent := c.Ping(context.WithoutCancel(ctx), doubted) != nil
-		if stay := (place{at.cluster, slices.Index(r.clusters[at.cluster], doubted), at.failed, ""}); silent {
+		if stay := (position{at.cluster, slices.Index(r.clusters[at.cluster], doubted), at.failed, ""}); silent {
 			r.at.CompareAndSwap(at, to)
 		} else if stay != *at {
 			r.at.CompareAndSwap(at, &stay)
@@ -198,9 +198,9 @@ func (c *Client) failed(ctx context.Context, r *route, at *place, err error) (sl
 }
 
 // answered resets the failure count after a response from the host at at.
-func (r *route) answered(at *place) {
+func (r *route) answered(at *position) {
 	if at.failed > 0 {
-		r.at.CompareAndSwap(at, &place{cluster: at.cluster, host: at.host})
+		r.at.CompareAndSwap(at, &position{cluster: at.cluster, host: at.host})
 	}
 }
 
@@ -215,6 +215,6 @@ func forEitherCluster(statement string) bool {
 		second := firstWord(strings.TrimSpace(statement)[len(first):])
 		return second == "TABLE" || second == "STABLE"
 	default:
-		return slices.Contains(harmless, first)
+		return slices.Contains(readOnlyKeywords, first)
 	}
 }

@@ -70,7 +70,7 @@ type PipeStream struct {
 	Current       uint64 `json:"current"`
 	Latest        uint64 `json:"latest"`
 	RepairPercent *int64 `json:"resync_percent,omitempty"` // nil unless a resync is running
-	MendedRows    int64  `json:"resynced_rows"`            // rows repaired by the last resync
+	ResyncedRows  int64  `json:"resynced_rows"`            // rows repaired by the last resync
 }
 
 // PipeTask is one batch of a stream.
@@ -96,13 +96,13 @@ type PipeMetrics struct {
 	Sent     int64   `json:"sent_rows"`
 	Stored   int64   `json:"stored_rows"`
 	Filtered int64   `json:"filtered_rows"` // not sent: the sink has them or gets them from their origin
-	Mended   int64   `json:"resynced_rows"` // the stored rows that came from a resync
+	Resynced int64   `json:"resynced_rows"` // the stored rows that came from a resync
 	TooOld   int64   `json:"too_old_rows"`  // older than the sink's KEEP
 	Dropped  int64   `json:"dropped_rows"`  // their table or one of their columns was dropped
 	Skipped  int64   `json:"skipped_rows"`
-	// Overruled counts the rows that lost a conflict at the sink to a newer value or DELETE from
+	// Conflicts counts the rows that lost a conflict at the sink to a newer value or DELETE from
 	// another cluster.
-	Overruled int64 `json:"conflict_rows"`
+	Conflicts int64 `json:"conflict_rows"`
 }
 
 // PipeSource is an incoming stream from another cluster. Pipe, Cluster and From are empty until the
@@ -118,10 +118,10 @@ type PipeSource struct {
 	Connected bool      `json:"connected"` // the stream has completed a handshake recently
 }
 
-// Summary holds counts and checksums of a database's contents. Clusters that hold the same writes
+// Checksum holds counts and checksums of a database's contents. Clusters that hold the same writes
 // have equal summaries, regardless of their numbers of vgroups. Equal values that were written to
 // each cluster separately count as different writes.
-type Summary struct {
+type Checksum struct {
 	Tables      uint64 `json:"tables"`      // includes super tables
 	Definitions uint64 `json:"definitions"` // checksum of their columns, in any order, and tags
 	Rows        uint64 `json:"rows"`
@@ -131,30 +131,30 @@ type Summary struct {
 // Summary computes the summary of a database. The server reads all rows with timestamps at or after
 // oldest, in the database's precision. Rows written concurrently may or may not be included.
 // Summary requires READ on the database. All of the client's hosts must belong to one cluster.
-func (c *Client) Summary(ctx context.Context, database string, oldest int64) (Summary, error) {
+func (c *Client) Summary(ctx context.Context, database string, oldest int64) (Checksum, error) {
 	return c.SummaryBetween(ctx, database, oldest, math.MaxInt64)
 }
 
 // SummaryBetween is like Summary but covers only timestamps in [oldest, before). Use it to exclude
 // recent rows that may still be changing.
-func (c *Client) SummaryBetween(ctx context.Context, database string, oldest, before int64) (Summary, error) {
-	var sum Summary
+func (c *Client) SummaryBetween(ctx context.Context, database string, oldest, before int64) (Checksum, error) {
+	var sum Checksum
 	params := url.Values{"database": {database}, "oldest": {strconv.FormatInt(oldest, 10)}, "before": {strconv.FormatInt(before, 10)}}
 	for {
 		body, err := c.Get(ctx, "/api/v1/summary?"+params.Encode())
 		if err != nil {
-			return Summary{}, err
+			return Checksum{}, err
 		}
 		var page struct {
-			Summary
+			Checksum
 			Next string `json:"next"`
 		}
 		err = json.NewDecoder(body).Decode(&page)
 		body.Close()
 		if err != nil {
-			return Summary{}, fmt.Errorf("read the checksum of %s: %w", database, err)
+			return Checksum{}, fmt.Errorf("read the checksum of %s: %w", database, err)
 		}
-		sum = Summary{sum.Tables + page.Tables, sum.Definitions + page.Definitions, sum.Rows + page.Rows, sum.Sum + page.Sum}
+		sum = Checksum{sum.Tables + page.Tables, sum.Definitions + page.Definitions, sum.Rows + page.Rows, sum.Sum + page.Sum}
 		if page.Next == "" {
 			return sum, nil
 		}

@@ -18,18 +18,18 @@ import (
 // response is the HTTP response of one host. A watchdog cancels the request if the
 // host sends nothing for longer than patience.
 type response struct {
-	host     string
-	status   int
-	header   http.Header
-	body     io.ReadCloser
-	patience time.Duration // if zero, only the context limits the wait
-	watchdog *time.Timer
-	timedOut atomic.Bool // the watchdog has fired
-	cancel   context.CancelFunc
+	host        string
+	status      int
+	header      http.Header
+	body        io.ReadCloser
+	idleTimeout time.Duration // if zero, only the context limits the wait
+	watchdog    *time.Timer
+	timedOut    atomic.Bool // the watchdog has fired
+	cancel      context.CancelFunc
 }
 
-// ask sends a request to one host. The caller must close the response.
-func (c *Client) ask(ctx context.Context, method, host, path string, body io.Reader, patience time.Duration) (*response, error) {
+// do sends a request to one host. The caller must close the response.
+func (c *Client) do(ctx context.Context, method, host, path string, body io.Reader, patience time.Duration) (*response, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	req, err := http.NewRequestWithContext(ctx, method, c.url(host, path), body)
 	if err != nil {
@@ -39,7 +39,7 @@ func (c *Client) ask(ctx context.Context, method, host, path string, body io.Rea
 	if c.config.User != "" {
 		req.SetBasicAuth(c.config.User, c.config.Password)
 	}
-	r := &response{host: host, body: http.NoBody, patience: patience, cancel: cancel}
+	r := &response{host: host, body: http.NoBody, idleTimeout: patience, cancel: cancel}
 	r.watchdog = time.AfterFunc(forever, func() {
 		r.timedOut.Store(true)
 		cancel()
@@ -51,15 +51,15 @@ func (c *Client) ask(ctx context.Context, method, host, path string, body io.Rea
 		if untrusted(err) {
 			err = fmt.Errorf("%w: %w", ErrTLS, err)
 		}
-		return nil, r.why(fmt.Errorf("request to %s: %w", host, err))
+		return nil, r.translateError(fmt.Errorf("request to %s: %w", host, err))
 	}
 	r.status, r.header, r.body = resp.StatusCode, resp.Header, resp.Body
 	return r, nil
 }
 
 func (r *response) resetWatchdog() {
-	if r.patience > 0 {
-		r.watchdog.Reset(r.patience)
+	if r.idleTimeout > 0 {
+		r.watchdog.Reset(r.idleTimeout)
 	}
 }
 
@@ -82,26 +82,26 @@ func (r *response) close() {
 	r.cancel()
 }
 
-// why returns a timeout in place of err if the watchdog has cancelled the request.
-func (r *response) why(err error) error {
+// translateError returns a timeout in place of err if the watchdog has cancelled the request.
+func (r *response) translateError(err error) error {
 	if err == nil || dialFailed(err) || !r.timedOut.Load() {
 		return err
 	}
 	return fmt.Errorf("%s did not respond: %w", r.host, context.DeadlineExceeded)
 }
 
-// maxAnswer is the maximum size of a response body that readAll buffers, in bytes.
-const maxAnswer = 1 << 30
+// maxResponseBytes is the maximum size of a response body that readAll buffers, in bytes.
+const maxResponseBytes = 1 << 30
 
 // readAll returns the whole body and closes the response.
 func (r *response) readAll() ([]byte, error) {
 	defer r.close()
-	b, err := io.ReadAll(io.LimitReader(r, maxAnswer+1))
+	b, err := io.ReadAll(io.LimitReader(r, maxResponseBytes+1))
 	if err != nil {
 		return nil, fmt.Errorf("read response from %s: %w", r.host, err)
 	}
-	if len(b) > maxAnswer {
-		return nil, fmt.Errorf("response from %s exceeds %d bytes", r.host, maxAnswer)
+	if len(b) > maxResponseBytes {
+		return nil, fmt.Errorf("response from %s exceeds %d bytes", r.host, maxResponseBytes)
 	}
 	return b, r.checkTLS(b)
 }

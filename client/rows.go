@@ -63,7 +63,7 @@ func (e *Error) Temporary() bool {
 
 // decode parses a response body that is already in memory.
 func decode(body []byte, status int) (*Rows, error) {
-	a := &answer{from: bytes.NewReader(body)}
+	a := &resultDecoder{from: bytes.NewReader(body)}
 	if err := a.open(status); err != nil {
 		return nil, err
 	}
@@ -71,7 +71,7 @@ func decode(body []byte, status int) (*Rows, error) {
 }
 
 // all reads and returns the remaining rows.
-func (a *answer) all() (*Rows, error) {
+func (a *resultDecoder) all() (*Rows, error) {
 	rows := &Rows{Columns: a.columns, Data: [][]any{}}
 	for {
 		ok, err := a.next()
@@ -85,8 +85,8 @@ func (a *answer) all() (*Rows, error) {
 	}
 }
 
-// strict decodes JSON with numbers as json.Number, because a float64 cannot hold every BIGINT.
-func strict(b []byte, to any) error {
+// unmarshalUseNumber decodes JSON with numbers as json.Number, because a float64 cannot hold every BIGINT.
+func unmarshalUseNumber(b []byte, to any) error {
 	d := json.NewDecoder(bytes.NewReader(b))
 	d.UseNumber()
 	return d.Decode(to)

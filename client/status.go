@@ -81,20 +81,20 @@ type Database struct {
 
 // Alarm is an ongoing problem. What describes it, and Next is the recommended action.
 type Alarm struct {
-	Code   string    `json:"code"`
-	Level  string    `json:"level"` // critical, warning, notice
-	Object string    `json:"object"`
-	Since  time.Time `json:"since"`
-	What   string    `json:"what"`
-	Next   string    `json:"next"`
+	Code        string    `json:"code"`
+	Level       string    `json:"level"` // critical, warning, notice
+	Object      string    `json:"object"`
+	Since       time.Time `json:"since"`
+	Description string    `json:"what"`
+	Action      string    `json:"next"`
 }
 
 // Task is a cluster change in progress.
 type Task struct {
-	Object  string    `json:"object"` // "vgroup 3", "dnode 2"
-	What    string    `json:"what"`
-	Waiting string    `json:"waiting,omitempty"` // the condition that blocks the task; empty if none
-	Since   time.Time `json:"since,omitzero"`    // zero if the task has just started
+	Object      string    `json:"object"` // "vgroup 3", "dnode 2"
+	Description string    `json:"what"`
+	Waiting     string    `json:"waiting,omitempty"` // the condition that blocks the task; empty if none
+	Since       time.Time `json:"since,omitzero"`    // zero if the task has just started
 }
 
 // Failover is a change of master.
@@ -137,7 +137,7 @@ func (c *Client) getJSON(ctx context.Context, host, path string, timeout time.Du
 	default:
 		return fmt.Errorf("query %s for its %s: HTTP status %d: %s", host, name, code, body)
 	}
-	if err := strict(body, to); err != nil {
+	if err := unmarshalUseNumber(body, to); err != nil {
 		return fmt.Errorf("read the %s of %s: %w", name, host, err)
 	}
 	return nil

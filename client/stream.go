@@ -52,7 +52,7 @@ func (c *Client) Stream(ctx context.Context, statement string) (*Stream, error) 
 		cancel(nil)
 		return nil, err
 	}
-	s.exchange.patience = c.config.Timeout
+	s.exchange.idleTimeout = c.config.Timeout
 	end := s.exchange.cancel
 	s.exchange.cancel = func() {
 		end()
@@ -74,7 +74,7 @@ func (s *Stream) Next() bool {
 		return false
 	}
 	ok, err := s.exchange.next()
-	s.err = s.exchange.why(err)
+	s.err = s.exchange.translateError(err)
 	return ok
 }
 
@@ -90,7 +90,7 @@ func (s *Stream) Close() { s.exchange.close() }
 
 // exchange pairs one host's HTTP response to a statement with the decoder that reads it.
 type exchange struct {
-	answer
+	resultDecoder
 	*response
 }
 
@@ -102,17 +102,17 @@ func (c *Client) exchange(ctx context.Context, host, statement string, patience 
 	}
 	var connected atomic.Bool
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }})
-	r, err := c.ask(ctx, http.MethodPost, host, path, strings.NewReader(statement), patience)
+	r, err := c.do(ctx, http.MethodPost, host, path, strings.NewReader(statement), patience)
 	if err != nil {
 		if !connected.Load() && !dialFailed(err) {
 			return nil, fmt.Errorf("%w: %w", errUnsent, err)
 		}
 		return nil, err
 	}
-	x := &exchange{answer{from: r}, r}
+	x := &exchange{resultDecoder{from: r}, r}
 	if err := x.open(r.status); err != nil {
 		r.close()
-		return nil, cmp.Or(r.checkTLS(x.start.Bytes()), r.why(err))
+		return nil, cmp.Or(r.checkTLS(x.start.Bytes()), r.translateError(err))
 	}
 	return x, nil
 }
@@ -144,7 +144,7 @@ func (c *Client) transfer(ctx context.Context, method, path string, body []byte,
 	began, pause := time.Now(), firstPause
 	var refusal error
 	for try := 1; ; try++ {
-		host, at := c.first.next()
+		host, at := c.first.current()
 		answer, err := c.send(ctx, method, host, path, body)
 		if err == nil {
 			return answer, nil
@@ -170,11 +170,11 @@ func (c *Client) transfer(ctx context.Context, method, path string, body []byte,
 
 // send makes one attempt of a transfer.
 func (c *Client) send(ctx context.Context, method, host, path string, body []byte) (io.ReadCloser, error) {
-	r, err := c.ask(ctx, method, host, path, bytes.NewReader(body), 0) // the transport limits the wait for the header
+	r, err := c.do(ctx, method, host, path, bytes.NewReader(body), 0) // the transport limits the wait for the header
 	if err != nil {
 		return nil, err
 	}
-	r.patience = c.config.Timeout
+	r.idleTimeout = c.config.Timeout
 	if r.status == http.StatusOK && r.header.Get("Content-Type") == "application/octet-stream" {
 		return r, nil
 	}

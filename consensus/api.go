@@ -16,7 +16,7 @@ type (
 	GroupSpec = core.GroupSpec
 	Change    = core.Change
 	Entry     = core.Entry
-	Image     = core.Image
+	Image     = core.SnapshotMeta
 
 	Status       = core.Status
 	MemberStatus = core.MemberStatus
@@ -25,7 +25,7 @@ type (
 	FeedState    = core.FeedState
 
 	Stored  = core.Stored
-	Remains = core.Remains
+	Remains = core.RecoveryState
 
 	Leadership = core.Leadership
 	Failover   = core.Failover
@@ -48,9 +48,9 @@ const (
 	ModeSync        = core.ModeSync
 
 	FeedNone    = core.FeedNone
-	FeedShut    = core.FeedShut
-	FeedClosing = core.FeedClosing
-	FeedOpen    = core.FeedOpen
+	FeedShut    = core.ArbitratorIdle
+	FeedClosing = core.ArbitratorReleasing
+	FeedOpen    = core.ArbitratorEngaged
 
 	CauseUnknown  = core.CauseUnknown
 	CauseSilent   = core.CauseSilent
@@ -148,7 +148,7 @@ type Snapshotter interface {
 	// Receive starts receiving a snapshot, or resumes after a broken connection or a crash. It
 	// deletes any other partly received snapshot, and any finished one. It may run concurrently
 	// with Apply.
-	Receive(snapshot SnapshotID, image Image) (Copy, error)
+	Receive(snapshot SnapshotID, image Image) (IncomingSnapshot, error)
 	// Install replaces the whole state with the finished snapshot at index. It is never called
 	// concurrently with Apply, and only after the WAL durably records index as its start and
 	// checkpoint. A state machine that is reopened must do the same by itself: it installs the
@@ -169,23 +169,23 @@ type Snapshot interface {
 	// chunk. A chunk is at most about 64 KiB, and next is never empty. A nil position selects the
 	// first chunk. The same position always yields the same chunk. At the end, Read returns io.EOF.
 	Read(after []byte) (piece, next []byte, err error)
-	// Digest returns a digest of all chunks, which Copy.Finish verifies. It may have to read the
+	// Digest returns a digest of all chunks, which IncomingSnapshot.Finish verifies. It may have to read the
 	// whole snapshot.
 	Digest(ctx context.Context) ([]byte, error)
 	Close() error
 }
 
-// A RoomHolder is a Snapshot that can pin disk space that its state machine has since freed. If it
+// A SpacePinner is a Snapshot that can pin disk space that its state machine has since freed. If it
 // does so while disk space is low, it is closed, and the receiver restarts with a smaller snapshot.
-type RoomHolder interface {
-	// HoldsRoom reports whether the snapshot pins such space. It may be called concurrently with
+type SpacePinner interface {
+	// PinsSpace reports whether the snapshot pins such space. It may be called concurrently with
 	// the other methods.
-	HoldsRoom() bool
+	PinsSpace() bool
 }
 
-// A Copy is a snapshot that is being received. Its methods are called by one goroutine at a time.
+// An IncomingSnapshot is a snapshot that is being received. Its methods are called by one goroutine at a time.
 // It must be closed.
-type Copy interface {
+type IncomingSnapshot interface {
 	// After returns the position to resume from; all earlier chunks have been received. It is nil
 	// at the start, and the last position returned by Snapshot.Read once all chunks have arrived.
 	After() []byte

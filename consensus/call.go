@@ -106,7 +106,7 @@ func (h *Host) Propose(ctx context.Context, g id.Group, data []byte) (any, error
 	select {
 	case o := <-out:
 		if o.err == nil {
-			h.pace.wrote(time.Since(begun))
+			h.pace.observeWrite(time.Since(begun))
 		}
 		return o.result, o.err
 	case <-ctx.Done():
@@ -223,24 +223,24 @@ func (h *Host) led() int {
 	return n
 }
 
-// RollCall runs a health check to find the voters that this host can currently rely on (R48). It
+// CheckHealth runs a health check to find the voters that this host can currently rely on (R48). It
 // takes at most core.RollCallWithin.
-func (h *Host) RollCall(ctx context.Context) (core.Roll, error) {
+func (h *Host) CheckHealth(ctx context.Context) (core.HealthReport, error) {
 	ticket, out := h.replies.begin(nil)
 	defer h.replies.take(ticket)
-	if !h.inbox.put(core.RollCall{Ticket: ticket}) {
-		return core.Roll{}, core.ErrStopped
+	if !h.inbox.put(core.HealthCheck{Ticket: ticket}) {
+		return core.HealthReport{}, core.ErrStopped
 	}
 	select {
 	case o := <-out:
-		roll, _ := o.result.(core.Roll)
+		roll, _ := o.result.(core.HealthReport)
 		return roll, o.err
 	case <-ctx.Done():
-		return core.Roll{}, context.Cause(ctx)
+		return core.HealthReport{}, context.Cause(ctx)
 	}
 }
 
-func (r *replies) rollCalled(e core.RollCalled) {
+func (r *replies) rollCalled(e core.HealthChecked) {
 	if c, ok := r.take(e.Ticket); ok {
 		c.out <- outcome{result: e.Roll}
 	}

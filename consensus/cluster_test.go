@@ -76,10 +76,10 @@ func (l *lockedLog) Term(g id.Group, i id.Index) (id.Term, error) {
 	return l.mem.Term(g, i)
 }
 
-func (l *lockedLog) Spare(g id.Group, keepBytes uint64) id.Index {
+func (l *lockedLog) CompactableIndex(g id.Group, keepBytes uint64) id.Index {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.mem.Spare(g, keepBytes)
+	return l.mem.CompactableIndex(g, keepBytes)
 }
 
 func (l *lockedLog) Pinned(g id.Group, after id.Index) uint64 {

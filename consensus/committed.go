@@ -12,8 +12,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
-// ErrCut means that the requested entries precede the start of this replica's log.
-var ErrCut = errors.New("the entries were removed from the WAL")
+// ErrLogCompacted means that the requested entries precede the start of this replica's log.
+var ErrLogCompacted = errors.New("the entries were removed from the WAL")
 
 // A Retainer is a StateMachine that pins the log beyond its checkpoint, so that the entries can be
 // read with Committed.
@@ -66,7 +66,7 @@ func (h *Host) Committed(ctx context.Context, g id.Group, after id.Index, bytes 
 	entries, err := core.ReadEntries(h.wal, g, after, last, uint64(bytes))
 	switch {
 	case errors.Is(err, wal.ErrCompacted):
-		return nil, ErrCut
+		return nil, ErrLogCompacted
 	case errors.Is(err, wal.ErrNoGroup), h.replica(g) != r: // the log may belong to a later replica
 		return nil, ErrNoGroup
 	case err != nil:

@@ -45,8 +45,8 @@ func wantLogAfter(t *testing.T, want id.Index, hosts ...*testHost) {
 		if got := h.log.Groups()[0].Start.Index; got != want {
 			t.Fatalf("the log of %c begins after %d, want %d", h.uuid[0], got, want)
 		}
-		if _, err := h.Committed(t.Context(), 2, want-1, 1); !errors.Is(err, ErrCut) {
-			t.Fatalf("entry %d: got %v, want %v", want, err, ErrCut)
+		if _, err := h.Committed(t.Context(), 2, want-1, 1); !errors.Is(err, ErrLogCompacted) {
+			t.Fatalf("entry %d: got %v, want %v", want, err, ErrLogCompacted)
 		}
 	}
 }
@@ -122,14 +122,14 @@ func TestEntriesAreReadFromTheMemberThatHasThem(t *testing.T) {
 		if got, err := master.CommittedAnywhere(t.Context(), 2, 3, 2); values(got) != "4:x 5:x " {
 			t.Errorf("got %q, %v", values(got), err)
 		}
-		if _, err := master.CommittedAnywhere(t.Context(), 2, 2, 2); !errors.Is(err, ErrCut) {
+		if _, err := master.CommittedAnywhere(t.Context(), 2, 2, 2); !errors.Is(err, ErrLogCompacted) {
 			t.Errorf("what nobody has: %v", err)
 		}
-		if _, err := other.lend(t.Context(), id.UUID{'z'}, appendUvarints(nil, 2, 3, 1)); !errors.Is(err, core.ErrNotMember) {
+		if _, err := other.serveReadLog(t.Context(), id.UUID{'z'}, appendUvarints(nil, 2, 3, 1)); !errors.Is(err, core.ErrNotMember) {
 			t.Errorf("a stranger: %v", err)
 		}
 		cl.kill(other)
-		if _, err := master.CommittedAnywhere(t.Context(), 2, 3, 2); !errors.Is(err, ErrCut) {
+		if _, err := master.CommittedAnywhere(t.Context(), 2, 3, 2); !errors.Is(err, ErrLogCompacted) {
 			t.Errorf("without that member: %v", err)
 		}
 	})
@@ -140,10 +140,10 @@ func FuzzLent(f *testing.F) {
 	f.Add([]byte{})
 	f.Add([]byte{2, 1, 'x', 3, 0})
 	f.Fuzz(func(t *testing.T, answer []byte) {
-		if _, err := new(Host).lend(t.Context(), id.UUID{1}, answer); err == nil {
+		if _, err := new(Host).serveReadLog(t.Context(), id.UUID{1}, answer); err == nil {
 			t.Error("a stranger is answered")
 		}
-		if got, err := parseLent(answer, 7); err == nil && got[len(got)-1].Index != id.Index(7+len(got)) {
+		if got, err := parseLogResponse(answer, 7); err == nil && got[len(got)-1].Index != id.Index(7+len(got)) {
 			t.Errorf("got %q", values(got))
 		}
 	})

@@ -393,8 +393,8 @@ func TestCopyBodiesGolden(t *testing.T) {
 		{"open", openCopy{group: 2, above: 70}.encode()},
 		{"opened", openedCopy{snapshot: SnapshotID{1, 2}, image: Image{Index: 900, Term: 2, Record: exampleRecord(t)}, bytes: 1000}.encode()},
 		{"at", atCopy{group: 2, snapshot: SnapshotID{7}, after: []byte("key")}.encode()},
-		{"pieces", pieces{list: []piece{{[]byte("abc"), []byte("k")}, {nil, []byte("l")}}}.encode()},
-		{"last pieces", pieces{list: []piece{{[]byte("abc"), []byte("k")}}, end: true}.encode()},
+		{"pieces", chunkList{list: []chunk{{[]byte("abc"), []byte("k")}, {nil, []byte("l")}}}.encode()},
+		{"last pieces", chunkList{list: []chunk{{[]byte("abc"), []byte("k")}}, end: true}.encode()},
 	} {
 		fmt.Fprintf(&got, "%s %x\n", body.name, body.bytes)
 	}
@@ -407,7 +407,7 @@ func FuzzCopyBodies(f *testing.F) {
 	f.Add(openCopy{group: 2, above: 70}.encode())
 	f.Add(openedCopy{snapshot: SnapshotID{1}, image: Image{Index: 9, Term: 2, Record: exampleRecord(f)}, bytes: 100}.encode())
 	f.Add(atCopy{group: 2, snapshot: SnapshotID{7}, after: []byte("k")}.encode())
-	f.Add(pieces{list: []piece{{[]byte("abc"), []byte("k")}}, end: true}.encode())
+	f.Add(chunkList{list: []chunk{{[]byte("abc"), []byte("k")}}, end: true}.encode())
 	f.Add([]byte{})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if o, err := decodeOpenCopy(b); err == nil {
@@ -426,8 +426,8 @@ func FuzzCopyBodies(f *testing.F) {
 				t.Errorf("%+v became %+v, %v", a, again, err)
 			}
 		}
-		if p, err := decodePieces(b); err == nil {
-			again, err := decodePieces(p.encode())
+		if p, err := decodeChunks(b); err == nil {
+			again, err := decodeChunks(p.encode())
 			if err != nil || len(again.list) != len(p.list) || again.end != p.end {
 				t.Errorf("%d pieces became %d, %v", len(p.list), len(again.list), err)
 			}

@@ -22,8 +22,8 @@ const (
 	// digestBytesPerSecond is the assumed read rate of the slowest disk. It determines the
 	// timeout for a digest.
 	digestBytesPerSecond = 5_000_000
-	// tellEvery is the interval between progress logs of a snapshot transfer.
-	tellEvery = 10 * time.Second
+	// progressLogInterval is the interval between progress logs of a snapshot transfer.
+	progressLogInterval = 10 * time.Second
 )
 
 // fetchers is the number of snapshots that can be received at once, including one for the mnode.
@@ -94,7 +94,7 @@ func (h *Host) copyFrom(ctx context.Context, f core.Fetch) (Image, error) {
 		return Image{}, fmt.Errorf("open snapshot on host %s: %w", f.From.Short(), err)
 	}
 	h.inbox.put(core.Opened{Group: f.Group, Attempt: f.Attempt, Index: o.image.Index})
-	var c Copy
+	var c IncomingSnapshot
 	err = r.guarded(func(sm Snapshotter) (err error) {
 		c, err = sm.Receive(o.snapshot, o.image)
 		return err
@@ -118,9 +118,9 @@ func (r *replica) hasCopy(f core.Fetch) (image Image, ok bool) {
 	return image, err == nil && ok && image.Index > f.Above && image.Index >= f.Begins
 }
 
-// giveUp cancels the group's running Fetch. It cannot cancel the wrong one, because the machine
+// cancelFetch cancels the group's running Fetch. It cannot cancel the wrong one, because the machine
 // starts no new Fetch until the previous one has reported its result.
-func (h *Host) giveUp(e core.GiveUp) {
+func (h *Host) cancelFetch(e core.AbortFetch) {
 	if r := h.replica(e.Group); r != nil {
 		r.mu.Lock()
 		defer r.mu.Unlock()
@@ -131,7 +131,7 @@ func (h *Host) giveUp(e core.GiveUp) {
 }
 
 // receive downloads the remaining chunks into c and finishes it.
-func (h *Host) receive(ctx context.Context, f core.Fetch, o openedCopy, c Copy) error {
+func (h *Host) receive(ctx context.Context, f core.Fetch, o openedCopy, c IncomingSnapshot) error {
 	at := atCopy{group: f.Group, snapshot: o.snapshot, after: c.After()}
 	log := h.log.With("group", f.Group, "peer", f.From.Short(), "index", o.image.Index)
 	log.Info("snapshot download started", "bytes", o.bytes, "resumed", at.after != nil)
@@ -143,7 +143,7 @@ func (h *Host) receive(ctx context.Context, f core.Fetch, o openedCopy, c Copy) 
 		if err != nil {
 			return err
 		}
-		got, err := decodePieces(answer)
+		got, err := decodeChunks(answer)
 		if err != nil {
 			return fmt.Errorf("read snapshot: %w", err)
 		}
@@ -155,7 +155,7 @@ func (h *Host) receive(ctx context.Context, f core.Fetch, o openedCopy, c Copy) 
 			at.after = x.next
 		}
 		end = got.end
-		if time.Since(told) >= tellEvery {
+		if time.Since(told) >= progressLogInterval {
 			told = time.Now()
 			log.Info("snapshot download in progress", "done", p.done.Load(), "bytes", o.bytes)
 		}
@@ -173,7 +173,7 @@ func (h *Host) receive(ctx context.Context, f core.Fetch, o openedCopy, c Copy) 
 
 // finish verifies c and makes it durable. That can be slow, so finish periodically reads past the
 // last chunk as a keep-alive. Otherwise the source would release the log after its snapshot.
-func (h *Host) finish(ctx context.Context, f core.Fetch, at atCopy, c Copy, digest []byte) error {
+func (h *Host) finish(ctx context.Context, f core.Fetch, at atCopy, c IncomingSnapshot, digest []byte) error {
 	stop := loop.Go(ctx, func(asking context.Context) {
 		for range loop.Every(asking, readIdle/3) {
 			// If the call fails, the source may compact its log, and the transfer is repeated.
@@ -266,14 +266,14 @@ const (
 
 // CommittedAnywhere is like Committed, but asks the other members for entries that the local log
 // lacks. A replica that was created from a snapshot has no entries from before it. It returns
-// ErrCut if no reachable member has the entries.
+// ErrLogCompacted if no reachable member has the entries.
 func (h *Host) CommittedAnywhere(ctx context.Context, g id.Group, after id.Index, bytes int) ([]Entry, error) {
 	entries, err := h.Committed(ctx, g, after, bytes)
-	if !errors.Is(err, ErrCut) {
+	if !errors.Is(err, ErrLogCompacted) {
 		return entries, err
 	}
 	for _, member := range h.otherMembers(g) {
-		if entries, err = h.borrow(ctx, member, g, after, bytes); err == nil {
+		if entries, err = h.readRemoteLog(ctx, member, g, after, bytes); err == nil {
 			return entries, nil
 		}
 		if ctx.Err() != nil {
@@ -281,7 +281,7 @@ func (h *Host) CommittedAnywhere(ctx context.Context, g id.Group, after id.Index
 		}
 		h.log.Debug("fetching entries from a member failed", "group", g, "index", after+1, "peer", member, "err", err)
 	}
-	return nil, ErrCut
+	return nil, ErrLogCompacted
 }
 
 // otherMembers returns the directories of the group's other data replicas.
@@ -295,19 +295,19 @@ func (h *Host) otherMembers(g id.Group) (list []id.UUID) {
 	return list
 }
 
-// borrow reads committed entries from another member.
-func (h *Host) borrow(ctx context.Context, from id.UUID, g id.Group, after id.Index, bytes int) ([]Entry, error) {
+// readRemoteLog reads committed entries from another member.
+func (h *Host) readRemoteLog(ctx context.Context, from id.UUID, g id.Group, after id.Index, bytes int) ([]Entry, error) {
 	ctx, cancel := context.WithTimeout(ctx, borrowWithin)
 	defer cancel()
 	answer, err := h.net.Call(ctx, from, callReadLog, appendUvarints(nil, uint64(g), uint64(after), uint64(bytes)))
 	if err != nil {
 		return nil, err
 	}
-	return parseLent(answer, after)
+	return parseLogResponse(answer, after)
 }
 
-// lend serves callReadLog.
-func (h *Host) lend(ctx context.Context, to id.UUID, request []byte) (answer []byte, _ error) {
+// serveReadLog serves callReadLog.
+func (h *Host) serveReadLog(ctx context.Context, to id.UUID, request []byte) (answer []byte, _ error) {
 	r := unpack.From(request)
 	g, after, bytes := id.Group(r.UpTo(math.MaxUint32)), id.Index(r.UpTo(math.MaxInt64)), min(r.Uvarint(), borrowBytes)
 	if err := r.End(); err != nil {
@@ -323,8 +323,8 @@ func (h *Host) lend(ctx context.Context, to id.UUID, request []byte) (answer []b
 	return answer, err
 }
 
-// parseLent decodes a response to callReadLog, which must contain at least one entry.
-func parseLent(answer []byte, after id.Index) (entries []Entry, _ error) {
+// parseLogResponse decodes a response to callReadLog, which must contain at least one entry.
+func parseLogResponse(answer []byte, after id.Index) (entries []Entry, _ error) {
 	r := unpack.From(answer)
 	for r.Err() == nil && (len(entries) == 0 || len(r.Rest()) > 0) {
 		after++

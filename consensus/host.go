@@ -56,7 +56,7 @@ type Host struct {
 	workers []*worker
 	toFetch chan core.Fetch // from the loop to the fetchers; never closed
 	copies  progresses
-	pace    pace        // rate limit for outgoing snapshots
+	pace    rateLimiter // rate limit for outgoing snapshots
 	tight   atomic.Bool // disk space is low
 	changed loop.Signal // see Changed
 
@@ -142,7 +142,7 @@ func (h *Host) Run(ctx context.Context) error {
 		workers.Go(func() error { h.fetches(work); return nil })
 	}
 	workers.Go(func() error { h.checkpoints(work); return nil })
-	workers.Go(func() error { h.sweep(work); return nil })
+	workers.Go(func() error { h.closeIdleSnapshots(work); return nil })
 	h.loop(ctx)
 	stop()
 	for _, w := range h.workers {
@@ -200,8 +200,8 @@ func (h *Host) step(events []core.Event, after []chan struct{}, ticked bool) {
 			h.workerOf(e.Group).add(e)
 		case core.Fetch:
 			h.startFetch(e)
-		case core.GiveUp:
-			h.giveUp(e)
+		case core.AbortFetch:
+			h.cancelFetch(e)
 		case core.Dismiss:
 			h.dismiss(e)
 		case core.Halt:
@@ -214,7 +214,7 @@ func (h *Host) step(events []core.Event, after []chan struct{}, ticked bool) {
 			h.replies.refused(e)
 		case core.Enrolled:
 			h.replies.done(e.Ticket)
-		case core.RollCalled:
+		case core.HealthChecked:
 			h.replies.rollCalled(e)
 		case core.ReadReady:
 			h.readReady(e)
@@ -266,7 +266,7 @@ func (h *Host) report(r core.Report) {
 	if r.Group != 0 {
 		args = append([]any{"group", r.Group}, args...)
 	}
-	log(r.What, args...)
+	log(r.Message, args...)
 }
 
 // publish makes the machine's status available to other goroutines.

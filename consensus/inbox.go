@@ -25,7 +25,7 @@ type inbox struct {
 		waiting   int // number of queued proposals
 		closed    bool
 	}
-	room *sync.Cond // frames < maxFrames, or closed
+	notFull *sync.Cond // frames < maxFrames, or closed
 }
 
 const (
@@ -36,7 +36,7 @@ const (
 func (b *inbox) init() {
 	b.ready = loop.NewBell()
 	b.mu.proposals = map[id.Group]int{}
-	b.room = sync.NewCond(&b.mu.Mutex)
+	b.notFull = sync.NewCond(&b.mu.Mutex)
 }
 
 // put adds an event without blocking. It returns false if the inbox is closed.
@@ -63,7 +63,7 @@ func (b *inbox) putWaiting(e core.Event) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for b.mu.frames >= maxFrames && !b.mu.closed {
-		b.room.Wait()
+		b.notFull.Wait()
 	}
 	if b.mu.closed {
 		return
@@ -105,7 +105,7 @@ func (b *inbox) take() ([]core.Event, []chan struct{}) {
 	b.mu.events, b.mu.after = nil, nil
 	b.mu.frames, b.mu.waiting = 0, 0
 	clear(b.mu.proposals)
-	b.room.Broadcast()
+	b.notFull.Broadcast()
 	for i, e := range events {
 		if p, ok := e.(*core.Propose); ok {
 			events[i] = *p
@@ -119,5 +119,5 @@ func (b *inbox) close() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.mu.closed = true
-	b.room.Broadcast()
+	b.notFull.Broadcast()
 }

@@ -12,40 +12,40 @@ import (
 )
 
 const (
-	// paceLeast is the minimum transfer rate in bytes per second, however slow writes are. It
+	// minSnapshotRate is the minimum transfer rate in bytes per second, however slow writes are. It
 	// ensures that every transfer ends: a terabyte takes at most six days.
-	paceLeast = 2e6
-	// paceWindow is the interval at which the rate is adjusted. Most writes take far less.
-	paceWindow = 500 * time.Millisecond
-	// paceSlower multiplies the rate after a window in which writes were too slow.
-	paceSlower = 0.7
-	// paceCalmAfter is the time after the last chunk until writes count towards the baseline
+	minSnapshotRate = 2e6
+	// rateWindow is the interval at which the rate is adjusted. Most writes take far less.
+	rateWindow = 500 * time.Millisecond
+	// rateDecrease multiplies the rate after a window in which writes were too slow.
+	rateDecrease = 0.7
+	// baselineDelay is the time after the last chunk until writes count towards the baseline
 	// latency again. Until then, the transferred data may still be being written to disk.
-	paceCalmAfter = 10 * time.Second
-	// paceCredit is the unused time that a receiver may make up for. It covers the round trip
+	baselineDelay = 10 * time.Second
+	// rateCredit is the unused time that a receiver may make up for. It covers the round trip
 	// between two requests.
-	paceCredit = 20 * time.Millisecond
-	// paceMemory is the number of windows in the baseline. The last 20 s are the best predictor of
+	rateCredit = 20 * time.Millisecond
+	// baselineWindows is the number of windows in the baseline. The last 20 s are the best predictor of
 	// the cluster's load.
-	paceMemory = 40
+	baselineWindows = 40
 )
 
-// gait sets how much a snapshot transfer may slow down writes.
-type gait struct {
+// rateProfile sets how much a snapshot transfer may slow down writes.
+type rateProfile struct {
 	begin, faster float64 // initial rate and increase per good window, as fractions of the maximum
 	tolerance     float64 // accepted write latency, as a multiple of the baseline
 }
 
 var (
-	// brisk is for under-replicated data. It goes from the minimum to the maximum rate in about
+	// urgentProfile is for under-replicated data. It goes from the minimum to the maximum rate in about
 	// ten seconds.
-	brisk = gait{begin: 0.25, faster: 0.05, tolerance: 1.5}
-	// gentle is for a move, during which no data is at risk. It must keep p99 latency within 1.5
+	urgentProfile = rateProfile{begin: 0.25, faster: 0.05, tolerance: 1.5}
+	// backgroundProfile is for a move, during which no data is at risk. It must keep p99 latency within 1.5
 	// times the baseline, and p99 rises sooner than the measure that pace uses (docs/benchmarks).
-	gentle = gait{faster: 0.02, tolerance: 1.25}
+	backgroundProfile = rateProfile{faster: 0.02, tolerance: 1.25}
 )
 
-// pace is an adaptive rate limiter for outgoing snapshots. It spreads chunks evenly over time,
+// rateLimiter is an adaptive rate limiter for outgoing snapshots. It spreads chunks evenly over time,
 // and lowers the rate while write latency exceeds the baseline measured without a transfer. It
 // ignores the cause: a transfer uses the network, two disks and two CPUs, and any of them can
 // delay a write.
@@ -56,41 +56,41 @@ var (
 //
 // Between the minimum and the maximum, the rate increases additively and decreases
 // multiplicatively (AIMD), so it keeps returning to a rate that the writes tolerate.
-type pace struct {
+type rateLimiter struct {
 	bytesPerSecond uint64 // maximum rate
 
 	mu struct {
 		sync.Mutex
-		next    time.Time // when the next byte may be sent
-		rate    float64   // bytes per second; zero if no transfer has started
-		gait    gait      // of the most urgent transfer
-		hurried time.Time // time of the last brisk request
-		sent    time.Time // when the last byte was sent
+		next    time.Time   // when the next byte may be sent
+		rate    float64     // bytes per second; zero if no transfer has started
+		gait    rateProfile // of the most urgent transfer
+		hurried time.Time   // time of the last brisk request
+		sent    time.Time   // when the last byte was sent
 		window  struct {
 			since        time.Time
 			sum, squares float64 // of the write durations, in seconds
 		}
 		calm struct {
-			waits   [paceMemory]float64 // ring of baseline latencies, in seconds
-			windows int                 // total number of windows recorded
+			waits   [baselineWindows]float64 // ring of baseline latencies, in seconds
+			windows int                      // total number of windows recorded
 		}
 	}
 }
 
 // take reserves n bytes and returns the delay until they may be sent. Zero or less means now.
-func (p *pace) take(n int, g gait) time.Duration {
+func (p *rateLimiter) take(n int, g rateProfile) time.Duration {
 	now := time.Now()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.turnLocked(now)
-	if g == brisk {
+	p.adjustLocked(now)
+	if g == urgentProfile {
 		p.mu.hurried = now
 	}
-	if g == brisk || now.Sub(p.mu.hurried) >= paceCalmAfter {
+	if g == urgentProfile || now.Sub(p.mu.hurried) >= baselineDelay {
 		p.mu.gait = g
 	}
 	at := p.mu.next
-	if least := now.Add(-paceCredit); at.Before(least) {
+	if least := now.Add(-rateCredit); at.Before(least) {
 		at = least
 	}
 	if p.mu.rate == 0 {
@@ -101,47 +101,47 @@ func (p *pace) take(n int, g gait) time.Duration {
 	return at.Sub(now)
 }
 
-// gaitOf returns the gait for a snapshot of a group that this host leads. It is gentle if the
+// profileFor returns the gait for a snapshot of a group that this host leads. It is gentle if the
 // group has at least two data voters and all of them are in sync.
-func gaitOf(s Status) gait {
+func profileFor(s Status) rateProfile {
 	voters := 0
 	for _, m := range s.Members {
 		if m.Witness || m.Learner {
 			continue
 		}
 		if voters++; m.Role != RoleMaster && m.Role != RoleSlave {
-			return brisk
+			return urgentProfile
 		}
 	}
 	if voters < 2 {
-		return brisk
+		return urgentProfile
 	}
-	return gentle
+	return backgroundProfile
 }
 
-// Pace blocks until bytes may be read by a background task that must not slow down writes. It
+// Throttle blocks until bytes may be read by a background task that must not slow down writes. It
 // shares its rate limit with the snapshots that this host sends.
-func (h *Host) Pace(ctx context.Context, bytes int) error {
-	return loop.Pause(ctx, h.pace.take(bytes, brisk))
+func (h *Host) Throttle(ctx context.Context, bytes int) error {
+	return loop.Pause(ctx, h.pace.take(bytes, urgentProfile))
 }
 
-// wrote records the latency of a write that this host led, from proposal to apply.
-func (p *pace) wrote(took time.Duration) {
+// observeWrite records the latency of a write that this host led, from proposal to apply.
+func (p *rateLimiter) observeWrite(took time.Duration) {
 	now := time.Now()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.turnLocked(now)
+	p.adjustLocked(now)
 	p.mu.window.sum += took.Seconds()
 	p.mu.window.squares += took.Seconds() * took.Seconds()
 }
 
-// turnLocked adjusts the rate or the baseline and starts a new window, if the current one is over.
-func (p *pace) turnLocked(now time.Time) {
+// adjustLocked adjusts the rate or the baseline and starts a new window, if the current one is over.
+func (p *rateLimiter) adjustLocked(now time.Time) {
 	w, calm := &p.mu.window, &p.mu.calm
 	if w.since.IsZero() {
 		w.since = now
 	}
-	if now.Sub(w.since) < paceWindow {
+	if now.Sub(w.since) < rateWindow {
 		return
 	}
 	var wait float64
@@ -150,36 +150,36 @@ func (p *pace) turnLocked(now time.Time) {
 	}
 	w.since, w.sum, w.squares = now, 0, 0
 	switch {
-	case now.Sub(p.mu.sent) >= paceCalmAfter:
+	case now.Sub(p.mu.sent) >= baselineDelay:
 		p.mu.rate = 0
 		if wait > 0 {
-			calm.waits[calm.windows%paceMemory] = wait
+			calm.waits[calm.windows%baselineWindows] = wait
 			calm.windows++
 		}
 	case p.mu.rate == 0: // take sets the rate when the next transfer starts
 	case wait == 0: // no writes to yield to
-		p.mu.rate = min(p.mu.rate+brisk.faster*p.most(), p.most())
+		p.mu.rate = min(p.mu.rate+urgentProfile.faster*p.most(), p.most())
 	case calm.windows == 0: // no baseline yet
-		p.mu.rate = p.begin(brisk)
-	case wait > p.mu.gait.tolerance*p.calmLocked():
-		p.mu.rate = max(p.mu.rate*paceSlower, p.least())
+		p.mu.rate = p.begin(urgentProfile)
+	case wait > p.mu.gait.tolerance*p.baselineLocked():
+		p.mu.rate = max(p.mu.rate*rateDecrease, p.least())
 	default:
 		p.mu.rate = min(p.mu.rate+p.mu.gait.faster*p.most(), p.most())
 	}
 }
 
-// calmLocked returns the baseline latency. It uses the median, so that a single stall in the
+// baselineLocked returns the baseline latency. It uses the median, so that a single stall in the
 // baseline does not mask the effect of a transfer.
-func (p *pace) calmLocked() float64 {
+func (p *rateLimiter) baselineLocked() float64 {
 	waits := p.mu.calm.waits // sort a copy
-	n := min(p.mu.calm.windows, paceMemory)
+	n := min(p.mu.calm.windows, baselineWindows)
 	slices.Sort(waits[:n])
 	return waits[n/2]
 }
 
-func (p *pace) most() float64        { return float64(p.bytesPerSecond) }
-func (p *pace) least() float64       { return min(paceLeast, p.most()) }
-func (p *pace) begin(g gait) float64 { return max(g.begin*p.most(), p.least()) }
+func (p *rateLimiter) most() float64               { return float64(p.bytesPerSecond) }
+func (p *rateLimiter) least() float64              { return min(minSnapshotRate, p.most()) }
+func (p *rateLimiter) begin(g rateProfile) float64 { return max(g.begin*p.most(), p.least()) }
 
 // progresses tracks the snapshot transfers that this host receives or serves.
 type progresses struct {

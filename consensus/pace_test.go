@@ -14,10 +14,10 @@ import (
 
 func TestPace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := pace{bytesPerSecond: 1000}
+		p := rateLimiter{bytesPerSecond: 1000}
 		begun := time.Now()
 		for range 5 {
-			if err := loop.Pause(t.Context(), p.take(500, brisk)); err != nil {
+			if err := loop.Pause(t.Context(), p.take(500, urgentProfile)); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -27,14 +27,14 @@ func TestPace(t *testing.T) {
 		time.Sleep(time.Minute) // what was not sent then is not made up for
 		begun = time.Now()
 		for range 3 {
-			_ = loop.Pause(t.Context(), p.take(500, brisk)) // t's context does not end here
+			_ = loop.Pause(t.Context(), p.take(500, urgentProfile)) // t's context does not end here
 		}
 		if took := time.Since(begun); took != time.Second {
 			t.Errorf("the third 500 bytes went after %s, want 1s", took)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
-		if err := loop.Pause(ctx, p.take(1, brisk)); !errors.Is(err, context.DeadlineExceeded) {
+		if err := loop.Pause(ctx, p.take(1, urgentProfile)); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("got %v, want the end of the context", err)
 		}
 	})
@@ -48,22 +48,22 @@ func TestPaceOfADistantReader(t *testing.T) {
 		away time.Duration
 		want float64 // bytes per second
 	}{
-		{0, brisk.begin * pacedMost},
-		{10 * time.Millisecond, brisk.begin * pacedMost},
+		{0, urgentProfile.begin * pacedMost},
+		{10 * time.Millisecond, urgentProfile.begin * pacedMost},
 		{time.Second, answerBytes},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			p := &paced{t: t, pace: pace{bytesPerSecond: pacedMost}}
+			p := &paced{t: t, rateLimiter: rateLimiter{bytesPerSecond: pacedMost}}
 			sent, begun := 0, time.Now()
 			for time.Since(begun) < time.Minute {
 				wait := time.Duration(0)
 				for answer := 0; answer < answerBytes && wait <= 0; answer += n {
-					sent, wait = sent+n, p.take(n, brisk)
+					sent, wait = sent+n, p.take(n, urgentProfile)
 				}
 				if err := loop.Pause(t.Context(), wait); err != nil {
 					t.Fatal(err)
 				}
-				p.wrote(time.Millisecond) // without a calm time the pace stays what it is
+				p.observeWrite(time.Millisecond) // without a calm time the pace stays what it is
 				time.Sleep(test.away)
 			}
 			p.want(test.away.String()+" away", float64(sent)/time.Since(begun).Seconds(), test.want)
@@ -74,8 +74,8 @@ func TestPaceOfADistantReader(t *testing.T) {
 // paced drives a pace through times in which writes take this or that.
 type paced struct {
 	t    *testing.T
-	asks gait
-	pace
+	asks rateProfile
+	rateLimiter
 }
 
 const pacedMost = 30_000_000
@@ -83,7 +83,7 @@ const pacedMost = 30_000_000
 // writes makes 100 writes a second for so long, each of which takes as long.
 func (p *paced) writes(length, took time.Duration) {
 	for end := time.Now().Add(length); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
-		p.wrote(took)
+		p.observeWrite(took)
 	}
 }
 
@@ -96,7 +96,7 @@ func (p *paced) copies(length time.Duration, write func(rate float64) time.Durat
 	begun := time.Now()
 	var wrote time.Time
 	for time.Since(begun) < length {
-		if err := loop.Pause(p.t.Context(), p.take(n, cmp.Or(p.asks, brisk))); err != nil {
+		if err := loop.Pause(p.t.Context(), p.take(n, cmp.Or(p.asks, urgentProfile))); err != nil {
 			p.t.Fatal(err)
 		}
 		if time.Since(begun) > half {
@@ -107,7 +107,7 @@ func (p *paced) copies(length time.Duration, write func(rate float64) time.Durat
 				if wrote.IsZero() {
 					wrote = time.Now()
 				}
-				p.wrote(took)
+				p.observeWrite(took)
 			}
 		}
 	}
@@ -129,15 +129,15 @@ func (p *paced) want(what string, got, want float64) {
 // took before it, and slower while they take longer. It never stops.
 func TestPaceGivesWay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &paced{t: t, pace: pace{bytesPerSecond: pacedMost}}
+		p := &paced{t: t, rateLimiter: rateLimiter{bytesPerSecond: pacedMost}}
 		p.writes(30*time.Second, 2*time.Millisecond)
 		p.want("writes as before", p.copies(time.Minute, always(2*time.Millisecond)), pacedMost)
 		p.want("writes take a little longer", p.copies(time.Minute, always(2500*time.Microsecond)), pacedMost)
-		p.want("writes take twice as long", p.copies(time.Minute, always(4*time.Millisecond)), paceLeast)
-		p.want("for long", p.copies(10*time.Minute, always(4*time.Millisecond)), paceLeast)
+		p.want("writes take twice as long", p.copies(time.Minute, always(4*time.Millisecond)), minSnapshotRate)
+		p.want("for long", p.copies(10*time.Minute, always(4*time.Millisecond)), minSnapshotRate)
 		p.want("ten times as many", p.copies(time.Minute, func(float64) time.Duration {
 			for range 9 {
-				p.wrote(2 * time.Millisecond)
+				p.observeWrite(2 * time.Millisecond)
 			}
 			return 2 * time.Millisecond
 		}), pacedMost)
@@ -149,7 +149,7 @@ func TestPaceGivesWay(t *testing.T) {
 // TestPaceFindsWhatFits: beyond a pace the copy is what slows writes down.
 func TestPaceFindsWhatFits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &paced{t: t, pace: pace{bytesPerSecond: pacedMost}}
+		p := &paced{t: t, rateLimiter: rateLimiter{bytesPerSecond: pacedMost}}
 		p.writes(30*time.Second, 2*time.Millisecond)
 		const fits = 12e6
 		got := p.copies(5*time.Minute, func(rate float64) time.Duration {
@@ -168,7 +168,7 @@ func TestPaceFindsWhatFits(t *testing.T) {
 // it is to those who wait.
 func TestPaceFeelsStalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &paced{t: t, pace: pace{bytesPerSecond: pacedMost}}
+		p := &paced{t: t, rateLimiter: rateLimiter{bytesPerSecond: pacedMost}}
 		p.writes(30*time.Second, 2*time.Millisecond)
 		writes := 0
 		got := p.copies(time.Minute, func(float64) time.Duration {
@@ -186,11 +186,11 @@ func TestPaceFeelsStalls(t *testing.T) {
 // TestPaceForgetsAStall: one long stall before a copy does not make it deaf.
 func TestPaceForgetsAStall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &paced{t: t, pace: pace{bytesPerSecond: pacedMost}}
+		p := &paced{t: t, rateLimiter: rateLimiter{bytesPerSecond: pacedMost}}
 		p.writes(15*time.Second, 2*time.Millisecond)
-		p.wrote(time.Second)
+		p.observeWrite(time.Second)
 		p.writes(5*time.Second, 2*time.Millisecond)
-		p.want("writes take twice as long", p.copies(time.Minute, always(4*time.Millisecond)), paceLeast)
+		p.want("writes take twice as long", p.copies(time.Minute, always(4*time.Millisecond)), minSnapshotRate)
 	})
 }
 
@@ -198,9 +198,9 @@ func TestPaceForgetsAStall(t *testing.T) {
 // know what they take.
 func TestPaceWithoutACalmTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &paced{t: t, pace: pace{bytesPerSecond: pacedMost}}
-		p.want("first writes", p.copies(time.Minute, always(50*time.Millisecond)), brisk.begin*pacedMost)
-		time.Sleep(paceCalmAfter)
+		p := &paced{t: t, rateLimiter: rateLimiter{bytesPerSecond: pacedMost}}
+		p.want("first writes", p.copies(time.Minute, always(50*time.Millisecond)), urgentProfile.begin*pacedMost)
+		time.Sleep(baselineDelay)
 		p.writes(30*time.Second, 50*time.Millisecond)
 		p.want("the next copy", p.copies(time.Minute, always(50*time.Millisecond)), pacedMost)
 	})
@@ -208,17 +208,17 @@ func TestPaceWithoutACalmTime(t *testing.T) {
 
 func TestMovesGiveWaySooner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &paced{t: t, asks: gentle, pace: pace{bytesPerSecond: pacedMost}}
+		p := &paced{t: t, asks: backgroundProfile, rateLimiter: rateLimiter{bytesPerSecond: pacedMost}}
 		p.writes(30*time.Second, 2*time.Millisecond)
-		p.take(1, gentle)
-		p.want("at first", p.mu.rate, paceLeast)
+		p.take(1, backgroundProfile)
+		p.want("at first", p.mu.rate, minSnapshotRate)
 		p.want("writes as before", p.copies(time.Minute, always(2*time.Millisecond)), pacedMost)
-		p.want("writes take 1.4 times as long", p.copies(time.Minute, always(2800*time.Microsecond)), paceLeast)
+		p.want("writes take 1.4 times as long", p.copies(time.Minute, always(2800*time.Microsecond)), minSnapshotRate)
 		p.want("beside a copy that is needed", p.copies(time.Minute, func(float64) time.Duration {
-			p.take(1, brisk)
+			p.take(1, urgentProfile)
 			return 2800 * time.Microsecond
 		}), pacedMost)
-		p.want("after that", p.copies(time.Minute, always(2800*time.Microsecond)), paceLeast)
+		p.want("after that", p.copies(time.Minute, always(2800*time.Microsecond)), minSnapshotRate)
 	})
 }
 
@@ -226,13 +226,13 @@ func TestOnlyAWholeGroupIsCopiedGently(t *testing.T) {
 	master, learner, witness := MemberStatus{Role: RoleMaster}, MemberStatus{Member: Member{Learner: true}}, MemberStatus{Member: Member{Witness: true}}
 	for name, c := range map[string]struct {
 		members []MemberStatus
-		want    gait
+		want    rateProfile
 	}{
-		"a move":                  {[]MemberStatus{master, {Role: RoleSlave}, witness, learner}, gentle},
-		"a dead host is replaced": {[]MemberStatus{master, {Role: RoleOffline}, witness, learner}, brisk},
-		"a second replica":        {[]MemberStatus{master, witness, learner}, brisk},
+		"a move":                  {[]MemberStatus{master, {Role: RoleSlave}, witness, learner}, backgroundProfile},
+		"a dead host is replaced": {[]MemberStatus{master, {Role: RoleOffline}, witness, learner}, urgentProfile},
+		"a second replica":        {[]MemberStatus{master, witness, learner}, urgentProfile},
 	} {
-		if got := gaitOf(Status{Members: c.members}); got != c.want {
+		if got := profileFor(Status{Members: c.members}); got != c.want {
 			t.Errorf("%s: got %+v, want %+v", name, got, c.want)
 		}
 	}

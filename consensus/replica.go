@@ -28,9 +28,9 @@ type replica struct {
 		applied   id.Index
 		proposals map[id.Index]proposal
 		readers   []reader
-		copies    map[id.UUID]*reading    // open snapshots, by receiving host
-		stopFetch context.CancelCauseFunc // cancels the running Fetch; may be nil
-		ended     bool                    // closed, or Apply failed; nothing more is applied
+		copies    map[id.UUID]*outgoingSnapshot // open snapshots, by receiving host
+		stopFetch context.CancelCauseFunc       // cancels the running Fetch; may be nil
+		ended     bool                          // closed, or Apply failed; nothing more is applied
 	}
 	checkpointed id.Index // entries up to here need no further checkpoint; owned by Host.checkpoints
 	retained     id.Index // last value reported to the machine; owned by the worker
@@ -55,7 +55,7 @@ type reader struct {
 
 func newReplica(g id.Group, sm StateMachine) *replica {
 	r := &replica{group: g, sm: sm, attached: sm.Applied(), retained: retainedBy(sm)}
-	r.mu.proposals, r.mu.copies = map[id.Index]proposal{}, map[id.UUID]*reading{}
+	r.mu.proposals, r.mu.copies = map[id.Index]proposal{}, map[id.UUID]*outgoingSnapshot{}
 	return r
 }
 

@@ -33,18 +33,18 @@ const (
 	answerBytes = 256 << 10
 )
 
-// reading is a local snapshot that another host is fetching. It stays open after the last chunk,
+// outgoingSnapshot is a local snapshot that another host is fetching. It stays open after the last chunk,
 // because the receiver can lose the data until its WAL refers to the snapshot.
 //
 // It ends when the receiver is replicating from the log again, opens another snapshot, or makes no
 // progress for readIdle. Without that limit, a receiver that lacks disk space or finds every
 // snapshot damaged would pin the log until this host's disk is full.
-type reading struct {
+type outgoingSnapshot struct {
 	openedCopy
 	replica  *replica
 	by       id.UUID
 	progress *progress
-	holder   RoomHolder // snap, if it implements RoomHolder
+	holder   SpacePinner // snap, if it implements SpacePinner
 
 	// turn is a cancellable lock for snap. It holds a token while snap is unused.
 	turn chan struct{}
@@ -64,7 +64,7 @@ type reading struct {
 
 // use calls f with exclusive access to the snapshot. The context of f is cancelled when the
 // transfer ends.
-func (s *reading) use(ctx context.Context, f func(context.Context, Snapshot) error) error {
+func (s *outgoingSnapshot) use(ctx context.Context, f func(context.Context, Snapshot) error) error {
 	select {
 	case <-s.turn:
 	case <-ctx.Done():
@@ -83,9 +83,9 @@ func (s *reading) use(ctx context.Context, f func(context.Context, Snapshot) err
 	return f(ctx, s.snap)
 }
 
-// helped records that the receiver made progress, unless it has started over. The caller must
+// markProgress records that the receiver made progress, unless it has started over. The caller must
 // hold turn.
-func (s *reading) helped() {
+func (s *outgoingSnapshot) markProgress() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.again {
@@ -94,7 +94,7 @@ func (s *reading) helped() {
 }
 
 // end fails current and future reads with why. It does not wait for a running read.
-func (s *reading) end(why error) {
+func (s *outgoingSnapshot) end(why error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.ended = cmp.Or(s.mu.ended, why)
@@ -106,7 +106,7 @@ func (s *reading) end(why error) {
 // failed ends the transfer after a read error, unless the process ran out of file descriptors, and
 // returns err. The snapshot would keep using a damaged file while the replica repairs it, so only
 // a new snapshot can succeed.
-func (s *reading) failed(err error) error {
+func (s *outgoingSnapshot) failed(err error) error {
 	if !errors.Is(err, syscall.EMFILE) && !errors.Is(err, syscall.ENFILE) {
 		s.end(err)
 	}
@@ -114,8 +114,8 @@ func (s *reading) failed(err error) error {
 }
 
 // close ends the transfer and closes the snapshot.
-func (s *reading) close() error {
-	s.end(core.ErrNoCopy)
+func (s *outgoingSnapshot) close() error {
+	s.end(core.ErrNoSnapshot)
 	<-s.turn
 	defer func() { s.turn <- struct{}{} }()
 	if s.snap == nil {
@@ -128,7 +128,7 @@ func (s *reading) close() error {
 }
 
 // state reports whether the transfer has ended, and the time since its last progress.
-func (s *reading) state() (ended bool, idle time.Duration) {
+func (s *outgoingSnapshot) state() (ended bool, idle time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.mu.ended != nil, time.Since(s.mu.used)
@@ -138,7 +138,7 @@ func (s *reading) state() (ended bool, idle time.Duration) {
 // host. The owner of the network must register them.
 func (h *Host) Methods() map[string]peer.Handler {
 	return map[string]peer.Handler{
-		callOpenCopy: h.serveOpen, callReadCopy: h.serveRead, callDigestCopy: h.serveDigest, callReadLog: h.lend,
+		callOpenCopy: h.serveOpen, callReadCopy: h.serveRead, callDigestCopy: h.serveDigest, callReadLog: h.serveReadLog,
 	}
 }
 
@@ -158,7 +158,7 @@ func (h *Host) serveOpen(ctx context.Context, from id.UUID, req []byte) ([]byte,
 		}
 	}
 	ticket, out := h.replies.begin(r)
-	if !h.inbox.put(core.AskCopy{Group: o.group, For: from, Above: o.above, Ticket: ticket}) {
+	if !h.inbox.put(core.RequestSnapshot{Group: o.group, For: from, Above: o.above, Ticket: ticket}) {
 		h.replies.take(ticket)
 		return nil, core.ErrStopped
 	}
@@ -167,7 +167,7 @@ func (h *Host) serveOpen(ctx context.Context, from id.UUID, req []byte) ([]byte,
 		if a.err != nil {
 			return nil, a.err
 		}
-		return a.result.(*reading).encode(), nil
+		return a.result.(*outgoingSnapshot).encode(), nil
 	case <-ctx.Done(): // a retry finds the open snapshot
 		h.replies.take(ticket)
 		return nil, context.Cause(ctx)
@@ -187,7 +187,7 @@ func (w *worker) capture(c core.Capture) {
 	}
 }
 
-func (w *worker) open(c core.Capture) (*reading, error) {
+func (w *worker) open(c core.Capture) (*outgoingSnapshot, error) {
 	r := w.host.replica(c.Group)
 	if r == nil {
 		return nil, core.ErrNoGroup
@@ -202,9 +202,9 @@ func (w *worker) open(c core.Capture) (*reading, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open a snapshot of group %d: %w", c.Group, err)
 	}
-	s := &reading{replica: r, by: c.For, snap: snap, turn: make(chan struct{}, 1)}
+	s := &outgoingSnapshot{replica: r, by: c.For, snap: snap, turn: make(chan struct{}, 1)}
 	s.image, s.bytes = c.Image, snap.Bytes()
-	s.holder, _ = snap.(RoomHolder)
+	s.holder, _ = snap.(SpacePinner)
 	rand.Read(s.snapshot[:]) // never fails (crypto/rand, Go 1.24)
 	s.mu.used = time.Now()
 	s.progress = w.host.copies.begin(c.Group, c.For, s.bytes)
@@ -223,7 +223,7 @@ func (w *worker) open(c core.Capture) (*reading, error) {
 }
 
 // readingOf decodes a request and returns the open snapshot that it refers to.
-func (h *Host) readingOf(from id.UUID, req []byte) (*reading, atCopy, error) {
+func (h *Host) readingOf(from id.UUID, req []byte) (*outgoingSnapshot, atCopy, error) {
 	a, err := decodeAtCopy(req)
 	if err != nil {
 		return nil, a, fmt.Errorf("read snapshot: %w", err)
@@ -234,7 +234,7 @@ func (h *Host) readingOf(from id.UUID, req []byte) (*reading, atCopy, error) {
 	}
 	s := r.reading(from)
 	if s == nil || s.snapshot != a.snapshot {
-		return nil, a, core.ErrNoCopy
+		return nil, a, core.ErrNoSnapshot
 	}
 	return s, a, nil
 }
@@ -246,7 +246,7 @@ func (h *Host) serveRead(ctx context.Context, from id.UUID, req []byte) ([]byte,
 	if err != nil {
 		return nil, err
 	}
-	var p pieces
+	var p chunkList
 	status, _ := h.Status(a.group)
 	err = s.use(ctx, func(ctx context.Context, snap Snapshot) error {
 		s.again = s.again || len(a.after) == 0 && s.after != nil
@@ -254,7 +254,7 @@ func (h *Host) serveRead(ctx context.Context, from id.UUID, req []byte) ([]byte,
 		for n := 0; n < answerBytes && wait <= 0; {
 			further := bytes.Equal(a.after, s.after) // false if the receiver rereads chunks that it lost
 			if further {
-				s.helped()
+				s.markProgress()
 			}
 			data, next, err := snap.Read(a.after)
 			if errors.Is(err, io.EOF) {
@@ -267,10 +267,10 @@ func (h *Host) serveRead(ctx context.Context, from id.UUID, req []byte) ([]byte,
 			if further {
 				s.after = next
 			}
-			p.list = append(p.list, piece{data: data, next: next})
+			p.list = append(p.list, chunk{data: data, next: next})
 			n, a.after = n+len(data), next
 			s.progress.add(len(data))
-			wait = h.pace.take(len(data), gaitOf(status))
+			wait = h.pace.take(len(data), profileFor(status))
 		}
 		return loop.Pause(ctx, wait)
 	})
@@ -287,7 +287,7 @@ func (h *Host) serveDigest(ctx context.Context, from id.UUID, req []byte) (diges
 	}
 	err = s.use(ctx, func(ctx context.Context, snap Snapshot) error {
 		digest, err = snap.Digest(ctx)
-		s.helped()
+		s.markProgress()
 		return err
 	})
 	return digest, refusal(err)
@@ -310,11 +310,11 @@ func (h *Host) dismiss(e core.Dismiss) {
 		return
 	}
 	log.Info("snapshot upload finished")
-	s.end(core.ErrNoCopy)
+	s.end(core.ErrNoSnapshot)
 }
 
-// sweep periodically closes snapshots that are no longer in use, until ctx ends.
-func (h *Host) sweep(ctx context.Context) {
+// closeIdleSnapshots periodically closes snapshots that are no longer in use, until ctx ends.
+func (h *Host) closeIdleSnapshots(ctx context.Context) {
 	for range loop.Every(ctx, sweepEvery) {
 		for _, r := range h.all() {
 			for _, s := range r.readings() {
@@ -325,9 +325,9 @@ func (h *Host) sweep(ctx context.Context) {
 }
 
 // sweepOne closes s if it has ended, is idle, or pins disk space while space is low.
-func (h *Host) sweepOne(s *reading) {
+func (h *Host) sweepOne(s *outgoingSnapshot) {
 	ended, idle := s.state()
-	if !ended && h.tight.Load() && s.holder != nil && s.holder.HoldsRoom() {
+	if !ended && h.tight.Load() && s.holder != nil && s.holder.PinsSpace() {
 		h.log.Warn("snapshot upload aborted to reclaim the disk space of deleted rows", "group", s.replica.group, "peer", s.by.Short(), "index", s.image.Index)
 		ended = true
 	}
@@ -348,7 +348,7 @@ func (h *Host) sweepOne(s *reading) {
 
 // addReading registers s and returns the receiver's previous snapshot, if any. If the replica has
 // ended, it does nothing and ok is false.
-func (r *replica) addReading(s *reading) (before *reading, ok bool) {
+func (r *replica) addReading(s *outgoingSnapshot) (before *outgoingSnapshot, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.mu.ended {
@@ -360,7 +360,7 @@ func (r *replica) addReading(s *reading) (before *reading, ok bool) {
 }
 
 // removeReading unregisters s. It returns false if s is no longer the registered snapshot.
-func (r *replica) removeReading(s *reading) bool {
+func (r *replica) removeReading(s *outgoingSnapshot) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.mu.copies[s.by] != s {
@@ -371,13 +371,13 @@ func (r *replica) removeReading(s *reading) bool {
 }
 
 // reading returns the snapshot that directory u is fetching, or nil.
-func (r *replica) reading(u id.UUID) *reading {
+func (r *replica) reading(u id.UUID) *outgoingSnapshot {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.mu.copies[u]
 }
 
-func (r *replica) readings() []*reading {
+func (r *replica) readings() []*outgoingSnapshot {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.Collect(maps.Values(r.mu.copies))
@@ -430,14 +430,14 @@ type atCopy struct {
 	after    []byte // nil means the beginning
 }
 
-// pieces is the response to copy.read: the chunks that follow a position.
-type pieces struct {
-	list []piece
+// chunkList is the response to copy.read: the chunks that follow a position.
+type chunkList struct {
+	list []chunk
 	end  bool // the snapshot has no further chunks
 }
 
-// piece is one chunk of a snapshot and the position after it.
-type piece struct{ data, next []byte }
+// chunk is one chunk of a snapshot and the position after it.
+type chunk struct{ data, next []byte }
 
 func (o openCopy) encode() []byte {
 	return binary.AppendUvarint(binary.AppendUvarint(nil, uint64(o.group)), uint64(o.above))
@@ -480,7 +480,7 @@ func decodeAtCopy(b []byte) (atCopy, error) {
 	return a, d.Err()
 }
 
-func (p pieces) encode() []byte {
+func (p chunkList) encode() []byte {
 	size := 1
 	for _, x := range p.list {
 		size += len(x.data) + len(x.next) + 2*binary.MaxVarintLen32
@@ -497,13 +497,13 @@ func (p pieces) encode() []byte {
 	return b
 }
 
-// decodePieces decodes and validates a response. Every position in the result is non-empty, and
+// decodeChunks decodes and validates a response. Every position in the result is non-empty, and
 // so is usable in the next request.
-func decodePieces(b []byte) (pieces, error) {
+func decodeChunks(b []byte) (chunkList, error) {
 	d := unpack.From(b)
-	p := pieces{end: d.Flags(1) != 0}
+	p := chunkList{end: d.Flags(1) != 0}
 	for len(d.Rest()) > 0 {
-		x := piece{data: d.Bytes(d.Uvarint()), next: d.Bytes(d.Uvarint())}
+		x := chunk{data: d.Bytes(d.Uvarint()), next: d.Bytes(d.Uvarint())}
 		if len(x.next) == 0 {
 			d.Fail(errors.New("snapshot chunk has no next position"))
 		}

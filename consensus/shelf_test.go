@@ -128,7 +128,7 @@ func (m *listMachine) Finished() (Image, bool) {
 }
 
 // Receive implements Snapshotter.
-func (m *listMachine) Receive(snapshot SnapshotID, image Image) (Copy, error) {
+func (m *listMachine) Receive(snapshot SnapshotID, image Image) (IncomingSnapshot, error) {
 	s := m.shelf
 	if err := s.before("receive"); err != nil {
 		return nil, err

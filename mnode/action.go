@@ -18,8 +18,8 @@ type Action interface{ key() string }
 
 // The actions. Each is idempotent. Plan observes its effect in the View or in the Facts.
 type (
-	// Decide proposes a command.
-	Decide struct{ Command Command }
+	// Propose proposes a command.
+	Propose struct{ Command Command }
 
 	// Enroll asks the arbitrator to create a witness record, or to retire it permanently.
 	Enroll struct {
@@ -41,24 +41,24 @@ type (
 		To     id.Replica
 	}
 
-	// Shift is a Transfer for load balancing. The master records it to avoid retrying, because a
+	// BalanceLeader is a Transfer for load balancing. The master records it to avoid retrying, because a
 	// failed attempt briefly stalls the group's writes.
-	Shift struct {
+	BalanceLeader struct {
 		Transfer
 		Term id.Term // the term of the current leader
 	}
 
-	// Spread asks the leader of a vgroup to apply a definition.
-	Spread struct {
+	// ApplyDefinition asks the leader of a vgroup to apply a definition.
+	ApplyDefinition struct {
 		Group id.Group
 		Order Order
 	}
 
-	// Ask queries the UUID of the arbitrator at an end point.
-	Ask struct{ EndPoint string }
+	// ProbeArbitrator queries the UUID of the arbitrator at an end point.
+	ProbeArbitrator struct{ EndPoint string }
 )
 
-func (a Decide) key() string {
+func (a Propose) key() string {
 	return fmt.Sprintf("note %s %+v", strings.TrimPrefix(fmt.Sprintf("%T", a.Command), "mnode."), a.Command)
 }
 
@@ -76,11 +76,11 @@ func (a Transfer) key() string {
 	return fmt.Sprintf("transfer leadership of group %d to replica %d", a.Group, a.To)
 }
 
-func (a Spread) key() string {
+func (a ApplyDefinition) key() string {
 	return fmt.Sprintf("definition %d in vgroup %d", a.Order.Number, a.Group)
 }
 
-func (a Ask) key() string { return "contact arbitrator at " + a.EndPoint }
+func (a ProbeArbitrator) key() string { return "contact arbitrator at " + a.EndPoint }
 
 // outcome is the result of one action.
 type outcome struct {
@@ -123,7 +123,7 @@ func (s *Master) start(ctx context.Context, now time.Time, key string, act func(
 // act executes one action. If it succeeds, the master loop calls after, unless that is nil.
 func (s *Master) act(ctx context.Context, a Action) (after func(), err error) {
 	switch a := a.(type) {
-	case Decide:
+	case Propose:
 		result, err := s.propose(ctx, Request{}, a.Command)
 		if err == nil {
 			err = result.Error()
@@ -142,7 +142,7 @@ func (s *Master) act(ctx context.Context, a Action) (after func(), err error) {
 			a.Retire, err = true, nil // the witness is already retired: record that instead
 		}
 		if full := errors.Is(err, consensus.ErrWitnessFull); full || err == nil {
-			s.updateFacts(func(f *Facts) { f.NoRoom[a.Enrolment] = full })
+			s.updateFacts(func(f *Facts) { f.ArbitratorFull[a.Enrolment] = full })
 		}
 		return func() { s.enrolled(a) }, err
 	case Change:
@@ -151,13 +151,13 @@ func (s *Master) act(ctx context.Context, a Action) (after func(), err error) {
 	case Transfer:
 		s.updateFacts(func(f *Facts) { f.Transferred[a.Group] = time.Now() })
 		return nil, s.executor.Transfer(ctx, a.Leader, a.Group, a.To)
-	case Shift:
+	case BalanceLeader:
 		s.updateFacts(func(f *Facts) { f.Balance.shift(time.Now(), a) })
 		return s.act(ctx, a.Transfer)
-	case Spread:
+	case ApplyDefinition:
 		refusal, err := s.executor.Define(ctx, a.Group, a.Order)
 		return func() { s.defined(Step{a.Order.Number, a.Group}, refusal) }, err
-	case Ask:
+	case ProbeArbitrator:
 		u, err := s.executor.AskArbitrator(ctx, a.EndPoint)
 		return func() { s.asked(a.EndPoint, u) }, err
 	}

@@ -18,9 +18,9 @@ const (
 	grantsAtOnce = 256
 )
 
-// A Withdrawal is the tombstone of a user or of one grant. It applies to accounts of that name that
+// A GrantTombstone is the tombstone of a user or of one grant. It applies to accounts of that name that
 // were created at or before At. An account created later is a different user.
-type Withdrawal struct {
+type GrantTombstone struct {
 	User  string // empty: all users; replaces the oldest tombstones when the list is full
 	Grant Grant  `json:",omitzero"` // zero: the whole account
 	At    time.Time
@@ -28,11 +28,11 @@ type Withdrawal struct {
 
 // withdraw records a tombstone for grant g of u, or for u itself if g is zero.
 func (v *View) withdraw(u User, g Grant, now time.Time) {
-	list := slices.DeleteFunc(v.Withdrawals, func(w Withdrawal) bool { return w.User == u.Name && (w.Grant == g || g == Grant{}) })
+	list := slices.DeleteFunc(v.Withdrawals, func(w GrantTombstone) bool { return w.User == u.Name && (w.Grant == g || g == Grant{}) })
 	if len(list) >= maxWithdrawals {
-		list = slices.Replace(list, 0, 2, Withdrawal{At: later(list[0].At, list[1].At)})
+		list = slices.Replace(list, 0, 2, GrantTombstone{At: later(list[0].At, list[1].At)})
 	}
-	list = append(list, Withdrawal{u.Name, g, later(now, u.Created)}) // u.Created may come from another cluster's clock
+	list = append(list, GrantTombstone{u.Name, g, later(now, u.Created)}) // u.Created may come from another cluster's clock
 	v.Withdrawals = list
 }
 
@@ -57,9 +57,9 @@ func (v *View) Offered(pipe string) (users []User) {
 	return users
 }
 
-// Lacks returns a user offered by another cluster, reduced to the grants that this cluster should
+// MissingUser returns a user offered by another cluster, reduced to the grants that this cluster should
 // import. It returns false if there is nothing to import.
-func (v *View) Lacks(offered User) (User, bool) {
+func (v *View) MissingUser(offered User) (User, bool) {
 	var withdrawn []Grant
 	for _, w := range v.Withdrawals {
 		if (w.User == "" || w.User == offered.Name) && !offered.Created.After(w.At) {
@@ -94,17 +94,17 @@ func (u User) lacking(g Grant) Grant {
 // LostReplicate reports whether an account once had REPLICATE on a database, by name.
 // The grant ends when the database is dropped.
 func (v *View) LostReplicate(user, database string) bool {
-	return slices.ContainsFunc(v.Withdrawals, func(w Withdrawal) bool {
+	return slices.ContainsFunc(v.Withdrawals, func(w GrantTombstone) bool {
 		return w.User == user && w.Grant.Database == database && w.Grant.Replicate
 	})
 }
 
-// AdoptUser imports the parts of a user that View.Lacks returns. A new account keeps its original
+// AdoptUser imports the parts of a user that View.MissingUser returns. A new account keeps its original
 // creation time.
 type AdoptUser struct{ User User }
 
 func (c AdoptUser) apply(v *View, _ time.Time) Result {
-	u, lacks := v.Lacks(c.User)
+	u, lacks := v.MissingUser(c.User)
 	if !lacks {
 		return Result{}
 	}

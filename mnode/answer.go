@@ -14,8 +14,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/level"
 )
 
-// An Answer is the master's response to a Report.
-type Answer struct {
+// A ReportResponse is the master's response to a Report.
+type ReportResponse struct {
 	Master  id.UUID
 	View    []byte    // encoded View, if newer than the host's
 	Unready           // why the host does not count as ready
@@ -27,10 +27,10 @@ type Answer struct {
 	Tasks      []Task   // the first maxTasks unfinished tasks
 	// Told lists the alarms for which notifications were sent, so that the next master does not
 	// send them again. The master's host fills it in. It is nil if the master is an older version.
-	Told []alarm.Told `json:",omitzero"`
+	Told []alarm.Notified `json:",omitzero"`
 }
 
-// maxTasks bounds Answer.Tasks, which is sent to every host in response to every report.
+// maxTasks bounds ReportResponse.Tasks, which is sent to every host in response to every report.
 const maxTasks = 100
 
 // Relayed is another host's report, forwarded by the master, with its age.
@@ -42,9 +42,9 @@ type Relayed struct {
 
 // Report records a host's report and returns the response. It fails if this host is not the master,
 // if the sender is not a member, or if the sender's binary is too old.
-func (s *Master) Report(r Report) (Answer, error) {
+func (s *Master) Report(r Report) (ReportResponse, error) {
 	if err := s.leading(); err != nil {
-		return Answer{}, err
+		return ReportResponse{}, err
 	}
 	now, v := time.Now(), s.mnode.View()
 	d, ok := v.DnodeOf(r.UUID)
@@ -52,16 +52,16 @@ func (s *Master) Report(r Report) (Answer, error) {
 		if next, waits := v.DnodeAt(r.EndPoint); waits && next.UUID.IsZero() && !next.Restoring && d.Dropped {
 			s.updateFacts(func(f *Facts) { f.RefusedJoins[next.ID] = now })
 		}
-		return Answer{}, fail(CodeRefused, "dnode %d with directory %s is not a member: it was %s", r.Dnode, r.UUID.Short(), v.whyNoMember(r))
+		return ReportResponse{}, fail(CodeRefused, "dnode %d with directory %s is not a member: it was %s", r.Dnode, r.UUID.Short(), v.whyNoMember(r))
 	}
 	if refusal := s.tooOld(d.EndPoint, r.Level); refusal != nil {
-		return Answer{}, refusal
+		return ReportResponse{}, refusal
 	}
-	h := Heard{Report: r, At: now, Unready: s.mismatch(v, r)}
-	if s.hear(d, h) {
+	h := ReceivedReport{Report: r, At: now, Unready: s.mismatch(v, r)}
+	if s.storeReport(d, h) {
 		s.log.Warn("host settings check result changed", "host", d.ID, "reason", h.Reason)
 	}
-	answer := Answer{Master: s.cfg.Self, Unready: h.Unready, AnswersAgo: -1, Remarks: s.Remarks(), Tasks: s.Tasks()}
+	answer := ReportResponse{Master: s.cfg.Self, Unready: h.Unready, AnswersAgo: -1, Remarks: s.Remarks(), Tasks: s.Tasks()}
 	answer.Tasks = slices.Clone(answer.Tasks[:min(len(answer.Tasks), maxTasks)])
 	for i := range answer.Tasks {
 		answer.Tasks[i].For = now.Sub(answer.Tasks[i].Since)
@@ -69,7 +69,7 @@ func (s *Master) Report(r Report) (Answer, error) {
 	if r.Seen < v.Index {
 		b, err := EncodeView(v)
 		if err != nil {
-			return Answer{}, err
+			return ReportResponse{}, err
 		}
 		answer.View = b
 	}
@@ -86,15 +86,15 @@ func (s *Master) Report(r Report) (Answer, error) {
 	return answer, nil
 }
 
-// hear stores a report and wakes the master loop if the report contains a relevant change. It
+// storeReport stores a report and wakes the master loop if the report contains a relevant change. It
 // reports whether the host's Unready reason has changed.
-func (s *Master) hear(d Dnode, h Heard) (refit bool) {
+func (s *Master) storeReport(d Dnode, h ReceivedReport) (refit bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	was, known := s.mu.facts.Hosts[d.ID]
 	s.mu.facts.Hosts[d.ID] = h
-	if !known || was.Hearsay || !sameGroups(was.Report, h.Report) || !h.Report.History.Empty() {
-		s.heard.Notify()
+	if !known || was.Relayed || !sameGroups(was.Report, h.Report) || !h.Report.History.Empty() {
+		s.reported.Notify()
 	}
 	return was.Reason != h.Reason
 }
@@ -147,9 +147,9 @@ func (v *View) whyNoMember(r Report) string {
 	return d.whyDropped(r.EndPoint)
 }
 
-// Remember seeds the facts with the reports and tasks last received from the master. If this host
+// SeedReports seeds the facts with the reports and tasks last received from the master. If this host
 // takes over, it then neither shows all hosts as offline for a second nor loses task start times.
-func (s *Master) Remember(told []Relayed, tasks []Task, at time.Time) {
+func (s *Master) SeedReports(told []Relayed, tasks []Task, at time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.began = make(map[string]time.Time, len(tasks))
@@ -157,10 +157,10 @@ func (s *Master) Remember(told []Relayed, tasks []Task, at time.Time) {
 		s.mu.began[t.key()] = t.Since
 	}
 	for _, t := range told {
-		if was, ok := s.mu.facts.Hosts[t.Report.Dnode]; ok && !was.Hearsay && was.At.After(at) {
+		if was, ok := s.mu.facts.Hosts[t.Report.Dnode]; ok && !was.Relayed && was.At.After(at) {
 			continue
 		}
-		s.mu.facts.Hosts[t.Report.Dnode] = Heard{Report: t.Report, At: at.Add(-t.Ago), Hearsay: true, Unready: t.Unready}
+		s.mu.facts.Hosts[t.Report.Dnode] = ReceivedReport{Report: t.Report, At: at.Add(-t.Ago), Relayed: true, Unready: t.Unready}
 	}
 }
 
@@ -217,7 +217,7 @@ func (v *View) GoneText(d Dnode, by id.UUID) string {
 	if other, ok := find(v.Live(), func(x Dnode) bool { return x.ID != d.ID && !x.UUID.IsZero() }); ok {
 		helper = other.EndPoint
 	}
-	return GoneText(d.ID, v.Cluster.ID, Introduction(d.EndPoint, by), helper)
+	return GoneText(d.ID, v.Cluster.ID, ProofClause(d.EndPoint, by), helper)
 }
 
 // GoneText is like View.GoneText, for callers that have no View. proof is the result of

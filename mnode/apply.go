@@ -16,17 +16,17 @@ import (
 )
 
 const (
-	// keptAnswers is the number of results cached to deduplicate retried requests. Metadata
+	// maxRecentResults is the number of results cached to deduplicate retried requests. Metadata
 	// changes about once a second at most and a gateway retries for 20 s, so this is far more
 	// than R46 requires.
-	keptAnswers  = 256
-	maxEndPoint  = 255 + 6
-	maxUser      = 23
-	maxDnodes    = 4096
-	maxDatabases = 4096
-	maxGroups    = 65536
-	maxUsers     = 4096
-	firstVgroup  = id.Group(2)
+	maxRecentResults = 256
+	maxEndPoint      = 255 + 6
+	maxUser          = 23
+	maxDnodes        = 4096
+	maxDatabases     = 4096
+	maxGroups        = 65536
+	maxUsers         = 4096
+	firstVgroup      = id.Group(2)
 )
 
 // apply applies the command to v, which must be unpublished. A retried request returns its cached
@@ -42,13 +42,13 @@ func (e Envelope) apply(v *View, index id.Index, term id.Term) Result {
 	}
 	var result Result
 	if _, first := e.Command.(BootstrapCluster); v.Cluster.ID == 0 && !first {
-		result = refuse(CodeConflict, "the cluster is not bootstrapped yet")
+		result = reject(CodeConflict, "the cluster is not bootstrapped yet")
 	} else {
 		result = e.Command.apply(v, e.At)
 	}
 	if e.Request != (Request{}) && !errors.Is(result.Error(), errStale) {
 		v.Recent = append(v.Recent, Recent{Request: e.Request, Result: result})
-		if over := len(v.Recent) - keptAnswers; over > 0 {
+		if over := len(v.Recent) - maxRecentResults; over > 0 {
 			v.Recent = slices.Delete(v.Recent, 0, over)
 		}
 	}
@@ -60,7 +60,7 @@ func (v *View) answered(request Request) bool {
 	return slices.ContainsFunc(v.Recent, func(r Recent) bool { return r.Request == request })
 }
 
-func refuse(code uint16, format string, args ...any) Result {
+func reject(code uint16, format string, args ...any) Result {
 	return Result{Err: fail(code, format, args...)}
 }
 
@@ -68,7 +68,7 @@ func refuseWith(err error) Result {
 	if e, ok := err.(*Error); ok { //nolint:errorlint // made two lines above by fail, never wrapped
 		return Result{Err: e}
 	}
-	return refuse(CodeParameter, "%v", err)
+	return reject(CodeParameter, "%v", err)
 }
 
 func (c BootstrapCluster) apply(v *View, now time.Time) Result {
@@ -76,7 +76,7 @@ func (c BootstrapCluster) apply(v *View, now time.Time) Result {
 		if v.Cluster.ID == c.Cluster { // retried after a crash
 			return Result{Number: uint64(c.Cluster)}
 		}
-		return refuse(CodeConflict, "already bootstrapped as cluster %d", v.Cluster.ID)
+		return reject(CodeConflict, "already bootstrapped as cluster %d", v.Cluster.ID)
 	}
 	v.Level = c.Level
 	v.Cluster = Cluster{ID: c.Cluster, Name: c.Name, Secret: c.Secret, Created: now}

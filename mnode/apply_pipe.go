@@ -159,7 +159,7 @@ func (c PipeChange) setPassword(p *Pipe, cluster Cluster) error {
 
 // set applies all fields of c to p except the password.
 func (c PipeChange) set(p *Pipe) {
-	p.All, p.Databases = p.All || c.All, united(p.Databases, c.Databases)
+	p.All, p.Databases = p.All || c.All, union(p.Databases, c.Databases)
 	if c.Forwarding != nil {
 		p.OwnOnly = !*c.Forwarding
 	}
@@ -185,8 +185,8 @@ func (c PipeChange) set(p *Pipe) {
 	}
 }
 
-// united returns the sorted union of a and b.
-func united(a, b []string) []string {
+// union returns the sorted union of a and b.
+func union(a, b []string) []string {
 	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(a, b))))
 }
 
@@ -202,9 +202,9 @@ func (c CreatePipe) apply(v *View, now time.Time) Result {
 	case taken && c.Lenient:
 		return Result{}
 	case taken:
-		return refuse(CodeParameter, "Pipe already exists: %s. Use ALTER PIPE to change it", c.Name)
+		return reject(CodeParameter, "Pipe already exists: %s. Use ALTER PIPE to change it", c.Name)
 	case len(v.Pipes) >= maxPipes:
-		return refuse(CodeParameter, "too many pipes: a cluster can have at most %d outgoing pipes. One pipe can replicate many databases, and a sink can forward rows through its own pipes", maxPipes)
+		return reject(CodeParameter, "too many pipes: a cluster can have at most %d outgoing pipes. One pipe can replicate many databases, and a sink can forward rows through its own pipes", maxPipes)
 	case err != nil:
 		return refuseWith(err)
 	}
@@ -226,7 +226,7 @@ func (c AlterPipe) apply(v *View, _ time.Time) Result {
 	c.Change.set(&p)
 	moved := !slices.Equal(p.Sink.URLs, before.URLs) || p.Sink.User != before.User || p.Sink.CA != before.CA
 	if moved && c.Change.Password == "" && len(c.Change.Encrypted) == 0 {
-		return refuse(CodeParameter, "Invalid parameters: pipe %s needs its password again when the hosts, user or CA of its sink change. "+
+		return reject(CodeParameter, "Invalid parameters: pipe %s needs its password again when the hosts, user or CA of its sink change. "+
 			"Add 'sink.password', or run tnode replica start with --sink-user", c.Name)
 	}
 	return v.changePipe(c.Name, func(stored *Pipe) { *stored = p })
@@ -243,7 +243,7 @@ func (c SwitchPipe) apply(v *View, _ time.Time) Result {
 	}
 	for _, name := range c.Databases {
 		if _, exists := v.Database(name); !p.Takes(name) || !exists && !slices.Contains(p.Databases, name) {
-			return refuse(CodeNoDatabase, "Database not exist: pipe %s has no database %s. SHOW REPLICATION STREAMS lists its databases", p.Name, name)
+			return reject(CodeNoDatabase, "Database not exist: pipe %s has no database %s. SHOW REPLICATION STREAMS lists its databases", p.Name, name)
 		}
 	}
 	return v.changePipe(c.Name, func(p *Pipe) {
@@ -251,9 +251,9 @@ func (c SwitchPipe) apply(v *View, _ time.Time) Result {
 		case len(c.Databases) == 0:
 			p.Stopped, p.Except = c.Stop, nil
 		case c.Stop != p.Stopped:
-			p.Except = united(p.Except, c.Databases)
+			p.Except = union(p.Except, c.Databases)
 		default:
-			p.Except = united(nil, slices.DeleteFunc(slices.Clone(p.Except), func(name string) bool { return slices.Contains(c.Databases, name) }))
+			p.Except = union(nil, slices.DeleteFunc(slices.Clone(p.Except), func(name string) bool { return slices.Contains(c.Databases, name) }))
 		}
 		if !c.Stop {
 			p.Starts++
@@ -284,11 +284,11 @@ func (c SkipEntries) apply(v *View, now time.Time) Result {
 	case err != nil:
 		return refuseWith(err)
 	case p.Number != s.Number || s.First == 0 || s.First > s.Last:
-		return refuse(CodeParameter, "Invalid parameters: pipe %s has no such task: see SHOW REPLICATION TASKS", s.Pipe)
+		return reject(CodeParameter, "Invalid parameters: pipe %s has no such task: see SHOW REPLICATION TASKS", s.Pipe)
 	case slices.ContainsFunc(v.Skips, has):
 		return Result{}
 	case len(v.Skips) >= maxSkips:
-		return refuse(CodeParameter, "too many skips: the limit is %d, and skips never expire. Fix the cause at the sink instead", maxSkips)
+		return reject(CodeParameter, "too many skips: the limit is %d, and skips never expire. Fix the cause at the sink instead", maxSkips)
 	}
 	s.At, s.Reason = now, strings.ToValidUTF8(s.Reason[:min(len(s.Reason), maxSkipReason)], "")
 	v.Skips = append(v.Skips, s)
@@ -317,7 +317,7 @@ func (c SetReadOnly) apply(v *View, _ time.Time) Result {
 func (v *View) changeDatabase(name string, change func(*Database)) Result {
 	db := v.databaseNamed(name)
 	if db == nil {
-		return refuse(CodeNoDatabase, "Database not exist: %s", name)
+		return reject(CodeNoDatabase, "Database not exist: %s", name)
 	}
 	change(db)
 	return Result{}

@@ -68,14 +68,14 @@ type BalanceConfig struct {
 // for the default, at which they outlast a restart, a batch of late rows and a work shift's peak
 // load.
 const (
-	unevenIntervals = 2  // 10 min of imbalance, under one master, before a round starts
-	meanIntervals   = 6  // 30 min over which writes are averaged
-	restIntervals   = 12 // 1 h before a moved replica moves again or a stopped round restarts
-	promptPart      = 5  // 1 min for an empty or drained host: time to label it or add another
-	// pausePart gives 30 s between the moves of a round or an evacuation. Only the snapshot
+	unevenIntervals   = 2  // 10 min of imbalance, under one master, before a round starts
+	meanIntervals     = 6  // 30 min over which writes are averaged
+	cooldownIntervals = 12 // 1 h before a moved replica moves again or a stopped round restarts
+	emptyHostDivisor  = 5  // 1 min for an empty or drained host: time to label it or add another
+	// movePauseDivisor gives 30 s between the moves of a round or an evacuation. Only the snapshot
 	// transfer is rate limited. Membership and leader changes cause a burst of work, and the rate
 	// limiter needs a quiet period as its baseline.
-	pausePart = 10
+	movePauseDivisor = 10
 )
 
 // Window returns the period over which write rates are averaged.
@@ -112,13 +112,13 @@ func (c BeginRound) apply(v *View, now time.Time) Result {
 	_, known := v.Database(c.Database)
 	switch {
 	case c.Database != "" && !known:
-		return refuse(CodeNoDatabase, "Database not exist: %s", c.Database)
+		return reject(CodeNoDatabase, "Database not exist: %s", c.Database)
 	case c.Group != 0 && v.group(c.Group) == nil:
-		return refuse(CodeNoVgroup, "Vgroup does not exist: %d", c.Group)
-	case len(v.holders()) < balance.LeastHosts:
-		return refuse(CodeOutOfDnodes, "more dnodes are needed: %s", tooFewHosts)
+		return reject(CodeNoVgroup, "Vgroup does not exist: %d", c.Group)
+	case len(v.holders()) < balance.MinHosts:
+		return reject(CodeOutOfDnodes, "more dnodes are needed: %s", tooFewHosts)
 	case c.Reason != "" && (v.Balance.Round.Number != 0 || v.Balance.Switch == BalanceOff):
-		return refuse(CodeConflict, "balancing is already in progress or is disabled")
+		return reject(CodeConflict, "balancing is already in progress or is disabled")
 	}
 	v.Balance = Balance{Switch: v.Balance.Switch, Round: Round{Number: uint64(v.Index), Since: now, Scope: c.Scope, Reason: c.Reason}}
 	return Result{Number: uint64(v.Index)}
@@ -230,14 +230,14 @@ func (v *View) moving() bool {
 	return slices.ContainsFunc(v.Groups, func(g Group) bool { return g.Moves() && g.State == Formed })
 }
 
-// advisable extends check with the master's facts, so that a move that would be cancelled later is
+// checkWithFacts extends check with the master's facts, so that a move that would be cancelled later is
 // rejected immediately.
-func (c MoveGroup) advisable(now time.Time, v *View, f *Facts) error {
+func (c MoveGroup) checkWithFacts(now time.Time, v *View, f *Facts) error {
 	if err := c.check(v); err != nil {
 		return err
 	}
 	g, _ := v.Group(c.Group)
-	is := f.weigh(v, g)
+	is := f.balanceGroup(v, g)
 	for _, n := range c.Hosts {
 		switch d, _ := v.Dnode(n); {
 		case f.silent(now, d) > quietIntervals*f.Interval || f.Hosts[n].Reason != "":
@@ -285,7 +285,7 @@ func (c Kill) apply(v *View, now time.Time) Result {
 		}
 	}
 	if !killed {
-		return refuse(CodeNoTransaction, "Transaction not exist: %d has finished or never existed: SHOW TRANSACTIONS shows an id for each transaction that can be canceled", c.Number)
+		return reject(CodeNoTransaction, "Transaction not exist: %d has finished or never existed: SHOW TRANSACTIONS shows an id for each transaction that can be canceled", c.Number)
 	}
 	return Result{}
 }

@@ -53,7 +53,7 @@ func (w *testCluster) copies() {
 	}
 }
 
-func (w *testCluster) shift(a Shift) {
+func (w *testCluster) shift(a BalanceLeader) {
 	w.facts.Balance.shift(w.now, a)
 	if m, _ := w.v.group(a.Group).at(w.load.refuses); m.Replica == a.To {
 		fmt.Fprintf(w.log, "transfer group %d: to %d, which does not take it\n", a.Group, a.To)
@@ -143,7 +143,7 @@ func (w *testCluster) redistribute(d *datadriven.TestData, group id.Group) strin
 		c.Hosts = append(c.Hosts, id.Host(n))
 	}
 	w.reconcile()
-	if err := c.advisable(w.now, w.v, &w.facts); err != nil { // as Master.Exec
+	if err := c.checkWithFacts(w.now, w.v, &w.facts); err != nil { // as Master.Exec
 		return outcome1(refuseWith(err))
 	}
 	return outcome1(w.commit(c))

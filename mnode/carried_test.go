@@ -24,11 +24,11 @@ func TestWhoCarriesAChange(t *testing.T) {
 		{"another one, and the former is connected", id.UUID{0x66}, time.Second, true, true},
 	} {
 		f := Facts{
-			Interval: time.Second, Arbitrator: Answered{UUID: c.answers, At: t0.Add(-c.ago)}, Linked: map[id.UUID]bool{uuidW: c.linked},
-			Hosts: map[id.Host]Heard{1: {At: t0, Report: Report{Dnode: 1, UUID: uuidA}}},
+			Interval: time.Second, Arbitrator: ArbitratorResponse{UUID: c.answers, At: t0.Add(-c.ago)}, Linked: map[id.UUID]bool{uuidW: c.linked},
+			Hosts: map[id.Host]ReceivedReport{1: {At: t0, Report: Report{Dnode: 1, UUID: uuidA}}},
 		}
 		p := planner{now: t0, v: &View{}, f: &f}
-		if got := p.carried(want); got != c.carried {
+		if got := p.quorumReachable(want); got != c.carried {
 			t.Errorf("%s answers, one data host is away: carried %v, want %v", c.name, got, c.carried)
 		}
 	}

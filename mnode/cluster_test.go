@@ -90,8 +90,8 @@ func newTestCluster(t *testing.T, arbitrator bool) *testCluster {
 func (w *testCluster) newMaster() {
 	w.facts = Facts{
 		NumOfMnodes: 3, Interval: time.Second, OfflineThreshold: 10 * 24 * time.Hour, Began: w.now,
-		Hosts: map[id.Host]Heard{}, Enrolled: map[Enrolment]bool{}, Retired: map[Enrolment]bool{},
-		Asked: map[string]Answered{}, Linked: map[id.UUID]bool{}, Changing: map[id.Group]time.Time{},
+		Hosts: map[id.Host]ReceivedReport{}, Enrolled: map[Enrolment]bool{}, Retired: map[Enrolment]bool{},
+		Probed: map[string]ArbitratorResponse{}, Linked: map[id.UUID]bool{}, Changing: map[id.Group]time.Time{},
 		Defined: map[Step]*Error{}, Balance: BalanceFacts{Interval: 5 * time.Minute},
 	}
 }
@@ -126,7 +126,7 @@ func (w *testCluster) reconcile() {
 	w.copies()
 	for n, h := range w.hosts {
 		if h.up {
-			w.facts.Hosts[n] = Heard{Report: w.report(n, h), At: w.now}
+			w.facts.Hosts[n] = ReceivedReport{Report: w.report(n, h), At: w.now}
 		}
 	}
 	if a := w.arbs[w.v.Arbitrator.EndPoint]; a != nil {
@@ -134,8 +134,8 @@ func (w *testCluster) reconcile() {
 			w.facts.Arbitrator.UUID, w.facts.Arbitrator.At, w.facts.Arbitrator.EndPoint = a.uuid, w.now, w.v.Arbitrator.EndPoint
 		}
 	}
-	w.facts.notice(w.now, w.v)
-	w.facts.noticeLoad(w.now, w.v)
+	w.facts.prune(w.now, w.v)
+	w.facts.updateBalance(w.now, w.v)
 	for _, d := range w.v.Dnodes {
 		w.facts.Linked[d.UUID] = w.alive(d.UUID)
 	}
@@ -308,7 +308,7 @@ func (w *testCluster) alive(u id.UUID) bool {
 // act carries out one action and says so.
 func (w *testCluster) act(a Action) {
 	switch a := a.(type) {
-	case Decide:
+	case Propose:
 		r := w.commit(a.Command)
 		fmt.Fprintf(w.log, "decide %s%s\n", strings.TrimPrefix(fmt.Sprintf("%T", a.Command), "mnode."), describe(a.Command, r))
 	case Enroll:
@@ -330,7 +330,7 @@ func (w *testCluster) act(a Action) {
 			return
 		}
 		if !a.Retire { // as Master.act
-			w.facts.NoRoom = map[Enrolment]bool{a.Enrolment: arb.full}
+			w.facts.ArbitratorFull = map[Enrolment]bool{a.Enrolment: arb.full}
 			if arb.full {
 				fmt.Fprintf(w.log, "enroll group %d replica %d: no room\n", a.Group, a.Replica)
 				return
@@ -345,9 +345,9 @@ func (w *testCluster) act(a Action) {
 		fmt.Fprintf(w.log, "%s group %d replica %d\n", what, a.Group, a.Replica)
 	case Change:
 		w.change(a)
-	case Spread:
+	case ApplyDefinition:
 		w.spread(a)
-	case Shift:
+	case BalanceLeader:
 		w.shift(a)
 	case Transfer:
 		raft := w.rafts[a.Group]
@@ -357,12 +357,12 @@ func (w *testCluster) act(a Action) {
 		}
 		raft.leader, raft.term = raft.members[i].UUID, raft.term+1
 		fmt.Fprintf(w.log, "transfer group %d: to %d\n", a.Group, a.To)
-	case Ask:
+	case ProbeArbitrator:
 		if arb := w.arbs[a.EndPoint]; arb == nil || !arb.up {
 			fmt.Fprintf(w.log, "ask %s: no answer\n", a.EndPoint)
 		} else {
 			fmt.Fprintf(w.log, "ask %s: %s\n", a.EndPoint, arb.uuid.Short())
-			w.facts.Asked[a.EndPoint] = Answered{UUID: arb.uuid, At: w.now}
+			w.facts.Probed[a.EndPoint] = ArbitratorResponse{UUID: arb.uuid, At: w.now}
 		}
 	}
 }
@@ -480,7 +480,7 @@ func (w *testCluster) rounds(n int, crash func() bool) {
 		waits := slices.ContainsFunc(tasks, func(t Task) bool { return t.Waiting == awaitsItsTurn })
 		if b := &w.facts.Balance; waits && len(actions) == 0 && b.pauses(w.now) && b.moved.Before(w.now) {
 			fmt.Fprintln(w.log, "a pause")
-			w.now, idle = w.now.Add(b.Interval/pausePart), 0
+			w.now, idle = w.now.Add(b.Interval/movePauseDivisor), 0
 			continue
 		}
 		done := false
@@ -502,7 +502,7 @@ func (w *testCluster) rounds(n int, crash func() bool) {
 		} else {
 			w.now = w.now.Add(time.Second)
 		}
-		if stuck := (!w.arbUp() || w.arb != nil && w.arb.full) && onlyEnrolments(actions); len(actions) > 0 && (stuck || onlyQuestions(actions) && len(w.facts.Asked) == 0) {
+		if stuck := (!w.arbUp() || w.arb != nil && w.arb.full) && onlyEnrolments(actions); len(actions) > 0 && (stuck || onlyQuestions(actions) && len(w.facts.Probed) == 0) {
 			return
 		}
 	}
@@ -514,7 +514,7 @@ func (w *testCluster) rounds(n int, crash func() bool) {
 func (w *testCluster) arbUp() bool { return w.arb == nil || w.arb.up }
 
 func onlyQuestions(actions []Action) bool {
-	return !slices.ContainsFunc(actions, func(a Action) bool { _, ok := a.(Ask); return !ok })
+	return !slices.ContainsFunc(actions, func(a Action) bool { _, ok := a.(ProbeArbitrator); return !ok })
 }
 
 func onlyEnrolments(actions []Action) bool {

@@ -61,7 +61,7 @@ func (s *Master) awaitReports(ctx context.Context) ([]id.Host, error) {
 			return nil, err
 		}
 		f := s.Facts()
-		if hosts, known := f.answering(time.Now(), s.mnode.View()); known && len(hosts) > 0 {
+		if hosts, known := f.availableHosts(time.Now(), s.mnode.View()); known && len(hosts) > 0 {
 			return hosts, nil
 		}
 	}
@@ -106,7 +106,7 @@ func (v *View) absent() []string {
 // so stops receiving reports; a retry of the request then waits on the next master.
 func (s *Master) awaitService(ctx context.Context, database string) error {
 	for range s.changes(ctx) {
-		if err := s.leadsOn(); err != nil {
+		if err := s.leadingAfterPropose(); err != nil {
 			return err
 		}
 		f, v := s.Facts(), s.mnode.View()
@@ -115,13 +115,13 @@ func (s *Master) awaitService(ctx context.Context, database string) error {
 		}
 	}
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return fail(CodeCreating, "Database in creating status: %s is still being created, see SHOW CLUSTER DATABASES%s", database, s.obstacle(s.mnode.View(), database))
+		return fail(CodeCreating, "Database in creating status: %s is still being created, see SHOW CLUSTER DATABASES%s", database, s.createWaitReason(s.mnode.View(), database))
 	}
 	return fmt.Errorf("create database %s: %w", database, ctx.Err())
 }
 
-// obstacle returns a message suffix with the reason the creation is blocked, or "" if unknown.
-func (s *Master) obstacle(v *View, database string) string {
+// createWaitReason returns a message suffix with the reason the creation is blocked, or "" if unknown.
+func (s *Master) createWaitReason(v *View, database string) string {
 	for _, t := range s.Tasks() {
 		if g, ok := v.Group(t.Group); ok && g.Database == database && t.Waiting != "" {
 			return "; reason: " + t.Waiting

@@ -75,7 +75,7 @@ func (s *SQL) UnmarshalText(text []byte) error {
 
 // Date orders a definition relative to those of other clusters. It mirrors vnode.Date.
 type Date struct {
-	Stamp hlc.Stamp
+	Stamp hlc.Timestamp
 	Piped bool `json:",omitzero"`
 }
 
@@ -140,13 +140,13 @@ type Order struct {
 func (c Define) apply(v *View, now time.Time) Result {
 	db, ok := v.Database(c.Database)
 	if !ok {
-		return refuse(CodeNoDatabase, "Database not exist: %s", c.Database)
+		return reject(CodeNoDatabase, "Database not exist: %s", c.Database)
 	}
 	if db.Grown { // the gateway may have used the vgroup count from before a split
 		c.First = Shard(c.Table, len(db.Groups))
 	}
 	if c.First < 0 || c.First >= len(db.Groups) {
-		return refuse(CodeParameter, "Invalid parameters: database %s has no vgroup %d", c.Database, c.First)
+		return reject(CodeParameter, "Invalid parameters: database %s has no vgroup %d", c.Database, c.First)
 	}
 	size := len(c.Text) + len(c.Unite)
 	for i := len(v.Definitions) - 1; i >= 0; i-- {
@@ -161,7 +161,7 @@ func (c Define) apply(v *View, now time.Time) Result {
 		break
 	}
 	if len(v.Definitions) >= maxDefinitions || size > maxDefinitionBytes {
-		return refuse(CodeConflict, "Conflict transaction not completed: %d super table statements are waiting for vgroups without a master, see SHOW TRANSACTIONS", len(v.Definitions))
+		return reject(CodeConflict, "Conflict transaction not completed: %d super table statements are waiting for vgroups without a master, see SHOW TRANSACTIONS", len(v.Definitions))
 	}
 	if c.KeepMinutes != 0 {
 		if err := v.alterKeep(c.Database, c.KeepMinutes); err != nil {
@@ -248,7 +248,7 @@ func (p *planner) define(d Definition) {
 		p.order(d, first, true)
 		return
 	case refusal != nil:
-		p.do(Decide{EndDefinition{Number: d.Number, Refusal: refusal}})
+		p.do(Propose{EndDefinition{Number: d.Number, Refusal: refusal}})
 		return
 	}
 	for _, g := range db.Groups {
@@ -258,7 +258,7 @@ func (p *planner) define(d Definition) {
 		}
 	}
 	if first != 0 {
-		p.do(Decide{EndDefinition{Number: d.Number}})
+		p.do(Propose{EndDefinition{Number: d.Number}})
 	}
 }
 
@@ -270,7 +270,7 @@ func (p *planner) order(d Definition, n id.Group, first bool) {
 		return
 	}
 	p.defining(d, n, "")
-	p.do(Spread{Group: n, Order: Order{
+	p.do(ApplyDefinition{Group: n, Order: Order{
 		Number: d.Number, Floor: p.v.Definitions[0].Number, Lenient: d.Lenient || !first, Text: d.Text, Grace: d.Grace, Moment: d.Delete,
 		Unite: d.Unite, Date: d.Date, Align: d.Align,
 	}})
@@ -298,7 +298,7 @@ func (s *Master) define(ctx context.Context, request Request, c Define) (Result,
 	waiting, cancel := context.WithTimeout(ctx, defineWait)
 	defer cancel()
 	for range s.changes(waiting) {
-		if err := s.leadsOn(); err != nil {
+		if err := s.leadingAfterPropose(); err != nil {
 			return Result{}, err
 		}
 		unfinished, refusal := s.mnode.View().definition(result.Number)
@@ -310,11 +310,11 @@ func (s *Master) define(ctx context.Context, request Request, c Define) (Result,
 		return Result{}, fmt.Errorf("define super table %s: %w", c.Table, ctx.Err())
 	}
 	return result, fail(CodeConflict, "Conflict transaction not completed: the statement on %s was accepted and continues in the background%s; see SHOW TRANSACTIONS",
-		strings.TrimSuffix(c.Database+"."+c.Table, "."), s.hindrance(c))
+		strings.TrimSuffix(c.Database+"."+c.Table, "."), s.defineWaitReason(c))
 }
 
-// hindrance returns a message suffix with the reason c is blocked, or "" if unknown.
-func (s *Master) hindrance(c Define) string {
+// defineWaitReason returns a message suffix with the reason c is blocked, or "" if unknown.
+func (s *Master) defineWaitReason(c Define) string {
 	for _, t := range s.Tasks() {
 		if t.Database == c.Database && t.Table == c.Table && t.Waiting != "" {
 			return ": " + t.Waiting

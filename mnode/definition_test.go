@@ -34,7 +34,7 @@ func (w *testCluster) vgroup(n id.Group) *testVgroup {
 func (w *testCluster) tables(n id.Group) map[string]string { return w.vgroup(n).tables }
 
 // spread carries an order out, as a vgroup does.
-func (w *testCluster) spread(a Spread) {
+func (w *testCluster) spread(a ApplyDefinition) {
 	if raft := w.rafts[a.Group]; raft.leader.IsZero() {
 		fmt.Fprintf(w.log, "%s: no answer\n", a.key()) // it was led when the master heard of it last
 		return

@@ -32,10 +32,10 @@ func (c CreateDnode) apply(v *View, now time.Time) Result {
 			v.dnode(d.ID).Proof = proof
 			return Result{Number: uint64(d.ID)}
 		}
-		return refuse(CodeDnodeExists, "Dnode already exists: %s is dnode %d", c.EndPoint, d.ID)
+		return reject(CodeDnodeExists, "Dnode already exists: %s is dnode %d", c.EndPoint, d.ID)
 	}
 	if len(v.Dnodes) >= maxDnodes {
-		return refuse(CodeOutOfDnodes, "too many dnodes: %d were created", len(v.Dnodes))
+		return reject(CodeOutOfDnodes, "too many dnodes: %d were created", len(v.Dnodes))
 	}
 	v.acknowledgeRemovalAt(c.EndPoint)
 	d := Dnode{ID: v.NextDnode, EndPoint: c.EndPoint, Proof: proof, Created: now}
@@ -46,23 +46,23 @@ func (c CreateDnode) apply(v *View, now time.Time) Result {
 
 func (c AdmitDnode) apply(v *View, _ time.Time) Result {
 	if c.UUID.IsZero() {
-		return refuse(CodeParameter, "Invalid parameters: the host has no directory ID")
+		return reject(CodeParameter, "Invalid parameters: the host has no directory ID")
 	}
 	if d, ok := v.DnodeOf(c.UUID); ok {
 		switch {
 		case d.Dropped:
-			return refuse(CodeRefused, "dnode %d was %s", d.ID, d.whyDropped(c.EndPoint))
+			return reject(CodeRefused, "dnode %d was %s", d.ID, d.whyDropped(c.EndPoint))
 		case d.EndPoint != c.EndPoint:
-			return refuse(CodeRefused, "this directory is dnode %d at %s", d.ID, d.EndPoint)
+			return reject(CodeRefused, "this directory is dnode %d at %s", d.ID, d.EndPoint)
 		}
 		return Result{Number: uint64(d.ID)}
 	}
 	d, ok := v.DnodeAt(c.EndPoint)
 	if !ok {
-		return refuse(CodeNoDnode, "Dnode does not exist: run CREATE DNODE '%s'%s", c.EndPoint, Introduction(c.EndPoint, c.UUID))
+		return reject(CodeNoDnode, "Dnode does not exist: run CREATE DNODE '%s'%s", c.EndPoint, ProofClause(c.EndPoint, c.UUID))
 	}
 	if !d.UUID.IsZero() && !d.Restoring {
-		return refuse(CodeRefused, "%s", v.GoneText(d, c.UUID))
+		return reject(CodeRefused, "%s", v.GoneText(d, c.UUID))
 	}
 	if err := d.admits(c.UUID, c.Vouched); err != nil {
 		return refuseWith(err)
@@ -78,7 +78,7 @@ func (c MoveDnode) apply(v *View, _ time.Time) Result {
 	}
 	d, ok := v.DnodeOf(c.UUID)
 	if !ok || d.Dropped {
-		return refuse(CodeNoDnode, "Dnode does not exist: no member has directory %s", c.UUID.Short())
+		return reject(CodeNoDnode, "Dnode does not exist: no member has directory %s", c.UUID.Short())
 	}
 	// Two members never share an end point. The previous holder of this one must have moved too,
 	// so it gets the vacated end point until it reports its new one.
@@ -96,9 +96,9 @@ func (c DropDnode) apply(v *View, _ time.Time) Result {
 		return Result{Number: uint64(d.ID)}
 	}
 	if !ok || d.Dropped {
-		return refuse(CodeNoDnode, "Dnode does not exist: %d", c.Dnode)
+		return reject(CodeNoDnode, "Dnode does not exist: %d", c.Dnode)
 	}
-	if err := v.dispensable(d); err != nil {
+	if err := v.checkDroppable(d); err != nil {
 		return refuseWith(err)
 	}
 	if c.Overdue && !d.Dropping {
@@ -108,9 +108,9 @@ func (c DropDnode) apply(v *View, _ time.Time) Result {
 	return Result{Number: uint64(d.ID)}
 }
 
-// dispensable returns an error if too few hosts would remain without d. It considers all groups,
+// checkDroppable returns an error if too few hosts would remain without d. It considers all groups,
 // because the replicas of other dnodes that are being dropped also need a host.
-func (v *View) dispensable(d Dnode) (kept error) {
+func (v *View) checkDroppable(d Dnode) (kept error) {
 	all := v.holders()
 	others := slices.DeleteFunc(slices.Clone(all), func(n id.Host) bool { return n == d.ID })
 	for _, g := range v.Groups {
@@ -136,10 +136,10 @@ func (v *View) dispensable(d Dnode) (kept error) {
 func (c RemoveDnode) apply(v *View, _ time.Time) Result {
 	d, ok := v.Dnode(c.Dnode)
 	if !ok || d.Dropped || !d.Dropping {
-		return refuse(CodeNoDnode, "Dnode does not exist: %d is not being dropped", c.Dnode)
+		return reject(CodeNoDnode, "Dnode does not exist: %d is not being dropped", c.Dnode)
 	}
 	if g, busy := v.groupOn(d.ID); busy {
-		return refuse(CodeConflict, "dnode %d still holds a replica of group %d", d.ID, g)
+		return reject(CodeConflict, "dnode %d still holds a replica of group %d", d.ID, g)
 	}
 	p := v.dnode(d.ID)
 	p.Dropped, p.Dropping, p.Restoring = true, false, false
@@ -151,11 +151,11 @@ func (c RestoreDnode) apply(v *View, _ time.Time) Result {
 	d, ok := v.Dnode(c.Dnode)
 	switch {
 	case !ok || d.Dropped:
-		return refuse(CodeNoDnode, "Dnode does not exist: %d", c.Dnode)
+		return reject(CodeNoDnode, "Dnode does not exist: %d", c.Dnode)
 	case d.Dropping:
-		return refuse(CodeConflict, "dnode %d is being dropped: run CREATE DNODE '%s' after the drop has finished", d.ID, d.EndPoint)
+		return reject(CodeConflict, "dnode %d is being dropped: run CREATE DNODE '%s' after the drop has finished", d.ID, d.EndPoint)
 	case d.UUID.IsZero():
-		return refuse(CodeConflict, "dnode %d has never reported, so there is nothing to restore: start tnode at %s", d.ID, d.EndPoint)
+		return reject(CodeConflict, "dnode %d has never reported, so there is nothing to restore: start tnode at %s", d.ID, d.EndPoint)
 	}
 	proof, err := readProof(c.Proof)
 	if c.Proof != "" && err != nil { // the proof is optional
@@ -168,7 +168,7 @@ func (c RestoreDnode) apply(v *View, _ time.Time) Result {
 
 func (c KeepDnode) apply(v *View, _ time.Time) Result {
 	if d, ok := v.Dnode(c.Dnode); !ok || d.Dropped {
-		return refuse(CodeNoDnode, "Dnode does not exist: %d", c.Dnode)
+		return reject(CodeNoDnode, "Dnode does not exist: %d", c.Dnode)
 	}
 	v.dnode(c.Dnode).Restoring = false
 	return Result{Number: uint64(c.Dnode)}
@@ -176,15 +176,15 @@ func (c KeepDnode) apply(v *View, _ time.Time) Result {
 
 func (c MarkOffline) apply(v *View, _ time.Time) Result {
 	if d, ok := v.Dnode(c.Dnode); !ok || d.Dropped {
-		return refuse(CodeNoDnode, "Dnode does not exist: %d", c.Dnode)
+		return reject(CodeNoDnode, "Dnode does not exist: %d", c.Dnode)
 	}
 	v.dnode(c.Dnode).OfflineSince = c.Since
 	return Result{Number: uint64(c.Dnode)}
 }
 
-// restorable returns an error if the directory of dnode n cannot be abandoned because it holds the
+// checkRestorable returns an error if the directory of dnode n cannot be abandoned because it holds the
 // only replica of a vgroup.
-func (v *View) restorable(n id.Host) (kept *Error) {
+func (v *View) checkRestorable(n id.Host) (kept *Error) {
 	d, _ := v.Dnode(n)
 	for _, g := range v.Groups {
 		here := slices.ContainsFunc(g.Data(), func(m Member) bool { return m.UUID == d.UUID && !m.Joining })
@@ -288,7 +288,7 @@ type SetLabels struct {
 
 func (c SetLabels) apply(v *View, _ time.Time) Result {
 	if d, ok := v.Dnode(c.Dnode); !ok || d.Dropped {
-		return refuse(CodeNoDnode, "Dnode does not exist: %d", c.Dnode)
+		return reject(CodeNoDnode, "Dnode does not exist: %d", c.Dnode)
 	}
 	v.dnode(c.Dnode).Labels = c.Labels
 	return Result{}
@@ -337,7 +337,7 @@ func (c DrainMachine) apply(v *View, now time.Time) Result {
 	case v.Drain == Drain{}:
 		v.Drain = Drain{Dnode: c.Dnode, Since: now}
 	case !v.Drained(c.Dnode):
-		return refuse(CodeConflict, "%s", v.Drain.Refusal())
+		return reject(CodeConflict, "%s", v.Drain.Refusal())
 	}
 	return Result{Number: uint64(c.Dnode)}
 }

@@ -10,13 +10,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// Heard is a report with its arrival time.
-type Heard struct {
+// ReceivedReport is a report with its arrival time.
+type ReceivedReport struct {
 	Report Report
 	At     time.Time
-	// Hearsay is set if the report was received by a previous master. It may be displayed, but
+	// Relayed is set if the report was received by a previous master. It may be displayed, but
 	// does not show that the host is alive.
-	Hearsay bool
+	Relayed bool
 	// Unready is the reason the host is not ready although it reports.
 	Unready
 }
@@ -29,12 +29,12 @@ type Facts struct {
 	// removal.
 	OfflineThreshold time.Duration
 	Began            time.Time // when this host became master
-	Hosts            map[id.Host]Heard
+	Hosts            map[id.Host]ReceivedReport
 	// RefusedJoins is when a dropped dnode last reported from the end point of a dnode
 	// that has not joined yet.
 	RefusedJoins map[id.Host]time.Time
-	// Asked holds the responses of prospective arbitrators, by end point.
-	Asked map[string]Answered
+	// Probed holds the responses of prospective arbitrators, by end point.
+	Probed map[string]ArbitratorResponse
 	// Known is when this master first saw each dnode's directory in the View.
 	Known map[id.UUID]time.Time
 	// Changing is when this master last requested a membership change of each group.
@@ -45,29 +45,29 @@ type Facts struct {
 	// dnodes that are being restored.
 	Linked map[id.UUID]bool
 	// Arbitrator is the last response of the arbitrator. It is valid only for its EndPoint.
-	Arbitrator Answered
+	Arbitrator ArbitratorResponse
 	// Enrolled and Retired hold the requests that the arbitrator has confirmed to this master.
 	// They are idempotent, so a new master repeats them.
 	Enrolled map[Enrolment]bool
 	Retired  map[Enrolment]bool
-	// NoRoom marks the enrollments that last failed because the arbitrator was full.
-	NoRoom map[Enrolment]bool
+	// ArbitratorFull marks the enrollments that last failed because the arbitrator was full.
+	ArbitratorFull map[Enrolment]bool
 	// Defined holds the completed steps of definitions, with an error if the vgroup rejected
 	// one. A new master repeats them; a vgroup applies each number only once.
 	Defined map[Step]*Error
 	Balance BalanceFacts
 }
 
-// notice updates Known, and deletes the facts about groups, dnodes and definitions that
+// prune updates Known, and deletes the facts about groups, dnodes and definitions that
 // no longer exist. It replaces Known, because snapshots of the facts share that map.
-func (f *Facts) notice(now time.Time, v *View) {
-	for _, records := range []map[Enrolment]bool{f.Enrolled, f.Retired, f.NoRoom} {
+func (f *Facts) prune(now time.Time, v *View) {
+	for _, records := range []map[Enrolment]bool{f.Enrolled, f.Retired, f.ArbitratorFull} {
 		maps.DeleteFunc(records, func(e Enrolment, _ bool) bool { return v.group(e.Group) == nil })
 	}
 	maps.DeleteFunc(f.Changing, func(n id.Group, _ time.Time) bool { return v.group(n) == nil })
 	maps.DeleteFunc(f.Transferred, func(n id.Group, _ time.Time) bool { return v.group(n) == nil })
 	gone := func(n id.Host) bool { d, ok := v.Dnode(n); return !ok || d.Dropped }
-	maps.DeleteFunc(f.Hosts, func(n id.Host, _ Heard) bool { return gone(n) })
+	maps.DeleteFunc(f.Hosts, func(n id.Host, _ ReceivedReport) bool { return gone(n) })
 	maps.DeleteFunc(f.RefusedJoins, func(n id.Host, _ time.Time) bool { return gone(n) })
 	known := make(map[id.UUID]time.Time, len(v.Dnodes))
 	for _, d := range v.Live() {
@@ -88,7 +88,7 @@ func (f *Facts) silent(now time.Time, d Dnode) time.Duration {
 	if at, ok := f.Known[d.UUID]; ok {
 		last = at
 	}
-	if h, ok := f.Hosts[d.ID]; ok && !h.Hearsay && h.Report.UUID == d.UUID && h.At.After(last) {
+	if h, ok := f.Hosts[d.ID]; ok && !h.Relayed && h.Report.UUID == d.UUID && h.At.After(last) {
 		last = h.At
 	}
 	return now.Sub(last)
@@ -100,7 +100,7 @@ const quietIntervals = 3
 // Fresh returns the report of dnode n if this master received it within quietIntervals.
 func (f *Facts) Fresh(now time.Time, n id.Host) (*Report, bool) {
 	h, ok := f.Hosts[n]
-	if !ok || h.Hearsay || now.Sub(h.At) > quietIntervals*f.Interval {
+	if !ok || h.Relayed || now.Sub(h.At) > quietIntervals*f.Interval {
 		return nil, false
 	}
 	return &h.Report, true
@@ -122,9 +122,9 @@ func (f *Facts) usable(now time.Time, d Dnode) bool {
 	return ok && !d.Dropped && !d.Dropping && r.UUID == d.UUID && f.Hosts[d.ID].Reason == ""
 }
 
-// answering returns the hosts that are ready to receive new replicas. known is false while the list
+// availableHosts returns the hosts that are ready to receive new replicas. known is false while the list
 // may be incomplete, because a host's report to this master is missing but not yet overdue.
-func (f *Facts) answering(now time.Time, v *View) (hosts []id.Host, known bool) {
+func (f *Facts) availableHosts(now time.Time, v *View) (hosts []id.Host, known bool) {
 	known = true
 	for _, d := range v.Live() {
 		_, reports := f.Fresh(now, d.ID)
@@ -157,9 +157,9 @@ func (f *Facts) leader(now time.Time, v *View, g Group) (GroupReport, Dnode, boo
 	return best, host, best.Term > 0
 }
 
-// unheard reports whether the arbitrator has been silent for more than quietIntervals, counting
+// arbitratorSilent reports whether the arbitrator has been silent for more than quietIntervals, counting
 // from needed at the earliest.
-func (f *Facts) unheard(now time.Time, v *View, needed time.Time) bool {
+func (f *Facts) arbitratorSilent(now time.Time, v *View, needed time.Time) bool {
 	last := needed
 	for _, at := range []time.Time{f.Began, v.Arbitrator.Since} {
 		if at.After(last) {
@@ -172,8 +172,8 @@ func (f *Facts) unheard(now time.Time, v *View, needed time.Time) bool {
 	return now.Sub(last) > quietIntervals*f.Interval
 }
 
-// Answered records a response from an arbitrator.
-type Answered struct {
+// ArbitratorResponse records a response from an arbitrator.
+type ArbitratorResponse struct {
 	EndPoint string
 	UUID     id.UUID
 	At       time.Time
@@ -215,7 +215,7 @@ type BalanceFacts struct {
 	Since  time.Time
 	looked time.Time
 	moved  time.Time            // when a move was last seen in progress
-	shifts map[id.Group]shifted // from the last restIntervals; copied on write
+	shifts map[id.Group]shifted // from the last cooldownIntervals; copied on write
 }
 
 // shifted records a requested Shift.
@@ -224,7 +224,7 @@ type shifted struct {
 	at   time.Time
 }
 
-func (b *BalanceFacts) shift(now time.Time, a Shift) {
+func (b *BalanceFacts) shift(now time.Time, a BalanceLeader) {
 	all := map[id.Group]shifted{}
 	maps.Copy(all, b.shifts)
 	maps.DeleteFunc(all, func(_ id.Group, s shifted) bool { return !b.recent(now, s.at) })
@@ -232,34 +232,34 @@ func (b *BalanceFacts) shift(now time.Time, a Shift) {
 	b.shifts = all
 }
 
-// recent reports whether at is within restIntervals of now. It uses the absolute difference,
+// recent reports whether at is within cooldownIntervals of now. It uses the absolute difference,
 // because at may come from a clock that was far ahead.
 func (b *BalanceFacts) recent(now, at time.Time) bool {
-	return now.Sub(at).Abs() < restIntervals*b.Interval
+	return now.Sub(at).Abs() < cooldownIntervals*b.Interval
 }
 
-// unfollowed returns when a Shift was requested in the replica's current term, or zero if none was.
-func (b *BalanceFacts) unfollowed(line GroupReport) time.Time {
+// shiftRequestedAt returns when a Shift was requested in the replica's current term, or zero if none was.
+func (b *BalanceFacts) shiftRequestedAt(line GroupReport) time.Time {
 	if s := b.shifts[line.Group]; s.term == line.Term {
 		return s.at
 	}
 	return time.Time{}
 }
 
-// noticeLoad updates f.Balance. It calls balance.Due at most once per status interval.
-func (f *Facts) noticeLoad(now time.Time, v *View) {
+// updateBalance updates f.Balance. It calls balance.Due at most once per status interval.
+func (f *Facts) updateBalance(now time.Time, v *View) {
 	b := &f.Balance
 	if v.moving() || f.evacuating(now, v) {
 		b.moved = now
 	}
-	if hosts, _ := f.answering(now, v); len(hosts) < max(v.DataHosts(), balance.LeastHosts) || v.Balance.Round.Number != 0 {
+	if hosts, _ := f.availableHosts(now, v); len(hosts) < max(v.DataHosts(), balance.MinHosts) || v.Balance.Round.Number != 0 {
 		b.Since = time.Time{}
 		return
 	}
 	if now.Sub(b.looked) < f.Interval {
 		return
 	}
-	move, due := balance.Due(f.survey(now, v, Round{Since: now, Reason: "it is due"}))
+	move, due := balance.Due(f.balanceInput(now, v, Round{Since: now, Reason: "it is due"}))
 	if !due {
 		b.Since = time.Time{}
 	} else if b.Since.IsZero() || move.Kind > b.Due.Kind {
@@ -271,22 +271,22 @@ func (f *Facts) noticeLoad(now time.Time, v *View) {
 // noticeLoad updates the balancing facts. It computes on the copy f so that it does not block
 // incoming reports.
 func (s *Master) noticeLoad(now time.Time, v *View, f *Facts) {
-	f.noticeLoad(now, v)
+	f.updateBalance(now, v)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	f.Balance.shifts = s.mu.facts.Balance.shifts
 	s.mu.facts.Balance = f.Balance
 }
 
-// survey returns the input to package balance for round r, including the leaders and the pins that
+// balanceInput returns the input to package balance for round r, including the leaders and the pins that
 // keep replicas and leaders in place.
-func (f *Facts) survey(now time.Time, v *View, r Round) balance.Cluster {
+func (f *Facts) balanceInput(now time.Time, v *View, r Round) balance.Cluster {
 	c := f.cluster(v)
 	for i := range c.Groups {
 		out := &c.Groups[i]
 		g, _ := v.Group(out.ID)
 		line, leader, _ := f.leader(now, v, g)
-		out.Leader, out.LeaderPinned = leader.ID, !r.has(g) || f.Balance.recent(now, f.Balance.unfollowed(line))
+		out.Leader, out.LeaderPinned = leader.ID, !r.has(g) || f.Balance.recent(now, f.Balance.shiftRequestedAt(line))
 		if g.Moves() && !slices.Contains(out.Hosts, out.Leader) {
 			out.Leader = out.Hosts[0]
 		}
@@ -304,7 +304,7 @@ func (f *Facts) survey(now time.Time, v *View, r Round) balance.Cluster {
 // plan returns the remaining moves of round r.
 func (f *Facts) plan(now time.Time, v *View, r Round) []balance.Move {
 	if r.Leaders {
-		return balance.PlanLeaders(f.survey(now, v, r))
+		return balance.PlanLeaders(f.balanceInput(now, v, r))
 	}
-	return balance.Plan(f.survey(now, v, r))
+	return balance.Plan(f.balanceInput(now, v, r))
 }

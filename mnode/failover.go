@@ -64,9 +64,9 @@ func failoverNamed(list []Failover, name consensus.Leadership) int {
 	return slices.IndexFunc(list, func(f Failover) bool { return f.Name == name })
 }
 
-// heard returns f updated with the new leader's report. It keeps a cause that the former leader
+// withNewLeaderReport returns f updated with the new leader's report. It keeps a cause that the former leader
 // reported or that was inferred from its restart.
-func (f Failover) heard(c consensus.Failover) Failover {
+func (f Failover) withNewLeaderReport(c consensus.Failover) Failover {
 	f.Groups, f.Ended, f.Mode = c.Groups, c.Ended, c.Mode
 	f.Detection, f.Vote, f.FirstWrite = c.Detection, c.Vote, c.FirstWrite
 	if !f.Told && c.Cause != consensus.CauseSilent || f.Cause == consensus.CauseUnknown {
@@ -75,9 +75,9 @@ func (f Failover) heard(c consensus.Failover) Failover {
 	return f
 }
 
-// told returns f updated with the former leader's report. That report explains a silence and rules
+// withOldLeaderReport returns f updated with the former leader's report. That report explains a silence and rules
 // out a crash. A cause that was announced before the change is already recorded and is kept.
-func (f Failover) told(d consensus.Deposition) Failover {
+func (f Failover) withOldLeaderReport(d consensus.Deposition) Failover {
 	f.Told = true
 	if f.From == f.To {
 		return f
@@ -156,11 +156,11 @@ func (f Failover) Info() string {
 	return ""
 }
 
-// News returns the part of a host's history that is not in v yet.
-func (v *View) News(host id.Host, h consensus.History) consensus.History {
+// UnrecordedHistory returns the part of a host's history that is not in v yet.
+func (v *View) UnrecordedHistory(host id.Host, h consensus.History) consensus.History {
 	var news consensus.History
 	for _, f := range h.Failovers {
-		if i := failoverNamed(v.Failovers, f.Leadership); i < 0 || !v.Failovers[i].same(v.Failovers[i].heard(f)) {
+		if i := failoverNamed(v.Failovers, f.Leadership); i < 0 || !v.Failovers[i].same(v.Failovers[i].withNewLeaderReport(f)) {
 			news.Failovers = append(news.Failovers, f)
 		}
 	}
@@ -202,7 +202,7 @@ func (p *planner) failovers() {
 		}
 		for _, d := range r.History.Depositions {
 			if !f.Told && f.ends(f.From, d) {
-				list[i] = f.told(d)
+				list[i] = f.withOldLeaderReport(d)
 			}
 		}
 		if list[i].Cause == consensus.CauseSilent && f.Boot > 0 && r.Boot > f.Boot {
@@ -211,7 +211,7 @@ func (p *planner) failovers() {
 	}
 	for _, f := range list {
 		if i := failoverNamed(p.v.Failovers, f.Name); i < 0 || !p.v.Failovers[i].same(f) {
-			p.do(Decide{NoteFailover{f}})
+			p.do(Propose{NoteFailover{f}})
 		}
 	}
 }
@@ -219,7 +219,7 @@ func (p *planner) failovers() {
 // hear merges the report of a new leader into list.
 func (p *planner) hear(list []Failover, to Dnode, c consensus.Failover) []Failover {
 	if i := failoverNamed(list, c.Leadership); i >= 0 {
-		list[i] = list[i].heard(c)
+		list[i] = list[i].withNewLeaderReport(c)
 		return list
 	}
 	if len(list) >= keptFailovers && c.At.Before(list[0].At) {
@@ -230,5 +230,5 @@ func (p *planner) hear(list []Failover, to Dnode, c consensus.Failover) []Failov
 	if h, ok := p.f.Hosts[from.ID]; ok {
 		f.Boot = h.Report.Boot
 	}
-	return append(list, f.heard(c))
+	return append(list, f.withNewLeaderReport(c))
 }

@@ -27,7 +27,7 @@ func newTakeover(t *testing.T) *takeover {
 
 // newMaster forgets everything that is not in the log.
 func (w *takeover) newMaster() {
-	w.facts = Facts{Interval: time.Second, Hosts: map[id.Host]Heard{}}
+	w.facts = Facts{Interval: time.Second, Hosts: map[id.Host]ReceivedReport{}}
 	w.report(1, 11, consensus.History{})
 	w.report(2, 21, consensus.History{})
 }
@@ -35,8 +35,8 @@ func (w *takeover) newMaster() {
 // report is what a host says: what is in the View already, it says no more.
 func (w *takeover) report(n id.Host, boot uint64, h consensus.History) {
 	d, _ := w.v.Dnode(n)
-	r := Report{Dnode: n, UUID: d.UUID, Boot: boot, History: w.v.News(n, h)}
-	w.facts.Hosts[n] = Heard{Report: r, At: t0}
+	r := Report{Dnode: n, UUID: d.UUID, Boot: boot, History: w.v.UnrecordedHistory(n, h)}
+	w.facts.Hosts[n] = ReceivedReport{Report: r, At: t0}
 }
 
 // plan carries out what there is to note about changes of master, and returns
@@ -44,7 +44,7 @@ func (w *takeover) report(n id.Host, boot uint64, h consensus.History) {
 func (w *takeover) plan() (noted int) {
 	actions, _ := Plan(t0, w.v, &w.facts)
 	for _, a := range actions {
-		d, ok := a.(Decide)
+		d, ok := a.(Propose)
 		if !ok {
 			continue
 		}
@@ -133,7 +133,7 @@ func TestFailoverIsNotedOnce(t *testing.T) {
 	if n := w.plan(); n != 1 {
 		t.Fatalf("noted %d times, want once", n)
 	}
-	if h := w.v.News(2, first); !h.Empty() {
+	if h := w.v.UnrecordedHistory(2, first); !h.Empty() {
 		t.Errorf("the host would say %+v again", h)
 	}
 	first.Failovers[0].FirstWrite = time.Second

@@ -57,7 +57,7 @@ func FuzzPosition(f *testing.F) {
 	f.Add([]byte{})
 	f.Add([]byte{0, 0, 0, 0, 0, 0, 0, 3})
 	f.Add([]byte{0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff})
-	s := &snapshot{encoded: make([]byte, pieceBytes+10)}
+	s := &snapshot{encoded: make([]byte, chunkBytes+10)}
 	f.Fuzz(func(t *testing.T, after []byte) {
 		piece, next, err := s.Read(after)
 		if err == nil && (len(piece) == 0 || string(next) <= string(after)) {
@@ -97,7 +97,7 @@ func FuzzReport(f *testing.F) {
 		if shown := fmt.Sprintf("%+v", r); strings.Contains(shown, "(PANIC=") && !bytes.Contains(b, []byte("PANIC")) {
 			t.Errorf("it can't be shown: %s", shown)
 		}
-		facts := Facts{NumOfMnodes: 3, Interval: time.Second, Hosts: map[id.Host]Heard{1: {Report: r, At: t0}, 2: {Report: r, At: t0}}}
+		facts := Facts{NumOfMnodes: 3, Interval: time.Second, Hosts: map[id.Host]ReceivedReport{1: {Report: r, At: t0}, 2: {Report: r, At: t0}}}
 		Plan(t0.Add(time.Second), v.clone(), &facts)
 	})
 }

@@ -116,11 +116,11 @@ func (c CreateDatabase) check(v *View) error {
 	if len(v.Databases) >= maxDatabases || len(v.Groups)+c.Options.Vgroups > maxGroups {
 		return fail(CodeOptions, "Invalid database options: too many databases or vgroups")
 	}
-	return v.enough(c.Options.Replica)
+	return v.checkHostCount(c.Options.Replica)
 }
 
-// enough returns an error if the cluster has too few hosts for this number of replicas.
-func (v *View) enough(replicas int) error {
+// checkHostCount returns an error if the cluster has too few hosts for this number of replicas.
+func (v *View) checkHostCount(replicas int) error {
 	if n := len(v.holders()); n < replicas {
 		return fail(CodeOutOfDnodes, "more dnodes are needed: %d for REPLICA %d, there are %d", replicas, replicas, n)
 	}
@@ -132,7 +132,7 @@ func (c CreateDatabase) apply(v *View, now time.Time) Result {
 		return refuseWith(err)
 	}
 	db := Database{Name: c.Name, Options: c.Options.normal(), Created: now, Unpiped: c.Unpiped}
-	if len(c.Hosts) != db.Options.Vgroups || !v.has(c.Hosts, db.Options.Replica) {
+	if len(c.Hosts) != db.Options.Vgroups || !v.validPlacement(c.Hosts, db.Options.Replica) {
 		return Result{Err: errStale}
 	}
 	for _, hosts := range c.Hosts {
@@ -157,13 +157,13 @@ func (v *View) addDatabase(db Database) {
 func (c PlaceGroup) apply(v *View, now time.Time) Result {
 	old := v.group(c.Group)
 	if old == nil || old.Epoch != c.Epoch || old.State != Creating {
-		return refuse(CodeNoVgroup, "Vgroup does not exist: %d of epoch %d is not being created", c.Group, c.Epoch)
+		return reject(CodeNoVgroup, "Vgroup does not exist: %d of epoch %d is not being created", c.Group, c.Epoch)
 	}
 	if len(v.Groups) >= maxGroups {
-		return refuse(CodeOptions, "Invalid database options: too many vgroups")
+		return reject(CodeOptions, "Invalid database options: too many vgroups")
 	}
 	db := v.databaseNamed(old.Database)
-	if !v.has([][]id.Host{c.Hosts}, db.Options.Replica) {
+	if !v.validPlacement([][]id.Host{c.Hosts}, db.Options.Replica) {
 		return Result{Err: errStale}
 	}
 	old.State, old.Doomed = Dropping, uint64(v.Index)
@@ -195,14 +195,14 @@ func (v *View) addGroup(database string, hosts []id.Host, arbitrated bool, now t
 func (c AlterReplica) apply(v *View, _ time.Time) Result {
 	db := v.databaseNamed(c.Name)
 	if db == nil {
-		return refuse(CodeNoDatabase, "Database not exist: %s", c.Name)
+		return reject(CodeNoDatabase, "Database not exist: %s", c.Name)
 	}
 	options := db.Options
 	options.Replica, options.ImplicitReplica = c.Replica, false
 	if err := options.Check(); err != nil {
 		return refuseWith(err)
 	}
-	if err := v.enough(c.Replica); err != nil {
+	if err := v.checkHostCount(c.Replica); err != nil {
 		return refuseWith(err)
 	}
 	db.Options = options
@@ -212,7 +212,7 @@ func (c AlterReplica) apply(v *View, _ time.Time) Result {
 func (c DropDatabase) apply(v *View, now time.Time) Result {
 	i := slices.IndexFunc(v.Databases, func(d Database) bool { return d.Name == c.Name })
 	if i < 0 {
-		return refuse(CodeNoDatabase, "Database not exist: %s", c.Name)
+		return reject(CodeNoDatabase, "Database not exist: %s", c.Name)
 	}
 	v.endSplit(&v.Databases[i])
 	db, kept := v.Databases[i], Grace{}
@@ -240,9 +240,9 @@ func (c FormGroup) apply(v *View, _ time.Time) Result {
 	g := v.group(c.Group)
 	switch {
 	case g == nil || g.Epoch != c.Epoch || g.State == Dropping:
-		return refuse(CodeNoVgroup, "Vgroup does not exist: %d of epoch %d", c.Group, c.Epoch)
+		return reject(CodeNoVgroup, "Vgroup does not exist: %d of epoch %d", c.Group, c.Epoch)
 	case slices.ContainsFunc(g.Members, func(m Member) bool { return m.UUID.IsZero() }):
-		return refuse(CodeConflict, "vgroup %d: the arbitrator has never responded", c.Group)
+		return reject(CodeConflict, "vgroup %d: the arbitrator has never responded", c.Group)
 	}
 	g.State = Formed
 	if db := v.databaseNamed(g.Database); db != nil {
@@ -254,7 +254,7 @@ func (c FormGroup) apply(v *View, _ time.Time) Result {
 func (c RemoveGroup) apply(v *View, _ time.Time) Result {
 	g := v.group(c.Group)
 	if g == nil || g.Epoch != c.Epoch || g.State != Dropping {
-		return refuse(CodeNoVgroup, "Vgroup does not exist: %d is not being dropped", c.Group)
+		return reject(CodeNoVgroup, "Vgroup does not exist: %d is not being dropped", c.Group)
 	}
 	v.Groups = slices.DeleteFunc(v.Groups, func(x Group) bool { return x.ID == c.Group })
 	v.forgetArbitrators()
@@ -264,7 +264,7 @@ func (c RemoveGroup) apply(v *View, _ time.Time) Result {
 func (c AddMember) apply(v *View, now time.Time) Result {
 	g := v.group(c.Group)
 	if g == nil || g.State != Formed {
-		return refuse(CodeNoVgroup, "Vgroup does not exist: %d", c.Group)
+		return reject(CodeNoVgroup, "Vgroup does not exist: %d", c.Group)
 	}
 	witness := c.Dnode == 0
 	for _, m := range g.Members {
@@ -275,13 +275,13 @@ func (c AddMember) apply(v *View, now time.Time) Result {
 	d, known := v.Dnode(c.Dnode)
 	switch {
 	case c.As != 0 && c.As != g.NextReplica:
-		return refuse(CodeConflict, "group %d: replica %d is already assigned to another member", c.Group, c.As)
+		return reject(CodeConflict, "group %d: replica %d is already assigned to another member", c.Group, c.As)
 	case c.UUID.IsZero(), witness && c.UUID != v.Arbitrator.UUID:
-		return refuse(CodeConflict, "group %d: this is not the arbitrator's directory", c.Group)
+		return reject(CodeConflict, "group %d: this is not the arbitrator's directory", c.Group)
 	case !witness && (!known || d.Dropped || d.Dropping || d.UUID != c.UUID):
-		return refuse(CodeNoDnode, "Dnode does not exist: %d", c.Dnode)
+		return reject(CodeNoDnode, "Dnode does not exist: %d", c.Dnode)
 	case !witness && slices.ContainsFunc(g.Members, func(m Member) bool { return m.Dnode == c.Dnode && !v.gone(m) }):
-		return refuse(CodeConflict, "dnode %d has a replica of group %d", c.Dnode, c.Group)
+		return reject(CodeConflict, "dnode %d has a replica of group %d", c.Dnode, c.Group)
 	}
 	m := Member{Replica: g.NextReplica, Dnode: c.Dnode, UUID: c.UUID, Witness: witness, Joining: true, Created: now}
 	g.NextReplica++
@@ -292,15 +292,15 @@ func (c AddMember) apply(v *View, now time.Time) Result {
 func (c SetVoters) apply(v *View, _ time.Time) Result {
 	g := v.group(c.Group)
 	if g == nil || g.State != Formed {
-		return refuse(CodeNoVgroup, "Vgroup does not exist: %d", c.Group)
+		return reject(CodeNoVgroup, "Vgroup does not exist: %d", c.Group)
 	}
 	for _, r := range c.Voters {
 		if !slices.ContainsFunc(g.Members, func(m Member) bool { return m.Replica == r && !m.Leaving }) {
-			return refuse(CodeConflict, "group %d has no replica %d", c.Group, r)
+			return reject(CodeConflict, "group %d has no replica %d", c.Group, r)
 		}
 	}
 	if !slices.ContainsFunc(g.Members, func(m Member) bool { return !m.Witness && slices.Contains(c.Voters, m.Replica) }) {
-		return refuse(CodeConflict, "group %d needs a data replica", c.Group)
+		return reject(CodeConflict, "group %d needs a data replica", c.Group)
 	}
 	for i := range g.Members {
 		m := &g.Members[i]
@@ -317,14 +317,14 @@ func (c SetVoters) apply(v *View, _ time.Time) Result {
 func (c ForgetMember) apply(v *View, _ time.Time) Result {
 	g := v.group(c.Group)
 	if g == nil {
-		return refuse(CodeNoVgroup, "Vgroup does not exist: %d", c.Group)
+		return reject(CodeNoVgroup, "Vgroup does not exist: %d", c.Group)
 	}
 	i := slices.IndexFunc(g.Members, func(m Member) bool { return m.Replica == c.Replica })
 	if i < 0 {
 		return Result{} // duplicate command
 	}
 	if m := g.Members[i]; !m.Leaving && !m.Joining {
-		return refuse(CodeConflict, "replica %d of group %d is a voter", c.Replica, c.Group)
+		return reject(CodeConflict, "replica %d of group %d is a voter", c.Replica, c.Group)
 	}
 	g.Members = slices.Delete(g.Members, i, i+1)
 	v.forgetArbitrators()

@@ -76,7 +76,7 @@ type Master struct {
 	mnode    *Mnode
 	executor Executor
 	log      *slog.Logger
-	heard    loop.Signal   // notified when a report contains a change
+	reported loop.Signal   // notified when a report contains a change
 	placing  chan struct{} // semaphore that serializes database placement
 
 	mu struct {
@@ -110,10 +110,10 @@ func NewMaster(cfg MasterConfig, m *Mnode, executor Executor, log *slog.Logger) 
 func (s *Master) blankFacts() Facts {
 	return Facts{
 		NumOfMnodes: s.cfg.NumOfMnodes, Interval: s.cfg.Interval, OfflineThreshold: s.cfg.OfflineThreshold, Began: time.Now(),
-		Hosts: map[id.Host]Heard{}, Enrolled: map[Enrolment]bool{}, Retired: map[Enrolment]bool{},
-		RefusedJoins: map[id.Host]time.Time{}, Asked: map[string]Answered{}, Linked: map[id.UUID]bool{},
+		Hosts: map[id.Host]ReceivedReport{}, Enrolled: map[Enrolment]bool{}, Retired: map[Enrolment]bool{},
+		RefusedJoins: map[id.Host]time.Time{}, Probed: map[string]ArbitratorResponse{}, Linked: map[id.UUID]bool{},
 		Changing: map[id.Group]time.Time{}, Balance: BalanceFacts{Interval: s.cfg.BalanceInterval},
-		Transferred: map[id.Group]time.Time{}, NoRoom: map[Enrolment]bool{}, Defined: map[Step]*Error{},
+		Transferred: map[id.Group]time.Time{}, ArbitratorFull: map[Enrolment]bool{}, Defined: map[Step]*Error{},
 	}
 }
 
@@ -133,7 +133,7 @@ func (s *Master) Run(ctx context.Context) error {
 func (s *Master) changes(ctx context.Context) func(yield func() bool) {
 	return func(yield func() bool) {
 		for {
-			changed, heard := s.mnode.Watch(), s.heard.Watch()
+			changed, heard := s.mnode.Watch(), s.reported.Watch()
 			if !yield() || ctx.Err() != nil {
 				return
 			}
@@ -159,11 +159,11 @@ func (s *Master) lead(ctx context.Context, term id.Term) {
 		s.log.Info("no longer mnode master", "term", term)
 	}()
 	for {
-		changed, heard := s.mnode.Watch(), s.heard.Watch()
+		changed, heard := s.mnode.Watch(), s.reported.Watch()
 		if now, leads := s.mnode.Leads(); !leads || now != term {
 			return
 		}
-		wait := s.look(ctx)
+		wait := s.reconcile(ctx)
 		select {
 		case <-ctx.Done():
 			return
@@ -187,20 +187,20 @@ func (s *Master) begin(term id.Term) {
 	hearsay := s.mu.facts.Hosts
 	s.mu.facts = s.blankFacts()
 	for n, h := range hearsay {
-		h.Hearsay = true
+		h.Relayed = true
 		s.mu.facts.Hosts[n] = h
 	}
-	s.heard.Notify()
+	s.reported.Notify()
 }
 
-// look runs Plan and starts the actions that are not yet in progress. It returns the maximum delay
+// reconcile runs Plan and starts the actions that are not yet in progress. It returns the maximum delay
 // until the next call.
-func (s *Master) look(ctx context.Context) time.Duration {
+func (s *Master) reconcile(ctx context.Context) time.Duration {
 	now := time.Now()
 	s.again = now.Add(s.cfg.Interval)
 	v := s.mnode.View()
 	s.findArbitrator(ctx, now, v)
-	s.updateFacts(func(f *Facts) { f.notice(now, v) })
+	s.updateFacts(func(f *Facts) { f.prune(now, v) })
 	facts := s.Facts()
 	for _, a := range v.Former {
 		facts.Linked[a.UUID] = s.executor.Linked(a.UUID)
@@ -233,7 +233,7 @@ func (s *Master) push(ctx context.Context, now time.Time, v *View, f *Facts) {
 		if d.Dropped || d.UUID.IsZero() || d.UUID == s.cfg.Self || s.pushed[d.ID] >= v.Index {
 			continue
 		}
-		if h, ok := f.Hosts[d.ID]; ok && !h.Hearsay && h.Report.Seen >= v.Index {
+		if h, ok := f.Hosts[d.ID]; ok && !h.Relayed && h.Report.Seen >= v.Index {
 			s.pushed[d.ID] = v.Index
 			continue
 		}
@@ -252,7 +252,7 @@ func (s *Master) Facts() Facts {
 	f := s.mu.facts
 	f.Hosts, f.RefusedJoins, f.Changing = maps.Clone(f.Hosts), maps.Clone(f.RefusedJoins), maps.Clone(f.Changing)
 	f.Transferred, f.Defined = maps.Clone(f.Transferred), maps.Clone(f.Defined)
-	f.Enrolled, f.Retired, f.NoRoom = maps.Clone(f.Enrolled), maps.Clone(f.Retired), maps.Clone(f.NoRoom)
+	f.Enrolled, f.Retired, f.ArbitratorFull = maps.Clone(f.Enrolled), maps.Clone(f.Retired), maps.Clone(f.ArbitratorFull)
 	f.Linked = map[id.UUID]bool{}
 	return f
 }
@@ -275,9 +275,9 @@ func (s *Master) leading() error {
 	return &consensus.NotLeaderError{Group: id.Mnode, Leader: s.mnode.mu.leader}
 }
 
-// leadsOn is like leading, for a statement that is already in the log. Its error also wraps
+// leadingAfterPropose is like leading, for a statement that is already in the log. Its error also wraps
 // consensus.ErrUnknownOutcome, because the next master completes the statement.
-func (s *Master) leadsOn() error {
+func (s *Master) leadingAfterPropose() error {
 	if err := s.leading(); err != nil {
 		return fmt.Errorf("%w: the statement was accepted: %w", consensus.ErrUnknownOutcome, err)
 	}
@@ -301,25 +301,25 @@ func (s *Master) Exec(ctx context.Context, request Request, c Command) (Result, 
 		return s.define(ctx, request, x)
 	case DropDnode:
 		if d, ok := s.mnode.View().Dnode(x.Dnode); ok && d.UUID == s.cfg.Self {
-			return refuse(CodeMnodeMaster, "Cannot drop mnode which is leader: dnode %d; run tnode drain %d to transfer leadership, then retry", d.ID, d.ID), nil
+			return reject(CodeMnodeMaster, "Cannot drop mnode which is leader: dnode %d; run tnode drain %d to transfer leadership, then retry", d.ID, d.ID), nil
 		}
 	case RestoreDnode:
 		if d, there := s.stillThere(x.Dnode); there {
-			return refuse(CodeConflict, "dnode %d is running at %s with its data directory: there is nothing to restore. If another machine suggested this statement, its fqdn is wrong; to use a new disk, stop tnode first, then retry", d.ID, d.EndPoint), nil
+			return reject(CodeConflict, "dnode %d is running at %s with its data directory: there is nothing to restore. If another machine suggested this statement, its fqdn is wrong; to use a new disk, stop tnode first, then retry", d.ID, d.EndPoint), nil
 		}
-		if err := s.mnode.View().restorable(x.Dnode); err != nil {
+		if err := s.mnode.View().checkRestorable(x.Dnode); err != nil {
 			return Result{Err: err}, nil
 		}
 	case MoveGroup:
 		if f := s.Facts(); !s.mnode.View().answered(request) {
-			if err := x.advisable(time.Now(), s.mnode.View(), &f); err != nil {
+			if err := x.checkWithFacts(time.Now(), s.mnode.View(), &f); err != nil {
 				return refuseWith(err), nil
 			}
 		}
 	case SetArbitrator:
 		return s.setArbitrator(ctx, request, x.EndPoint)
 	case BootstrapCluster, AddMember, SetVoters, ForgetMember, FormGroup, PlaceGroup, EndDefinition, StepSplit, RemoveGroup, RemoveDnode, KeepDnode, MarkOffline, NoteFailover, Recover, EndSecret, SetLevel, EndMove, EndRound:
-		return refuse(CodeParameter, "Invalid parameters: %T is an internal command", c), nil
+		return reject(CodeParameter, "Invalid parameters: %T is an internal command", c), nil
 	}
 	return s.propose(ctx, request, s.mnode.View().Cluster.encryptPassword(c))
 }
@@ -373,7 +373,7 @@ func (s *Master) findArbitrator(ctx context.Context, now time.Time, v *View) {
 }
 
 func (s *Master) noteArbitrator(from string, u id.UUID, at time.Time) {
-	s.updateFacts(func(f *Facts) { f.Arbitrator = Answered{EndPoint: from, UUID: u, At: at} })
+	s.updateFacts(func(f *Facts) { f.Arbitrator = ArbitratorResponse{EndPoint: from, UUID: u, At: at} })
 }
 
 // setArbitrator switches to the arbitrator at endPoint, provided that it responds. An empty
@@ -388,7 +388,7 @@ func (s *Master) setArbitrator(ctx context.Context, request Request, endPoint st
 		defer cancel()
 		u, err := s.executor.AskArbitrator(ctx, endPoint)
 		if err != nil {
-			return refuse(CodeConflict, "no arbitrator responds at %s, so the arbitrator was not changed: check that tarbitrator is running there (%v)", endPoint, err), nil
+			return reject(CodeConflict, "no arbitrator responds at %s, so the arbitrator was not changed: check that tarbitrator is running there (%v)", endPoint, err), nil
 		}
 		set.UUID = u
 	}
@@ -402,8 +402,8 @@ func (s *Master) setArbitrator(ctx context.Context, request Request, endPoint st
 // asked records the directory that answered at the end point of a future arbitrator. Only
 // one end point is asked at a time, so the answer replaces all earlier ones.
 func (s *Master) asked(endPoint string, u id.UUID) {
-	answer := Answered{EndPoint: endPoint, UUID: u, At: time.Now()}
-	s.updateFacts(func(f *Facts) { f.Asked = map[string]Answered{endPoint: answer} })
+	answer := ArbitratorResponse{EndPoint: endPoint, UUID: u, At: time.Now()}
+	s.updateFacts(func(f *Facts) { f.Probed = map[string]ArbitratorResponse{endPoint: answer} })
 }
 
 // enrolled records that the arbitrator has confirmed an Enroll.

@@ -158,7 +158,7 @@ func TestAMasterForgetsWhatIsNoMore(t *testing.T) {
 		w.commit(DropDatabase{Name: "demo"})
 		w.settle(nil)
 	}
-	w.facts.Hosts[9] = Heard{At: w.now}
+	w.facts.Hosts[9] = ReceivedReport{At: w.now}
 	w.reconcile()
 	for e := range w.facts.Enrolled {
 		if e.Group != id.Mnode {

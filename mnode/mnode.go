@@ -49,7 +49,7 @@ func Open(dir string, checkpointed id.Index) (*Mnode, error) {
 	if err != nil {
 		return nil, err
 	}
-	named, err := m.adoptNamed(v.Index, checkpointed)
+	named, err := m.recoverSnapshot(v.Index, checkpointed)
 	if err != nil {
 		return nil, fmt.Errorf("open metadata: %w", err)
 	}

@@ -274,11 +274,11 @@ func TestRepeatedRequestIsAnsweredNotRun(t *testing.T) {
 	if again := e.apply(v, 4, 2); again != first || first.Number != 2 {
 		t.Errorf("got %+v, then %+v, want dnode 2 twice", first, again)
 	}
-	for i := range keptAnswers + 10 {
+	for i := range maxRecentResults + 10 {
 		Envelope{Request: Request{Boot: 9, Seq: uint64(i) + 2}, Command: DropUser{Name: "nobody"}}.apply(v, id.Index(i)+5, 2)
 	}
-	if len(v.Recent) != keptAnswers {
-		t.Errorf("got %d remembered answers, want %d", len(v.Recent), keptAnswers)
+	if len(v.Recent) != maxRecentResults {
+		t.Errorf("got %d remembered answers, want %d", len(v.Recent), maxRecentResults)
 	}
 }
 

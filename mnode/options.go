@@ -214,7 +214,7 @@ type AlterRetention struct {
 func (c AlterRetention) apply(v *View, _ time.Time) Result {
 	db := v.databaseNamed(c.Name)
 	if db == nil {
-		return refuse(CodeNoDatabase, "Database not exist: %s", c.Name)
+		return reject(CodeNoDatabase, "Database not exist: %s", c.Name)
 	}
 	o := db.Options
 	o.Others = slices.DeleteFunc(slices.Clone(o.Others), func(x Option) bool { return x.Name == optionRetention })

@@ -201,7 +201,7 @@ func TestPipesBringNoUserOrGrantBack(t *testing.T) {
 	for i := range maxWithdrawals + 1 {
 		b.withdraw(User{Name: fmt.Sprint(i)}, Grant{}, b.now)
 	}
-	if _, lacks := b.Lacks(a.Offered("ab")[0]); lacks || len(b.Withdrawals) != maxWithdrawals {
+	if _, lacks := b.MissingUser(a.Offered("ab")[0]); lacks || len(b.Withdrawals) != maxWithdrawals {
 		t.Errorf("with %d withdrawals the user comes back: %t", len(b.Withdrawals), lacks)
 	}
 }

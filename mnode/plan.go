@@ -71,7 +71,7 @@ func (p *planner) task(g Group, what, waiting string, args ...any) {
 // placed again without it. The group is still empty, and missing members are added later as usual.
 func (p *planner) create(g Group) {
 	if slices.ContainsFunc(g.Members, p.missed) {
-		hosts, _ := p.f.answering(p.now, p.v)
+		hosts, _ := p.f.availableHosts(p.now, p.v)
 		if len(hosts) == 0 {
 			p.task(g, "create vgroup", "no data host is reachable")
 			return
@@ -94,21 +94,21 @@ func (p *planner) create(g Group) {
 		}
 	}
 	p.task(g, "create vgroup", "")
-	p.do(Decide{FormGroup{Group: g.ID, Epoch: g.Epoch}})
+	p.do(Propose{FormGroup{Group: g.ID, Epoch: g.Epoch}})
 }
 
 // placeAgain proposes new hosts for a group that was never formed.
 func (p *planner) placeAgain(g Group, hosts []id.Host) {
-	p.layout().Remove(p.f.weigh(p.v, g))
+	p.layout().Remove(p.f.balanceGroup(p.v, g))
 	hosts = p.layout().Place(balance.Group{}, p.v.wanted(g), candidates(hosts))
-	p.do(Decide{PlaceGroup{Group: g.ID, Epoch: g.Epoch, Hosts: hosts, Unarbitrated: p.unarbitrated(g)}})
+	p.do(Propose{PlaceGroup{Group: g.ID, Epoch: g.Epoch, Hosts: hosts, Unarbitrated: p.unarbitrated(g)}})
 }
 
 // missed reports whether a member of a new group is unavailable: its directory is lost, or it has
 // been silent for more than quietIntervals.
 func (p *planner) missed(m Member) bool {
 	if m.Witness {
-		return m.UUID != p.v.Arbitrator.UUID || p.f.unheard(p.now, p.v, m.Created)
+		return m.UUID != p.v.Arbitrator.UUID || p.f.arbitratorSilent(p.now, p.v, m.Created)
 	}
 	d, _ := p.v.Dnode(m.Dnode)
 	return p.lost(m) || p.f.silent(p.now, d) > quietIntervals*p.f.Interval
@@ -118,7 +118,7 @@ func (p *planner) missed(m Member) bool {
 // unreachable.
 func (p *planner) unarbitrated(g Group) bool {
 	w, has := g.Witness()
-	return has && p.f.unheard(p.now, p.v, w.Created)
+	return has && p.f.arbitratorSilent(p.now, p.v, w.Created)
 }
 
 // confirmed reports whether the host of m has reported a running replica with the expected ID and
@@ -148,7 +148,7 @@ func (p *planner) drop(g Group) {
 		}
 	}
 	p.task(g, "drop vgroup", "")
-	p.do(Decide{RemoveGroup{Group: g.ID, Epoch: g.Epoch}})
+	p.do(Propose{RemoveGroup{Group: g.ID, Epoch: g.Epoch}})
 }
 
 // lost reports whether there is no point in waiting for the host of m: its directory is lost, or it
@@ -205,7 +205,7 @@ func (f *Facts) cluster(v *View) (c balance.Cluster) {
 	}
 	for _, g := range v.Groups {
 		if g.State != Dropping {
-			c.Groups = append(c.Groups, f.weigh(v, g))
+			c.Groups = append(c.Groups, f.balanceGroup(v, g))
 		}
 	}
 	return c
@@ -216,9 +216,9 @@ func (f *Facts) disk(n id.Host) balance.Disk {
 	return balance.Disk{DiskBytes: r.DiskBytes, FreeBytes: r.FreeBytes}
 }
 
-// weigh returns the target hosts and the size of g. It takes the size from the replica that has
+// balanceGroup returns the target hosts and the size of g. It takes the size from the replica that has
 // been measured longest, because the figures of a new replica are unreliable.
-func (f *Facts) weigh(v *View, g Group) balance.Group {
+func (f *Facts) balanceGroup(v *View, g Group) balance.Group {
 	best := Usage{Watched: -1}
 	for _, m := range g.Data() {
 		r := f.Hosts[m.Dnode].Report
@@ -233,9 +233,9 @@ func (f *Facts) weigh(v *View, g Group) balance.Group {
 	return out
 }
 
-// has reports whether every host list in places is valid: between one and replicas distinct hosts
+// validPlacement reports whether every host list in places is valid: between one and replicas distinct hosts
 // (A6), all of which may hold replicas.
-func (v *View) has(places [][]id.Host, replicas int) bool {
+func (v *View) validPlacement(places [][]id.Host, replicas int) bool {
 	return !slices.ContainsFunc(places, func(hosts []id.Host) bool {
 		different := slices.Compact(slices.Sorted(slices.Values(hosts)))
 		return len(hosts) < 1 || len(hosts) > replicas || len(different) < len(hosts) ||

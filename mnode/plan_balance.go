@@ -21,18 +21,18 @@ const taskBalance = "balance"
 func (p *planner) balance() {
 	round := p.v.Balance.Round
 	if round.Number == 0 {
-		if begin, wait, due := p.nextRound(); due && wait <= 0 && p.switchedOff() == "" && p.unrest() == "" {
-			p.do(Decide{begin})
+		if begin, wait, due := p.nextRound(); due && wait <= 0 && p.switchedOff() == "" && p.balanceBlocker() == "" {
+			p.do(Propose{begin})
 		}
 		return
 	}
-	task := Task{ID: round.Number, What: taskBalance, Waiting: p.unrest()}
+	task := Task{ID: round.Number, What: taskBalance, Waiting: p.balanceBlocker()}
 	if task.Waiting == "" && round.Reason != "" && p.f.Balance.pauses(p.now) {
 		task.Waiting = "pausing after a move"
 	}
 	p.tasks = append(p.tasks, task)
-	if len(p.v.holders()) < balance.LeastHosts || round.Reason != "" && p.switchedOff() != "" {
-		p.do(Decide{EndRound{round.Number}})
+	if len(p.v.holders()) < balance.MinHosts || round.Reason != "" && p.switchedOff() != "" {
+		p.do(Propose{EndRound{round.Number}})
 	} else if task.Waiting == "" {
 		p.do(p.nextMove(round))
 	}
@@ -47,11 +47,11 @@ func (p *planner) nextRound() (begin BeginRound, wait time.Duration, due bool) {
 	patience := unevenIntervals * b.Interval
 	wait = patience - p.now.Sub(p.f.Began)
 	if b.Due.Reason == balance.EmptyHost || b.Due.Reason == balance.DrainedHost {
-		patience = b.Interval / promptPart
+		patience = b.Interval / emptyHostDivisor
 	}
 	wait = max(wait, patience-p.now.Sub(b.Since))
 	if stopped := p.v.Balance.Stopped; b.recent(p.now, stopped) {
-		wait = max(wait, restIntervals*b.Interval-p.now.Sub(stopped))
+		wait = max(wait, cooldownIntervals*b.Interval-p.now.Sub(stopped))
 	}
 	return BeginRound{Scope: Scope{Leaders: b.Due.Kind == balance.Leader}, Reason: b.Due.Why()}, wait, true
 }
@@ -60,17 +60,17 @@ func (p *planner) nextRound() (begin BeginRound, wait time.Duration, due bool) {
 func (p *planner) nextMove(round Round) Action {
 	moves := p.f.plan(p.now, p.v, round)
 	if len(moves) == 0 {
-		return Decide{EndRound{round.Number}}
+		return Propose{EndRound{round.Number}}
 	}
 	m := moves[0]
 	g, _ := p.v.Group(m.Group)
 	if m.Kind == balance.Leader {
 		line, leader, _ := p.f.leader(p.now, p.v, g)
 		to, _ := g.at(m.To)
-		return Shift{Transfer{Group: g.ID, Leader: leader.UUID, To: to.Replica}, line.Term}
+		return BalanceLeader{Transfer{Group: g.ID, Leader: leader.UUID, To: to.Replica}, line.Term}
 	}
 	stay := slices.DeleteFunc(hostsOf(g.Data()), func(n id.Host) bool { return n == m.From })
-	return Decide{MoveGroup{Group: g.ID, Hosts: append(stay, m.To), Reason: m.Why(), Round: round.Number, As: g.NextReplica}}
+	return Propose{MoveGroup{Group: g.ID, Hosts: append(stay, m.To), Reason: m.Why(), Round: round.Number, As: g.NextReplica}}
 }
 
 // switchedOff returns the reason automatic balancing is disabled (M5), or "" if it is enabled.
@@ -89,9 +89,9 @@ func (p *planner) switchedOff() string {
 	return ""
 }
 
-// unrest returns the reason balancing must wait, or "" if the cluster is healthy. A degraded
+// balanceBlocker returns the reason balancing must wait, or "" if the cluster is healthy. A degraded
 // cluster needs its resources for recovery.
-func (p *planner) unrest() string {
+func (p *planner) balanceBlocker() string {
 	if slices.ContainsFunc(p.v.Databases, func(d Database) bool { return d.Split.Phase != NoSplit }) {
 		return "a database is being split"
 	}
@@ -107,15 +107,15 @@ func (p *planner) unrest() string {
 		}
 	}
 	for _, g := range p.v.Groups {
-		if why := p.restless(g); why != "" && g.State != Dropping {
+		if why := p.groupBalanceBlocker(g); why != "" && g.State != Dropping {
 			return fmt.Sprintf("vgroup %d %s", g.ID, why)
 		}
 	}
 	return ""
 }
 
-// restless returns the reason g blocks balancing, or "" if it does not.
-func (p *planner) restless(g Group) string {
+// groupBalanceBlocker returns the reason g blocks balancing, or "" if it does not.
+func (p *planner) groupBalanceBlocker(g Group) string {
 	line, _, led := p.f.leader(p.now, p.v, g)
 	w, arbitrated := g.Witness()
 	switch {
@@ -123,7 +123,7 @@ func (p *planner) restless(g Group) string {
 		return "is being moved"
 	case !p.v.steady(g):
 		return "is changing members"
-	case !led || p.now.Sub(p.f.Balance.unfollowed(line)) < actionTimeout:
+	case !led || p.now.Sub(p.f.Balance.shiftRequestedAt(line)) < actionTimeout:
 		return "is changing its master"
 	case arbitrated && (!p.arbitratorAnswers(w) || p.v.Drained(0)):
 		return "has no available arbitrator"
@@ -133,16 +133,16 @@ func (p *planner) restless(g Group) string {
 	return ""
 }
 
-// giveUpAfter is how long a group waits for the host of a new replica. It outlasts a restart.
-const giveUpAfter = time.Minute
+// newReplicaTimeout is how long a group waits for the host of a new replica. It outlasts a restart.
+const newReplicaTimeout = time.Minute
 
 const taskMove = "move vgroup"
 
 // move plans the next step of the move of g. It reports all steps as a single task.
 func (p *planner) move(g Group) {
 	before := len(p.tasks)
-	if failure, lasting := p.hopeless(g); failure != "" {
-		p.do(Decide{EndMove{Group: g.ID, Number: g.Move.Number, Failure: failure, Lasting: lasting}})
+	if failure, lasting := p.moveFailure(g); failure != "" {
+		p.do(Propose{EndMove{Group: g.ID, Number: g.Move.Number, Failure: failure, Lasting: lasting}})
 	} else if !p.v.steady(g) || len(g.Data()) != len(g.Move.Hosts) || !p.nextHost(g) {
 		p.members(g)
 	}
@@ -165,16 +165,16 @@ func (p *planner) nextHost(g Group) bool {
 			p.task(g, taskMove, "dnode %d is not ready", n)
 			return false
 		}
-		p.do(Decide{AddMember{Group: g.ID, Dnode: n, UUID: d.UUID, As: g.NextReplica}})
+		p.do(Propose{AddMember{Group: g.ID, Dnode: n, UUID: d.UUID, As: g.NextReplica}})
 		return true
 	}
-	p.do(Decide{EndMove{Group: g.ID, Number: g.Move.Number}})
+	p.do(Propose{EndMove{Group: g.ID, Number: g.Move.Number}})
 	return true
 }
 
-// hopeless returns the reason a move must be cancelled, or "" if it can continue. lasting is set if
+// moveFailure returns the reason a move must be cancelled, or "" if it can continue. lasting is set if
 // the balancer could not detect the cause itself and would plan the same move again.
-func (p *planner) hopeless(g Group) (failure string, lasting bool) {
+func (p *planner) moveFailure(g Group) (failure string, lasting bool) {
 	if n := p.v.wanted(g); n != 0 && n != len(g.Move.Hosts) {
 		return fmt.Sprintf("the database was changed to REPLICA %d", n), false
 	}
@@ -188,20 +188,20 @@ func (p *planner) hopeless(g Group) (failure string, lasting bool) {
 			return fmt.Sprintf("dnode %d is being dropped", n), false
 		case p.v.Drained(n) && (!there || m.Joining):
 			return fmt.Sprintf("dnode %d is drained", n), false
-		case p.f.silent(p.now, d) > giveUpAfter:
+		case p.f.silent(p.now, d) > newReplicaTimeout:
 			return fmt.Sprintf("dnode %d has been unreachable for a minute", n), false
 		case m.Joining && p.f.disk(n).Full(0):
 			return fmt.Sprintf("the disk of dnode %d is more than %d%% full", n, balance.FullPercent), true
-		case m.Joining && p.answers(m) && !p.confirmed(g, m) && p.now.Sub(m.Created).Abs() > giveUpAfter:
+		case m.Joining && p.answers(m) && !p.confirmed(g, m) && p.now.Sub(m.Created).Abs() > newReplicaTimeout:
 			return fmt.Sprintf("the new replica on dnode %d is not running: %s", n, cmp.Or(line.Fault, "see the log of that host")), true
 		}
 	}
 	return "", false
 }
 
-// sound reports whether the remaining voters are in sync. A move must not remove a healthy replica
+// remainingInSync reports whether the remaining voters are in sync. A move must not remove a healthy replica
 // while another one lags (M2).
-func (p *planner) sound(g Group, line GroupReport, keep []Member) bool {
+func (p *planner) remainingInSync(g Group, line GroupReport, keep []Member) bool {
 	i := slices.IndexFunc(keep, func(m Member) bool { return !m.Joining && (!p.answers(m) || !inSync(line, m)) })
 	if i >= 0 {
 		p.task(g, taskMove, "the remaining replica on dnode %d is not in sync", keep[i].Dnode)
@@ -239,7 +239,7 @@ func (p *planner) planRows() (rows []PlanRow) {
 			rows = append(rows, p.movingRows(g)...)
 		}
 	}
-	round, status := p.outlook()
+	round, status := p.displayedRound()
 	for _, m := range p.f.plan(p.now, p.v, round) {
 		rows = append(rows, PlanRow{
 			Kind: m.Kind.String(), Group: m.Group, From: m.From, To: m.To, Bytes: m.Bytes,
@@ -258,7 +258,7 @@ func (p *planner) movingRows(g Group) (rows []PlanRow) {
 	for _, n := range g.Move.Hosts {
 		if m, there := g.at(n); (!there || m.Joining) && len(rows) < len(leaves) {
 			rows = append(rows, PlanRow{
-				Kind: balance.Replica.String(), Group: g.ID, From: leaves[len(rows)].Dnode, To: n, Bytes: p.f.weigh(p.v, g).Bytes,
+				Kind: balance.Replica.String(), Group: g.ID, From: leaves[len(rows)].Dnode, To: n, Bytes: p.f.balanceGroup(p.v, g).Bytes,
 				Reason: g.Move.Reason, Status: fmt.Sprintf("in progress: transaction %d", g.Move.Number),
 			})
 		}
@@ -266,9 +266,9 @@ func (p *planner) movingRows(g Group) (rows []PlanRow) {
 	return rows
 }
 
-// outlook returns the round whose plan is shown, and its status text.
-func (p *planner) outlook() (Round, string) {
-	round, unrest := p.v.Balance.Round, p.unrest()
+// displayedRound returns the round whose plan is shown, and its status text.
+func (p *planner) displayedRound() (Round, string) {
+	round, unrest := p.v.Balance.Round, p.balanceBlocker()
 	begin, wait, due := p.nextRound()
 	switch off := p.switchedOff(); {
 	case round.Number != 0:
@@ -295,7 +295,7 @@ func (p *planner) outlook() (Round, string) {
 // whyEmpty returns the explanation for an empty plan.
 func (p *planner) whyEmpty() string {
 	hosts := p.v.holders()
-	if len(hosts) < balance.LeastHosts {
+	if len(hosts) < balance.MinHosts {
 		return tooFewHosts
 	}
 	var loads []string
@@ -304,7 +304,7 @@ func (p *planner) whyEmpty() string {
 			return fmt.Sprintf("dnode %d is drained and has no replicas that can be moved elsewhere", n)
 		}
 		load := fmt.Sprintf("dnode %d %.0f%%", n, 100*p.layout().Load(n))
-		if !p.f.disk(n).Takes(0) {
+		if !p.f.disk(n).HasSpace(0) {
 			load += " (low disk space)"
 		}
 		loads = append(loads, load)

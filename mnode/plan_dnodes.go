@@ -19,7 +19,7 @@ func (p *planner) moveDnodes() {
 			continue
 		}
 		if _, there := p.f.stillAt(p.now, p.v, r.EndPoint); !there {
-			p.do(Decide{MoveDnode{UUID: d.UUID, EndPoint: r.EndPoint}})
+			p.do(Propose{MoveDnode{UUID: d.UUID, EndPoint: r.EndPoint}})
 		}
 	}
 }
@@ -32,7 +32,7 @@ func (p *planner) restoreDnodes() {
 			continue
 		}
 		if r, ok := p.f.Fresh(p.now, d.ID); ok && r.UUID == d.UUID && p.f.Linked[d.UUID] {
-			p.do(Decide{KeepDnode{Dnode: d.ID}})
+			p.do(Propose{KeepDnode{Dnode: d.ID}})
 			continue
 		}
 		p.tasks = append(p.tasks, Task{Dnode: d.ID, What: taskRestore, Waiting: "waiting for a host with an empty directory to report from " + d.EndPoint})
@@ -49,7 +49,7 @@ func (p *planner) dropDnodes() {
 			p.tasks = append(p.tasks, Task{Group: g, Dnode: d.ID, What: taskDrop, Waiting: fmt.Sprintf("dnode %d is still a member of group %d", d.ID, g)})
 			continue
 		}
-		p.do(Decide{RemoveDnode{Dnode: d.ID}})
+		p.do(Propose{RemoveDnode{Dnode: d.ID}})
 	}
 }
 
@@ -81,10 +81,10 @@ func (p *planner) watchDnodes() {
 		_, there := p.f.Fresh(p.now, d.ID)
 		switch {
 		case there && !d.OfflineSince.IsZero():
-			p.do(Decide{MarkOffline{Dnode: d.ID}})
+			p.do(Propose{MarkOffline{Dnode: d.ID}})
 		case there || silent <= min(offlineAfter, threshold/2):
 		case d.OfflineSince.IsZero():
-			p.do(Decide{MarkOffline{Dnode: d.ID, Since: p.now.Add(-silent).UTC()}})
+			p.do(Propose{MarkOffline{Dnode: d.ID, Since: p.now.Add(-silent).UTC()}})
 		case p.now.Sub(d.OfflineSince) > threshold && !d.Restoring:
 			p.removeOverdue(d, silent)
 		}
@@ -99,7 +99,7 @@ func (p *planner) removeOverdue(d Dnode, silent time.Duration) {
 		return
 	}
 	if silent > min(minSilence, p.f.OfflineThreshold/10) {
-		p.do(Decide{DropDnode{Dnode: d.ID, Overdue: true}})
+		p.do(Propose{DropDnode{Dnode: d.ID, Overdue: true}})
 	}
 }
 
@@ -126,7 +126,7 @@ func (p *planner) unremovable(d Dnode) string {
 			return p.v.masterless(g.ID) + " without it"
 		}
 	}
-	if p.v.dispensable(d) != nil {
+	if p.v.checkDroppable(d) != nil {
 		return "too few hosts would remain for the REPLICA setting of a database"
 	}
 	return ""
@@ -157,7 +157,7 @@ func (p *planner) drain() {
 	}
 	for _, g := range its {
 		if len(g.Data()) > 1 {
-			p.tasks = append(p.tasks, Task{Group: g.ID, Dnode: p.v.Drain.Dnode, What: taskDrain, Waiting: p.handAway(g, leads)})
+			p.tasks = append(p.tasks, Task{Group: g.ID, Dnode: p.v.Drain.Dnode, What: taskDrain, Waiting: p.transferFromDrained(g, leads)})
 		}
 		if g.ID == id.Mnode && len(g.Data()) > 1 && len(p.v.holders()) <= 2 {
 			return // move the mnode first, or the other groups would return to its host (R44)
@@ -165,11 +165,11 @@ func (p *planner) drain() {
 	}
 }
 
-// handAway transfers leadership of g to the eligible host that leads the fewest groups. It returns
+// transferFromDrained transfers leadership of g to the eligible host that leads the fewest groups. It returns
 // the wait reason for the task.
-func (p *planner) handAway(g Group, leads map[id.Host]int) (waiting string) {
+func (p *planner) transferFromDrained(g Group, leads map[id.Host]int) (waiting string) {
 	line, from, _ := p.f.leader(p.now, p.v, g)
-	fit := slices.DeleteFunc(g.Data(), func(m Member) bool { return m.Dnode == from.ID || !p.relieves(line, m) })
+	fit := slices.DeleteFunc(g.Data(), func(m Member) bool { return m.Dnode == from.ID || !p.canTakeOver(line, m) })
 	if len(fit) == 0 || line.Feed > consensus.FeedShut {
 		return fmt.Sprintf("no other replica is in sync on a healthy host: run tnode safe %d for details", from.ID)
 	}
@@ -181,8 +181,8 @@ func (p *planner) handAway(g Group, leads map[id.Host]int) (waiting string) {
 	return fmt.Sprintf("waiting for dnode %d to become master", to.Dnode)
 }
 
-// relieves reports whether m can take over leadership and keep it.
-func (p *planner) relieves(line GroupReport, m Member) bool {
+// canTakeOver reports whether m can take over leadership and keep it.
+func (p *planner) canTakeOver(line GroupReport, m Member) bool {
 	d, _ := p.v.Dnode(m.Dnode)
 	badDisk := slices.ContainsFunc(p.f.Hosts[d.ID].Report.Findings, alarm.Finding.DiskFails)
 	return inSync(line, m) && p.answers(m) && p.f.usable(p.now, d) && !badDisk
@@ -193,9 +193,9 @@ func (p *planner) relieves(line GroupReport, m Member) bool {
 
 const awaitsItsTurn = "vgroups are moved off a healthy dnode one at a time, with a pause after each"
 
-// unhurried reports whether a vgroup has all t replicas and needs another only because a dnode is
+// throttledEvacuation reports whether a vgroup has all t replicas and needs another only because a dnode is
 // being dropped.
-func (p *planner) unhurried(g Group, t int) bool {
+func (p *planner) throttledEvacuation(g Group, t int) bool {
 	lacking := func(m Member) bool { return m.Joining || p.v.gone(m) || !p.answers(m) }
 	return p.v.evacuates(g) && len(g.Data()) >= t && !slices.ContainsFunc(g.Data(), lacking)
 }
@@ -209,7 +209,9 @@ func (p *planner) takeTurn() bool {
 }
 
 // pauses reports whether the last move was too recent for another.
-func (b *BalanceFacts) pauses(now time.Time) bool { return now.Sub(b.moved) < b.Interval/pausePart }
+func (b *BalanceFacts) pauses(now time.Time) bool {
+	return now.Sub(b.moved) < b.Interval/movePauseDivisor
+}
 
 // evacuates reports whether a vgroup has a replica on a dnode that is being dropped.
 func (v *View) evacuates(g Group) bool {

@@ -15,11 +15,11 @@ import (
 func (p *planner) members(g Group) {
 	line, host, led := p.f.leader(p.now, p.v, g)
 	if !led {
-		p.headless(g)
+		p.leaderless(g)
 		return
 	}
 	t := p.target(g)
-	if p.record(g, line) || p.takeBack(g, line, host, t) || p.clear(g) || p.fill(g, t) {
+	if p.syncVoters(g, line) || p.cancelJoin(g, line, host, t) || p.forgetLeavers(g) || p.fill(g, t) {
 		return
 	}
 	want, ready := p.voters(g, line, host, t)
@@ -31,7 +31,7 @@ func (p *planner) members(g Group) {
 	case !differs && len(want)%2 == 1:
 		p.unneeded(g, line)
 	case !differs:
-	case !p.carried(want):
+	case !p.quorumReachable(want):
 		p.task(g, "change members", "too few voters of the new configuration are reachable")
 	default:
 		p.task(g, "change members", "")
@@ -48,23 +48,23 @@ func (p *planner) unneeded(g Group, line GroupReport) {
 		if _, known := line.member(m.Replica); !m.Witness || !m.Joining || known {
 			continue
 		}
-		if !p.calm(g) || !p.retired(g, m) {
-			p.task(g, "remove replica", "waiting for the arbitrator %s to remove its record", p.v.at(m.UUID))
+		if !p.noChangeInFlight(g) || !p.retired(g, m) {
+			p.task(g, "remove replica", "waiting for the arbitrator %s to remove its record", p.v.arbitratorEndPoint(m.UUID))
 			return
 		}
-		p.do(Decide{ForgetMember{Group: g.ID, Replica: m.Replica}})
+		p.do(Propose{ForgetMember{Group: g.ID, Replica: m.Replica}})
 	}
 }
 
-// calm reports whether all membership changes of g that this master or its predecessor requested
+// noChangeInFlight reports whether all membership changes of g that this master or its predecessor requested
 // have finished or timed out.
-func (p *planner) calm(g Group) bool {
+func (p *planner) noChangeInFlight(g Group) bool {
 	return p.now.Sub(p.f.Began) > actionTimeout && p.now.Sub(p.f.Changing[g.ID]) > actionTimeout
 }
 
-// carried reports whether a majority of want is reachable. Otherwise a change to want could not
+// quorumReachable reports whether a majority of want is reachable. Otherwise a change to want could not
 // complete and would stall the group.
-func (p *planner) carried(want []Member) bool {
+func (p *planner) quorumReachable(want []Member) bool {
 	n := 0
 	for _, m := range want {
 		if m.Witness && p.arbitratorAnswers(m) || !m.Witness && p.answers(m) {
@@ -80,8 +80,8 @@ func (p *planner) arbitratorAnswers(m Member) bool {
 	return p.f.Linked[m.UUID] || m.UUID == p.f.Arbitrator.UUID && p.now.Sub(p.f.Arbitrator.At) <= quietIntervals*p.f.Interval
 }
 
-// headless adds a task for a leaderless group that has pending changes or has lost all replicas.
-func (p *planner) headless(g Group) {
+// leaderless adds a task for a leaderless group that has pending changes or has lost all replicas.
+func (p *planner) leaderless(g Group) {
 	data := g.Data()
 	switch {
 	case !p.v.InTrash(g.ID) && !slices.ContainsFunc(data, func(m Member) bool { return !m.Joining && !p.v.gone(m) }):
@@ -91,9 +91,9 @@ func (p *planner) headless(g Group) {
 	}
 }
 
-// record updates the View to match the configuration that Raft has applied. It reports whether it
+// syncVoters updates the View to match the configuration that Raft has applied. It reports whether it
 // proposed a command.
-func (p *planner) record(g Group, line GroupReport) bool {
+func (p *planner) syncVoters(g Group, line GroupReport) bool {
 	voters := line.voters()
 	var noted []id.Replica
 	for _, m := range g.Members {
@@ -115,15 +115,15 @@ func (p *planner) record(g Group, line GroupReport) bool {
 	if slices.Equal(noted, voters) || len(voters) == 0 {
 		return false
 	}
-	p.do(Decide{SetVoters{Group: g.ID, Voters: voters}})
+	p.do(Propose{SetVoters{Group: g.ID, Voters: voters}})
 	return true
 }
 
-// takeBack cancels a join that is no longer wanted, and reports whether it found one. That is the
+// cancelJoin cancels a join that is no longer wanted, and reports whether it found one. That is the
 // case if the dnode is being dropped or has lost its directory again, the arbitrator was replaced,
 // the replica count was lowered, the move was cancelled, or the host is offline and another is
 // available. It first waits until no pending change can still promote the member (see calm).
-func (p *planner) takeBack(g Group, line GroupReport, leader Dnode, t int) bool {
+func (p *planner) cancelJoin(g Group, line GroupReport, leader Dnode, t int) bool {
 	extra := len(p.staying(g)) - t
 	for i := len(g.Members) - 1; i >= 0; i-- { // the newest first
 		m := g.Members[i]
@@ -137,32 +137,32 @@ func (p *planner) takeBack(g Group, line GroupReport, leader Dnode, t int) bool 
 		default:
 			continue
 		}
-		if !p.calm(g) {
+		if !p.noChangeInFlight(g) {
 			p.task(g, "remove replica", "canceling the addition of replica %d", m.Replica)
 			return true
 		}
 		if _, known := line.member(m.Replica); known {
 			p.do(Change{Group: g.ID, Leader: leader.UUID, Change: consensus.Change{Remove: []id.Replica{m.Replica}, Voters: line.voters()}})
 		} else if !m.Witness || p.retired(g, m) {
-			p.do(Decide{ForgetMember{Group: g.ID, Replica: m.Replica}})
+			p.do(Propose{ForgetMember{Group: g.ID, Replica: m.Replica}})
 		}
 		return true
 	}
 	return false
 }
 
-// replaceable reports whether the host of a joining member has been offline for giveUpAfter and
+// replaceable reports whether the host of a joining member has been offline for newReplicaTimeout and
 // another host is available. A member on a restored dnode is never replaced.
 func (p *planner) replaceable(g Group, m Member) bool {
 	d, _ := p.v.Dnode(m.Dnode)
 	restored := slices.ContainsFunc(g.Data(), func(x Member) bool { return x.Dnode == d.ID && p.v.gone(x) })
-	return !restored && p.f.silent(p.now, d) > giveUpAfter && slices.ContainsFunc(p.v.Live(), func(x Dnode) bool { return p.free(g, x) })
+	return !restored && p.f.silent(p.now, d) > newReplicaTimeout && slices.ContainsFunc(p.v.Live(), func(x Dnode) bool { return p.free(g, x) })
 }
 
-// clear deletes a former member once every remaining data replica has applied its removal (R24). It
+// forgetLeavers deletes a former member once every remaining data replica has applied its removal (R24). It
 // reports whether further changes must wait. An unreachable arbitrator blocks nothing, because its
 // old replica ID is no longer used.
-func (p *planner) clear(g Group) bool {
+func (p *planner) forgetLeavers(g Group) bool {
 	for _, m := range g.Members {
 		if !m.Leaving {
 			continue
@@ -174,10 +174,10 @@ func (p *planner) clear(g Group) bool {
 			}
 		}
 		if m.Witness && !p.retired(g, m) {
-			p.task(g, "remove replica", "waiting for the arbitrator %s to remove its record", p.v.at(m.UUID))
+			p.task(g, "remove replica", "waiting for the arbitrator %s to remove its record", p.v.arbitratorEndPoint(m.UUID))
 			continue
 		}
-		p.do(Decide{ForgetMember{Group: g.ID, Replica: m.Replica}})
+		p.do(Propose{ForgetMember{Group: g.ID, Replica: m.Replica}})
 		return true
 	}
 	return false
@@ -223,7 +223,7 @@ func (p *planner) arbitrator() {
 		return
 	}
 	if known.EndPoint != "" && p.f.Arbitrator.EndPoint == known.EndPoint && !answers.IsZero() && answers != known.UUID {
-		p.do(Decide{SetArbitrator{EndPoint: known.EndPoint, UUID: answers, Configured: known.Configured}})
+		p.do(Propose{SetArbitrator{EndPoint: known.EndPoint, UUID: answers, Configured: known.Configured}})
 	}
 }
 
@@ -232,15 +232,15 @@ func (p *planner) arbitrator() {
 func (p *planner) follow(endPoint string) {
 	set := SetArbitrator{EndPoint: endPoint, Configured: endPoint}
 	if known := p.v.Arbitrator; endPoint != "" && endPoint != known.EndPoint {
-		a, ok := p.f.Asked[endPoint]
+		a, ok := p.f.Probed[endPoint]
 		if !ok || p.now.Sub(a.At) > quietIntervals*p.f.Interval {
 			p.tasks = append(p.tasks, Task{What: "change arbitrator", Waiting: "the arbitrator " + endPoint + " is unreachable"})
-			p.do(Ask{endPoint})
+			p.do(ProbeArbitrator{endPoint})
 			return
 		}
 		set.UUID = a.UUID
 	}
-	p.do(Decide{set})
+	p.do(Propose{set})
 }
 
 // witness adds and enrolls the witness of g. It returns true once the witness may become a voter. A
@@ -253,12 +253,12 @@ func (p *planner) witness(g Group) (Member, bool) {
 	}
 	w, has := g.Witness()
 	if !has || w.UUID != arb.UUID {
-		p.do(Decide{AddMember{Group: g.ID, UUID: arb.UUID, As: g.NextReplica}})
+		p.do(Propose{AddMember{Group: g.ID, UUID: arb.UUID, As: g.NextReplica}})
 		return Member{}, false
 	}
 	switch e := (Enrolment{g.ID, w.Replica, w.UUID}); {
 	case w.Joining && p.f.Retired[e]: // retired before it was needed again
-		p.do(Decide{ForgetMember{Group: g.ID, Replica: w.Replica}})
+		p.do(Propose{ForgetMember{Group: g.ID, Replica: w.Replica}})
 		return Member{}, false
 	case w.Joining && !p.f.Enrolled[e]:
 		p.enrol(g, "add arbitrator", e)
@@ -270,7 +270,7 @@ func (p *planner) witness(g Group) (Member, bool) {
 // enrol asks the arbitrator to enroll e and adds the task that waits for the confirmation.
 func (p *planner) enrol(g Group, what string, e Enrolment) {
 	p.task(g, what, "waiting for the arbitrator %s to confirm", p.v.Arbitrator.EndPoint)
-	if p.f.NoRoom[e] {
+	if p.f.ArbitratorFull[e] {
 		t := &p.tasks[len(p.tasks)-1]
 		t.NoRoom, t.Waiting = true, fmt.Sprintf("the arbitrator %s is full: run tarbitrator status on its machine for the remedy", p.v.Arbitrator.EndPoint)
 	}
@@ -291,8 +291,8 @@ func (p *planner) retired(g Group, m Member) bool {
 	return false
 }
 
-// at returns the end point of the arbitrator with this UUID.
-func (v *View) at(witness id.UUID) string {
+// arbitratorEndPoint returns the end point of the arbitrator with this UUID.
+func (v *View) arbitratorEndPoint(witness id.UUID) string {
 	for _, a := range v.Former {
 		if a.UUID == witness {
 			return a.EndPoint

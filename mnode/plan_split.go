@@ -57,7 +57,7 @@ func (db Database) splitTask(since time.Time) Task {
 func (p *planner) split(db Database) (waits string) {
 	s := db.Split
 	step := func(to SplitPhase, why string) {
-		p.do(Decide{StepSplit{Name: db.Name, Round: s.Round, To: to, Why: why}})
+		p.do(Propose{StepSplit{Name: db.Name, Round: s.Round, To: to, Why: why}})
 	}
 	lasted := p.now.Sub(s.Since).Abs() // the clock of another master may be ahead
 	if s.Phase == Switched {
@@ -75,7 +75,7 @@ func (p *planner) split(db Database) (waits string) {
 		step(NoSplit, why)
 		return why
 	}
-	unfit := p.unfit(db)
+	unfit := p.switchBlocker(db)
 	behind, final := p.shipped(db)
 	if s.Phase == Sealed {
 		switch {
@@ -123,10 +123,10 @@ func (p *planner) shipped(db Database) (behind string, final bool) {
 	return behind, final
 }
 
-// unfit returns the reason a switch is unsafe, or "" if it is safe. It is unsafe if it would reduce
+// switchBlocker returns the reason a switch is unsafe, or "" if it is safe. It is unsafe if it would reduce
 // redundancy, or if one more failure would leave the database sealed.
-func (p *planner) unfit(db Database) string {
-	if why := p.v.sealsForGood(db); why != "" {
+func (p *planner) switchBlocker(db Database) string {
+	if why := p.v.sealRisk(db); why != "" {
 		return why
 	}
 	for _, n := range slices.Concat(db.Split.Groups, db.Groups, []id.Group{id.Mnode}) {
@@ -150,9 +150,9 @@ func (p *planner) unfit(db Database) string {
 	return ""
 }
 
-// sealsForGood returns a reason if the database would survive the loss of a host but the mnode
+// sealRisk returns a reason if the database would survive the loss of a host but the mnode
 // group would not. Only the mnode can lift a seal, so the database could stay sealed indefinitely.
-func (v *View) sealsForGood(db Database) string {
+func (v *View) sealRisk(db Database) string {
 	const outlives = 3 // voters needed to survive one failure
 	if len(v.group(id.Mnode).Members) < outlives && len(v.group(db.Groups[0]).Members) >= outlives {
 		return "the mnode would not survive the loss of a host, which would also block the database: set numOfMnodes 3 on all hosts"

@@ -25,7 +25,7 @@ func (p *planner) target(g Group) int {
 	}
 	room := len(p.staying(g))
 	for _, d := range p.v.Live() {
-		if p.free(g, d) || p.again(g, d) {
+		if p.free(g, d) || p.needsRebuild(g, d) {
 			room++
 		}
 	}
@@ -45,8 +45,8 @@ func (p *planner) awaited(g Group, d Dnode) bool {
 	return !taken && !d.Dropping && !d.Restoring && !d.UUID.IsZero() && !p.f.usable(p.now, d)
 }
 
-// again reports whether d has lost its replica of g and has no replacement member yet.
-func (p *planner) again(g Group, d Dnode) bool {
+// needsRebuild reports whether d has lost its replica of g and has no replacement member yet.
+func (p *planner) needsRebuild(g Group, d Dnode) bool {
 	lost := false
 	for _, m := range g.Members {
 		switch {
@@ -68,7 +68,7 @@ func (p *planner) fill(g Group, t int) bool {
 	}
 	var hosts []id.Host
 	for _, d := range p.v.Live() {
-		again := p.again(g, d)
+		again := p.needsRebuild(g, d)
 		if again && !p.free(g, d) {
 			p.task(g, "add replica", "waiting for dnode %d to report", d.ID)
 			return false // it has only just joined
@@ -90,25 +90,25 @@ func (p *planner) fill(g Group, t int) bool {
 		p.task(g, "add replica", "no other dnode is available for a replica of group %d: bring one back online, or add one with CREATE DNODE; use RESTORE DNODE only if a directory is permanently lost", g.ID)
 		return false
 	}
-	if p.unhurried(g, t) && !p.takeTurn() {
+	if p.throttledEvacuation(g, t) && !p.takeTurn() {
 		p.task(g, "add replica", awaitsItsTurn)
 		return false
 	}
-	beside := p.f.weigh(p.v, g)
+	beside := p.f.balanceGroup(p.v, g)
 	beside.Hosts = hostsOf(p.staying(g))
 	d, _ := p.v.Dnode(p.layout().Place(beside, 1, candidates(hosts))[0])
-	p.do(Decide{AddMember{Group: g.ID, Dnode: d.ID, UUID: d.UUID, As: g.NextReplica}})
+	p.do(Propose{AddMember{Group: g.ID, Dnode: d.ID, UUID: d.UUID, As: g.NextReplica}})
 	return true
 }
 
 // voters returns the members that should vote in g now. If ready is false, some of them are not
 // prepared yet, and voters has planned the steps that prepare them.
 func (p *planner) voters(g Group, line GroupReport, leader Dnode, t int) (want []Member, ready bool) {
-	keep, leave := p.sort(g, line, leader, t)
+	keep, leave := p.partitionMembers(g, line, leader, t)
 	// Departing members stay until enough replacements have caught up (R23).
 	n := min(max(t-len(keep), 0), len(leave))
 	keep, leave = append(keep, leave[:n]...), leave[n:]
-	if g.Moves() && len(leave) > 0 && !p.sound(g, line, keep) {
+	if g.Moves() && len(leave) > 0 && !p.remainingInSync(g, line, keep) {
 		return nil, false
 	}
 	led := func(m Member) bool { return m.UUID == leader.UUID }
@@ -130,11 +130,11 @@ func (p *planner) voters(g Group, line GroupReport, leader Dnode, t int) (want [
 	return append(keep, w), ok
 }
 
-// sort divides the data members of g into those that should vote and the voters that may leave.
+// partitionMembers divides the data members of g into those that should vote and the voters that may leave.
 // leave starts with the members whose dnode is being dropped or has lost its directory, ordered
 // leader first and then reachable ones. Surplus voters follow. A joining member is in neither list
 // until it has caught up.
-func (p *planner) sort(g Group, line GroupReport, leader Dnode, t int) (keep, leave []Member) {
+func (p *planner) partitionMembers(g Group, line GroupReport, leader Dnode, t int) (keep, leave []Member) {
 	var joined []Member
 	for _, m := range g.Data() {
 		switch {
@@ -172,7 +172,7 @@ func (p *planner) surplus(g Group, list []Member, n int, line GroupReport, leade
 			among[i].Rank = 2*among[i].Rank + compare(flaw, false)
 		}
 	}
-	anew := p.f.weigh(p.v, g)
+	anew := p.f.balanceGroup(p.v, g)
 	p.layout().Remove(anew)
 	anew.Hosts = nil
 	stay := p.layout().Place(anew, n, among)

@@ -56,7 +56,7 @@ func TestCreateDatabaseWithinSupportVnodes(t *testing.T) {
 
 func TestTrashCountsTowardsSupportVnodes(t *testing.T) {
 	w := pairToSplit(t)
-	f := Facts{Hosts: map[id.Host]Heard{1: {Report: Report{Quota: Quota{MaxVnodes: w.v.Vnodes(1)}}}}}
+	f := Facts{Hosts: map[id.Host]ReceivedReport{1: {Report: Report{Quota: Quota{MaxVnodes: w.v.Vnodes(1)}}}}}
 	next := CreateDatabase{Name: "next", Options: DefaultOptions()}
 	w.commit(DropDatabase{Name: "d", Grace: Grace{1, 2}})
 	if _, err := next.place(w.v, &f, []id.Host{1}); !errors.Is(err, &Error{Code: CodeOutOfVnodes}) {

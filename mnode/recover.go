@@ -28,10 +28,10 @@ type Renumbered struct {
 
 func (c Recover) apply(v *View, now time.Time) Result {
 	if d, ok := v.Dnode(c.Survivor); !ok || d.Dropped {
-		return refuse(CodeNoDnode, "Dnode does not exist: %d", c.Survivor)
+		return reject(CodeNoDnode, "Dnode does not exist: %d", c.Survivor)
 	}
 	for _, r := range c.Replicas {
-		if err := v.renumbers(c.Survivor, r); err != nil {
+		if err := v.checkRenumber(c.Survivor, r); err != nil {
 			return refuseWith(err)
 		}
 	}
@@ -105,14 +105,14 @@ func (c Recover) alignDatabases(v *View, now time.Time) {
 // align asks the first vgroup of an Align definition to execute it for all of them.
 func (p *planner) align(d Definition) {
 	if _, done := p.f.Defined[Step{d.Number, d.Align[0]}]; done {
-		p.do(Decide{EndDefinition{Number: d.Number}})
+		p.do(Propose{EndDefinition{Number: d.Number}})
 	} else {
 		p.order(d, d.Align[0], true)
 	}
 }
 
-// renumbers returns an error if r is not a valid renumbering of one of the survivor's replicas.
-func (v *View) renumbers(survivor id.Host, r Renumbered) error {
+// checkRenumber returns an error if r is not a valid renumbering of one of the survivor's replicas.
+func (v *View) checkRenumber(survivor id.Host, r Renumbered) error {
 	g := v.group(r.Group)
 	if g == nil {
 		return fmt.Errorf("unknown group %d", r.Group)
@@ -124,9 +124,9 @@ func (v *View) renumbers(survivor id.Host, r Renumbered) error {
 	return nil
 }
 
-// beyond is the distance between a new replica ID and the known ones. It far exceeds the number of
+// replicaIDGap is the distance between a new replica ID and the known ones. It far exceeds the number of
 // IDs that the lost part of the log can have allocated.
-const beyond = 1000
+const replicaIDGap = 1000
 
 // Survive returns the command that makes the dnode with this directory the sole survivor. It
 // includes only formed groups, because a group that was being created holds no data.
@@ -138,7 +138,7 @@ func (v *View) Survive(directory id.UUID) (Recover, error) {
 	c := Recover{Survivor: d.ID}
 	for _, g := range v.Groups {
 		if m, mine := g.On(directory); mine && g.State == Formed && !m.Leaving {
-			c.Replicas = append(c.Replicas, Renumbered{Group: g.ID, From: m.Replica, To: g.NextReplica + beyond})
+			c.Replicas = append(c.Replicas, Renumbered{Group: g.ID, From: m.Replica, To: g.NextReplica + replicaIDGap})
 		}
 	}
 	return c, nil

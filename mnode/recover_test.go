@@ -52,7 +52,7 @@ func TestSurvivorGoesOnAlone(t *testing.T) {
 	for _, n := range []id.Group{1, 2} {
 		g, _ := v.Group(n)
 		data := g.Data()
-		if len(data) != 1 || data[0].UUID != uuidB || data[0].Replica != 4+beyond || g.NextReplica != 5+beyond {
+		if len(data) != 1 || data[0].UUID != uuidB || data[0].Replica != 4+replicaIDGap || g.NextReplica != 5+replicaIDGap {
 			t.Errorf("group %d: got %+v, next %d", n, data, g.NextReplica)
 		}
 		if _, votes := g.Witness(); votes {
@@ -66,13 +66,13 @@ func TestSurvivorGoesOnAlone(t *testing.T) {
 	// The new master retires the arbitrator's old replicas, and gives nothing to
 	// the host that was given up.
 	line := func(n id.Group) GroupReport {
-		return GroupReport{Status: consensus.Status{Group: n, Self: 4 + beyond, Formed: true, Role: consensus.RoleMaster, Leader: uuidB, Term: 9, Members: []consensus.MemberStatus{
-			{Member: consensus.Member{Replica: 4 + beyond, UUID: uuidB}, Role: consensus.RoleMaster},
+		return GroupReport{Status: consensus.Status{Group: n, Self: 4 + replicaIDGap, Formed: true, Role: consensus.RoleMaster, Leader: uuidB, Term: 9, Members: []consensus.MemberStatus{
+			{Member: consensus.Member{Replica: 4 + replicaIDGap, UUID: uuidB}, Role: consensus.RoleMaster},
 		}}}
 	}
 	f := Facts{
-		NumOfMnodes: 3, Arbitrator: Answered{UUID: uuidW, At: t0}, Enrolled: map[Enrolment]bool{}, Retired: map[Enrolment]bool{},
-		Hosts: map[id.Host]Heard{2: {At: t0, Report: Report{Dnode: 2, UUID: uuidB, Done: 21, Groups: []GroupReport{line(1), line(2)}}}},
+		NumOfMnodes: 3, Arbitrator: ArbitratorResponse{UUID: uuidW, At: t0}, Enrolled: map[Enrolment]bool{}, Retired: map[Enrolment]bool{},
+		Hosts: map[id.Host]ReceivedReport{2: {At: t0, Report: Report{Dnode: 2, UUID: uuidB, Done: 21, Groups: []GroupReport{line(1), line(2)}}}},
 	}
 	f.Interval = 1e9
 	actions, _ := Plan(t0, v, &f)
@@ -156,17 +156,17 @@ func TestRecoverAlignsSuperTables(t *testing.T) {
 			Group: r.Group, Self: r.To, Formed: true, Role: consensus.RoleMaster, Leader: uuidB, Term: 9,
 		}})
 	}
-	f := Facts{Interval: time.Second, Hosts: map[id.Host]Heard{2: {At: t0, Report: report}}, Defined: map[Step]*Error{}}
+	f := Facts{Interval: time.Second, Hosts: map[id.Host]ReceivedReport{2: {At: t0, Report: report}}, Defined: map[Step]*Error{}}
 	var orders []string
 	for range 3 {
 		p := &planner{now: t0, v: v, f: &f}
 		p.definitions()
 		for _, a := range p.actions {
 			switch a := a.(type) {
-			case Spread:
+			case ApplyDefinition:
 				orders = append(orders, fmt.Sprint(a.Order.Text, a.Order.Align, a.Group))
 				f.Defined[Step{a.Order.Number, a.Group}] = nil
-			case Decide:
+			case Propose:
 				a.Command.apply(v, t0)
 			}
 		}

@@ -49,7 +49,7 @@ type Report struct {
 	Findings []alarm.Finding `json:"Found,omitempty"`
 	Scrub    Scrub           `json:",omitzero"`
 	Quota    Quota           `json:",omitzero"`
-	Room
+	DiskPressure
 }
 
 // Scrub is the progress of a host's file verification since it started.
@@ -61,8 +61,8 @@ type Scrub struct {
 	Repaired uint64    `json:"repaired_files,omitzero"` // includes damage found outside a scrub
 }
 
-// Room describes the disk space constraints of a host.
-type Room struct {
+// DiskPressure describes the disk space constraints of a host.
+type DiskPressure struct {
 	// RefusesRows is set if the disk is too full for rows, so the host's vgroups must reject
 	// them. Other entries still fit.
 	RefusesRows bool `json:",omitzero"`

@@ -159,18 +159,18 @@ func (c GrantRights) apply(v *View, _ time.Time) Result {
 	at := Grant{Database: c.Database, Table: c.Table, Of: c.Of}
 	switch {
 	case u == nil:
-		return refuse(CodeInvalidUser, "Invalid user: %s", c.User)
+		return reject(CodeInvalidUser, "Invalid user: %s", c.User)
 	case c.privileges() == 0, at.Table != "" && (at.Database == "" || c.Replicate), strings.ContainsRune(c.Database+c.Table, 0):
-		return refuse(CodeParameter, "Invalid parameters: the grant has no privileges, or is not valid on %s", at)
+		return reject(CodeParameter, "Invalid parameters: the grant has no privileges, or is not valid on %s", at)
 	case c.Database != "" && !known:
-		return refuse(CodeNoDatabase, "Database not exist: %s", c.Database)
+		return reject(CodeNoDatabase, "Database not exist: %s", c.Database)
 	case u.Super:
 		return Result{} // a superuser already has all privileges
 	}
 	i, found := slices.BinarySearchFunc(u.Grants, at, compareGrants)
 	if !found {
 		if v.grants() >= maxGrants {
-			return refuse(CodeInvalidUser, "too many grants: there are %d; grant whole databases instead of tables", maxGrants)
+			return reject(CodeInvalidUser, "too many grants: there are %d; grant whole databases instead of tables", maxGrants)
 		}
 		u.Grants = slices.Insert(u.Grants, i, at)
 	}
@@ -192,15 +192,15 @@ func (c RevokeRights) apply(v *View, now time.Time) Result {
 	u := v.user(c.User)
 	switch {
 	case u == nil:
-		return refuse(CodeInvalidUser, "Invalid user: %s", c.User)
+		return reject(CodeInvalidUser, "Invalid user: %s", c.User)
 	case u.Super:
-		return refuse(CodeInvalidUser, "Invalid user: %s is a super user and always has all privileges", c.User)
+		return reject(CodeInvalidUser, "Invalid user: %s is a super user and always has all privileges", c.User)
 	}
 	from := Grant{Database: c.Database, Table: c.Table}
 	for _, g := range u.Grants {
 		wider := !g.within(from) && g.covers(c.Database, c.Table, c.Of)
 		if wider && g.allows()&c.privileges() != 0 {
-			return refuse(CodeConflict, "user %s would keep the privilege through the grant on %s: revoke that grant, then grant the privileges to keep", c.User, g)
+			return reject(CodeConflict, "user %s would keep the privilege through the grant on %s: revoke that grant, then grant the privileges to keep", c.User, g)
 		}
 	}
 	for i := range u.Grants {

@@ -32,9 +32,9 @@ type EndSecret struct{ Number uint32 }
 func (c ChangeSecret) apply(v *View, _ time.Time) Result {
 	switch now := &v.Cluster; {
 	case c.Secret == peer.Secret{}:
-		return refuse(CodeParameter, "Invalid parameters: the secret must not be all zeros")
+		return reject(CodeParameter, "Invalid parameters: the secret must not be all zeros")
 	case now.Former != peer.Secret{}:
-		return refuse(CodeConflict, "a secret change is already in progress: SHOW TRANSACTIONS shows what it is waiting for")
+		return reject(CodeConflict, "a secret change is already in progress: SHOW TRANSACTIONS shows what it is waiting for")
 	default:
 		now.Secret, now.Former = c.Secret, now.Secret
 		now.SecretNumber++
@@ -45,7 +45,7 @@ func (c ChangeSecret) apply(v *View, _ time.Time) Result {
 
 func (c EndSecret) apply(v *View, _ time.Time) Result {
 	if c.Number != v.Cluster.SecretNumber {
-		return refuse(CodeConflict, "secret %d is not the newest", c.Number)
+		return reject(CodeConflict, "secret %d is not the newest", c.Number)
 	}
 	v.Cluster.Former = peer.Secret{}
 	return Result{Number: uint64(c.Number)}
@@ -78,7 +78,7 @@ func (p *planner) secret() {
 		wait("the former arbitrator %s is still being removed", p.v.Former[0].EndPoint)
 		return
 	}
-	p.do(Decide{EndSecret{Number: c.SecretNumber}})
+	p.do(Propose{EndSecret{Number: c.SecretNumber}})
 }
 
 // arbitratorKnows reports whether a host has authenticated to the arbitrator with the newest
@@ -130,9 +130,9 @@ func Loopback(endPoint string) bool {
 	return host == "localhost" || err == nil && addr.Unmap().IsLoopback()
 }
 
-// Introduction returns the PROOF clause of CREATE DNODE or RESTORE DNODE for the host with
+// ProofClause returns the PROOF clause of CREATE DNODE or RESTORE DNODE for the host with
 // directory u at endPoint. It returns "" for a loopback address, which needs no proof.
-func Introduction(endPoint string, u id.UUID) string {
+func ProofClause(endPoint string, u id.UUID) string {
 	if Loopback(endPoint) {
 		return ""
 	}

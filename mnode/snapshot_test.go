@@ -78,7 +78,7 @@ func TestCopyMovesTheState(t *testing.T) {
 	if !reflect.DeepEqual(to.View(), from.View()) {
 		t.Errorf("got %+v, want %+v", to.View(), from.View())
 	}
-	if left, err := to.copies(); len(left) > 0 || err != nil {
+	if left, err := to.snapshotIndexes(); len(left) > 0 || err != nil {
 		t.Errorf("copies %v, %v are left", left, err)
 	}
 }
@@ -86,7 +86,7 @@ func TestCopyMovesTheState(t *testing.T) {
 // TestLargeStateGoesInPieces cuts a state that is longer than a piece, at
 // positions that give the same pieces again.
 func TestLargeStateGoesInPieces(t *testing.T) {
-	s := &snapshot{index: 5, encoded: []byte(strings.Repeat("0123456789", 3*pieceBytes/10+1))}
+	s := &snapshot{index: 5, encoded: []byte(strings.Repeat("0123456789", 3*chunkBytes/10+1))}
 	var whole, after []byte
 	for {
 		piece, next, err := s.Read(after)
@@ -94,7 +94,7 @@ func TestLargeStateGoesInPieces(t *testing.T) {
 			break
 		}
 		again, _, _ := s.Read(after)
-		if err != nil || len(piece) > pieceBytes || string(again) != string(piece) {
+		if err != nil || len(piece) > chunkBytes || string(again) != string(piece) {
 			t.Fatalf("at %x: %d bytes, then %d, %v", after, len(piece), len(again), err)
 		}
 		whole, after = append(whole, piece...), next
@@ -148,7 +148,7 @@ func TestOpenByMark(t *testing.T) {
 			if err := m.Install(c.checkpointed); c.checkpointed <= c.want && err != nil {
 				t.Errorf("installed once more: %v", err)
 			}
-			if left, err := m.copies(); len(left) > 0 || err != nil {
+			if left, err := m.snapshotIndexes(); len(left) > 0 || err != nil {
 				t.Errorf("copies %v, %v are left", left, err)
 			}
 		})

@@ -70,8 +70,8 @@ func (v *View) Serves(g Group) bool {
 	return slices.Contains(db.Groups, g.ID)
 }
 
-// GivenUp reports whether the split round in which a serving vgroup of db was sealed has ended.
-func (v *View) GivenUp(db Database, round uint64) bool {
+// SealExpired reports whether the split round in which a serving vgroup of db was sealed has ended.
+func (v *View) SealExpired(db Database, round uint64) bool {
 	return round <= v.LastDefinition && round != db.Split.Round
 }
 
@@ -124,7 +124,7 @@ func (c SplitDatabase) apply(v *View, now time.Time) Result {
 		return Result{Err: err}
 	}
 	db := v.databaseNamed(c.Name)
-	if len(c.Hosts) != c.Vgroups || !v.has(c.Hosts, db.Options.Replica) {
+	if len(c.Hosts) != c.Vgroups || !v.validPlacement(c.Hosts, db.Options.Replica) {
 		return Result{Err: errStale}
 	}
 	db.Split = Split{Epoch: uint64(v.Index)}
@@ -138,7 +138,7 @@ func (c SplitDatabase) apply(v *View, now time.Time) Result {
 func (c StepSplit) apply(v *View, now time.Time) Result {
 	db := v.databaseNamed(c.Name)
 	if db == nil || db.Split.Phase == NoSplit || db.Split.Round != c.Round {
-		return refuse(CodeConflict, "database %s is not in round %d of a split", c.Name, c.Round)
+		return reject(CodeConflict, "database %s is not in round %d of a split", c.Name, c.Round)
 	}
 	switch from := db.Split.Phase; {
 	case c.To == NoSplit:
@@ -156,7 +156,7 @@ func (c StepSplit) apply(v *View, now time.Time) Result {
 			}
 		}
 	default:
-		return refuse(CodeConflict, "the split of %s cannot go from phase %d to %d now", c.Name, from, c.To)
+		return reject(CodeConflict, "the split of %s cannot go from phase %d to %d now", c.Name, from, c.To)
 	}
 	v.nextRound(db, c.To, now)
 	return Result{}
@@ -192,7 +192,7 @@ func (v *View) defines(database string) bool {
 // splitReserve returns the disk space that a split must leave free on a host with this number of
 // replicas. It exceeds the thresholds at which the host empties the trash and then rejects rows
 // (node/space.go).
-func splitReserve(r Room, replicas int) uint64 {
+func splitReserve(r DiskPressure, replicas int) uint64 {
 	return max(r.ReserveBytes, 512<<20+uint64(replicas)*(64<<20))
 }
 
@@ -220,7 +220,7 @@ func (s *Master) splitDatabase(ctx context.Context, request Request, c SplitData
 // disk space or catalog memory.
 func (c SplitDatabase) place(v *View, f *Facts, hosts []id.Host) ([][]id.Host, error) {
 	db, _ := v.Database(c.Name)
-	why := v.sealsForGood(db)
+	why := v.sealRisk(db)
 	for _, n := range v.holders() {
 		if !slices.Contains(hosts, n) { // its free space is unknown, and it would get no share
 			why = fmt.Sprintf("dnode %d is not ready, see SHOW DNODES", n)
@@ -232,7 +232,7 @@ func (c SplitDatabase) place(v *View, f *Facts, hosts []id.Host) ([][]id.Host, e
 	p, parts := f.placer(v, hosts), uint64(c.Vgroups/len(db.Groups))
 	var shares []balance.Size
 	for _, n := range db.Groups {
-		old := f.weigh(v, *v.group(n))
+		old := f.balanceGroup(v, *v.group(n))
 		p.layout.Remove(old)
 		shares = append(shares, balance.Size{Bytes: old.Bytes / parts, WrittenPerSecond: old.WrittenPerSecond / parts})
 	}
@@ -249,7 +249,7 @@ func (c SplitDatabase) place(v *View, f *Facts, hosts []id.Host) ([][]id.Host, e
 	}
 	for _, n := range hosts {
 		share, gets := bytes[n]
-		need := share*3/2 + splitReserve(f.Hosts[n].Report.Room, p.load[n]) // headroom for uneven tables and compaction
+		need := share*3/2 + splitReserve(f.Hosts[n].Report.DiskPressure, p.load[n]) // headroom for uneven tables and compaction
 		if free := f.Hosts[n].Report.FreeBytes; gets && free > 0 && free < need {
 			return nil, fail(CodeConflict, "not enough disk space to split %s: dnode %d needs %d MiB for the new vgroups and has %d MiB free: free up disk space there or add a host, then retry",
 				c.Name, n, need>>20, free>>20)
@@ -263,7 +263,7 @@ func (c SplitDatabase) place(v *View, f *Facts, hosts []id.Host) ([][]id.Host, e
 func (p *planner) runsFull(db Database) string {
 	for _, n := range db.Split.Groups {
 		for _, m := range p.v.group(n).Data() {
-			if r, ok := p.f.Fresh(p.now, m.Dnode); ok && r.FreeBytes > 0 && r.FreeBytes < splitReserve(r.Room, len(r.Groups)-1) {
+			if r, ok := p.f.Fresh(p.now, m.Dnode); ok && r.FreeBytes > 0 && r.FreeBytes < splitReserve(r.DiskPressure, len(r.Groups)-1) {
 				return fmt.Sprintf("dnode %d has only %d MiB left on its disk", m.Dnode, r.FreeBytes>>20)
 			} else if ok && r.Quota.overrun() {
 				return fmt.Sprintf("the tables on dnode %d exceed its catalogMemory of %d MiB", m.Dnode, r.Quota.MaxCatalogBytes>>20)

@@ -36,7 +36,7 @@ func pairToSplit(t *testing.T) *testCluster {
 func (w *testCluster) split(vgroups int) (err error) {
 	c := SplitDatabase{Name: "d", Vgroups: vgroups}
 	if needed, _ := c.check(w.v); needed {
-		hosts, _ := w.facts.answering(w.now, w.v)
+		hosts, _ := w.facts.availableHosts(w.now, w.v)
 		if c.Hosts, err = c.place(w.v, &w.facts, hosts); err != nil {
 			return err
 		}
@@ -112,12 +112,12 @@ func TestSealIsGivenUp(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			w := sealedPair(t)
 			round := w.d().Split.Round
-			if w.v.GivenUp(w.d(), round) || w.v.GivenUp(w.d(), round+1) {
+			if w.v.SealExpired(w.d(), round) || w.v.SealExpired(w.d(), round+1) {
 				t.Fatal("a seal in force, or one that the View does not know yet, may be lifted")
 			}
 			event(w)
 			w.commit(StepSplit{Name: "d", Round: round, To: Switched})
-			if db := w.d(); !w.v.GivenUp(db, round) || !slices.Equal(db.Groups, []id.Group{2, 3}) || len(w.v.Vgroups("d")) != 2+len(db.Split.Groups) {
+			if db := w.d(); !w.v.SealExpired(db, round) || !slices.Equal(db.Groups, []id.Group{2, 3}) || len(w.v.Vgroups("d")) != 2+len(db.Split.Groups) {
 				t.Errorf("got %+v and\n%s", db, w)
 			}
 		})

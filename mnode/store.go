@@ -57,19 +57,19 @@ func DecodeView(b []byte) (*View, error) {
 // check returns the first violated invariant of v, such as an unsorted slice or an ID that is not
 // below its allocation counter.
 func (v *View) check() error {
-	if !rising(v.Dnodes, func(a, b Dnode) int { return cmp.Compare(a.ID, b.ID) }) ||
-		!rising(v.Users, func(a, b User) int { return cmp.Compare(a.Name, b.Name) }) ||
-		!rising(v.Databases, func(a, b Database) int { return cmp.Compare(a.Name, b.Name) }) ||
-		!rising(v.Groups, func(a, b Group) int { return cmp.Compare(a.ID, b.ID) }) ||
-		!rising(v.Pipes, func(a, b Pipe) int { return cmp.Compare(a.Name, b.Name) }) ||
-		!rising(v.Definitions, func(a, b Definition) int { return cmp.Compare(a.Number, b.Number) }) {
+	if !strictlySorted(v.Dnodes, func(a, b Dnode) int { return cmp.Compare(a.ID, b.ID) }) ||
+		!strictlySorted(v.Users, func(a, b User) int { return cmp.Compare(a.Name, b.Name) }) ||
+		!strictlySorted(v.Databases, func(a, b Database) int { return cmp.Compare(a.Name, b.Name) }) ||
+		!strictlySorted(v.Groups, func(a, b Group) int { return cmp.Compare(a.ID, b.ID) }) ||
+		!strictlySorted(v.Pipes, func(a, b Pipe) int { return cmp.Compare(a.Name, b.Name) }) ||
+		!strictlySorted(v.Definitions, func(a, b Definition) int { return cmp.Compare(a.Number, b.Number) }) {
 		return errors.New("entries are not sorted")
 	}
 	if slices.ContainsFunc(v.Pipes, func(p Pipe) bool { return len(p.Sink.URLs) == 0 }) {
 		return errors.New("a pipe has no sink")
 	}
 	for _, u := range v.Users {
-		if !rising(u.Grants, compareGrants) {
+		if !strictlySorted(u.Grants, compareGrants) {
 			return fmt.Errorf("grants of user %s: not sorted", u.Name)
 		}
 	}
@@ -116,8 +116,8 @@ func (v *View) check() error {
 	return nil
 }
 
-// rising reports whether s is strictly increasing.
-func rising[T any](s []T, compare func(a, b T) int) bool {
+// strictlySorted reports whether s is strictly increasing.
+func strictlySorted[T any](s []T, compare func(a, b T) int) bool {
 	for i := 1; i < len(s); i++ {
 		if compare(s[i-1], s[i]) >= 0 {
 			return false
@@ -149,11 +149,11 @@ func save(path string, v *View) error {
 
 var _ consensus.Snapshotter = (*Mnode)(nil)
 
-// pieceBytes is the size of a snapshot chunk. Most snapshots fit in one chunk.
-const pieceBytes = 64 << 10
+// chunkBytes is the size of a snapshot chunk. Most snapshots fit in one chunk.
+const chunkBytes = 64 << 10
 
-// copyPrefix is the file name prefix of a fully received snapshot. The log index follows it.
-const copyPrefix = "copy-"
+// snapshotPrefix is the file name prefix of a fully received snapshot. The log index follows it.
+const snapshotPrefix = "copy-"
 
 // snapshot is an encoded View that is being sent to another replica.
 type snapshot struct {
@@ -187,7 +187,7 @@ func (s *snapshot) Read(after []byte) (piece, next []byte, err error) {
 		return nil, nil, io.EOF
 	}
 	piece = s.encoded[from:]
-	piece = piece[:min(len(piece), pieceBytes)]
+	piece = piece[:min(len(piece), chunkBytes)]
 	return piece, binary.BigEndian.AppendUint64(nil, from+uint64(len(piece))), nil
 }
 
@@ -211,14 +211,14 @@ type incoming struct {
 func (m *Mnode) Finished() (consensus.Image, bool) { return consensus.Image{}, false }
 
 // Receive implements consensus.Snapshotter.
-func (m *Mnode) Receive(_ consensus.SnapshotID, image consensus.Image) (consensus.Copy, error) {
+func (m *Mnode) Receive(_ consensus.SnapshotID, image consensus.Image) (consensus.IncomingSnapshot, error) {
 	return &incoming{m: m, index: image.Index}, nil
 }
 
 func (c *incoming) After() []byte { return c.after }
 func (c *incoming) Close() error  { return nil }
 
-// Write implements consensus.Copy.
+// Write implements consensus.IncomingSnapshot.
 func (c *incoming) Write(piece, next []byte) error {
 	if len(c.encoded)+len(piece) > checkfile.MaxBytes {
 		return fmt.Errorf("metadata snapshot at entry %d: larger than %d bytes", c.index, checkfile.MaxBytes)
@@ -228,7 +228,7 @@ func (c *incoming) Write(piece, next []byte) error {
 	return nil
 }
 
-// Finish implements consensus.Copy.
+// Finish implements consensus.IncomingSnapshot.
 func (c *incoming) Finish(_ context.Context, digest []byte) error {
 	if sum := sha256.Sum256(c.encoded); !bytes.Equal(sum[:], digest) {
 		return fmt.Errorf("metadata snapshot at entry %d: checksum is %x, want %x", c.index, sum, digest)
@@ -241,7 +241,7 @@ func (c *incoming) Finish(_ context.Context, digest []byte) error {
 		return fmt.Errorf("metadata snapshot at entry %d: contains later entry %d", c.index, v.Index)
 	}
 	v.Index = c.index // the entries in between contain no commands
-	if err := save(c.m.copyPath(c.index), v); err != nil {
+	if err := save(c.m.snapshotPath(c.index), v); err != nil {
 		return fmt.Errorf("metadata snapshot at entry %d: %w", c.index, err)
 	}
 	return nil
@@ -267,20 +267,20 @@ func (m *Mnode) Install(index id.Index) error {
 
 // adopt makes the received snapshot at index the state file.
 func (m *Mnode) adopt(index id.Index) error {
-	if err := os.Rename(m.copyPath(index), filepath.Join(m.dir, fileName)); err != nil {
+	if err := os.Rename(m.snapshotPath(index), filepath.Join(m.dir, fileName)); err != nil {
 		return err
 	}
-	return errors.Join(checkfile.SyncDir(m.dir), m.removeCopies(index))
+	return errors.Join(checkfile.SyncDir(m.dir), m.removeSnapshots(index))
 }
 
-// adoptNamed completes a snapshot installation that was interrupted by a restart. index is that of
+// recoverSnapshot completes a snapshot installation that was interrupted by a restart. index is that of
 // the state file, and checkpointed is the WAL's checkpoint. It adopts the newest snapshot in
 // (index, checkpointed], reports whether there was one, and removes all others.
 //
 // An ordinary checkpoint writes the state file before it advances the WAL's checkpoint. A snapshot
 // in that range must therefore have been recorded in the WAL for installation.
-func (m *Mnode) adoptNamed(index, checkpointed id.Index) (named bool, err error) {
-	copies, err := m.copies()
+func (m *Mnode) recoverSnapshot(index, checkpointed id.Index) (named bool, err error) {
+	copies, err := m.snapshotIndexes()
 	if err != nil {
 		return false, err
 	}
@@ -293,22 +293,22 @@ func (m *Mnode) adoptNamed(index, checkpointed id.Index) (named bool, err error)
 			break
 		}
 	}
-	return named, m.removeCopies(math.MaxUint64)
+	return named, m.removeSnapshots(math.MaxUint64)
 }
 
-func (m *Mnode) copyPath(index id.Index) string {
-	return filepath.Join(m.dir, fmt.Sprintf("%s%020d", copyPrefix, index))
+func (m *Mnode) snapshotPath(index id.Index) string {
+	return filepath.Join(m.dir, fmt.Sprintf("%s%020d", snapshotPrefix, index))
 }
 
-// copies returns the indexes of the received snapshots in ascending order.
-func (m *Mnode) copies() ([]id.Index, error) {
+// snapshotIndexes returns the indexes of the received snapshots in ascending order.
+func (m *Mnode) snapshotIndexes() ([]id.Index, error) {
 	names, err := os.ReadDir(m.dir) // sorted
 	if err != nil {
 		return nil, err
 	}
 	var list []id.Index
 	for _, name := range names {
-		digits, ok := strings.CutPrefix(name.Name(), copyPrefix)
+		digits, ok := strings.CutPrefix(name.Name(), snapshotPrefix)
 		if index, err := strconv.ParseUint(digits, 10, 64); ok && err == nil {
 			list = append(list, id.Index(index))
 		}
@@ -316,12 +316,12 @@ func (m *Mnode) copies() ([]id.Index, error) {
 	return list, nil
 }
 
-// removeCopies removes the received snapshots below index.
-func (m *Mnode) removeCopies(index id.Index) error {
-	list, err := m.copies()
+// removeSnapshots removes the received snapshots below index.
+func (m *Mnode) removeSnapshots(index id.Index) error {
+	list, err := m.snapshotIndexes()
 	for _, i := range list {
 		if i < index {
-			err = errors.Join(err, os.Remove(m.copyPath(i)))
+			err = errors.Join(err, os.Remove(m.snapshotPath(i)))
 		}
 	}
 	return err

@@ -178,7 +178,7 @@ func (w *testCluster) database(d *datadriven.TestData, name string) string {
 	}
 	d.MaybeScanArgs(w.t, "vgroups", &o.Vgroups)
 	w.reconcile() // as Master.awaitReports
-	hosts, _ := w.facts.answering(w.now, w.v)
+	hosts, _ := w.facts.availableHosts(w.now, w.v)
 	return outcome1(w.create(name, o, hosts))
 }
 

@@ -94,7 +94,7 @@ func (c UndropDatabase) apply(v *View, now time.Time) Result {
 		return refuseWith(err)
 	}
 	if _, taken := v.Database(c.As); taken {
-		return refuse(CodeDatabaseExists, "Database already exists: %s; restore the dropped database under another name: UNDROP DATABASE %s AS %s_old", c.As, c.Name, c.As)
+		return reject(CodeDatabaseExists, "Database already exists: %s; restore the dropped database under another name: UNDROP DATABASE %s AS %s_old", c.As, c.Name, c.As)
 	}
 	t := v.Trash[i]
 	v.Trash = slices.Delete(v.Trash, i, i+1)

@@ -21,7 +21,7 @@ func TestTwoPlansFromOneRecord(t *testing.T) {
 	}}}
 	f := Facts{
 		NumOfMnodes: 2, Interval: 1e9, Enrolled: map[Enrolment]bool{}, Retired: map[Enrolment]bool{},
-		Hosts: map[id.Host]Heard{
+		Hosts: map[id.Host]ReceivedReport{
 			1: {At: t0, Report: Report{Dnode: 1, UUID: uuidA, Done: 20, Groups: []GroupReport{line}}},
 			3: {At: t0, Report: Report{Dnode: 3, UUID: uuidC, Done: 20}},
 		},
@@ -30,7 +30,7 @@ func TestTwoPlansFromOneRecord(t *testing.T) {
 		t.Helper()
 		actions, _ := Plan(t0, v, &f)
 		for _, a := range actions {
-			if d, ok := a.(Decide); ok {
+			if d, ok := a.(Propose); ok {
 				if add, ok := d.Command.(AddMember); ok {
 					return add
 				}
@@ -40,7 +40,7 @@ func TestTwoPlansFromOneRecord(t *testing.T) {
 		return AddMember{}
 	}
 	first := decided()
-	f.Hosts[2] = Heard{At: t0, Report: Report{Dnode: 2, UUID: uuidB, Done: 20}}
+	f.Hosts[2] = ReceivedReport{At: t0, Report: Report{Dnode: 2, UUID: uuidB, Done: 20}}
 	second := decided()
 	if first.Dnode != 3 || second.Dnode != 2 {
 		t.Fatalf("dnodes %d and %d are to join, want 3 and 2", first.Dnode, second.Dnode)

@@ -55,8 +55,8 @@ type View struct {
 	Pipes []Pipe `json:",omitempty"` // by Name
 	Skips []Skip `json:",omitempty"` // oldest first
 	// DroppedNames lists the most recently dropped databases, so that no pipe recreates them.
-	DroppedNames []string     `json:",omitempty"`
-	Withdrawals  []Withdrawal `json:",omitempty"` // oldest first
+	DroppedNames []string         `json:",omitempty"`
+	Withdrawals  []GrantTombstone `json:",omitempty"` // oldest first
 }
 
 // Cluster holds the identity and the secret that all hosts share.
@@ -350,7 +350,7 @@ func needs(c Command) level.Level {
 // propose appends c to the log. It rejects c if the cluster's feature level is too low for it.
 func (s *Master) propose(ctx context.Context, request Request, c Command) (Result, error) {
 	if now, need := s.mnode.View().Level, needs(c); !now.Has(need) {
-		return refuse(CodeConflict, "all hosts must be upgraded first: this requires feature level %d, and the cluster is at level %d; SHOW TRANSACTIONS shows the blocking host", need, now), nil
+		return reject(CodeConflict, "all hosts must be upgraded first: this requires feature level %d, and the cluster is at level %d; SHOW TRANSACTIONS shows the blocking host", need, now), nil
 	}
 	return propose(ctx, s.executor, Envelope{Request: request, At: s.timeOf(c).UTC(), Command: c})
 }
@@ -386,7 +386,7 @@ func (p *planner) level() {
 		}
 	}
 	if next > p.v.Level {
-		p.do(Decide{SetLevel{next}})
+		p.do(Propose{SetLevel{next}})
 	} else if waits != "" && !p.v.Level.Has(level.Newest) {
 		p.tasks = append(p.tasks, Task{What: "raise level", Waiting: waits})
 	}

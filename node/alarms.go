@@ -26,8 +26,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host"
 )
 
-// lookEvery is the interval between alarm checks.
-const lookEvery = time.Second
+// alarmInterval is the interval between alarm checks.
+const alarmInterval = time.Second
 
 // alarms polls for findings, logs each alarm when it is raised or cleared, and publishes the
 // active alarms. The look function supplies the findings; alarm.Board decides how long a finding
@@ -36,11 +36,11 @@ type alarms struct {
 	look     func() ([]alarm.Finding, consensus.Mode)
 	election time.Duration // the longest expected duration of an election
 	log      *slog.Logger
-	now      atomic.Pointer[outlook]
+	now      atomic.Pointer[alarmState]
 }
 
-// outlook is the immutable result of one alarm check.
-type outlook struct {
+// alarmState is the immutable result of one alarm check.
+type alarmState struct {
 	alarms []alarm.Alarm // most urgent first
 	// mode is the replication mode of the least safe group, and since is when this process
 	// first observed it.
@@ -51,23 +51,23 @@ type outlook struct {
 // Alarms returns the active alarms, most urgent first.
 func (a *alarms) Alarms() []alarm.Alarm { return a.outlook().alarms }
 
-func (a *alarms) outlook() outlook {
+func (a *alarms) outlook() alarmState {
 	if o := a.now.Load(); o != nil {
 		return *o
 	}
-	return outlook{}
+	return alarmState{}
 }
 
-// run checks for alarms every lookEvery until ctx ends.
+// run checks for alarms every alarmInterval until ctx ends.
 func (a *alarms) run(ctx context.Context) error {
 	board := alarm.Board{Election: a.election}
-	for range loop.NowAndEvery(ctx, lookEvery) {
+	for range loop.NowAndEvery(ctx, alarmInterval) {
 		now := time.Now()
 		found, mode := a.look()
 		for _, c := range board.Step(now, found) {
-			a.say(now, c)
+			a.logChange(now, c)
 		}
-		next := &outlook{alarms: board.Raised(), mode: mode, since: now}
+		next := &alarmState{alarms: board.Raised(), mode: mode, since: now}
 		if was := a.now.Load(); was != nil && was.mode == mode {
 			next.since = was.since
 		}
@@ -76,8 +76,8 @@ func (a *alarms) run(ctx context.Context) error {
 	return nil
 }
 
-// say logs that an alarm was raised or cleared.
-func (a *alarms) say(now time.Time, c alarm.Change) {
+// logChange logs that an alarm was raised or cleared.
+func (a *alarms) logChange(now time.Time, c alarm.Change) {
 	if !c.Raised {
 		a.log.Info("alarm cleared", "code", c.Code, "object", c.Object, "duration", now.Sub(c.Since).Round(time.Second))
 		return
@@ -123,7 +123,7 @@ func (n *Node) findings() ([]alarm.Finding, consensus.Mode) {
 // duty returns which host is responsible for alert notifications. A host with a stale data
 // directory does not track the mnode leader.
 func (n *Node) duty() host.Duty {
-	if n.isOldCopy() {
+	if n.isStale() {
 		return host.Duty{Self: n.host.Dnode()}
 	}
 	return n.host.Duty()
@@ -164,25 +164,25 @@ func (n *Node) name() string {
 	return "this host"
 }
 
-// settled is how long this host must have been the mnode leader before it sends alerts. Until
+// alertLeaderDelay is how long this host must have been the mnode leader before it sends alerts. Until
 // then its information about the other hosts is incomplete, and the previous leader may still be
 // sending alerts.
-const settled = 5 * time.Second
+const alertLeaderDelay = 5 * time.Second
 
-// teller sends alert notifications by running the operator's alertCommand. Normally only the
+// notifier sends alert notifications by running the operator's alertCommand. Normally only the
 // mnode leader sends them. If there is no leader, each host sends an alert about that.
 //
 // The leader includes the list of notified alarms in its responses to status reports, so the next
 // leader sends only new changes. Delivery is at least once: if a leader dies within statusInterval
 // of sending an alert, the alert is repeated, and alarm.Ledger keeps unsent changes pending.
-type teller struct {
+type notifier struct {
 	command alertCommand // empty disables notifications
 	log     *slog.Logger
 	alarms  func() []alarm.Alarm
 	duty    func() host.Duty
 
-	said    atomic.Pointer[[]alarm.Told] // snapshot of ledger, for the other hosts
-	trouble atomic.Pointer[string]       // why alerts cannot be sent; nil if they can
+	said    atomic.Pointer[[]alarm.Notified] // snapshot of ledger, for the other hosts
+	failure atomic.Pointer[string]           // why alerts cannot be sent; nil if they can
 
 	// ---- owned by run ----
 	ledger  alarm.Ledger // alerts that the mnode leader sends
@@ -191,8 +191,8 @@ type teller struct {
 	adopted time.Time    // Duty.ToldAt of the state that ledger last adopted
 }
 
-// Told returns the notified alarms in this host's copy of the mnode leader's ledger.
-func (t *teller) Told() []alarm.Told {
+// Notified returns the notified alarms in this host's copy of the mnode leader's ledger.
+func (t *notifier) Notified() []alarm.Notified {
 	if said := t.said.Load(); said != nil {
 		return *said
 	}
@@ -200,17 +200,17 @@ func (t *teller) Told() []alarm.Told {
 }
 
 // run sends notifications until ctx ends.
-func (t *teller) run(ctx context.Context) error {
-	for range loop.NowAndEvery(ctx, lookEvery) {
-		for t.look(ctx) && ctx.Err() == nil { // sending can be slow, so check again at once
+func (t *notifier) run(ctx context.Context) error {
+	for range loop.NowAndEvery(ctx, alarmInterval) {
+		for t.sendPending(ctx) && ctx.Err() == nil { // sending can be slow, so check again at once
 		}
 	}
 	return nil
 }
 
-// look sends the most urgent pending notification of each ledger, and reports whether there
+// sendPending sends the most urgent pending notification of each ledger, and reports whether there
 // was one.
-func (t *teller) look(ctx context.Context) bool {
+func (t *notifier) sendPending(ctx context.Context) bool {
 	now, duty, list := time.Now(), t.duty(), t.alarms()
 	switch leads := duty.Master != 0 && duty.Master == duty.Self; {
 	case leads && t.master.IsZero():
@@ -224,23 +224,23 @@ func (t *teller) look(ctx context.Context) bool {
 	}
 	busy := false
 	if t.command != "" {
-		if !t.master.IsZero() && now.Sub(t.master) >= settled {
-			busy = t.tell(ctx, &t.ledger, slices.DeleteFunc(slices.Clone(list), func(a alarm.Alarm) bool {
+		if !t.master.IsZero() && now.Sub(t.master) >= alertLeaderDelay {
+			busy = t.send(ctx, &t.ledger, slices.DeleteFunc(slices.Clone(list), func(a alarm.Alarm) bool {
 				return a.Code == alarm.AlertFails && a.Object == name(duty.Self) // if this could be sent, it would be over
 			}))
 		}
-		busy = t.tell(ctx, &t.alone, slices.DeleteFunc(slices.Clone(list), func(a alarm.Alarm) bool {
+		busy = t.send(ctx, &t.alone, slices.DeleteFunc(slices.Clone(list), func(a alarm.Alarm) bool {
 			return duty.Master != 0 || a.Code != alarm.NoMaster && a.Code != alarm.CutOff && a.Code != alarm.OldCopy
 		})) || busy
 		t.check()
 	}
-	said := t.ledger.Told()
+	said := t.ledger.Notified()
 	t.said.Store(&said)
 	return busy
 }
 
-// tell sends the most urgent pending notification of l, and reports whether there was one.
-func (t *teller) tell(ctx context.Context, l *alarm.Ledger, raised []alarm.Alarm) bool {
+// send sends the most urgent pending notification of l, and reports whether there was one.
+func (t *notifier) send(ctx context.Context, l *alarm.Ledger, raised []alarm.Alarm) bool {
 	next := l.Next(time.Now(), raised)
 	if len(next) == 0 {
 		return false
@@ -250,9 +250,9 @@ func (t *teller) tell(ctx context.Context, l *alarm.Ledger, raised []alarm.Alarm
 	case ctx.Err() != nil: // shutting down; the next leader sends it
 	case err != nil:
 		l.Failed(time.Now(), next)
-		if t.trouble.Load() == nil {
+		if t.failure.Load() == nil {
 			why := err.Error()
-			t.trouble.Store(&why)
+			t.failure.Store(&why)
 			t.log.Error("alert not sent: alertCommand failed; retrying", "command", t.command, "code", next[0].Code, "err", err, "output", output)
 		}
 	default:
@@ -264,22 +264,22 @@ func (t *teller) tell(ctx context.Context, l *alarm.Ledger, raised []alarm.Alarm
 
 // check updates t.trouble. Every host verifies that the command is executable, so that a
 // problem shows before the host has to send an alert.
-func (t *teller) check() {
+func (t *notifier) check() {
 	if err := unix.Access(string(t.command), unix.X_OK); err != nil {
 		why := "cannot be run: " + err.Error()
-		if was := t.trouble.Swap(&why); was == nil {
+		if was := t.failure.Swap(&why); was == nil {
 			t.log.Error("alerts cannot be sent: alertCommand cannot be run", "command", t.command, "err", err)
 		}
 		return
 	}
-	if !t.ledger.Owes() && !t.alone.Owes() && t.trouble.Swap(nil) != nil {
+	if !t.ledger.RetryPending() && !t.alone.RetryPending() && t.failure.Swap(nil) != nil {
 		t.log.Info("alertCommand problem cleared; no alerts are pending", "command", t.command)
 	}
 }
 
 // findings returns an AlertFails finding for the named host if it cannot send alerts.
-func (t *teller) findings(host string) []alarm.Finding {
-	why := t.trouble.Load()
+func (t *notifier) findings(host string) []alarm.Finding {
+	why := t.failure.Load()
 	if why == nil {
 		return nil
 	}
@@ -295,14 +295,14 @@ func (t *teller) findings(host string) []alarm.Finding {
 type alertCommand string
 
 const (
-	// tellWithin is the command's timeout. It allows for a slow mail server.
-	tellWithin = 30 * time.Second
-	// tellObjects is the maximum number of objects that one message lists.
-	tellObjects = 20
-	// tellText is the maximum length of each text in bytes; the environment's size is limited.
-	tellText = 4 << 10
-	// tellOutput is how many bytes of the command's output are logged if it fails.
-	tellOutput = 1 << 10
+	// alertTimeout is the command's timeout. It allows for a slow mail server.
+	alertTimeout = 30 * time.Second
+	// maxAlertObjects is the maximum number of objects that one message lists.
+	maxAlertObjects = 20
+	// maxAlertTextBytes is the maximum length of each text in bytes; the environment's size is limited.
+	maxAlertTextBytes = 4 << 10
+	// maxAlertOutputBytes is how many bytes of the command's output are logged if it fails.
+	maxAlertOutputBytes = 1 << 10
 )
 
 // message is the alert that is passed to the command.
@@ -331,18 +331,18 @@ func newMessage(changes []alarm.Change, from id.Host) message {
 	return m
 }
 
-// plain returns s as one printable line of at most tellText bytes. This prevents mail header
+// plain returns s as one printable line of at most maxAlertTextBytes bytes. This prevents mail header
 // injection, since some names come from other machines.
 func plain(s string) string {
 	s = printable.Replace(s, ' ')
-	return strings.ToValidUTF8(s[:min(len(s), tellText)], "")
+	return strings.ToValidUTF8(s[:min(len(s), maxAlertTextBytes)], "")
 }
 
 // objects returns a comma-separated list of the objects that the changes affect.
 func objects(changes []alarm.Change) string {
 	var names []string
 	for i, c := range changes {
-		if i == tellObjects {
+		if i == maxAlertObjects {
 			names = append(names, fmt.Sprintf("and %d more", len(changes)-i))
 			break
 		}
@@ -369,14 +369,14 @@ func (m message) String() string {
 }
 
 // run sends one notification for changes, which must share the same text. It returns the end of
-// the command's output. The command and its process group are killed when ctx ends or tellWithin
+// the command's output. The command and its process group are killed when ctx ends or alertTimeout
 // has passed.
 func (c alertCommand) run(ctx context.Context, changes []alarm.Change, from id.Host) (output string, err error) {
-	return c.say(ctx, newMessage(changes, from), tellWithin)
+	return c.exec(ctx, newMessage(changes, from), alertTimeout)
 }
 
-// say runs the command for m with the given timeout.
-func (c alertCommand) say(ctx context.Context, m message, within time.Duration) (string, error) {
+// exec runs the command for m with the given timeout.
+func (c alertCommand) exec(ctx context.Context, m message, within time.Duration) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
 	var output tail
@@ -397,12 +397,12 @@ func (c alertCommand) say(ctx context.Context, m message, within time.Duration) 
 	return strings.TrimSpace(string(output)), err
 }
 
-// tail is an io.Writer that keeps the last tellOutput bytes.
+// tail is an io.Writer that keeps the last maxAlertOutputBytes bytes.
 type tail []byte
 
 func (t *tail) Write(b []byte) (int, error) {
 	*t = append(*t, b...)
-	if over := len(*t) - tellOutput; over > 0 {
+	if over := len(*t) - maxAlertOutputBytes; over > 0 {
 		*t = bytes.Clone((*t)[over:])
 	}
 	return len(b), nil

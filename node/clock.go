@@ -46,7 +46,7 @@ type clock struct {
 	arbitrator func() []otherClock // returns at most one
 	log        *slog.Logger
 	began      time.Time
-	onStep     func(median hlc.Setting, others []hlc.Reading) // called by run before it publishes a median
+	onStep     func(median hlc.Offset, others []hlc.Reading) // called by run before it publishes a median
 
 	median  atomic.Pointer[hlc.Median] // nil until settled
 	settled chan struct{}              // closed once there is a median
@@ -57,7 +57,7 @@ type clock struct {
 func newClock(wall func() time.Time, hosts, arbitrator func() []otherClock, log *slog.Logger) *clock {
 	return &clock{
 		wall: wall, hosts: hosts, arbitrator: arbitrator, log: log, began: time.Now(), settled: make(chan struct{}),
-		onStep: func(hlc.Setting, []hlc.Reading) {},
+		onStep: func(hlc.Offset, []hlc.Reading) {},
 	}
 }
 
@@ -71,13 +71,13 @@ func (c *clock) Now() time.Time {
 	return now.Add(c.median.Load().Correction(own))
 }
 
-func (c *clock) own() (time.Time, hlc.Setting) {
+func (c *clock) own() (time.Time, hlc.Offset) {
 	now := c.wall()
 	return now, c.settingOf(now)
 }
 
 // settingOf returns the setting of a clock that shows t now.
-func (c *clock) settingOf(t time.Time) hlc.Setting {
+func (c *clock) settingOf(t time.Time) hlc.Offset {
 	return time.Duration(t.UnixNano()) - time.Since(c.began)
 }
 
@@ -236,7 +236,7 @@ func newClockGuard(c *clock, dir string, log *slog.Logger) *clockGuard {
 	g := &clockGuard{clock: c, timesyncPath: timesyncFile, path: filepath.Join(dir, clockFile), log: log}
 	var state hlc.Guard
 	if b, err := checkfile.Read(g.path, clockMagic); err == nil && len(b) == 8 {
-		state = hlc.Trusting(c.settingOf(hlc.Stamp(binary.BigEndian.Uint64(b)).Time()))
+		state = hlc.Trusting(c.settingOf(hlc.Timestamp(binary.BigEndian.Uint64(b)).Time()))
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		log.Warn("cannot read the last trusted time; trusting the current clock", "file", g.path, "bytes", len(b), "err", err)
 	}
@@ -281,7 +281,7 @@ func (g *clockGuard) Trust() {
 func (g *clockGuard) JustTrusted() bool { return int64(time.Since(g.clock.began)) < g.trustEnd.Load() }
 
 // step advances the guard with the cluster's median clock and the readings of other clocks.
-func (g *clockGuard) step(median hlc.Setting, others []hlc.Reading) {
+func (g *clockGuard) step(median hlc.Offset, others []hlc.Reading) {
 	for {
 		old := g.state.Load()
 		if next := old.Step(median, others); g.state.CompareAndSwap(old, &next) {

@@ -20,7 +20,7 @@ import (
 // overall supplies the cluster summary for api.Status and api.Safe.
 type overall struct{ *Node }
 
-// Cluster implements api.Overall.
+// Cluster implements api.StatusSource.
 func (n overall) Cluster(user string) client.Status {
 	s := describe(n.host.Overview(), n.alarms.outlook(), client.Status{
 		EndPoint: n.config.EndPoint(), Version: version.Build(), At: time.Now(), Started: n.began,
@@ -29,7 +29,7 @@ func (n overall) Cluster(user string) client.Status {
 	return restrict(s, n.host.View(), user)
 }
 
-// Safe implements api.Judge.
+// Safe implements api.SafetyChecker.
 func (n overall) Safe(ctx context.Context, user, machine string) (host.Verdict, error) {
 	v, err := n.host.Safe(ctx, machine)
 	v.Reasons = maskAll(v.Reasons, n.host.View().Masker(user))
@@ -56,11 +56,11 @@ func restrict(s client.Status, v *mnode.View, user string) client.Status {
 	}
 	for i := range s.Alarms {
 		a := &s.Alarms[i]
-		a.Object, a.What, a.Next = mask(a.Object), mask(a.What), mask(a.Next)
+		a.Object, a.Description, a.Action = mask(a.Object), mask(a.Description), mask(a.Action)
 	}
 	for i := range s.Tasks {
 		t := &s.Tasks[i]
-		t.What, t.Waiting = mask(t.What), mask(t.Waiting)
+		t.Description, t.Waiting = mask(t.Description), mask(t.Waiting)
 	}
 	// All requests share the slices of s.Replication.
 	s.Sources = slices.DeleteFunc(slices.Clone(s.Sources), func(x client.PipeSource) bool { return hidden(x.Database) })
@@ -96,7 +96,7 @@ func failovers(all []mnode.Failover) []client.Failover {
 func name(d id.Host) string { return fmt.Sprintf("dnode %d", d) }
 
 // describe adds cluster-wide information to s, which describes only this host.
-func describe(o host.Overview, now outlook, s client.Status) client.Status {
+func describe(o host.Overview, now alarmState, s client.Status) client.Status {
 	s.Dnode, s.Cluster = uint32(o.Self), strconv.FormatUint(uint64(o.View.Cluster.ID), 10)
 	s.Level = int(o.View.Level)
 	s.Service = [...]string{"none", "full", "degraded"}[o.Alive]
@@ -111,7 +111,7 @@ func describe(o host.Overview, now outlook, s client.Status) client.Status {
 	s.Alarms = []client.Alarm{} // not null in JSON
 	for _, a := range now.alarms {
 		s.Alarms = append(s.Alarms, client.Alarm{
-			Code: string(a.Code), Level: a.Level.String(), Object: a.Object, Since: a.Since, What: a.What, Next: a.Next,
+			Code: string(a.Code), Level: a.Level.String(), Object: a.Object, Since: a.Since, Description: a.What, Action: a.Next,
 		})
 	}
 	return s
@@ -180,7 +180,7 @@ func tasks(all []mnode.Task) []client.Task {
 		case t.Dnode != 0:
 			object = name(t.Dnode)
 		}
-		list = append(list, client.Task{Object: object, What: t.What, Waiting: t.Waiting, Since: t.Since})
+		list = append(list, client.Task{Object: object, Description: t.What, Waiting: t.Waiting, Since: t.Since})
 	}
 	return list
 }

@@ -37,7 +37,7 @@ func TestDescribe(t *testing.T) {
 		},
 		Arbitrator: &host.DnodeRow{EndPoint: "w:6042", Status: host.DnodeReady},
 	}
-	look := outlook{mode: consensus.ModeAsync, since: at.Add(-time.Minute), alarms: []alarm.Alarm{
+	look := alarmState{mode: consensus.ModeAsync, since: at.Add(-time.Minute), alarms: []alarm.Alarm{
 		{Finding: alarm.Finding{Code: alarm.Async, Object: "database plant", What: "some are away", Next: "bring them back"}, Level: alarm.Warning, Since: at},
 	}}
 	status := describe(o, look, client.Status{EndPoint: "a:6030", At: at, Started: at})
@@ -170,9 +170,9 @@ func TestRestrict(t *testing.T) {
 	before, _ := json.Marshal(shared)
 	s := restrict(client.Status{
 		Databases: []client.Database{{}, {Name: "plant"}, {Name: name}}, Machines: []client.Machine{{Stops: []string{text}, Refuses: []string{text}}},
-		Alarms: []client.Alarm{{Object: text, What: text, Next: text}}, Tasks: []client.Task{{What: text, Waiting: text}}, Replication: shared,
+		Alarms: []client.Alarm{{Object: text, Description: text, Action: text}}, Tasks: []client.Task{{Description: text, Waiting: text}}, Replication: shared,
 	}, v, "joe")
-	if got, _ := json.Marshal(s); strings.Contains(string(got), "secret") || len(s.Databases) != 2 || s.Alarms[0].What != "dnode 1 has plant, `***`, *** ***" {
+	if got, _ := json.Marshal(s); strings.Contains(string(got), "secret") || len(s.Databases) != 2 || s.Alarms[0].Description != "dnode 1 has plant, `***`, *** ***" {
 		t.Errorf("got %s", got)
 	}
 	if after, _ := json.Marshal(shared); string(after) != string(before) {

@@ -38,7 +38,7 @@ func TestToGive(t *testing.T) {
 		{"the other one lags", []consensus.Status{group(3, leads, consensus.ModeSyncRecover, lags)}, []id.UUID{b}, ""},
 	} {
 		got := ""
-		for _, g := range toGive([]id.Group{3}, x.groups, x.well) {
+		for _, g := range planTransfers([]id.Group{3}, x.groups, x.well) {
 			got += fmt.Sprintf("%d to %d", g.Group, g.to.Replica)
 		}
 		if got != x.want {

@@ -25,7 +25,7 @@ import (
 )
 
 // callGossip asks a connected host for its gossip port and key fingerprint. The request is
-// empty and the response is a gossipPlace.
+// empty and the response is a gossipInfo.
 const callGossip = "gossip.place"
 
 // Backoff and timeout of callGossip, which is retried until the host answers.
@@ -35,7 +35,7 @@ const (
 	askGossipFor   = 2 * time.Second
 )
 
-type gossipPlace struct {
+type gossipInfo struct {
 	Port  uint16
 	Print string // fingerprint of the gossip key
 }
@@ -54,22 +54,22 @@ type gossip struct {
 
 	mu struct {
 		sync.Mutex
-		refused map[id.UUID]time.Time // when each directory's endpoint refused a connection
-		places  map[id.UUID]asked     // responses to callGossip
-		starts  map[id.UUID]uint64    // the start number of each connected directory
+		refused map[id.UUID]time.Time   // when each directory's endpoint refused a connection
+		places  map[id.UUID]gossipReply // responses to callGossip
+		starts  map[id.UUID]uint64      // the start number of each connected directory
 	}
 }
 
-// asked is the callGossip response from one start of a directory.
-type asked struct {
+// gossipReply is the callGossip response from one start of a directory.
+type gossipReply struct {
 	start peer.Start
-	place gossipPlace
+	place gossipInfo
 	other bool // it uses a key that this host does not accept
 }
 
 func newGossip(c conf.Config, ports *membership.Ports, log *slog.Logger) *gossip {
 	g := &gossip{config: c, ports: ports, log: log, wake: loop.NewBell()}
-	g.mu.refused, g.mu.places, g.mu.starts = map[id.UUID]time.Time{}, map[id.UUID]asked{}, map[id.UUID]uint64{}
+	g.mu.refused, g.mu.places, g.mu.starts = map[id.UUID]time.Time{}, map[id.UUID]gossipReply{}, map[id.UUID]uint64{}
 	return g
 }
 
@@ -132,7 +132,7 @@ func (g *gossip) answer(context.Context, id.UUID, []byte) ([]byte, error) {
 	if keys == nil {
 		return nil, fmt.Errorf("gossip has not started on this host yet")
 	}
-	return json.Marshal(gossipPlace{Port: g.config.GossipPort, Print: keys.newest.Print()})
+	return json.Marshal(gossipInfo{Port: g.config.GossipPort, Print: keys.newest.Fingerprint()})
 }
 
 // runGossip runs gossip once this host is a cluster member. A failure is logged, but does not
@@ -215,9 +215,9 @@ type gossipKeys struct {
 	others []membership.Key
 }
 
-// hears reports whether the key with the given fingerprint is accepted.
-func (k *gossipKeys) hears(print string) bool {
-	return k.newest.Print() == print || slices.ContainsFunc(k.others, func(o membership.Key) bool { return o.Print() == print })
+// accepts reports whether the key with the given fingerprint is accepted.
+func (k *gossipKeys) accepts(print string) bool {
+	return k.newest.Fingerprint() == print || slices.ContainsFunc(k.others, func(o membership.Key) bool { return o.Fingerprint() == print })
 }
 
 // keysOf returns the configured gossip key, or else keys derived from the cluster secrets.
@@ -253,7 +253,7 @@ func (n *Node) askGossip(ctx context.Context, r peer.Remote) {
 	if err != nil {
 		return // seekByGossip retries
 	}
-	var place gossipPlace
+	var place gossipInfo
 	if err := json.Unmarshal(reply, &place); err != nil {
 		n.log.Warn("decoding a host's gossip port failed", "host", r.Host, "err", err)
 	}
@@ -261,8 +261,8 @@ func (n *Node) askGossip(ctx context.Context, r peer.Remote) {
 }
 
 // noteAnswer records a callGossip response, and logs when a key mismatch begins or ends.
-func (g *gossip) noteAnswer(r peer.Remote, place gossipPlace) {
-	now := asked{start: r.Start, place: place, other: !g.keys.Load().hears(place.Print)}
+func (g *gossip) noteAnswer(r peer.Remote, place gossipInfo) {
+	now := gossipReply{start: r.Start, place: place, other: !g.keys.Load().accepts(place.Print)}
 	g.mu.Lock()
 	was := g.mu.places[r.UUID]
 	g.mu.places[r.UUID] = now
@@ -290,7 +290,7 @@ func (g *gossip) unasked(links []peer.Link) (open []peer.Remote) {
 
 // sought returns the other members with their candidate gossip addresses. The where function
 // returns the endpoints at which a member may be dialled.
-func (g *gossip) sought(v *mnode.View, self id.UUID, links []peer.Link, where func(mnode.Dnode) []string) []membership.Sought {
+func (g *gossip) sought(v *mnode.View, self id.UUID, links []peer.Link, where func(mnode.Dnode) []string) []membership.ExpectedHost {
 	up := map[id.UUID]peer.Remote{}
 	for _, l := range links {
 		if l.State == peer.LinkUp {
@@ -300,12 +300,12 @@ func (g *gossip) sought(v *mnode.View, self id.UUID, links []peer.Link, where fu
 	g.mu.Lock()
 	places := maps.Clone(g.mu.places)
 	g.mu.Unlock()
-	var list []membership.Sought
+	var list []membership.ExpectedHost
 	for _, d := range v.Live() {
 		if d.UUID.IsZero() || d.UUID == self {
 			continue
 		}
-		x := membership.Sought{UUID: d.UUID, Dnode: d.ID}
+		x := membership.ExpectedHost{UUID: d.UUID, Dnode: d.ID}
 		remote, linked := up[d.UUID]
 		place := places[d.UUID]
 		x.Linked = linked && !place.other

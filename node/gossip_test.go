@@ -36,22 +36,22 @@ func TestSought(t *testing.T) {
 	links := []peer.Link{linkTo(2, 5, "b2:1"), linkTo(9, 1, ""), {Remote: peer.Remote{UUID: id.UUID{3}, Host: 3}}}
 	links[1].Remote.Host = 0 // the arbitrator
 	where := func(d mnode.Dnode) []string { return []string{d.EndPoint} }
-	expect := func(what string, want ...membership.Sought) {
+	expect := func(what string, want ...membership.ExpectedHost) {
 		t.Helper()
 		got := g.sought(v, id.UUID{1}, links, where)
-		if !slices.EqualFunc(got, want, func(a, b membership.Sought) bool {
+		if !slices.EqualFunc(got, want, func(a, b membership.ExpectedHost) bool {
 			return a.UUID == b.UUID && a.Dnode == b.Dnode && a.Linked == b.Linked && slices.Equal(a.Addrs, b.Addrs)
 		}) {
 			t.Errorf("%s: %+v, want %+v", what, got, want)
 		}
 	}
-	two := membership.Sought{UUID: id.UUID{2}, Dnode: 2, Linked: true, Addrs: []string{"b2:2", "b2:7000", "b:2", "b:7000"}}
-	three := membership.Sought{UUID: id.UUID{3}, Dnode: 3, Addrs: []string{"c:2", "c:7000"}}
+	two := membership.ExpectedHost{UUID: id.UUID{2}, Dnode: 2, Linked: true, Addrs: []string{"b2:2", "b2:7000", "b:2", "b:7000"}}
+	three := membership.ExpectedHost{UUID: id.UUID{3}, Dnode: 3, Addrs: []string{"c:2", "c:7000"}}
 	expect("nobody was asked", two, three)
 	if open := g.unasked(links); len(open) != 1 || open[0].Host != 2 {
 		t.Errorf("asks %+v, want dnode 2 alone", open)
 	}
-	g.noteAnswer(links[0].Remote, gossipPlace{Port: 9, Print: membership.Key{1}.Print()})
+	g.noteAnswer(links[0].Remote, gossipInfo{Port: 9, Print: membership.Key{1}.Fingerprint()})
 	two.Addrs = []string{"b2:9", "b:9"}
 	expect("the connected one has answered", two, three)
 	if open := g.unasked(links); len(open) > 0 {
@@ -61,7 +61,7 @@ func TestSought(t *testing.T) {
 	if open := g.unasked(links); len(open) != 1 {
 		t.Errorf("after its next start asks %+v, want dnode 2", open)
 	}
-	g.noteAnswer(links[0].Remote, gossipPlace{Port: 9, Print: membership.Key{2}.Print()})
+	g.noteAnswer(links[0].Remote, gossipInfo{Port: 9, Print: membership.Key{2}.Fingerprint()})
 	two.Linked = false // that it is not heard is explained
 	expect("its key is another one", two, three)
 }
@@ -73,7 +73,7 @@ func TestOtherKeyIsSaidOnce(t *testing.T) {
 	r := linkTo(2, 1, "b:1").Remote
 	for boot, key := range []membership.Key{{1}, {2}, {2}, {1}, {1}} {
 		r.Start.Boot = uint64(boot + 1)
-		g.noteAnswer(r, gossipPlace{Port: 9, Print: key.Print()})
+		g.noteAnswer(r, gossipInfo{Port: 9, Print: key.Fingerprint()})
 	}
 	if lines := strings.Split(strings.TrimSpace(log.String()), "\n"); len(lines) != 2 ||
 		!strings.Contains(lines[0], "key mismatch") || !strings.Contains(lines[1], "keys match again") {

@@ -23,8 +23,8 @@ const (
 	longestRunway = 365 * 24 * time.Hour
 )
 
-// heldLog is a sample of the WAL that one replica retains for pipes.
-type heldLog struct {
+// retainedWAL is a sample of the WAL that one replica retains for pipes.
+type retainedWAL struct {
 	applied        id.Index
 	bytes          uint64
 	looks          int // number of samples in bytesPerSecond
@@ -34,19 +34,19 @@ type heldLog struct {
 // next returns h updated with a new sample. newBytes is the WAL pinned by the entries since the
 // previous sample. While a stream keeps up the retained WAL does not grow, but it would grow by
 // newBytes if the stream stalled.
-func (h heldLog) next(applied id.Index, bytes, newBytes uint64, elapsed time.Duration) heldLog {
+func (h retainedWAL) next(applied id.Index, bytes, newBytes uint64, elapsed time.Duration) retainedWAL {
 	grown := max(newBytes, bytes-min(bytes, h.bytes))
 	h.applied, h.bytes, h.looks = applied, bytes, min(h.looks+1, growthLooks)
 	h.bytesPerSecond += (float64(grown)/elapsed.Seconds() - h.bytesPerSecond) / float64(h.looks)
 	return h
 }
 
-// watchHeldLogs keeps the retention budgets and n.heldLogs up to date. It does not set the
+// watchRetainedWAL keeps the retention budgets and n.heldLogs up to date. It does not set the
 // retention pins; the groups get those from their vnodes.
-func (n *Node) watchHeldLogs(ctx context.Context) error {
-	var before map[id.Group]heldLog
+func (n *Node) watchRetainedWAL(ctx context.Context) error {
+	var before map[id.Group]retainedWAL
 	for last := time.Now(); loop.Pause(ctx, heldEvery) == nil; last = time.Now() {
-		logs := map[id.Group]heldLog{}
+		logs := map[id.Group]retainedWAL{}
 		for g, shard := range n.host.Shards() {
 			v := shard.(*vnode.Vnode) // openShard returns no other type
 			after, held := v.Retained()
@@ -56,7 +56,7 @@ func (n *Node) watchHeldLogs(ctx context.Context) error {
 			}
 			n.groups.RetainAtMost(g, budget)
 			v.FlushIf(func(flushed id.Index) bool { return n.wal.Pinned(g, max(after, flushed)) > budget })
-			now := heldLog{applied: v.Applied(), bytes: n.wal.Pinned(g, after)}
+			now := retainedWAL{applied: v.Applied(), bytes: n.wal.Pinned(g, after)}
 			if was, ok := before[g]; ok {
 				now = was.next(now.applied, now.bytes, n.wal.Pinned(g, was.applied), time.Since(last))
 			}
@@ -79,7 +79,7 @@ func (n *Node) logBudget(g id.Group) (bytes uint64, known bool) {
 
 // runway returns the retention budget that remains on this host for a stream that needs the
 // entries after the given index. It does not block.
-func (n *Node) runway(g id.Group, after id.Index) (r pipes.Runway) {
+func (n *Node) runway(g id.Group, after id.Index) (r pipes.RetentionBudget) {
 	r.BudgetBytes, _ = n.logBudget(g)
 	if _, err := n.wal.Term(g, after); errors.Is(err, wal.ErrCompacted) {
 		return r

@@ -48,7 +48,7 @@ func TestStartThisHostFirst(t *testing.T) {
 				l.note(now)
 			}
 			var said bytes.Buffer
-			l.say(slog.New(slog.NewTextHandler(&said, nil)), func(u id.UUID) string {
+			l.warn(slog.New(slog.NewTextHandler(&said, nil)), func(u id.UUID) string {
 				if u != other {
 					t.Errorf("it waits for %s", u.Short())
 				}

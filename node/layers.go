@@ -14,11 +14,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host"
 )
 
-// layers runs the components of a host. Each has its own context, so they can be stopped in
+// components runs the components of a host. Each has its own context, so they can be stopped in
 // reverse start order, each after the components that depend on it.
 //
 // Only the goroutine of Run may call its methods.
-type layers struct {
+type components struct {
 	log    *slog.Logger
 	flush  func() // waits until log is written; may be nil
 	list   []layer
@@ -30,13 +30,13 @@ type layer struct {
 	stop func() // cancels the component and waits for it to return
 }
 
-func newLayers(log *slog.Logger, flush func()) *layers {
-	return &layers{log: log, flush: flush, failed: make(chan error, 1)}
+func newLayers(log *slog.Logger, flush func()) *components {
+	return &components{log: log, flush: flush, failed: make(chan error, 1)}
 }
 
 // start runs a component until it is stopped. If the component returns earlier, its error is
 // sent to l.failed, which shuts the host down.
-func (l *layers) start(name string, run func(context.Context) error) {
+func (l *components) start(name string, run func(context.Context) error) {
 	stop := loop.Go(context.Background(), func(ctx context.Context) {
 		err := l.run(ctx, run)
 		if ctx.Err() != nil && (err == nil || errors.Is(err, context.Canceled)) {
@@ -55,7 +55,7 @@ func (l *layers) start(name string, run func(context.Context) error) {
 }
 
 // run runs a component. If it panics, run flushes the log before the process ends.
-func (l *layers) run(ctx context.Context, part func(context.Context) error) error {
+func (l *components) run(ctx context.Context, part func(context.Context) error) error {
 	returned := false
 	defer func() {
 		if !returned && l.flush != nil {
@@ -68,7 +68,7 @@ func (l *layers) run(ctx context.Context, part func(context.Context) error) erro
 }
 
 // stop stops all components in reverse start order.
-func (l *layers) stop() {
+func (l *components) stop() {
 	for _, part := range slices.Backward(l.list) {
 		part.stop()
 	}
@@ -76,7 +76,7 @@ func (l *layers) stop() {
 }
 
 // stopOnly stops the named components in reverse start order and leaves the others running.
-func (l *layers) stopOnly(names ...string) {
+func (l *components) stopOnly(names ...string) {
 	for _, part := range slices.Backward(l.list) {
 		if slices.Contains(names, part.name) {
 			part.stop() // idempotent, so l.stop may call it again
@@ -103,18 +103,18 @@ func within(most time.Duration, f func()) bool {
 	}
 }
 
-// pulseEvery is the interval between calls of Config.Alive. A service manager restarts the
+// heartbeatInterval is the interval between calls of Config.Alive. A service manager restarts the
 // process if it misses many heartbeats in a row.
-const pulseEvery = time.Second
+const heartbeatInterval = time.Second
 
-// hangs is how long the consensus loop may go without a tick before heartbeats stop.
-const hangs = 5 * time.Second
+// maxTickDelay is how long the consensus loop may go without a tick before heartbeats stop.
+const maxTickDelay = 5 * time.Second
 
-// pulse sends a watchdog heartbeat if the consensus loop is running. A hung disk does not block
+// heartbeat sends a watchdog heartbeat if the consensus loop is running. A hung disk does not block
 // that loop, and a restart would not fix the disk. A host with a stale data directory has no
 // consensus loop, but keeps sending heartbeats so that it stays up to report its state.
-func (n *Node) pulse() {
-	if n.config.Alive != nil && (n.isOldCopy() || n.groups.SinceTick() < hangs) {
+func (n *Node) heartbeat() {
+	if n.config.Alive != nil && (n.isStale() || n.groups.SinceTick() < maxTickDelay) {
 		n.config.Alive(plain(n.activity()))
 	}
 }

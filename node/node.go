@@ -41,7 +41,7 @@ type Config struct {
 	TrustDirectory bool
 	// Ready is called once, when the host starts to serve or is waiting to join a cluster.
 	Ready func()
-	// Alive, if not nil, is the watchdog heartbeat. It is called every pulseEvery with a status
+	// Alive, if not nil, is the watchdog heartbeat. It is called every heartbeatInterval with a status
 	// line, unless the consensus loop is stuck.
 	Alive func(activity string)
 	// Flush is called before a panic in a component ends the process. It waits briefly for
@@ -55,35 +55,35 @@ type Node struct {
 	log    *slog.Logger
 	began  time.Time
 
-	record   *host.Record
-	lineages *host.Lineages
-	wal      *wal.Log
-	writer   *wal.Writer
-	space    *space
-	limits   mnode.Quota // without CatalogBytes
-	catalog  *catalogQuota
-	clock    *clock
-	guard    *clockGuard
-	last     *lastHolder
-	scrubber *scrubber
-	alarms   *alarms
-	teller   *teller
-	net      *peer.Net
-	book     *addressBook
-	groups   *consensus.Host
-	host     *host.Host
-	engine   *query.Engine
-	splitter *split.Splitter
-	streams  *pipes.Streams
-	server   *api.Server
-	parts    *layers
+	record     *host.Record
+	lineages   *host.Lineages
+	wal        *wal.Log
+	writer     *wal.Writer
+	space      *diskMonitor
+	limits     mnode.Quota // without CatalogBytes
+	catalog    *catalogQuota
+	clock      *clock
+	guard      *clockGuard
+	last       *lastHolder
+	scrubber   *scrubber
+	alarms     *alarms
+	teller     *notifier
+	net        *peer.Net
+	book       *addressBook
+	groups     *consensus.Host
+	host       *host.Host
+	engine     *query.Engine
+	splitter   *split.Splitter
+	streams    *pipes.Streams
+	server     *api.Server
+	components *components
 
-	heldLogs  atomic.Pointer[map[id.Group]heldLog] // written by watchHeldLogs
-	lateDrops atomic.Pointer[[]alarm.Finding]      // written by watchLateDrops
+	heldLogs  atomic.Pointer[map[id.Group]retainedWAL] // written by watchRetainedWAL
+	lateDrops atomic.Pointer[[]alarm.Finding]          // written by watchLateDrops
 
-	refused  chan refusal            // capacity 1; a peer has rejected the data directory as stale
-	letIn    atomic.Pointer[id.UUID] // the arbitrator that last accepted a connection with this process
-	unheeded sync.Once               // logs once that a later rejection by that arbitrator is ignored
+	refused     chan refusal            // capacity 1; a peer has rejected the data directory as stale
+	acceptedBy  atomic.Pointer[id.UUID] // the arbitrator that last accepted a connection with this process
+	ignoredOnce sync.Once               // logs once that a later rejection by that arbitrator is ignored
 
 	peers, http  net.Listener
 	socket       *api.Socket       // nil if it could not be created
@@ -94,7 +94,7 @@ type Node struct {
 // Run runs a host until ctx ends, then transfers leadership of its groups and stops. It
 // returns an error early if the host cannot start or a component fails.
 func Run(ctx context.Context, config Config, log *slog.Logger) error {
-	n := &Node{config: config, log: log, began: time.Now(), parts: newLayers(log, config.Flush), refused: make(chan refusal, 1)}
+	n := &Node{config: config, log: log, began: time.Now(), components: newLayers(log, config.Flush), refused: make(chan refusal, 1)}
 	if err := n.open(); err != nil {
 		log.Error("startup failed", "err", err)
 		n.close()
@@ -140,7 +140,7 @@ func (n *Node) open() error {
 	if n.record, err = host.OpenRecord(c.DataDir); err != nil {
 		return err
 	}
-	if err := n.record.Whole(); err != nil {
+	if err := n.record.CheckRecovered(); err != nil {
 		return err
 	}
 	if n.socket, err = api.ListenSocket(c.DataDir); err != nil {
@@ -151,7 +151,7 @@ func (n *Node) open() error {
 		return err
 	}
 	options := wal.OptionsFor(c.DataDir)
-	n.space = newSpace(c.DataDir, uint64(options.SegmentBytes), n.roomChanged, n.log)
+	n.space = newSpace(c.DataDir, uint64(options.SegmentBytes), n.spaceChanged, n.log)
 	n.space.stores.LogBytes = c.WALKeepForReplica
 	if n.wal, err = wal.Open(fs, options); err != nil {
 		return fmt.Errorf("%s: %w", filepath.Join(c.DataDir, "wal"), err)
@@ -200,14 +200,14 @@ func (n *Node) build() {
 	n.book = openAddressBook(c.DataDir, log)
 	n.net = peer.NewNet(peer.Config{
 		Key: who.Key, Addr: c.EndPoint(), AdmissionKey: n.config.Secrets.Join,
-		Lineage: n.record.Lineage(), Verify: n.verify, OnRefusedAsCopy: n.noteRefusal, OnSequence: n.lineages.Heard,
+		Lineage: n.record.Lineage(), Verify: n.verify, OnRejectedAsStale: n.noteRefusal, OnSequence: n.lineages.Heard,
 		OnFrame: n.receive, OnLink: n.linked, Dial: n.book.dial,
 	}, who.Peer(), log)
 	n.clock = newClock(time.Now, n.hostClocks, n.arbitratorClock, log)
 	n.guard = newClockGuard(n.clock, c.DataDir, log)
 	n.net.HandleAll(peer.CallClock, peer.AnswerClock)
-	n.alarms = &alarms{look: n.findings, election: 2*c.ElectionTimeout + lookEvery, log: log}
-	n.teller = &teller{command: alertCommand(c.AlertCommand), log: log, alarms: n.alarms.Alarms, duty: n.duty}
+	n.alarms = &alarms{look: n.findings, election: 2*c.ElectionTimeout + alarmInterval, log: log}
+	n.teller = &notifier{command: alertCommand(c.AlertCommand), log: log, alarms: n.alarms.Alarms, duty: n.duty}
 	n.teller.ledger.Election, n.teller.alone.Election = n.alarms.election, n.alarms.election
 	n.groups = consensus.New(groupConfig(c.Config), who.UUID, consensus.Log{LogReader: n.wal, Appender: n.writer}, n.net, log)
 	for method, h := range n.groups.Methods() {
@@ -246,31 +246,31 @@ func (n *Node) start() error {
 		return nil
 	}
 	n.space.look(n.space.measure()) // measure before the first row is accepted
-	n.parts.start("WAL", n.writer.Run)
-	n.parts.start("address book", n.book.run)
-	n.parts.start("network", n.runNet)
-	n.parts.start("lineages", func(ctx context.Context) error { return n.lineages.Run(ctx, n.wal.Changed, n.net.TellSequence) })
-	n.parts.start("clock", n.clock.run)
-	n.parts.start("clock guard", n.guard.run)
-	n.parts.start("groups", n.groups.Run)
-	n.parts.start("disk space", n.space.run)
-	n.parts.start("host", n.host.Run)
-	n.parts.start("peer disk space", n.watchOthers)
-	n.parts.start("quotas", n.watchQuotas)
-	n.parts.start("orphans", n.deleteOrphans)
-	n.parts.start("keep", n.ageRows)
-	n.parts.start("last holder", n.last.run)
-	n.parts.start("scrub", n.scrubber.run)
-	n.parts.start("splitter", n.splitter.Run)
-	n.parts.start("WAL retention", n.watchHeldLogs)
-	n.parts.start("pipes", n.streams.Run)
-	n.parts.start("purger", (&purger{now: n.guard.Now, trash: n.trash, room: n.space.room, purge: n.engine.Purge, log: n.log, dropGrace: n.config.DropGrace}).run)
-	n.parts.start("late drops", n.watchLateDrops)
-	n.parts.start("leader transfer", n.giveWay)
-	n.parts.start("gossip", n.runGossip)
-	n.parts.start("alarms", n.alarms.run)
-	n.parts.start("notifier", n.teller.run)
-	n.parts.start("http", n.runHTTP)
+	n.components.start("WAL", n.writer.Run)
+	n.components.start("address book", n.book.run)
+	n.components.start("network", n.runNet)
+	n.components.start("lineages", func(ctx context.Context) error { return n.lineages.Run(ctx, n.wal.Changed, n.net.AnnounceSequence) })
+	n.components.start("clock", n.clock.run)
+	n.components.start("clock guard", n.guard.run)
+	n.components.start("groups", n.groups.Run)
+	n.components.start("disk space", n.space.run)
+	n.components.start("host", n.host.Run)
+	n.components.start("peer disk space", n.watchOthers)
+	n.components.start("quotas", n.watchQuotas)
+	n.components.start("orphans", n.deleteOrphans)
+	n.components.start("keep", n.ageRows)
+	n.components.start("last holder", n.last.run)
+	n.components.start("scrub", n.scrubber.run)
+	n.components.start("splitter", n.splitter.Run)
+	n.components.start("WAL retention", n.watchRetainedWAL)
+	n.components.start("pipes", n.streams.Run)
+	n.components.start("purger", (&purger{now: n.guard.Now, trash: n.trash, room: n.space.room, purge: n.engine.Purge, log: n.log, dropGrace: n.config.DropGrace}).run)
+	n.components.start("late drops", n.watchLateDrops)
+	n.components.start("leader transfer", n.transferDamaged)
+	n.components.start("gossip", n.runGossip)
+	n.components.start("alarms", n.alarms.run)
+	n.components.start("notifier", n.teller.run)
+	n.components.start("http", n.runHTTP)
 	return nil
 }
 
@@ -293,8 +293,8 @@ func (n *Node) newHost() (err error) {
 		DataDir: c.DataDir, EndPoint: c.EndPoint(), URL: n.url(), FirstEP: c.FirstEp, SecondEP: c.SecondEp, Arbitrator: c.Arbitrator,
 		NumOfMnodes: c.NumOfMnodes, Interval: c.StatusInterval, OfflineThreshold: c.OfflineThreshold, NewCluster: c.NewCluster,
 		JoinKey: n.config.Secrets.Join, EnrolKey: n.config.Secrets.Enrol, Version: version.Build(),
-		Cores: runtime.NumCPU(), Settings: shared, Copy: n.lineages.Copy, Hints: n.gossip, Now: n.guard.Now,
-		FillReport: n.fillReport, Told: n.teller.Told,
+		Cores: runtime.NumCPU(), Settings: shared, Stale: n.lineages.Stale, Hints: n.gossip, Now: n.guard.Now,
+		FillReport: n.fillReport, Told: n.teller.Notified,
 		Balance: mnode.BalanceConfig{On: c.Balance, Interval: c.BalanceInterval},
 	}, n.record, n.net, n.groups, n.openShard, n.log)
 	n.net.Handle(callGossip, n.gossip.answer)
@@ -306,7 +306,7 @@ func (n *Node) newHost() (err error) {
 // fillReport implements host.Config.FillReport.
 func (n *Node) fillReport(r *mnode.Report) {
 	disk := n.space.disk()
-	r.DiskBytes, r.FreeBytes, r.Room = disk.DiskBytes, disk.FreeBytes, n.space.report()
+	r.DiskBytes, r.FreeBytes, r.DiskPressure = disk.DiskBytes, disk.FreeBytes, n.space.report()
 	r.Quota, r.Scrub, r.Findings = n.quotaReport(), n.scrubbed(), n.ownFindings()
 }
 
@@ -321,7 +321,7 @@ func (n *Node) newHTTP() (err error) {
 		GraceClock: func() (time.Duration, time.Time) { return n.guard.Excess(), n.guard.Trusted() },
 		Memory:     memory,
 		DropGrace:  c.DropGrace,
-		Pace:       n.groups.Pace,
+		Throttle:   n.groups.Throttle,
 		Reserve:    n.reserveCatalog,
 		MaxWait:    c.MaxRetryWaitTime, Zone: c.Zone, Boot: n.host.Boot(),
 		Variables: c.Variables(), Shared: c.Shared(),
@@ -333,7 +333,7 @@ func (n *Node) newHTTP() (err error) {
 	for method, h := range n.engine.Handlers() {
 		n.host.Handle(method, h)
 	}
-	n.splitter = split.New(cluster{Host: n.host}, n.groups.Pace, n.log)
+	n.splitter = split.New(cluster{Host: n.host}, n.groups.Throttle, n.log)
 	n.host.Handle(split.Method, n.splitter.Adopt)
 	n.host.Handle(methodPatch, n.servePatch)
 	httpConfig := api.DefaultConfig()
@@ -366,7 +366,7 @@ func (n *Node) newHTTP() (err error) {
 // serve blocks until ctx ends or a component fails.
 func (n *Node) serve(ctx context.Context) error {
 	started := n.host.Started()
-	pulse := time.NewTicker(pulseEvery)
+	pulse := time.NewTicker(heartbeatInterval)
 	defer pulse.Stop()
 	ready := sync.OnceFunc(n.config.Ready)
 	for {
@@ -377,16 +377,16 @@ func (n *Node) serve(ctx context.Context) error {
 			if n.host.Readiness().State <= host.Unadmitted { // joining may take indefinitely
 				ready()
 			}
-			n.pulse()
-		case err := <-n.parts.failed:
+			n.heartbeat()
+		case err := <-n.components.failed:
 			return err
 		case why := <-n.refused:
-			n.becomeOldCopy(why)
+			n.markStale(why)
 		case <-started:
 			started = nil
 			n.log.Info("serving", "dnode", n.host.Dnode(), "cluster", n.record.Identity().Cluster, "http", n.http.Addr())
 			ready()
-			n.pulse()
+			n.heartbeat()
 		}
 	}
 }
@@ -396,14 +396,14 @@ func (n *Node) serve(ctx context.Context) error {
 // network first instead, so that other hosts take over at once even if the rest is slow to stop.
 func (n *Node) shutDown(ctx context.Context) {
 	if ctx.Err() == nil {
-		n.parts.stopOnly("network")
-	} else if n.host != nil && !n.isOldCopy() {
+		n.components.stopOnly("network")
+	} else if n.host != nil && !n.isStale() {
 		if err := n.groups.HandOver(context.WithoutCancel(ctx)); err != nil {
 			n.log.Info("leader transfer failed at shutdown; some groups have no master until another host is back", "err", err)
 		}
-		n.last.say(n.log, n.nameOf)
+		n.last.warn(n.log, n.nameOf)
 	}
-	n.parts.stop()
+	n.components.stop()
 	n.close()
 	n.log.Info("stopped")
 }

@@ -29,13 +29,13 @@ import (
 // noteRefusal is called when a peer rejects this directory as stale. It does not block; only
 // the first rejection is needed.
 func (n *Node) noteRefusal(by peer.Remote, why string) {
-	if n.record.Overrules(by.UUID) {
+	if n.record.IgnoresRejection(by.UUID) {
 		return
 	}
 	r := refusal{why: fmt.Sprintf("found by dnode %d (%s): %s", by.Host, by.Addr, why)}
 	if by.Host == 0 {
-		if in := n.letIn.Load(); in != nil && *in == by.UUID && peer.CauseOf(why) != peer.Abandoned {
-			n.unheeded.Do(func() {
+		if in := n.acceptedBy.Load(); in != nil && *in == by.UUID && peer.CauseOf(why) != peer.Abandoned {
+			n.ignoredOnce.Do(func() {
 				n.log.Error("ignoring the arbitrator's report of a stale data directory, because it admitted this process earlier; replace the arbitrator if you do not control it", "arbitrator", by.UUID.Short(), "reason", why)
 			})
 			return
@@ -54,24 +54,24 @@ type refusal struct {
 	arbitrator id.UUID // the arbitrator that made the claim; zero for a data host
 }
 
-// becomeOldCopy stops all components that serve or vote, and marks the directory as stale for
+// markStale stops all components that serve or vote, and marks the directory as stale for
 // later starts.
-func (n *Node) becomeOldCopy(r refusal) {
-	if n.isOldCopy() {
+func (n *Node) markStale(r refusal) {
+	if n.isStale() {
 		return
 	}
 	n.host.BecomeOldCopy(oldCopyTexts(n.host.Dnode(), r)) // clients get this error from now on
-	n.net.MarkOldCopy()
+	n.net.MarkStale()
 	n.net.SetPeers(nil)
 	if err := n.record.MarkOldCopy(r.why, r.arbitrator); err != nil {
 		n.log.Error("marking the data directory as stale failed; the mark will be missing at the next start", "err", err)
 	}
 	n.log.Error("stopped serving: stale data directory", "text", n.host.Readiness().Err().Error())
-	n.parts.stopOnly("gossip", "host", "groups")
+	n.components.stopOnly("gossip", "host", "groups")
 }
 
-// isOldCopy reports whether the data directory is known to be stale.
-func (n *Node) isOldCopy() bool { return n.host.Readiness().State == host.OldCopy }
+// isStale reports whether the data directory is known to be stale.
+func (n *Node) isStale() bool { return n.host.Readiness().State == host.OldCopy }
 
 // oldCopyTexts returns the description and the remedy for a stale directory. The remedy never
 // suggests deleting anything: the host cannot determine which of two directories is current, or
@@ -91,7 +91,7 @@ func oldCopyTexts(d id.Host, r refusal) (what, next string) {
 
 // receive handles a frame from the network.
 func (n *Node) receive(from peer.Remote, class peer.Class, msgs []peer.Message) {
-	if n.isOldCopy() {
+	if n.isStale() {
 		return
 	}
 	if from.Host == 0 {
@@ -105,10 +105,10 @@ func (n *Node) linked(r peer.Remote, s peer.LinkState) {
 	if s != peer.LinkUp {
 		n.lineages.LinkLost()
 	} else if r.Host == 0 {
-		n.letIn.Store(&r.UUID)
+		n.acceptedBy.Store(&r.UUID)
 	}
 	n.gossip.linked(r, s)
-	if !n.isOldCopy() {
+	if !n.isStale() {
 		n.groups.Linked(r.UUID, s)
 	}
 }
@@ -117,19 +117,19 @@ func (n *Node) linked(r peer.Remote, s peer.LinkState) {
 // network report the condition to clients and peers, and the alarms to the operator.
 func (n *Node) startMarked(r refusal) {
 	n.host.BecomeOldCopy(oldCopyTexts(n.host.Dnode(), r))
-	n.net.MarkOldCopy()
+	n.net.MarkStale()
 	n.log.Error("not serving: stale data directory", "text", n.host.Readiness().Err().Error())
-	n.parts.start("network", n.runNet)
-	n.parts.start("clock", n.clock.run)
-	n.parts.start("alarms", n.alarms.run)
-	n.parts.start("notifier", n.teller.run)
-	n.parts.start("http", n.runHTTP)
+	n.components.start("network", n.runNet)
+	n.components.start("clock", n.clock.run)
+	n.components.start("alarms", n.alarms.run)
+	n.components.start("notifier", n.teller.run)
+	n.components.start("http", n.runHTTP)
 	n.config.Ready() // there is nothing to wait for, and a restart would not help
 }
 
 // verify rejects directories that a recovery on this host abandoned (R35), and stale ones (R42).
 func (n *Node) verify(c id.Cluster, u id.UUID, l peer.Lineage) error {
-	if err := n.record.GivenUp(u); err != nil {
+	if err := n.record.CheckAbandoned(u); err != nil {
 		return err
 	}
 	return n.lineages.Verify(c, u, l)

@@ -32,7 +32,7 @@ func TestWhoMayCallADirectoryOld(t *testing.T) {
 		}
 		n := &Node{record: record, refused: make(chan refusal, 1), log: slog.New(slog.DiscardHandler)}
 		if !c.letIn.IsZero() {
-			n.letIn.Store(&c.letIn)
+			n.acceptedBy.Store(&c.letIn)
 		}
 		n.noteRefusal(c.by, c.why)
 		if got := len(n.refused) == 1; got != c.stops {
@@ -59,7 +59,7 @@ func TestTrustDirectory(t *testing.T) {
 			if err == nil || record.OldCopy() == "" || !strings.Contains(err.Error(), "a data host found") {
 				t.Errorf("the word of a data host was taken back: %v", err)
 			}
-		} else if err != nil || record.OldCopy() != "" || !record.Overrules(arbitrator) || record.Overrules(id.UUID{8}) {
+		} else if err != nil || record.OldCopy() != "" || !record.IgnoresRejection(arbitrator) || record.IgnoresRejection(id.UUID{8}) {
 			t.Errorf("the word of an arbitrator stays: %v, %q", err, record.OldCopy())
 		}
 		if err := record.Close(); err != nil {

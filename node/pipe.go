@@ -28,7 +28,7 @@ import (
 // hosts' requests for the status of this host's streams.
 func (n *Node) servePipes(auth *api.Authenticator) {
 	h := pipeHost{cluster{Host: n.host}, n}
-	receiver := replication.Receiver{Host: h, Overruled: replication.NewOverruledFile(n.config.OverruledFile), Audit: n.auditPipe}
+	receiver := replication.Receiver{Host: h, Overruled: replication.NewOverruledFile(n.config.ConflictFile), Audit: n.auditPipe}
 	n.host.Handle(pipes.MethodReport, n.streams.Serve)
 	for _, method := range []string{replication.MethodReceipt, replication.MethodDeliver} {
 		n.host.Handle(method, func(ctx context.Context, _ id.UUID, g id.Group, body []byte) ([]byte, error) {
@@ -69,17 +69,21 @@ func (h pipeHost) Now() time.Time { return h.node.clock.Now() }
 func (h pipeHost) ObserveClock(t time.Time) { h.node.guard.Observe(t) }
 func (h pipeHost) Grace() mnode.Grace       { return h.node.engine.Grace() }
 
-func (h pipeHost) Pace(ctx context.Context, bytes int) error { return h.node.groups.Pace(ctx, bytes) }
+func (h pipeHost) Throttle(ctx context.Context, bytes int) error {
+	return h.node.groups.Throttle(ctx, bytes)
+}
 
 func (h pipeHost) Committed(ctx context.Context, g id.Group, after id.Index, bytes int) ([]consensus.Entry, error) {
 	entries, err := h.node.groups.CommittedAnywhere(ctx, g, after, bytes)
-	if errors.Is(err, consensus.ErrCut) {
+	if errors.Is(err, consensus.ErrLogCompacted) {
 		return nil, fmt.Errorf("%w: the WAL was truncated at its size limit (WAL_RETENTION_SIZE) or to reclaim disk space, or no host that has the entries is reachable", vnode.ErrGap)
 	}
 	return entries, err
 }
 
-func (h pipeHost) Runway(g id.Group, after id.Index) pipes.Runway { return h.node.runway(g, after) }
+func (h pipeHost) Runway(g id.Group, after id.Index) pipes.RetentionBudget {
+	return h.node.runway(g, after)
+}
 
 func (h pipeHost) Greeted(hello replication.Hello) { h.node.streams.Greeted(hello) }
 
@@ -223,7 +227,7 @@ const lateDropMargin = time.Minute
 // that are newer than their DROP. It reads each trash entry once, and again only after an error.
 func (n *Node) watchLateDrops(ctx context.Context) error {
 	var known map[*vnode.Trashed]bool
-	for loop.Pause(ctx, lookEvery) == nil {
+	for loop.Pause(ctx, alarmInterval) == nil {
 		var found []alarm.Finding
 		view, next, reported := n.host.View(), map[*vnode.Trashed]bool{}, map[string]bool{}
 		for _, g := range view.Vgroups("") {

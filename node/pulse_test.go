@@ -22,12 +22,12 @@ func TestPulseOfWhoRunsNoGroups(t *testing.T) {
 			groups: consensus.New(consensus.DefaultConfig(), id.UUID{1}, consensus.Log{}, nil, slog.New(slog.DiscardHandler)),
 			config: Config{Alive: func(activity string) { said = activity }},
 		}
-		time.Sleep(2 * hangs)
-		if n.pulse(); said != "" {
+		time.Sleep(2 * maxTickDelay)
+		if n.heartbeat(); said != "" {
 			t.Errorf("its loop hangs, and it says that it lives: %s", said)
 		}
 		n.host.BecomeOldCopy("an old copy", "put the true one back\nMAINPID=1")
-		if n.pulse(); said == "" {
+		if n.heartbeat(); said == "" {
 			t.Error("an old copy counts as a host that hangs")
 		}
 		// The service manager takes each line for something that this process says of itself.

@@ -17,9 +17,9 @@ import (
 const (
 	// purgeEvery is the interval between checks of the trash.
 	purgeEvery = time.Second
-	// longestDoubt caps how long a grace period must appear expired before the purge. The delay
+	// maxPurgeDelay caps how long a grace period must appear expired before the purge. The delay
 	// ensures that a host whose clock starts years ahead and is corrected a minute later purges nothing.
-	longestDoubt = 10 * time.Minute
+	maxPurgeDelay = 10 * time.Minute
 	// tightFor is how long disk space must be low before an item is purged to free space. By then
 	// temporary files are gone, and the previous purge has taken effect.
 	tightFor = 5 * time.Second
@@ -32,9 +32,9 @@ const (
 // DROP. An item therefore expires only after this process has also seen it in the trash for
 // dropGrace or vnode.MinGrace, whichever is shorter, by the monotonic clock.
 type purger struct {
-	now   func() time.Time // without unconfirmed clock jumps
-	trash func() []kept    // oldest drop first
-	room  func() room      // the free space level of this host's disk
+	now   func() time.Time   // without unconfirmed clock jumps
+	trash func() []trashItem // oldest drop first
+	room  func() spaceLevel  // the free space level of this host's disk
 	purge func(context.Context, sql.Dropped) error
 	log   *slog.Logger
 
@@ -42,13 +42,13 @@ type purger struct {
 
 	// ---- owned by run ----
 	waits   map[sql.Dropped]time.Duration // how much longer each item must be observed
-	needy   time.Duration                 // how long disk space has been low since the last purge
+	lowFor  time.Duration                 // how long disk space has been low since the last purge
 	purged  int                           // items purged for space during this shortage
 	failing map[string]bool               // databases in which a purge failed in the last check
 }
 
-// kept is a database or table in the trash, as seen from this host.
-type kept struct {
+// trashItem is a database or table in the trash, as seen from this host.
+type trashItem struct {
 	sql.Dropped
 	until int64 // end of the grace period, in Unix milliseconds
 	led   bool  // this host leads the group that records it, so its clock decides
@@ -58,29 +58,29 @@ type kept struct {
 	doubted bool
 }
 
-// doubt returns how long k must be observed as expired before it is purged.
-func (k kept) doubt() time.Duration {
+// purgeDelay returns how long k must be observed as expired before it is purged.
+func (k trashItem) purgeDelay() time.Duration {
 	grace := time.Duration(k.until-k.ID) * time.Millisecond
 	if k.doubted {
 		return grace
 	}
-	return min(grace/10, longestDoubt)
+	return min(grace/10, maxPurgeDelay)
 }
 
 func (p *purger) run(ctx context.Context) error {
 	for last := time.Now(); loop.Pause(ctx, purgeEvery) == nil; {
 		now := time.Now()
-		p.look(ctx, p.now(), now.Sub(last))
+		p.purgeDue(ctx, p.now(), now.Sub(last))
 		last = now
 	}
 	return nil
 }
 
-// look purges the items that are due. now is the wall clock time, and elapsed is the monotonic
+// purgeDue purges the items that are due. now is the wall clock time, and elapsed is the monotonic
 // time since the previous call.
-func (p *purger) look(ctx context.Context, now time.Time, elapsed time.Duration) {
+func (p *purger) purgeDue(ctx context.Context, now time.Time, elapsed time.Duration) {
 	failed := map[string]bool{}
-	purge := func(k kept, level slog.Level, why string) bool {
+	purge := func(k trashItem, level slog.Level, why string) bool {
 		if failed[k.Of.Database] { // each attempt may block waiting for a leader
 			return false
 		}
@@ -92,13 +92,13 @@ func (p *purger) look(ctx context.Context, now time.Time, elapsed time.Duration)
 		}
 		return err == nil
 	}
-	var databases, tables []kept // items that remain and use space on this host
+	var databases, tables []trashItem // items that remain and use space on this host
 	waits := map[sql.Dropped]time.Duration{}
 	for _, k := range p.trash() {
 		if wait, seen := p.waits[k.Dropped]; !seen {
-			waits[k.Dropped] = max(k.doubt(), min(p.dropGrace, vnode.MinGrace))
+			waits[k.Dropped] = max(k.purgeDelay(), min(p.dropGrace, vnode.MinGrace))
 		} else if waits[k.Dropped] = wait - elapsed; now.UnixMilli() < k.until {
-			waits[k.Dropped] = max(k.doubt(), wait-elapsed)
+			waits[k.Dropped] = max(k.purgeDelay(), wait-elapsed)
 		}
 		switch {
 		case k.led && waits[k.Dropped] < 0:
@@ -114,7 +114,7 @@ func (p *purger) look(ctx context.Context, now time.Time, elapsed time.Duration)
 	for _, k := range here {
 		if due > 0 && purge(k, slog.LevelWarn, "low disk space") {
 			due--
-			p.needy, p.purged = 0, p.purged+1
+			p.lowFor, p.purged = 0, p.purged+1
 		}
 	}
 	p.waits, p.failing = waits, failed
@@ -126,23 +126,23 @@ func (p *purger) look(ctx context.Context, now time.Time, elapsed time.Duration)
 func (p *purger) due(elapsed time.Duration, here int) int {
 	const hurry = 30
 	now := p.room()
-	if p.needy += elapsed; now < roomTight || now == roomNone { // at roomNone the WAL could not take a PURGE
-		p.needy = 0
+	if p.lowFor += elapsed; now < spaceTight || now == spaceNone { // at spaceNone the WAL could not take a PURGE
+		p.lowFor = 0
 	}
-	if now < roomTight || here == 0 {
+	if now < spaceTight || here == 0 {
 		p.purged = 0
 	}
 	switch {
-	case p.needy < tightFor:
+	case p.lowFor < tightFor:
 		return 0
-	case now == roomFull:
+	case now == spaceFull:
 		return 1 + hurry*p.purged
 	}
 	return 1 + p.purged
 }
 
 // trash lists the dropped databases, and the dropped tables of this host's replicas.
-func (n *Node) trash() []kept {
+func (n *Node) trash() []trashItem {
 	leads := func(g id.Group) bool {
 		s, _ := n.groups.Status(g)
 		return s.Role == consensus.RoleMaster
@@ -151,11 +151,11 @@ func (n *Node) trash() []kept {
 		_, ok := n.host.Shard(g)
 		return ok
 	}
-	var list []kept
+	var list []trashItem
 	view := n.host.View()
 	for _, t := range view.Trash {
 		d := sql.Dropped{Of: sql.TableName{Database: t.Name}, ID: t.Dropped}
-		list = append(list, kept{Dropped: d, until: t.Until, led: leads(id.Mnode), here: slices.ContainsFunc(t.Groups, has)})
+		list = append(list, trashItem{Dropped: d, until: t.Until, led: leads(id.Mnode), here: slices.ContainsFunc(t.Groups, has)})
 	}
 	places := map[sql.Dropped]int{} // a super table is in every vgroup
 	for _, g := range view.Vgroups("") {
@@ -171,13 +171,13 @@ func (n *Node) trash() []kept {
 				continue
 			}
 			places[d] = len(list)
-			list = append(list, kept{Dropped: d, until: t.Until, led: led, here: true})
+			list = append(list, trashItem{Dropped: d, until: t.Until, led: led, here: true})
 		}
 	}
 	_, survived := n.record.Recovery()
 	for i := range list {
 		list[i].doubted = survived && list[i].ID < n.began.UnixMilli()
 	}
-	slices.SortStableFunc(list, func(a, b kept) int { return cmp.Compare(a.ID, b.ID) })
+	slices.SortStableFunc(list, func(a, b trashItem) int { return cmp.Compare(a.ID, b.ID) })
 	return list
 }

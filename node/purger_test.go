@@ -14,33 +14,33 @@ import (
 func TestPurger(t *testing.T) {
 	const day = 24 * time.Hour
 	dropped := time.Date(2026, 12, 24, 0, 0, 0, 0, time.UTC)
-	database := func(name string, led, here bool) kept {
-		return kept{sql.Dropped{Of: sql.TableName{Database: name}, ID: dropped.UnixMilli()}, dropped.Add(day).UnixMilli(), led, here, name == "recovered"}
+	database := func(name string, led, here bool) trashItem {
+		return trashItem{sql.Dropped{Of: sql.TableName{Database: name}, ID: dropped.UnixMilli()}, dropped.Add(day).UnixMilli(), led, here, name == "recovered"}
 	}
-	trash := []kept{database("elsewhere", true, false), database("old", false, true), database("new", false, true), database("recovered", true, false)}
-	p := purger{log: slog.New(slog.DiscardHandler), trash: func() []kept { return slices.Clone(trash) }}
+	trash := []trashItem{database("elsewhere", true, false), database("old", false, true), database("new", false, true), database("recovered", true, false)}
+	p := purger{log: slog.New(slog.DiscardHandler), trash: func() []trashItem { return slices.Clone(trash) }}
 	p.purge = func(_ context.Context, d sql.Dropped) error {
-		trash = slices.DeleteFunc(trash, func(k kept) bool { return k.Dropped == d })
+		trash = slices.DeleteFunc(trash, func(k trashItem) bool { return k.Dropped == d })
 		return nil
 	}
 	for _, step := range []struct {
 		what        string
 		clock, span time.Duration
-		room        room
+		room        spaceLevel
 		left        string
 	}{
-		{"the clock leaps a year for some minutes", 365 * day, 9 * time.Minute, roomLow, "elsewhere old new recovered"},
-		{"it is set right", time.Hour, time.Hour, roomLow, "elsewhere old new recovered"},
-		{"it leaps again", 365 * day, 9 * time.Minute, roomLow, "elsewhere old new recovered"},
-		{"the disk needs room for a moment", time.Hour, tightFor - purgeEvery, roomTight, "elsewhere old new recovered"},
-		{"the host takes no entries: it would gain nothing", time.Hour, 4 * tightFor, roomNone, "elsewhere old new recovered"},
-		{"it lasts: the oldest one that is here goes", time.Hour, tightFor, roomTight, "elsewhere new recovered"},
-		{"the grace is over: that is for the master to say", day, 11 * time.Minute, roomLow, "new recovered"},
-		{"after tnode recover there is a second grace", 2 * day, day, roomLow, "new"},
+		{"the clock leaps a year for some minutes", 365 * day, 9 * time.Minute, spaceLow, "elsewhere old new recovered"},
+		{"it is set right", time.Hour, time.Hour, spaceLow, "elsewhere old new recovered"},
+		{"it leaps again", 365 * day, 9 * time.Minute, spaceLow, "elsewhere old new recovered"},
+		{"the disk needs room for a moment", time.Hour, tightFor - purgeEvery, spaceTight, "elsewhere old new recovered"},
+		{"the host takes no entries: it would gain nothing", time.Hour, 4 * tightFor, spaceNone, "elsewhere old new recovered"},
+		{"it lasts: the oldest one that is here goes", time.Hour, tightFor, spaceTight, "elsewhere new recovered"},
+		{"the grace is over: that is for the master to say", day, 11 * time.Minute, spaceLow, "new recovered"},
+		{"after tnode recover there is a second grace", 2 * day, day, spaceLow, "new"},
 	} {
-		p.room = func() room { return step.room }
+		p.room = func() spaceLevel { return step.room }
 		for range step.span / purgeEvery {
-			p.look(t.Context(), dropped.Add(step.clock), purgeEvery)
+			p.purgeDue(t.Context(), dropped.Add(step.clock), purgeEvery)
 		}
 		var left []string
 		for _, k := range trash {
@@ -58,15 +58,15 @@ func TestPurgerWaitsForRunningTime(t *testing.T) {
 	for grace, want := range map[time.Duration]time.Duration{time.Minute: time.Minute, day: day, 30 * day: day} {
 		dropped, purged := time.Date(2026, 12, 24, 0, 0, 0, 0, time.UTC), false
 		p := purger{
-			log: slog.New(slog.DiscardHandler), room: func() room { return roomAmple }, dropGrace: grace,
-			trash: func() []kept {
-				return []kept{{Dropped: sql.Dropped{ID: dropped.UnixMilli()}, until: dropped.Add(grace).UnixMilli(), led: true}}
+			log: slog.New(slog.DiscardHandler), room: func() spaceLevel { return spaceAmple }, dropGrace: grace,
+			trash: func() []trashItem {
+				return []trashItem{{Dropped: sql.Dropped{ID: dropped.UnixMilli()}, until: dropped.Add(grace).UnixMilli(), led: true}}
 			},
 			purge: func(context.Context, sql.Dropped) error { purged = true; return nil },
 		}
 		var waited time.Duration
 		for ; !purged && waited <= 2*want; waited += purgeEvery {
-			p.look(t.Context(), dropped.Add(grace+2*day+waited), purgeEvery)
+			p.purgeDue(t.Context(), dropped.Add(grace+2*day+waited), purgeEvery)
 		}
 		if waited < want || waited > want+2*purgeEvery {
 			t.Errorf("dropGrace %v: purged after %v, want %v", grace, waited, want)
@@ -78,12 +78,12 @@ func TestPurgerWaitsForRunningTime(t *testing.T) {
 func TestPurgerHurriesWhileRowsAreRefused(t *testing.T) {
 	left := 900
 	p := purger{
-		log: slog.New(slog.DiscardHandler), room: func() room { return roomFull },
-		trash: func() []kept { return slices.Repeat([]kept{{until: 1, here: true}}, left) },
+		log: slog.New(slog.DiscardHandler), room: func() spaceLevel { return spaceFull },
+		trash: func() []trashItem { return slices.Repeat([]trashItem{{until: 1, here: true}}, left) },
 		purge: func(context.Context, sql.Dropped) error { left--; return nil },
 	}
 	for _, want := range []int{899, 868, 0} {
-		if p.look(t.Context(), time.UnixMilli(0), tightFor); left != want {
+		if p.purgeDue(t.Context(), time.UnixMilli(0), tightFor); left != want {
 			t.Fatalf("got %d tables in the trash, want %d", left, want)
 		}
 	}

@@ -62,7 +62,7 @@ func (n *Node) lackingRows() (list []id.Group) {
 // damageFindings returns a finding for each local replica with damaged files.
 func (n *Node) damageFindings() (found []alarm.Finding) {
 	for _, v := range n.scrubber.vnodes() {
-		if d := v.Damage(); d.What != "" {
+		if d := v.Damage(); d.Problem != "" {
 			g, _ := n.host.View().Group(v.Group())
 			f := alarm.Finding{Code: alarm.DiskDamaged, Object: fmt.Sprintf("vgroup %d on %s", v.Group(), n.name())}
 			f.What, f.Next = explainDamage(d, g.Database, len(n.peersOf(v.Group())) == 0)
@@ -76,16 +76,16 @@ func (n *Node) damageFindings() (found []alarm.Finding) {
 // only if there is no other replica, because a DELETE applies to all replicas.
 func explainDamage(d vnode.Damage, database string, alone bool) (what, next string) {
 	if d.Ranges == 0 {
-		return d.What, "nothing yet: the file is being repaired. If this persists, see the log of that host for the reason; if it recurs, check the disk"
+		return d.Problem, "nothing yet: the file is being repaired. If this persists, see the log of that host for the reason; if it recurs, check the disk"
 	}
 	l := d.First
 	what = l.String()
 	if d.Ranges > 1 {
 		what += fmt.Sprintf(", and %d more such ranges,", d.Ranges-1)
 	}
-	what += fmt.Sprintf(" cannot be read or fetched (%s); all others are served. %s", d.Why, d.What)
+	what += fmt.Sprintf(" cannot be read or fetched (%s); all others are served. %s", d.Reason, d.Problem)
 	switch {
-	case !alone && d.CopyWanted:
+	case !alone && d.SnapshotBlocked:
 		next = "the other host is waiting for a snapshot from this one, so waiting does not help. It may have the only good rows, and the snapshot will replace them: " +
 			"save its data directory before you delete anything; see docs/operate/damaged-files.md#each-host-waits-for-the-other"
 	case !alone:

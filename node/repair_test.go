@@ -14,8 +14,8 @@ func TestAdviceOnDamage(t *testing.T) {
 	}{
 		"being repaired":          {vnode.Damage{}, false},
 		"bring back":              {vnode.Damage{Ranges: 1}, false},
-		"DELETE FROM":             {vnode.Damage{Ranges: 1, CopyWanted: true}, true},
-		"save its data directory": {vnode.Damage{Ranges: 1, CopyWanted: true}, false},
+		"DELETE FROM":             {vnode.Damage{Ranges: 1, SnapshotBlocked: true}, true},
+		"save its data directory": {vnode.Damage{Ranges: 1, SnapshotBlocked: true}, false},
 	} {
 		if _, next := explainDamage(c.Damage, "d", c.alone); !strings.Contains(next, want) {
 			t.Errorf("%+v: got %q, want %q", c, next, want)

@@ -15,9 +15,9 @@ import (
 func (n *Node) openShard(s host.Spec) (host.Shard, error) {
 	v, err := vnode.Open(vnode.Config{
 		Dir: s.Dir, Group: s.Group, Cluster: s.Cluster, Origin: n.host.Origin, Precision: s.Options.TimeUnit(), Keep: s.Options.FirstKeep(),
-		Disk: n.space.stores, Room: n.space.roomForCopy, TrustedTime: n.guard.Now, ClockConfirmed: n.guard.JustTrusted, MaxFuture: n.config.MaxFutureTime,
-		Peers:       func() []vnode.Peer { return n.peersOf(s.Group) },
-		RoomForRows: func() error { return n.roomForRows(s.Group) },
+		Disk: n.space.stores, CheckSnapshotSpace: n.space.admitSnapshotChunk, TrustedTime: n.guard.Now, ClockConfirmed: n.guard.JustTrusted, MaxFuture: n.config.MaxFutureTime,
+		Peers:           func() []vnode.Peer { return n.peersOf(s.Group) },
+		CheckWriteSpace: func() error { return n.admitRows(s.Group) },
 		ReserveCatalog: func(bytes int64, allGroups bool) (func(), error) {
 			return n.reserveCatalog(s.Group, bytes, allGroups)
 		},

@@ -19,16 +19,16 @@ import (
 // giveWayEvery is how often a host with damaged replicas tries to transfer their leadership.
 const giveWayEvery = 5 * time.Second
 
-// giveWay transfers leadership away while local replicas have damaged ranges that they cannot
+// transferDamaged transfers leadership away while local replicas have damaged ranges that they cannot
 // repair, for example because the disk rejects writes. If no other host is healthy, this host
 // remains the leader.
-func (n *Node) giveWay(ctx context.Context) error {
+func (n *Node) transferDamaged(ctx context.Context) error {
 	for loop.Pause(ctx, giveWayEvery) == nil {
 		damaged := n.lackingRows()
 		if len(damaged) == 0 {
 			continue
 		}
-		for _, t := range toGive(damaged, n.groups.Statuses(), n.well()) {
+		for _, t := range planTransfers(damaged, n.groups.Statuses(), n.healthyHosts()) {
 			n.log.Warn("disk damaged; transferring leadership to another host", "group", t.Group, "to", t.to.UUID.Short())
 			if err := n.groups.Transfer(ctx, t.Group, t.to.Replica); err != nil && ctx.Err() == nil {
 				n.log.Warn("leader transfer failed", "group", t.Group, "err", err)
@@ -38,21 +38,21 @@ func (n *Node) giveWay(ctx context.Context) error {
 	return nil
 }
 
-// gift is a planned leader transfer: a group that this host leads, and the target member.
-type gift struct {
+// leaderTransfer is a planned leader transfer: a group that this host leads, and the target member.
+type leaderTransfer struct {
 	consensus.Status
 	to consensus.MemberStatus
 }
 
-// toGive plans the leader transfers of damaged groups to the healthy hosts in well. With two
+// planTransfers plans the leader transfers of damaged groups to the healthy hosts in well. With two
 // data hosts, all leaders follow the mnode leader (R44). If this host leads the mnode, only that
 // group is transferred, because any group transferred earlier would move back.
-func toGive(damaged []id.Group, led []consensus.Status, well []id.UUID) []gift {
+func planTransfers(damaged []id.Group, led []consensus.Status, well []id.UUID) []leaderTransfer {
 	led = slices.DeleteFunc(slices.Clone(led), func(s consensus.Status) bool { return s.Role != consensus.RoleMaster })
 	if slices.ContainsFunc(led, func(s consensus.Status) bool { return s.Group == id.Mnode }) {
 		damaged = []id.Group{id.Mnode}
 	}
-	var list []gift
+	var list []leaderTransfer
 	for _, s := range led {
 		to := slices.IndexFunc(s.Members, func(m consensus.MemberStatus) bool {
 			return m.Role == consensus.RoleSlave && !m.Witness && !m.Learner && slices.Contains(well, m.UUID)
@@ -60,26 +60,26 @@ func toGive(damaged []id.Group, led []consensus.Status, well []id.UUID) []gift {
 		// Without an arbitrator, the Raft library ensures that the target is up to date.
 		safe := s.Mode == consensus.ModeSync || s.Feed == consensus.FeedNone
 		if slices.Contains(damaged, s.Group) && safe && to >= 0 {
-			list = append(list, gift{s, s.Members[to]})
+			list = append(list, leaderTransfer{s, s.Members[to]})
 		}
 	}
 	return list
 }
 
-// well returns the directories of the hosts that are ready and report no disk failure.
-func (n *Node) well() []id.UUID {
+// healthyHosts returns the directories of the hosts that are ready and report no disk failure.
+func (n *Node) healthyHosts() []id.UUID {
 	v := n.host.View()
 	var list []id.UUID
 	for _, row := range n.host.Overview().Dnodes {
-		if d, ok := v.Dnode(row.ID); ok && row.Status == host.DnodeReady && !ails(row) {
+		if d, ok := v.Dnode(row.ID); ok && row.Status == host.DnodeReady && !diskFailing(row) {
 			list = append(list, d.UUID)
 		}
 	}
 	return list
 }
 
-// ails reports whether d has a failing disk.
-func ails(d host.DnodeRow) bool {
+// diskFailing reports whether d has a failing disk.
+func diskFailing(d host.DnodeRow) bool {
 	return slices.ContainsFunc(d.Findings, alarm.Finding.DiskFails)
 }
 
@@ -152,9 +152,9 @@ func (l *lastHolder) others(name func(id.UUID) string) (names []string, groups i
 	return slices.Compact(names), groups
 }
 
-// say logs a warning if this host must be started first. It is called at shutdown, after the
+// warn logs a warning if this host must be started first. It is called at shutdown, after the
 // leader transfers.
-func (l *lastHolder) say(log *slog.Logger, name func(id.UUID) string) {
+func (l *lastHolder) warn(log *slog.Logger, name func(id.UUID) string) {
 	l.note(l.groups())
 	names, groups := l.others(name)
 	if len(names) == 0 {

@@ -22,54 +22,54 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// room is the free space level of a disk. As the disk fills, the host sheds work in stages, so
+// spaceLevel is the free space level of a disk. As the disk fills, the host sheds work in stages, so
 // that there is always space for the statements that free space (docs/decisions/0018-room.md).
-type room uint8
+type spaceLevel uint8
 
 const (
-	roomAmple room = iota // enough space, or not measured yet
-	roomLow               // an alarm is raised
-	roomTight             // retained WAL and the trash are freed; stores reclaim space sooner
-	roomFull              // rows are rejected for every vgroup with an in-sync replica here
-	roomNone              // no log entry is accepted; the groups continue without this host
+	spaceAmple spaceLevel = iota // enough space, or not measured yet
+	spaceLow                     // an alarm is raised
+	spaceTight                   // retained WAL and the trash are freed; stores reclaim space sooner
+	spaceFull                    // rows are rejected for every vgroup with an in-sync replica here
+	spaceNone                    // no log entry is accepted; the groups continue without this host
 )
 
-// marks holds the watermarks of a disk: a level begins when the free bytes fall below its mark.
-type marks struct {
-	below [roomNone + 1]uint64
+// watermarks holds the watermarks of a disk: a level begins when the free bytes fall below its mark.
+type watermarks struct {
+	below [spaceNone + 1]uint64
 	// step is how many bytes may still arrive until a level takes effect on all hosts.
 	step uint64
 }
 
 // marksOf returns the watermarks for a disk of the given size. segment is the WAL segment size,
 // and stores is the space that the stores need for their next flush and compaction, all in bytes.
-func marksOf(size, segment, stores uint64) marks {
+func marksOf(size, segment, stores uint64) watermarks {
 	const smallFiles = 16 << 20 // metadata, manifests
-	m := marks{step: min(max(size/32, 16<<20), 256<<20)}
-	m.below[roomNone] = smallFiles + 3*segment // one for the WAL, two to flush its contents
-	m.below[roomFull] = m.below[roomNone] + stores + m.step
-	m.below[roomTight] = m.below[roomFull] + 3*m.step // freeing the WAL takes a few seconds
-	m.below[roomLow] = max(m.below[roomTight]*3/2, size/20)
+	m := watermarks{step: min(max(size/32, 16<<20), 256<<20)}
+	m.below[spaceNone] = smallFiles + 3*segment // one for the WAL, two to flush its contents
+	m.below[spaceFull] = m.below[spaceNone] + stores + m.step
+	m.below[spaceTight] = m.below[spaceFull] + 3*m.step // freeing the WAL takes a few seconds
+	m.below[spaceLow] = max(m.below[spaceTight]*3/2, size/20)
 	return m
 }
 
 // ends returns the free bytes at which level r ends. It is above the mark at which r begins;
 // the hysteresis prevents flapping.
-func (m marks) ends(r room) uint64 { return m.below[r] + m.below[r]/8 }
+func (m watermarks) ends(r spaceLevel) uint64 { return m.below[r] + m.below[r]/8 }
 
 // room returns the level for the given free bytes, if the previous level is was.
-func (m marks) room(free uint64, was room) room {
-	for r := roomNone; r > roomAmple; r-- {
+func (m watermarks) room(free uint64, was spaceLevel) spaceLevel {
+	for r := spaceNone; r > spaceAmple; r-- {
 		if free < m.below[r] || r <= was && free < m.ends(r) {
 			return r
 		}
 	}
-	return roomAmple
+	return spaceAmple
 }
 
 // forCopy returns the bytes that an incoming snapshot must leave free, so that it does not cause
 // rows to be rejected.
-func (m marks) forCopy() uint64 { return m.below[roomFull] + m.step }
+func (m watermarks) forCopy() uint64 { return m.below[spaceFull] + m.step }
 
 const (
 	// roomEvery is the interval between disk measurements. Another program that writes 1 GB/s
@@ -88,48 +88,48 @@ const (
 		"DROP TABLE or DROP DATABASE; see docs/operate/disk-full.md"
 )
 
-// space monitors the free space of the data disk and notifies the components that write to it.
-type space struct {
-	dir     string
-	segment uint64 // WAL segment size in bytes
-	stores  *store.Disk
-	tell    func(room) // called on each level change, in order; must not block
-	log     *slog.Logger
+// diskMonitor monitors the free space of the data disk and notifies the components that write to it.
+type diskMonitor struct {
+	dir      string
+	segment  uint64 // WAL segment size in bytes
+	stores   *store.Disk
+	onChange func(spaceLevel) // called on each level change, in order; must not block
+	log      *slog.Logger
 
 	// fullMembers maps each vgroup that rejects rows to the other host whose disk is full.
 	fullMembers atomic.Pointer[map[id.Group]id.Host]
 
 	mu struct {
 		sync.Mutex
-		standing
+		diskState
 	}
 }
 
-// standing is the last known state of a disk. It is zero until the first measurement.
-type standing struct {
+// diskState is the last known state of a disk. It is zero until the first measurement.
+type diskState struct {
 	disk        balance.Disk
-	marks       marks
-	measured    room
+	marks       watermarks
+	measured    spaceLevel
 	logFull     bool      // the WAL writer reports a full disk
 	copyRefused time.Time // when a snapshot chunk was rejected; zero if the last one fitted
 }
 
-func (s standing) room() room {
+func (s diskState) room() spaceLevel {
 	if s.logFull {
-		return roomNone
+		return spaceNone
 	}
 	return s.measured
 }
 
-func newSpace(dir string, segment uint64, tell func(room), log *slog.Logger) *space {
-	s := &space{dir: dir, segment: segment, tell: tell, log: log}
+func newSpace(dir string, segment uint64, tell func(spaceLevel), log *slog.Logger) *diskMonitor {
+	s := &diskMonitor{dir: dir, segment: segment, onChange: tell, log: log}
 	s.stores = store.NewDisk(s.measure)
 	return s
 }
 
 // measure returns the free and total bytes of the disk, or zeros on error. Like df, it excludes
 // the space reserved for root.
-func (s *space) measure() (free, size uint64) {
+func (s *diskMonitor) measure() (free, size uint64) {
 	var fs unix.Statfs_t
 	if unix.Statfs(s.dir, &fs) != nil {
 		return 0, 0
@@ -137,7 +137,7 @@ func (s *space) measure() (free, size uint64) {
 	return fs.Bavail * uint64(fs.Bsize), (fs.Blocks - fs.Bfree + fs.Bavail) * uint64(fs.Bsize)
 }
 
-func (s *space) run(ctx context.Context) error {
+func (s *diskMonitor) run(ctx context.Context) error {
 	for loop.Pause(ctx, roomEvery) == nil {
 		s.look(s.measure())
 	}
@@ -146,74 +146,74 @@ func (s *space) run(ctx context.Context) error {
 
 // look records a measurement. A failed measurement leaves the state unchanged; the WAL still
 // reports a full disk.
-func (s *space) look(free, size uint64) {
+func (s *diskMonitor) look(free, size uint64) {
 	if size == 0 {
 		return
 	}
 	m := marksOf(size, s.segment, s.stores.Needed())
-	s.note(func(st *standing) {
+	s.note(func(st *diskState) {
 		st.disk, st.marks, st.measured = balance.Disk{DiskBytes: size, FreeBytes: free}, m, m.room(free, st.measured)
 	})
 }
 
 // logFull records whether the WAL writer has run out of space.
-func (s *space) logFull(full bool) { s.note(func(st *standing) { st.logFull = full }) }
+func (s *diskMonitor) logFull(full bool) { s.note(func(st *diskState) { st.logFull = full }) }
 
 // note applies change under the lock. If the level changes, it notifies the stores and s.tell.
-func (s *space) note(change func(*standing)) {
+func (s *diskMonitor) note(change func(*diskState)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	was := s.mu.room()
-	change(&s.mu.standing)
+	change(&s.mu.diskState)
 	if now := s.mu.room(); now != was {
-		s.stores.SetTight(now >= roomTight)
-		s.tell(now)
-		s.say(was, s.mu.standing)
+		s.stores.SetLowSpace(now >= spaceTight)
+		s.onChange(now)
+		s.logChange(was, s.mu.diskState)
 	}
 }
 
-// say logs a level change.
-func (s *space) say(was room, st standing) {
+// logChange logs a level change.
+func (s *diskMonitor) logChange(was spaceLevel, st diskState) {
 	log := s.log.With("data_dir", s.dir, "free", mib(st.disk.FreeBytes))
 	switch now := st.room(); {
-	case now == roomNone:
-		log.Error("disk full: this host has stopped all writes; "+freeOthers, "needed", mib(st.marks.ends(roomFull)))
-	case now == roomFull:
-		log.Error("disk full: rows are refused; "+freeRows, "needed", mib(st.marks.ends(roomFull)))
-	case was >= roomFull:
+	case now == spaceNone:
+		log.Error("disk full: this host has stopped all writes; "+freeOthers, "needed", mib(st.marks.ends(spaceFull)))
+	case now == spaceFull:
+		log.Error("disk full: rows are refused; "+freeRows, "needed", mib(st.marks.ends(spaceFull)))
+	case was >= spaceFull:
 		log.Info("disk space recovered: rows are accepted again")
-	case now == roomTight:
+	case now == spaceTight:
 		log.Warn("disk nearly full: deleting WAL retained for offline hosts and pipes, then the trash")
 	}
 }
 
-func (s *space) standing() standing {
+func (s *diskMonitor) standing() diskState {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.mu.standing
+	return s.mu.diskState
 }
 
-func (s *space) room() room         { return s.standing().room() }
-func (s *space) disk() balance.Disk { return s.standing().disk }
+func (s *diskMonitor) room() spaceLevel   { return s.standing().room() }
+func (s *diskMonitor) disk() balance.Disk { return s.standing().disk }
 
 // report returns the disk state for this host's status report.
-func (s *space) report() mnode.Room {
+func (s *diskMonitor) report() mnode.DiskPressure {
 	st := s.standing()
-	return mnode.Room{RefusesRows: st.room() == roomFull, ReserveBytes: st.marks.ends(roomTight)}
+	return mnode.DiskPressure{RefusesRows: st.room() == spaceFull, ReserveBytes: st.marks.ends(spaceTight)}
 }
 
 // findings returns the disk space finding for the named host, if there is one.
-func (s *space) findings(host string) []alarm.Finding {
+func (s *diskMonitor) findings(host string) []alarm.Finding {
 	st := s.standing()
 	f := alarm.Finding{Code: alarm.DiskFull, Object: host, What: "the disk of " + s.dir, Next: freeRows}
 	switch st.room() {
-	case roomAmple:
+	case spaceAmple:
 		return nil
-	case roomLow, roomTight:
+	case spaceLow, spaceTight:
 		f.Code, f.What = alarm.DiskNearlyFull, f.What+" is nearly full"
-	case roomFull:
+	case spaceFull:
 		f.What += " is full: rows are refused"
-	case roomNone:
+	case spaceNone:
 		f.What, f.Next = f.What+" is full: this host has stopped all writes", freeOthers+"; see docs/operate/disk-full.md"
 	}
 	if time.Since(st.copyRefused) < copyRetriedWithin {
@@ -224,7 +224,7 @@ func (s *space) findings(host string) []alarm.Finding {
 }
 
 // collect writes the disk space metrics.
-func (s *space) collect(t *api.MetricText) {
+func (s *diskMonitor) collect(t *api.MetricText) {
 	st := s.standing()
 	if st.disk.DiskBytes == 0 {
 		return
@@ -234,12 +234,12 @@ func (s *space) collect(t *api.MetricText) {
 	t.Family("tnode_disk_size_bytes", "gauge", "Size of the disk of dataDir.")
 	t.Sample(float64(st.disk.DiskBytes))
 	t.Family("tnode_disk_needed_bytes", "gauge", "Free space below which this host refuses rows.")
-	t.Sample(float64(st.marks.below[roomFull]))
+	t.Sample(float64(st.marks.below[spaceFull]))
 }
 
-// roomForCopy returns an error if there is not enough space for another snapshot chunk.
-func (s *space) roomForCopy() (err error) {
-	s.note(func(st *standing) {
+// admitSnapshotChunk returns an error if there is not enough space for another snapshot chunk.
+func (s *diskMonitor) admitSnapshotChunk() (err error) {
+	s.note(func(st *diskState) {
 		st.copyRefused = time.Time{}
 		if free, want := st.disk.FreeBytes, st.marks.forCopy(); free < want {
 			st.copyRefused = time.Now()
@@ -251,21 +251,21 @@ func (s *space) roomForCopy() (err error) {
 
 // backupDisk returns the space that a backup must leave free on this disk. A backup stops where
 // DISK_NEARLY_FULL would begin, which is well before the trash is purged.
-func (s *space) backupDisk() backup.Disk {
+func (s *diskMonitor) backupDisk() backup.Disk {
 	dir, _ := filepath.Abs(s.dir) // fails only without a working directory; the tool then finds no disk
-	return backup.Disk{DataDir: dir, ReserveBytes: s.standing().marks.below[roomLow]}
+	return backup.Disk{DataDir: dir, ReserveBytes: s.standing().marks.below[spaceLow]}
 }
 
 func mib(bytes uint64) string { return fmt.Sprintf("%d MiB", bytes>>20) }
 
-// roomChanged passes a new level on to the groups and the other hosts.
-func (n *Node) roomChanged(now room) {
+// spaceChanged passes a new level on to the groups and the other hosts.
+func (n *Node) spaceChanged(now spaceLevel) {
 	var keepBytes uint64
-	if now >= roomTight { // half a segment in total, which the WAL occupies anyway
+	if now >= spaceTight { // half a segment in total, which the WAL occupies anyway
 		keepBytes = n.space.segment / 2 / uint64(len(n.wal.Groups())+1)
 	}
 	n.groups.DiskTight(keepBytes)
-	n.groups.DiskSpace(now == roomNone)
+	n.groups.DiskSpace(now == spaceNone)
 	n.host.ReportSoon()
 }
 
@@ -278,12 +278,12 @@ func (n *Node) watchOthers(ctx context.Context) error {
 	return nil
 }
 
-// roomForRows returns an error if vgroup g, which this host leads, must reject rows for lack of
+// admitRows returns an error if vgroup g, which this host leads, must reject rows for lack of
 // disk space. A full disk on an in-sync follower counts too: if that follower fell behind, it
 // would never receive the statement that frees space.
-func (n *Node) roomForRows(g id.Group) error {
+func (n *Node) admitRows(g id.Group) error {
 	var full id.Host
-	if n.space.room() == roomFull {
+	if n.space.room() == spaceFull {
 		full = n.host.Dnode()
 	} else if members := n.space.fullMembers.Load(); members != nil {
 		full = (*members)[g]
@@ -291,5 +291,5 @@ func (n *Node) roomForRows(g id.Group) error {
 	if full == 0 {
 		return nil
 	}
-	return fmt.Errorf("%w: the disk of dnode %d is full: %s", vnode.ErrNoRoom, full, freeRows)
+	return fmt.Errorf("%w: the disk of dnode %d is full: %s", vnode.ErrDiskSpace, full, freeRows)
 }

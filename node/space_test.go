@@ -12,15 +12,15 @@ import (
 // A disk of 1 GiB fills, and is freed again.
 func TestRoom(t *testing.T) {
 	m := marksOf(1<<30, 16<<20, 48<<20)
-	now := roomAmple
+	now := spaceAmple
 	for _, step := range []struct {
 		freeMiB uint64
-		want    room
+		want    spaceLevel
 	}{
-		{360, roomAmple}, {359, roomLow}, {240, roomLow}, {239, roomTight}, {144, roomTight}, {143, roomFull},
-		{143 - 48, roomFull}, // the stores take all that they may, and entries go on
-		{63, roomNone}, {71, roomNone}, {72, roomFull}, {161, roomFull}, {162, roomTight}, {270, roomLow}, {405, roomAmple},
-		{0, roomNone}, {1000, roomAmple},
+		{360, spaceAmple}, {359, spaceLow}, {240, spaceLow}, {239, spaceTight}, {144, spaceTight}, {143, spaceFull},
+		{143 - 48, spaceFull}, // the stores take all that they may, and entries go on
+		{63, spaceNone}, {71, spaceNone}, {72, spaceFull}, {161, spaceFull}, {162, spaceTight}, {270, spaceLow}, {405, spaceAmple},
+		{0, spaceNone}, {1000, spaceAmple},
 	} {
 		if now = m.room(step.freeMiB<<20, now); now != step.want {
 			t.Fatalf("%d MiB free: got room %d, want %d", step.freeMiB, now, step.want)
@@ -30,21 +30,21 @@ func TestRoom(t *testing.T) {
 
 // Each change is told once, whoever found it, and the alarm advises only what works.
 func TestSpace(t *testing.T) {
-	var told []room
-	s := newSpace(t.TempDir(), 64<<20, func(r room) { told = append(told, r) }, slog.New(slog.DiscardHandler))
+	var told []spaceLevel
+	s := newSpace(t.TempDir(), 64<<20, func(r spaceLevel) { told = append(told, r) }, slog.New(slog.DiscardHandler))
 	const size = 1 << 40
 	m := marksOf(size, s.segment, s.stores.Needed())
-	fill := func(r room) func() { return func() { s.look(m.below[r]-1, size) } }
+	fill := func(r spaceLevel) func() { return func() { s.look(m.below[r]-1, size) } }
 	for i, step := range []struct {
 		change          func()
 		code            alarm.Code
 		delete, refuses bool
 	}{
 		{func() { s.look(0, 0) }, "", false, false},
-		{fill(roomLow), alarm.DiskNearlyFull, true, false},
-		{fill(roomFull), alarm.DiskFull, true, true},
-		{func() { _ = s.roomForCopy() }, alarm.DiskFull, false, true},
-		{fill(roomNone), alarm.DiskFull, false, false},
+		{fill(spaceLow), alarm.DiskNearlyFull, true, false},
+		{fill(spaceFull), alarm.DiskFull, true, true},
+		{func() { _ = s.admitSnapshotChunk() }, alarm.DiskFull, false, true},
+		{fill(spaceNone), alarm.DiskFull, false, false},
 		{func() { s.logFull(true) }, alarm.DiskFull, false, false},
 		{func() { s.look(size, size) }, alarm.DiskFull, false, false},
 		{func() { s.logFull(false) }, "", false, false},
@@ -55,7 +55,7 @@ func TestSpace(t *testing.T) {
 			t.Errorf("step %d: got %+v and %+v, want %+v", i, f, s.report(), step)
 		}
 	}
-	if want := []room{roomLow, roomFull, roomNone, roomAmple}; !slices.Equal(told, want) {
+	if want := []spaceLevel{spaceLow, spaceFull, spaceNone, spaceAmple}; !slices.Equal(told, want) {
 		t.Errorf("told %v, want %v", told, want)
 	}
 }

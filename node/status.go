@@ -34,8 +34,8 @@ func (u users) PasswordHash(name string) (string, bool) {
 	return string(binary.BigEndian.AppendUint64(b, uint64(user.Created.UnixMilli()))), true
 }
 
-// FirstPassword reports whether a user still has the initial password.
-func (u users) FirstPassword(name string) bool {
+// HasDefaultPassword reports whether a user still has the initial password.
+func (u users) HasDefaultPassword(name string) bool {
 	user, _ := u.host.View().User(name)
 	return user.Default
 }
@@ -94,7 +94,7 @@ func (n *Node) collect(t *api.MetricText) {
 	t.Family("tnode_goroutines", "gauge", "Goroutines of this process.")
 	t.Sample(float64(runtime.NumGoroutine()))
 	t.Family("tnode_stale_directory", "gauge", "1 if the data directory is stale: this host does not serve or vote, and needs operator action.")
-	t.Sample(oneIf(n.isOldCopy()))
+	t.Sample(oneIf(n.isStale()))
 	statuses := n.groups.Statuses()
 	per := func(name, kind, help string, of func(i int) float64) {
 		t.Family(name, kind, help)
@@ -114,7 +114,7 @@ func (n *Node) collect(t *api.MetricText) {
 func (n *Node) collectRisk(t *api.MetricText) {
 	t.Family("tnode_start_time_seconds", "gauge", "When this process started.")
 	t.Sample(float64(n.began.Unix()))
-	if n.isOldCopy() {
+	if n.isStale() {
 		return // it has no information about the other hosts
 	}
 	t.Family("tnode_next_failure_stops_service", "gauge", "1 if a failure of this machine, which is up, would leave a group without a master.")

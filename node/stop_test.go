@@ -40,10 +40,10 @@ func TestFailedHostLeavesTheNetworkFirst(t *testing.T) {
 			stop()
 		}
 		log := slog.New(slog.DiscardHandler)
-		n := &Node{log: log, parts: newLayers(log, nil)}
+		n := &Node{log: log, components: newLayers(log, nil)}
 		var ended []string
 		for _, name := range []string{"log", "network", "host", "http"} {
-			n.parts.start(name, func(ctx context.Context) error {
+			n.components.start(name, func(ctx context.Context) error {
 				<-ctx.Done()
 				ended = append(ended, name) // one after the other: each is awaited
 				return nil

@@ -35,7 +35,7 @@ type pairOfTellers struct {
 	sync.Mutex
 	master  id.Host
 	alarms  []alarm.Alarm
-	tellers [3]*teller // by dnode
+	tellers [3]*notifier // by dnode
 }
 
 func (p *pairOfTellers) set(master id.Host, codes ...alarm.Code) {
@@ -50,7 +50,7 @@ func (p *pairOfTellers) set(master id.Host, codes ...alarm.Code) {
 func startTellers(ctx context.Context, command alertCommand) *pairOfTellers {
 	p := &pairOfTellers{}
 	for self := id.Host(1); self <= 2; self++ {
-		p.tellers[self] = &teller{
+		p.tellers[self] = &notifier{
 			command: command, log: slog.New(slog.DiscardHandler),
 			alarms: func() []alarm.Alarm {
 				p.Lock()
@@ -62,7 +62,7 @@ func startTellers(ctx context.Context, command alertCommand) *pairOfTellers {
 				defer p.Unlock()
 				d := host.Duty{Master: p.master, Self: self}
 				if p.master != 0 && p.master != self {
-					d.Told, d.ToldAt = p.tellers[p.master].Told(), time.Now()
+					d.Told, d.ToldAt = p.tellers[p.master].Notified(), time.Now()
 				}
 				return d
 			},
@@ -137,7 +137,7 @@ func TestAlertCommandFails(t *testing.T) {
 		if err := os.Remove(string(command)); err != nil { // the host that does not tell misses it, too
 			t.Fatal(err)
 		}
-		time.Sleep(2 * lookEvery)
+		time.Sleep(2 * alarmInterval)
 		if found := p.tellers[2].findings("dnode 2"); len(found) != 1 || !strings.Contains(found[0].What, "no such file") {
 			t.Errorf("found %+v", found)
 		}
@@ -150,7 +150,7 @@ func TestAlertCommandIsNoShell(t *testing.T) {
 	command, said := script(t, `{ echo "$#|$ALERT_TEXT|$ALERT_NEXT|$ALERT_JSON"; cat; } >"$out"`)
 	const evil = "`touch /tmp/x` $(id) \"; rm -rf '"
 	changes := []alarm.Change{{Alarm: alarm.Alarm{Finding: alarm.Finding{Code: alarm.Async, Object: "database a", What: evil, Next: "wait"}, Level: alarm.Warning}, Raised: true}}
-	for range tellObjects + 4 {
+	for range maxAlertObjects + 4 {
 		changes = append(changes, changes[0])
 	}
 	if output, err := command.run(t.Context(), changes, 1); err != nil {
@@ -158,7 +158,7 @@ func TestAlertCommandIsNoShell(t *testing.T) {
 	}
 	long := changes[0]
 	long.What, long.Object = strings.Repeat("é", 1<<20), "x\nBcc: all"
-	if m := newMessage([]alarm.Change{long}, 1); len(m.Text) != tellText || strings.Contains(m.Subject, "\n") {
+	if m := newMessage([]alarm.Change{long}, 1); len(m.Text) != maxAlertTextBytes || strings.Contains(m.Subject, "\n") {
 		t.Errorf("a text of %d bytes about %q", len(m.Text), m.Subject)
 	}
 	for _, want := range []string{"0|" + evil + "|wait|{", `"code":"ASYNC"`, "raised: ASYNC database a, ", "and 5 more (warning)\n\n" + evil + "\nWhat to do: wait\n", "Sent by dnode 1."} {
@@ -172,7 +172,7 @@ func TestAlertCommandIsNoShell(t *testing.T) {
 // something running has done its part.
 func TestAlertCommandHangs(t *testing.T) {
 	command, said := script(t, `echo $$ >"$out"; sleep 600 & sleep 600`)
-	_, err := command.say(t.Context(), message{}, 300*time.Millisecond)
+	_, err := command.exec(t.Context(), message{}, 300*time.Millisecond)
 	if err == nil || !strings.Contains(err.Error(), "timed out after") {
 		t.Errorf("got %v", err)
 	}
@@ -182,7 +182,7 @@ func TestAlertCommandHangs(t *testing.T) {
 		}
 	}
 	command, _ = script(t, `sleep 3 &`)
-	if output, err := command.say(t.Context(), message{}, 20*time.Second); err != nil {
+	if output, err := command.exec(t.Context(), message{}, 20*time.Second); err != nil {
 		t.Errorf("it leaves something running: %v, %s", err, output)
 	}
 }
@@ -235,9 +235,9 @@ func TestAlertExamples(t *testing.T) {
 
 // The last answer of a master came between two looks, and so did its death.
 func TestLastWordOfAMasterIsAdopted(t *testing.T) {
-	duty := host.Duty{Master: 2, Self: 2, Told: []alarm.Told{{Code: alarm.DefaultPassword}}, ToldAt: time.Now()}
-	next := &teller{alarms: func() []alarm.Alarm { return nil }, duty: func() host.Duty { return duty }}
-	if next.look(t.Context()); len(next.Told()) != 1 {
-		t.Errorf("it takes %v for told, want %v", next.Told(), duty.Told)
+	duty := host.Duty{Master: 2, Self: 2, Told: []alarm.Notified{{Code: alarm.DefaultPassword}}, ToldAt: time.Now()}
+	next := &notifier{alarms: func() []alarm.Alarm { return nil }, duty: func() host.Duty { return duty }}
+	if next.sendPending(t.Context()); len(next.Notified()) != 1 {
+		t.Errorf("it takes %v for told, want %v", next.Notified(), duty.Told)
 	}
 }

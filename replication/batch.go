@@ -17,7 +17,7 @@ import (
 
 // A Task describes one batch, for status and metrics.
 type Task struct {
-	Act   Act            // Ship or Compare
+	Act   Action         // Ship or Compare
 	First id.Index       // first entry; for Compare, the resync start
 	Upto  vnode.Position // last entry
 	Ended time.Time
@@ -32,34 +32,34 @@ type Counts struct {
 	Sent     int64
 	Filtered int64 // the sink has them already, or receives them from their origin
 	Skipped  int64 // skipped by an operator
-	vnode.Tally
+	vnode.RowCounts
 }
 
 // Add adds o to c.
 func (c *Counts) Add(o Counts) {
 	c.Bytes, c.Sent, c.Filtered, c.Skipped = c.Bytes+o.Bytes, c.Sent+o.Sent, c.Filtered+o.Filtered, c.Skipped+o.Skipped
-	c.Tally.Add(o.Tally)
+	c.RowCounts.Add(o.RowCounts)
 }
 
-// trip holds the state of one action that delivers batches to the sink.
-type trip struct {
+// transfer holds the state of one action that delivers batches to the sink.
+type transfer struct {
 	*Sender
 	began    time.Time
 	sink     vnode.Sink
-	cut      hlc.Stamp
-	receipts []vnode.Receipt
+	cut      hlc.Timestamp
+	receipts []vnode.StreamCheckpoint
 	counts   Counts
 }
 
-func (s *Sender) newTrip() *trip {
-	t := &trip{Sender: s, began: s.cfg.Now(), receipts: slices.Clone(s.stream.Receipts)}
+func (s *Sender) newTrip() *transfer {
+	t := &transfer{Sender: s, began: s.cfg.Now(), receipts: slices.Clone(s.stream.Receipts)}
 	t.sink = vnode.Sink{
 		Stream: s.cfg.Hello.Stream, Direct: s.welcome.Direct, OwnOnly: s.cfg.Pipe.OwnOnly, Oldest: s.welcome.Oldest, Lost: s.welcome.Lost,
-		Of: func(name string) int { return mnode.Shard(name, len(t.receipts)) }, Describe: s.stream.Trouble.Describe,
+		VgroupOf: func(name string) int { return mnode.Shard(name, len(t.receipts)) }, Describe: s.stream.Trouble.Describe,
 	}
 	t.sink.Stream.Sink = s.welcome.Origin
 	for _, r := range t.receipts {
-		t.sink.Has = append(t.sink.Has, r.Index)
+		t.sink.Applied = append(t.sink.Applied, r.Index)
 	}
 	if len(s.cfg.Skips) > 0 {
 		t.sink.Skips = func(name string, entry id.Index) bool {
@@ -72,7 +72,7 @@ func (s *Sender) newTrip() *trip {
 func (s *Sender) ship(ctx context.Context) (e Shipped, _ error) {
 	t, v := s.newTrip(), s.cfg.Vnode
 	latest, _ := v.Latest()
-	after := max(s.stream.Read, v.Held(s.cfg.Pipe.Number).After)
+	after := max(s.stream.Read, v.RetentionPin(s.cfg.Pipe.Number).After)
 	entries, err := s.cfg.Committed(ctx, after, s.stream.BatchBytes())
 	if err != nil {
 		return e, err
@@ -81,7 +81,7 @@ func (s *Sender) ship(ctx context.Context) (e Shipped, _ error) {
 		entries = entries[:len(entries)-1]
 	}
 	if len(entries) == 0 {
-		return e, &Failure{Cause: Silent, Text: fmt.Sprintf("the log has no entry after %d yet", after)}
+		return e, &Failure{Cause: Unavailable, Text: fmt.Sprintf("the log has no entry after %d yet", after)}
 	}
 	t.sink.Roster = &s.roster
 	b, err := v.Extract(after, entries, t.sink)
@@ -107,14 +107,14 @@ func (s *Sender) ship(ctx context.Context) (e Shipped, _ error) {
 
 // setHorizon sends the horizon of a batch to every vgroup of the sink. If the source is later
 // restored to a point between the batch and the DROP, the stream notices that and resyncs.
-func (t *trip) setHorizon(ctx context.Context, b *vnode.Batch) error {
+func (t *transfer) setHorizon(ctx context.Context, b *vnode.Batch) error {
 	entries, err := t.cfg.Committed(ctx, b.Horizon-1, 1)
 	if err != nil {
 		return err
 	}
 	for i := range t.receipts {
 		if t.receipts[i].Horizon = vnode.PositionOf(entries[0]); len(b.Parcels[i]) == 0 {
-			b.Parcels[i] = make([]vnode.Parcel, 1)
+			b.Parcels[i] = make([]vnode.Payload, 1)
 		}
 	}
 	return nil
@@ -123,7 +123,7 @@ func (t *trip) setHorizon(ctx context.Context, b *vnode.Batch) error {
 func (s *Sender) compare(ctx context.Context) (e Compared, _ error) {
 	t, v, anchor := s.newTrip(), s.cfg.Vnode, s.stream.Anchor
 	t.cut, e.Cursor, s.batch = anchor.Stamp, s.stream.Repair.Cursor, Task{Act: Compare, First: anchor.Index, Upto: anchor}
-	b, read, err := v.Survey(ctx, &e.Cursor, anchor, s.stream.BatchBytes(), t.sink)
+	b, read, err := v.ResyncStep(ctx, &e.Cursor, anchor, s.stream.BatchBytes(), t.sink)
 	if err != nil {
 		return e, err
 	}
@@ -138,15 +138,15 @@ func (s *Sender) compare(ctx context.Context) (e Compared, _ error) {
 		return e, err
 	}
 	t.end(0)
-	e.Mended, e.Receipts = t.counts.Stored, t.receipts
-	return e, s.cfg.Pace(ctx, read+int(t.counts.Bytes))
+	e.RepairedRows, e.Receipts = t.counts.Stored, t.receipts
+	return e, s.cfg.Throttle(ctx, read+int(t.counts.Bytes))
 }
 
 func (s *Sender) confirm(ctx context.Context, vgroups []int) (Confirmed, error) {
 	t := s.newTrip()
-	b := &vnode.Batch{Parcels: make([][]vnode.Parcel, len(t.receipts)), Upto: s.stream.At}
+	b := &vnode.Batch{Parcels: make([][]vnode.Payload, len(t.receipts)), Upto: s.stream.At}
 	for _, i := range vgroups {
-		if b.Parcels[i] = make([]vnode.Parcel, 1); s.stream.Phase == Resetting {
+		if b.Parcels[i] = make([]vnode.Payload, 1); s.stream.Phase == Resetting {
 			t.receipts[i].Position, t.receipts[i].Horizon = vnode.Position{}, vnode.Position{} // it may be of another history, and further
 		}
 	}
@@ -156,12 +156,12 @@ func (s *Sender) confirm(ctx context.Context, vgroups []int) (Confirmed, error) 
 
 // fail saves the counts of a partly delivered batch for the next task of the same kind. The vgroups
 // that accepted those rows will not receive them again.
-func (t *trip) fail() {
-	c := t.counts.Tally
-	t.uncounted[t.batch.Act].Add(Counts{Sent: c.Stored + c.TooOld + c.Dropped, Tally: c})
+func (t *transfer) fail() {
+	c := t.counts.RowCounts
+	t.uncounted[t.batch.Act].Add(Counts{Sent: c.Stored + c.TooOld + c.Dropped, RowCounts: c})
 }
 
-func (t *trip) end(lag time.Duration) {
+func (t *transfer) end(lag time.Duration) {
 	if task := t.batch; t.cfg.Done != nil {
 		task.Ended, task.Lag, task.Counts = t.cfg.Now(), max(lag, 0), t.counts
 		task.Add(t.uncounted[task.Act])
@@ -171,16 +171,16 @@ func (t *trip) end(lag time.Duration) {
 	}
 }
 
-// leg is the result of delivering a batch to one vgroup of the sink.
-type leg struct {
+// vgroupResult is the result of delivering a batch to one vgroup of the sink.
+type vgroupResult struct {
 	Counts
-	differ []vnode.Stretch
+	differ []vnode.RowRange
 	err    error
 }
 
 // deliver sends b to every vgroup for which it has data, and returns the row ranges that differ.
-func (t *trip) deliver(ctx context.Context, b *vnode.Batch) (differ []vnode.Stretch, err error) {
-	legs, slots := make([]leg, len(b.Parcels)), make(chan struct{}, t.cfg.Parallel)
+func (t *transfer) deliver(ctx context.Context, b *vnode.Batch) (differ []vnode.RowRange, err error) {
+	legs, slots := make([]vgroupResult, len(b.Parcels)), make(chan struct{}, t.cfg.Parallel)
 	var all sync.WaitGroup
 	for i := range b.Parcels {
 		if len(b.Parcels[i]) == 0 {
@@ -208,9 +208,9 @@ func (t *trip) deliver(ctx context.Context, b *vnode.Batch) (differ []vnode.Stre
 }
 
 // deliverTo sends one vgroup its parts of b. The last part advances the vgroup's position.
-func (t *trip) deliverTo(ctx context.Context, vgroup int, b *vnode.Batch) (l leg) {
+func (t *transfer) deliverTo(ctx context.Context, vgroup int, b *vnode.Batch) (l vgroupResult) {
 	for i, p := range b.Parcels[vgroup] {
-		d := vnode.Delivery{Stream: t.sink.Stream, Receipt: t.receipts[vgroup], Cut: t.cut, Again: t.cut != 0 && t.stream.Repair.Pass > 1, Parcel: p.Bytes}
+		d := vnode.Delivery{Stream: t.sink.Stream, StreamCheckpoint: t.receipts[vgroup], Cut: t.cut, Again: t.cut != 0 && t.stream.Repair.Pass > 1, Parcel: p.Bytes}
 		d.SourceLost = t.stream.Phase == Resetting && t.stream.lost
 		if d.Omitted = union(t.stream.Omitted, b.Omitted); i == len(b.Parcels[vgroup])-1 && b.Upto.Index > d.Index {
 			d.Position = b.Upto
@@ -223,7 +223,7 @@ func (t *trip) deliverTo(ctx context.Context, vgroup int, b *vnode.Batch) (l leg
 			break
 		}
 		t.receipts[vgroup] = done.Receipt
-		l.Add(Counts{Bytes: int64(len(p.Bytes)), Tally: done.Tally})
+		l.Add(Counts{Bytes: int64(len(p.Bytes)), RowCounts: done.RowCounts})
 		for n, stretch := range p.Stretches {
 			if _, differs := slices.BinarySearch(done.Differ, n); differs {
 				l.differ = append(l.differ, stretch)

@@ -6,8 +6,8 @@
 // pipe that runs on one vgroup of the source. [Stream] is a pure state machine that decides the next
 // action, [Sender] performs it, and [Receiver] routes deliveries to the vgroups of the sink.
 //
-// Each vgroup of the sink stores a checkpoint per stream (vnode.Receipt). The source retains its log
-// with a retention pin (vnode.Hold), which also stores the stream's progress. A stream begins with a
+// Each vgroup of the sink stores a checkpoint per stream (vnode.StreamCheckpoint). The source retains its log
+// with a retention pin (vnode.RetentionPin), which also stores the stream's progress. A stream begins with a
 // handshake ([Hello] and [Welcome]) that fetches the checkpoints. If the log can continue from them,
 // the stream ships committed entries in batches. Otherwise it starts a resync ([Repair]): it pins
 // the log at a new entry, the anchor, and ships from there. Between batches it compares checksums of

@@ -49,19 +49,19 @@ type Host interface {
 // authorized the sender and created the database.
 type Receiver struct {
 	Host      Host
-	Overruled *OverruledFile // if nil, rows that lose a conflict are only counted
+	Overruled *ConflictFile // if nil, rows that lose a conflict are only counted
 	// Audit logs that a delivery drops or defines tables of a database. It may be nil.
 	Audit func(by Client, database, action string, tables []string)
 }
 
 // status is one vgroup's contribution to a Welcome.
 type status struct {
-	Receipt vnode.Receipt
+	Receipt vnode.StreamCheckpoint
 	Direct  []id.Cluster
 	Oldest  int64
-	Newest  id.Group  `json:",omitzero"`
-	Lost    hlc.Stamp `json:",omitzero"`
-	Empty   bool      `json:",omitzero"`
+	Newest  id.Group      `json:",omitzero"`
+	Lost    hlc.Timestamp `json:",omitzero"`
+	Empty   bool          `json:",omitzero"`
 }
 
 // Greet implements Sink.
@@ -138,8 +138,8 @@ func (r Receiver) status(ctx context.Context, v *vnode.Vnode, of vnode.StreamID)
 		return status{}, err
 	}
 	tables, stables := v.Counts()
-	s := status{Receipt: v.Receipt(of), Oldest: v.Oldest(0), Lost: v.Lost(), Empty: tables+stables == 0}
-	for stream, receipt := range v.Receipts() {
+	s := status{Receipt: v.StreamCheckpoint(of), Oldest: v.Oldest(0), Lost: v.Lost(), Empty: tables+stables == 0}
+	for stream, receipt := range v.StreamCheckpoints() {
 		if stream.Source == of.Source {
 			s.Newest = max(s.Newest, stream.Group)
 		}
@@ -157,20 +157,20 @@ func (r Receiver) deliver(ctx context.Context, v *vnode.Vnode, req Request) (vno
 	if place < 0 {
 		return vnode.Delivered{}, vnode.ErrStaleDelivery
 	}
-	var keep func([]vnode.Overruled) error
+	var keep func([]vnode.Conflict) error
 	if r.Overruled != nil {
-		keep = func(rows []vnode.Overruled) error { return r.Overruled.keep(ctx, db.Name, rows) }
+		keep = func(rows []vnode.Conflict) error { return r.Overruled.keep(ctx, db.Name, rows) }
 	}
 	var audit func(string, []string)
 	if r.Audit != nil {
 		audit = func(action string, tables []string) { r.Audit(req.Client, db.Name, action, tables) }
 	}
-	return v.Deliver(ctx, req.Delivery, vnode.Reception{
-		Keep:  keep,
-		Audit: audit,
-		Piped: view.Piped(db.Name),
-		Grace: vnode.Grace(grace),
-		Owns:  func(table string) bool { return mnode.Shard(table, len(db.Groups)) == place },
+	return v.Deliver(ctx, req.Delivery, vnode.DeliverOptions{
+		SaveConflicts: keep,
+		Audit:         audit,
+		Piped:         view.Piped(db.Name),
+		Grace:         vnode.Grace(grace),
+		Owns:          func(table string) bool { return mnode.Shard(table, len(db.Groups)) == place },
 		Define: func(ctx context.Context, stable string, definition []byte) error {
 			err := r.Host.Define(ctx, mnode.Define{
 				Database: db.Name, Table: stable, First: mnode.Shard(stable, len(db.Groups)), Unite: definition, Grace: grace,
@@ -183,25 +183,25 @@ func (r Receiver) deliver(ctx context.Context, v *vnode.Vnode, req Request) (vno
 	})
 }
 
-// An OverruledFile records, as INSERT statements, the rows that lose a conflict with newer ones. It
+// A ConflictFile records, as INSERT statements, the rows that lose a conflict with newer ones. It
 // is safe for concurrent use.
-type OverruledFile struct {
+type ConflictFile struct {
 	path string
 	turn chan struct{} // holds a token during a write
 }
 
-// NewOverruledFile returns an OverruledFile for path, or nil if path is empty. It does not open the
+// NewOverruledFile returns a ConflictFile for path, or nil if path is empty. It does not open the
 // file.
-func NewOverruledFile(path string) *OverruledFile {
+func NewOverruledFile(path string) *ConflictFile {
 	if path == "" {
 		return nil
 	}
-	return &OverruledFile{path, make(chan struct{}, 1)}
+	return &ConflictFile{path, make(chan struct{}, 1)}
 }
 
 // keep durably appends one line per row. On failure it refuses the delivery, so the rows stay in the
 // source's log.
-func (f *OverruledFile) keep(ctx context.Context, database string, rows []vnode.Overruled) error {
+func (f *ConflictFile) keep(ctx context.Context, database string, rows []vnode.Conflict) error {
 	var text []byte
 	for _, r := range rows {
 		insert := sql.InsertText(sql.TableName{Database: database, Name: r.Table}, r.Columns, r.Values)

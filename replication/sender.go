@@ -28,8 +28,8 @@ type Config struct {
 	// Committed returns the group's committed entries that follow after: at least one, and up to
 	// about the given size. It returns vnode.ErrGap if they have been compacted.
 	Committed func(ctx context.Context, after id.Index, bytes int) ([]consensus.Entry, error)
-	// Pace rate-limits a resync. It blocks until the limit allows the given number of bytes.
-	Pace func(ctx context.Context, bytes int) error
+	// Throttle rate-limits a resync. It blocks until the limit allows the given number of bytes.
+	Throttle func(ctx context.Context, bytes int) error
 	// Now is the clock behind HLC timestamps. It is not used to time pauses.
 	Now func() time.Time
 	// ObserveClock, if not nil, receives the sink's time after each greeting.
@@ -47,15 +47,15 @@ type Sender struct {
 	status atomic.Pointer[Status]
 
 	// ---- owned by the caller of Run, or of Next and Do ----
-	stream  Stream
-	event   Event // result of the last effect
-	welcome Welcome
-	skew    time.Duration
-	batch   Task // most recently started batch
-	said    Status
-	roster  vnode.Roster
+	stream     Stream
+	event      Event // result of the last effect
+	welcome    Welcome
+	skew       time.Duration
+	batch      Task // most recently started batch
+	lastLogged Status
+	roster     vnode.TableCache
 	// uncounted holds the counts of failed batches that are not yet reported, indexed by Act.
-	uncounted [Note + 1]Counts
+	uncounted [SaveProgress + 1]Counts
 }
 
 // NewSender returns a Sender. It starts no goroutine.
@@ -71,7 +71,7 @@ func (s *Sender) Run(ctx context.Context) {
 	for began := time.Now(); ctx.Err() == nil; {
 		_, moved := s.cfg.Vnode.Latest()
 		effect := s.Next(time.Since(began))
-		if effect.Act != Wait {
+		if effect.Action != Wait {
 			s.Do(ctx, effect)
 			continue
 		}
@@ -99,18 +99,18 @@ func (s *Sender) Next(now time.Duration) Effect {
 // Do performs e and saves the result for Next.
 func (s *Sender) Do(ctx context.Context, e Effect) {
 	var err error
-	switch e.Act {
+	switch e.Action {
 	case Greet:
 		s.event, err = s.greet(ctx)
 	case Anchor:
-		s.event, err = s.anchor(ctx, e.Doubt)
+		s.event, err = s.anchor(ctx, e.MayHaveLostEntries)
 	case Ship:
 		s.event, err = s.ship(ctx)
 	case Compare:
 		s.event, err = s.compare(ctx)
 	case Confirm:
 		s.event, err = s.confirm(ctx, e.Vgroups)
-	case Note:
+	case SaveProgress:
 		s.event, err = s.note(ctx)
 	}
 	if err != nil {
@@ -133,12 +133,12 @@ func (s *Sender) greet(ctx context.Context) (g Greeted, _ error) {
 	}
 	// Confirm leadership after the response. Otherwise a deposed leader would treat the positions
 	// shipped by its successor as unknown.
-	if err := s.cfg.Vnode.ReadOn(ctx); err != nil {
+	if err := s.cfg.Vnode.ReadIgnoringSeal(ctx); err != nil {
 		return g, err
 	}
 	s.welcome = w
 	g = Greeted{
-		Hold: s.cfg.Vnode.Held(s.cfg.Pipe.Number), Sink: fmt.Sprint(s.cfg.Hello.Stream.Source, w.Origin, w.Groups),
+		Hold: s.cfg.Vnode.RetentionPin(s.cfg.Pipe.Number), Sink: fmt.Sprint(s.cfg.Hello.Stream.Source, w.Origin, w.Groups),
 		Resyncs: s.cfg.Pipe.Resyncs, Receipts: w.Receipts, Direct: w.Direct,
 	}
 	if len(s.cfg.Groups) > 0 && w.Newest > slices.Max(s.cfg.Groups) { // the source was restored to a point before a split
@@ -150,7 +150,7 @@ func (s *Sender) greet(ctx context.Context) (g Greeted, _ error) {
 		if known := s.stream.Receipts; i < len(known) && at == known[i].Furthest() && !s.stream.greeting.Unknown || at == s.batch.Upto {
 			continue // already verified, and its entry may be compacted by now
 		}
-		found, err := s.finds(ctx, at, g.Hold)
+		found, err := s.hasPosition(ctx, at, g.Hold)
 		if g.Unknown = !found; g.Unknown {
 			return g, err
 		}
@@ -160,15 +160,15 @@ func (s *Sender) greet(ctx context.Context) (g Greeted, _ error) {
 
 // progressOf decodes the progress stored in a retention pin. If that fails it returns the zero value,
 // which triggers a resync.
-func progressOf(h vnode.Hold) (p Progress) {
+func progressOf(h vnode.RetentionPin) (p Progress) {
 	if json.Unmarshal(h.Note, &p) != nil {
 		return Progress{}
 	}
 	return p
 }
 
-// finds reports whether the sink's position p is in this log or is too old to matter.
-func (s *Sender) finds(ctx context.Context, p vnode.Position, h vnode.Hold) (bool, error) {
+// hasPosition reports whether the sink's position p is in this log or is too old to matter.
+func (s *Sender) hasPosition(ctx context.Context, p vnode.Position, h vnode.RetentionPin) (bool, error) {
 	switch {
 	case p.Index == 0, p.Index < h.At.Index, p == h.At:
 		return true, nil
@@ -183,19 +183,19 @@ func (s *Sender) finds(ctx context.Context, p vnode.Position, h vnode.Hold) (boo
 }
 
 func (s *Sender) anchor(ctx context.Context, doubt bool) (Anchored, error) {
-	hold, err := s.cfg.Vnode.Anchor(ctx, s.cfg.Pipe.Number, doubt)
+	hold, err := s.cfg.Vnode.StartResync(ctx, s.cfg.Pipe.Number, doubt)
 	if err == nil && hold.At.Index == 0 { // the pin was released concurrently
 		err = vnode.ErrGap
 	}
 	return Anchored{hold}, err
 }
 
-func (s *Sender) note(ctx context.Context) (Noted, error) {
+func (s *Sender) note(ctx context.Context) (ProgressSaved, error) {
 	note, err := json.Marshal(s.stream.Progress)
 	if err != nil {
-		return Noted{}, fmt.Errorf("encode stream progress: %w", err)
+		return ProgressSaved{}, fmt.Errorf("encode stream progress: %w", err)
 	}
-	return Noted{}, s.cfg.Vnode.Advance(ctx, s.cfg.Pipe.Number, s.stream.At, note)
+	return ProgressSaved{}, s.cfg.Vnode.Advance(ctx, s.cfg.Pipe.Number, s.stream.At, note)
 }
 
 // Status is the state of a stream as shown to operators.
@@ -207,7 +207,7 @@ type Status struct {
 	Sink   id.Cluster    `json:",omitzero"` // zero until the sink responds to this host
 	Skew   time.Duration `json:",omitzero"` // lower bound of how far the sink's clock is ahead
 	// Repair is the current or last resync. Percent is the share of tables done in its current pass.
-	Repair  Repair `json:",omitzero"`
+	Repair  Resync `json:",omitzero"`
 	Percent int    `json:",omitzero"`
 
 	Failure  Failure       `json:",omitzero"` // zero if the stream is healthy
@@ -222,7 +222,7 @@ func (s *Status) Stopped() bool { return s.Refusals >= MaxRefusals }
 
 // StatusOf returns the status of a pipe at a replica that has no running Sender for it.
 func StatusOf(v *vnode.Vnode, pipe uint64) Status {
-	hold := v.Held(pipe)
+	hold := v.RetentionPin(pipe)
 	noted := progressOf(hold)
 	return Status{Current: hold.After, Joined: noted.Sink != "", Repair: noted.Repair}.at(v)
 }
@@ -247,11 +247,11 @@ func (s *Sender) publish(now time.Duration) {
 		next = StatusOf(s.cfg.Vnode, s.cfg.Pipe.Number)
 	}
 	if m.Phase == Anchoring {
-		next.Repair = Repair{Pass: 1, Why: m.why}
+		next.Repair = Resync{Pass: 1, Why: m.why}
 	}
 	next.Sink, next.Skew = s.welcome.Cluster, s.skew
 	// Stale and Undescribed normally resolve on the next attempt, so report them only if they persist.
-	if t.Tries > 2 || t.Tries > 0 && t.Cause != Stale && t.Cause != Undescribed {
+	if t.Tries > 2 || t.Tries > 0 && t.Cause != Stale && t.Cause != UnknownTable {
 		next.Failure, next.Failing, next.Refusals = t.Failure, now-t.Since, t.Refusals
 	}
 	if t.Cause == Refused && t.Act == s.batch.Act && (t.Act == Ship || t.Table != "") {
@@ -264,18 +264,18 @@ func (s *Sender) publish(now time.Duration) {
 		}
 	}
 	s.status.Store(&next)
-	s.tell(next)
+	s.logChanges(next)
 }
 
 // quietFor is how long a failure must last to be logged. It is longer than an election at the sink.
 const quietFor = 3 * time.Second
 
-// tell logs changes of the status.
-func (s *Sender) tell(now Status) {
+// logChanges logs changes of the status.
+func (s *Sender) logChanges(now Status) {
 	if now.Failing < quietFor {
 		now.Failure = Failure{}
 	}
-	switch was := s.said; {
+	switch was := s.lastLogged; {
 	case now.Stopped() && !was.Stopped():
 		s.cfg.Log.Error("stream stopped, retrying once a minute: see SHOW PIPES", "refusals", now.Refusals, "err", now.Failure.Text)
 	case now.Failure.Cause != "" && now.Failure.Cause != was.Failure.Cause:
@@ -283,11 +283,11 @@ func (s *Sender) tell(now Status) {
 	case now.Failure.Cause == "" && was.Failure.Cause != "":
 		s.cfg.Log.Info("stream resumed", "index", now.Current)
 	}
-	switch was := s.said.Repair; {
+	switch was := s.lastLogged.Repair; {
 	case now.Repair.Pass > 0 && was.Pass == 0:
 		s.cfg.Log.Info("stream resync started", "reason", now.Repair.Why)
 	case now.Repair.Pass == 0 && was.Pass > 0:
 		s.cfg.Log.Info("stream resync finished", "resynced_rows", now.Repair.Mended)
 	}
-	s.said = now
+	s.lastLogged = now
 }

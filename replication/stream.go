@@ -39,18 +39,18 @@ type Stream struct {
 	Anchor   vnode.Position
 	At       vnode.Position // last entry up to Read that is relevant to pipes
 	Read     id.Index
-	Receipts []vnode.Receipt
+	Receipts []vnode.StreamCheckpoint
 	Omitted  []id.Cluster
-	Trouble  Trouble
+	Trouble  RetryState
 
 	last     Effect
 	began    time.Duration // start time of the last effect
 	greeting Greeted       // result of the last handshake
 	why      string        // reason for the resync
-	doubt    bool          // Effect.Doubt of the next Anchor
+	doubt    bool          // Effect.MayHaveLostEntries of the next Anchor
 	lost     bool          // the sink has yet to receive vnode.Delivery.SourceLost
 	halved   int           // how many times the batch size is halved for a slow link
-	owed     owed
+	owed     pendingActions
 	due      due
 }
 
@@ -65,8 +65,8 @@ const (
 	Shipping
 )
 
-// owed lists the pending actions of a Stream.
-type owed struct {
+// pendingActions lists the pending actions of a Stream.
+type pendingActions struct {
 	confirm bool // the stream is ahead of its retention pin
 	note    bool // the sink has confirmed the progress; store it in the pin
 	compare bool // a resync step goes before the next Ship
@@ -75,10 +75,10 @@ type owed struct {
 // due holds the earliest time for each action.
 type due struct{ any, greet, ship, confirm, beat time.Duration }
 
-// Trouble describes an action that failed and has not succeeded since. It is zero if there is none.
-type Trouble struct {
+// RetryState describes an action that failed and has not succeeded since. It is zero if there is none.
+type RetryState struct {
 	Failure
-	Act      Act
+	Act      Action
 	Since    time.Duration
 	Tries    int
 	Refusals int  // up to MaxRefusals
@@ -91,8 +91,8 @@ const MaxRefusals = 30
 const (
 	// batchBytes limits the log data in flight, which allows 50 MB/s per vgroup at a round trip
 	// of 20 ms. On a slow link it is halved repeatedly, down to 16 KiB.
-	batchBytes = 1 << 20
-	mostHalved = 6
+	batchBytes  = 1 << 20
+	maxHalvings = 6
 	// linger lets entries accumulate, so that a busy source sends few batches. It is measured from
 	// the start of the last batch, because entries that arrived during it have already waited.
 	linger = 80 * time.Millisecond
@@ -114,15 +114,15 @@ func (s *Stream) BatchBytes() int { return batchBytes >> s.halved }
 // Step consumes the result of the last effect and returns the next effect. latest is the last log
 // entry that is relevant to pipes.
 func (s *Stream) Step(now time.Duration, latest id.Index, event Event) Effect {
-	if _, failed := event.(*Failure); !failed && s.last.Act == s.Trouble.Act {
-		s.Trouble = Trouble{}
+	if _, failed := event.(*Failure); !failed && s.last.Action == s.Trouble.Act {
+		s.Trouble = RetryState{}
 	}
 	switch e := event.(type) {
 	case Greeted:
 		s.greeted(now, e)
 	case Anchored:
-		s.Phase, s.Anchor, s.At, s.Read, s.Omitted = Resetting, e.Hold.Anchor, e.Hold.At, e.Hold.At.Index, nil
-		s.Progress = Progress{Repair: Repair{Pass: 1, Why: s.why}}
+		s.Phase, s.Anchor, s.At, s.Read, s.Omitted = Resetting, e.Hold.ResyncStart, e.Hold.At, e.Hold.At.Index, nil
+		s.Progress = Progress{Repair: Resync{Pass: 1, Why: s.why}}
 		s.doubt, s.owed.compare = false, true // compare first: rows may fail with Gap until the drops are sent
 	case Shipped:
 		s.shipped(now, e)
@@ -134,41 +134,41 @@ func (s *Stream) Step(now time.Duration, latest id.Index, event Event) Effect {
 		}
 		s.Phase, s.Sink, s.Resyncs, s.owed.note = Shipping, s.greeting.Sink, s.greeting.Resyncs, true
 		s.lost = false
-	case Noted:
+	case ProgressSaved:
 		s.owed.confirm, s.owed.note, s.due.confirm = false, false, now+confirmEvery
 	case *Failure:
 		s.failed(now, e)
 	}
 	if s.last, s.began = s.next(now, latest), now; s.last.ForLog {
-		s.Trouble = Trouble{} // no work is left, so the failure is obsolete
+		s.Trouble = RetryState{} // no work is left, so the failure is obsolete
 	}
 	return s.last
 }
 
 func (s *Stream) greeted(now time.Duration, g Greeted) {
-	if s.Sink == "" || s.Anchor != g.Hold.Anchor {
-		s.Progress, s.Anchor, s.At, s.Read, s.Omitted, s.owed = g.Noted, g.Hold.Anchor, g.Hold.At, g.Hold.At.Index, nil, owed{}
+	if s.Sink == "" || s.Anchor != g.Hold.ResyncStart {
+		s.Progress, s.Anchor, s.At, s.Read, s.Omitted, s.owed = g.Noted, g.Hold.ResyncStart, g.Hold.At, g.Hold.At.Index, nil, pendingActions{}
 	}
 	for _, r := range g.Receipts {
 		s.Omitted = union(s.Omitted, r.Omitted)
 	}
 	s.greeting, s.Receipts, s.due.greet = g, g.Receipts, now+greetEvery
 	s.lost = s.lost || g.Unknown || s.Sink != "" && s.Sink != g.Sink
-	s.doubt = s.lost || g.Hold.Anchor.Index == 0 // no checkpoint confirms this log
-	if s.why = s.lacks(&g); s.why != "" {
+	s.doubt = s.lost || g.Hold.ResyncStart.Index == 0 // no checkpoint confirms this log
+	if s.why = s.resyncReason(&g); s.why != "" {
 		s.Phase = Anchoring
 		return
 	}
 	s.Phase = Shipping
 	s.received(g.Receipts)
-	least := slices.MinFunc(g.Receipts, func(a, b vnode.Receipt) int { return cmp.Compare(a.Index, b.Index) })
+	least := slices.MinFunc(g.Receipts, func(a, b vnode.StreamCheckpoint) int { return cmp.Compare(a.Index, b.Index) })
 	if least.Index > s.Read {
 		s.At, s.Read, s.owed.confirm = least.Position, least.Index, true
 	}
 }
 
-// lacks returns the reason why a resync is needed, or "" if shipping the log is sufficient.
-func (s *Stream) lacks(g *Greeted) string {
+// resyncReason returns the reason why a resync is needed, or "" if shipping the log is sufficient.
+func (s *Stream) resyncReason(g *Greeted) string {
 	switch {
 	case g.Unknown:
 		return "the sink's position is not in the WAL: the WAL was truncated at its retention limit, or lost its newest entries"
@@ -193,7 +193,7 @@ func (s *Stream) lacks(g *Greeted) string {
 	return ""
 }
 
-func (s *Stream) received(receipts []vnode.Receipt) {
+func (s *Stream) received(receipts []vnode.StreamCheckpoint) {
 	s.Receipts, s.Counts = receipts, make([]uint64, len(receipts))
 	for i, r := range receipts {
 		s.Counts[i] = r.Count
@@ -222,7 +222,7 @@ func (s *Stream) compared(now time.Duration, e Compared) {
 	s.received(e.Receipts)
 	s.grow(now)
 	r := &s.Repair
-	r.Cursor, r.Found, r.Mended = e.Cursor, r.Found || e.Mended > 0, r.Mended+e.Mended
+	r.Cursor, r.Found, r.Mended = e.Cursor, r.Found || e.RepairedRows > 0, r.Mended+e.RepairedRows
 	if s.owed.compare, s.owed.confirm = false, true; !e.Cursor.End {
 		return
 	}
@@ -238,21 +238,21 @@ func (s *Stream) failed(now time.Duration, f *Failure) {
 		t.Since = now
 	}
 	described := t.Describe
-	t.Failure, t.Act, t.Tries, t.Describe = *f, s.last.Act, t.Tries+1, described || f.Cause == Undescribed || f.Table != ""
+	t.Failure, t.Act, t.Tries, t.Describe = *f, s.last.Action, t.Tries+1, described || f.Cause == UnknownTable || f.Table != ""
 	s.owed.compare = false // keep shipping the log even if the resync fails
 	s.Phase = Greeting     // some deliveries may have been applied
 	pause := min(firstPause<<min(t.Tries-1, 10), longestPause)
 	switch {
 	case f.Cause == Gap && (t.Act == Ship || t.Act == Compare):
-		s.Phase, s.why, s.greeting.Unknown, *t, pause = Anchoring, f.Text, false, Trouble{}, firstPause
+		s.Phase, s.why, s.greeting.Unknown, *t, pause = Anchoring, f.Text, false, RetryState{}, firstPause
 	case t.Describe && !described:
 		pause = 0
 	case f.Cause == Refused:
 		if t.Refusals, pause = min(t.Refusals+1, MaxRefusals), refusedPause; t.Refusals == MaxRefusals {
 			pause = stoppedPause
 		}
-	case f.Cause == Silent && (t.Act == Ship || t.Act == Compare):
-		s.halved = min(s.halved+2, mostHalved)
+	case f.Cause == Unavailable && (t.Act == Ship || t.Act == Compare):
+		s.halved = min(s.halved+2, maxHalvings)
 	}
 	s.due.any = now + pause
 }
@@ -261,33 +261,33 @@ func (s *Stream) next(now time.Duration, latest id.Index) Effect {
 	ships := s.Read < latest && now >= s.due.ship
 	switch {
 	case now < s.due.any:
-		return Effect{Act: Wait, Until: s.due.any}
+		return Effect{Action: Wait, Until: s.due.any}
 	case s.Phase == Greeting, s.Phase == Shipping && now >= s.due.greet:
-		return Effect{Act: Greet}
+		return Effect{Action: Greet}
 	case s.Phase == Anchoring:
-		return Effect{Act: Anchor, Doubt: s.doubt}
+		return Effect{Action: Anchor, MayHaveLostEntries: s.doubt}
 	case s.Phase == Resetting, now >= s.due.beat:
 		return s.confirm(math.MaxUint64)
 	case s.owed.note:
-		return Effect{Act: Note}
+		return Effect{Action: SaveProgress}
 	case s.owed.confirm && now >= s.due.confirm:
 		return s.confirm(s.At.Index)
 	case s.Repair.Pass > 0 && (s.owed.compare || !ships):
-		return Effect{Act: Compare}
+		return Effect{Action: Compare}
 	case ships:
-		return Effect{Act: Ship}
+		return Effect{Action: Ship}
 	case s.Read < latest:
-		return Effect{Act: Wait, Until: s.due.ship}
+		return Effect{Action: Wait, Until: s.due.ship}
 	case s.owed.confirm:
-		return Effect{Act: Wait, Until: min(s.due.greet, s.due.confirm), ForLog: true}
+		return Effect{Action: Wait, Until: min(s.due.greet, s.due.confirm), ForLog: true}
 	}
-	return Effect{Act: Wait, Until: s.due.greet, ForLog: true}
+	return Effect{Action: Wait, Until: s.due.greet, ForLog: true}
 }
 
 // confirm returns a Confirm effect for the vgroups whose position is less than below. They received
 // no rows in recent batches, and would otherwise pin the log forever.
 func (s *Stream) confirm(below id.Index) Effect {
-	e := Effect{Act: Confirm}
+	e := Effect{Action: Confirm}
 	for i, r := range s.Receipts {
 		if r.Index < below {
 			e.Vgroups = append(e.Vgroups, i)
@@ -302,31 +302,31 @@ func union(a, b []id.Cluster) []id.Cluster {
 	return slices.Compact(all)
 }
 
-// An Act is an action that a Stream requests.
-type Act uint8
+// An Action is an action that a Stream requests.
+type Action uint8
 
 // The actions, each with the event that reports its success. Any may result in a *Failure instead.
 const (
-	Wait    Act = iota // wait until Effect.Until or for a new entry; nil
-	Greet              // fetch the sink's checkpoints; Greeted
-	Anchor             // pin the log at a new entry to start a resync; Anchored
-	Ship               // send the entries after Stream.Read; Shipped
-	Compare            // run the next step of Stream.Repair; Compared
-	Confirm            // advance the positions of Effect.Vgroups to Stream.At; Confirmed
-	Note               // store Stream.Progress in the retention pin; Noted
+	Wait         Action = iota // wait until Effect.Until or for a new entry; nil
+	Greet                      // fetch the sink's checkpoints; Greeted
+	Anchor                     // pin the log at a new entry to start a resync; Anchored
+	Ship                       // send the entries after Stream.Read; Shipped
+	Compare                    // run the next step of Stream.Repair; Compared
+	Confirm                    // advance the positions of Effect.Vgroups to Stream.At; Confirmed
+	SaveProgress               // store Stream.Progress in the retention pin; Noted
 )
 
-func (a Act) String() string {
+func (a Action) String() string {
 	return [...]string{"wait", "greet", "anchor", "ship", "compare", "confirm", "note"}[a]
 }
 
 // An Effect is an action with its parameters.
 type Effect struct {
-	Act
-	Until   time.Duration // for Wait: the deadline
-	ForLog  bool          // for Wait: a new entry ends the wait
-	Doubt   bool          // for Anchor: this vgroup may have lost entries that the sink has
-	Vgroups []int         // for Confirm: indexes into the sink's vgroups
+	Action
+	Until              time.Duration // for Wait: the deadline
+	ForLog             bool          // for Wait: a new entry ends the wait
+	MayHaveLostEntries bool          // for Anchor: this vgroup may have lost entries that the sink has
+	Vgroups            []int         // for Confirm: indexes into the sink's vgroups
 }
 
 // An Event is the result of an Effect. Its Receipts field, if any, holds the checkpoints of all
@@ -336,43 +336,43 @@ type Event interface{ event() }
 type (
 	// Greeted holds the stream state stored at the source and at the sink.
 	Greeted struct {
-		Hold     vnode.Hold
+		Hold     vnode.RetentionPin
 		Noted    Progress // decoded from Hold
 		Sink     string   // identifies the sink's origin and vgroups
 		Resyncs  uint32   // number of resyncs requested by an operator
-		Receipts []vnode.Receipt
+		Receipts []vnode.StreamCheckpoint
 		Direct   []id.Cluster
 		Unknown  bool // a position of the sink is not in this log
 	}
 	// Anchored holds the new retention pin.
-	Anchored struct{ Hold vnode.Hold }
+	Anchored struct{ Hold vnode.RetentionPin }
 	// Shipped reports that the sink has all its data up to the entry Read.
 	Shipped struct {
 		Read     id.Index
 		Upto     vnode.Position // last entry relevant to pipes; zero if there was none
 		Omitted  []id.Cluster
 		More     bool // more entries are waiting
-		Receipts []vnode.Receipt
+		Receipts []vnode.StreamCheckpoint
 	}
 	// Compared reports that the sink has all rows before Cursor.
 	Compared struct {
-		Cursor   vnode.Cursor
-		Mended   int64 // rows that the sink was missing
-		Receipts []vnode.Receipt
+		Cursor       vnode.Cursor
+		RepairedRows int64 // rows that the sink was missing
+		Receipts     []vnode.StreamCheckpoint
 	}
 	// Confirmed reports that every vgroup of the sink has reached Stream.At.
-	Confirmed struct{ Receipts []vnode.Receipt }
-	// Noted reports that the retention pin has been advanced to Stream.At.
-	Noted struct{}
+	Confirmed struct{ Receipts []vnode.StreamCheckpoint }
+	// ProgressSaved reports that the retention pin has been advanced to Stream.At.
+	ProgressSaved struct{}
 )
 
-func (Greeted) event()   {}
-func (Anchored) event()  {}
-func (Shipped) event()   {}
-func (Compared) event()  {}
-func (Confirmed) event() {}
-func (Noted) event()     {}
-func (*Failure) event()  {}
+func (Greeted) event()       {}
+func (Anchored) event()      {}
+func (Shipped) event()       {}
+func (Compared) event()      {}
+func (Confirmed) event()     {}
+func (ProgressSaved) event() {}
+func (*Failure) event()      {}
 
 // Progress is the state that the next leader needs to resume the stream. It is stored as JSON in the
 // retention pin.
@@ -380,12 +380,12 @@ type Progress struct {
 	Sink    string
 	Resyncs uint32   `json:",omitzero"`
 	Counts  []uint64 // lower bounds of the sink's Receipt.Count values
-	Repair  Repair   `json:",omitzero"`
+	Repair  Resync   `json:",omitzero"`
 }
 
-// Repair is the state of a resync, which compares all data older than the stream's anchor with the
+// Resync is the state of a resync, which compares all data older than the stream's anchor with the
 // sink. It repeats until a full pass over the vgroup finds nothing missing.
-type Repair struct {
+type Resync struct {
 	Pass   int // starts at 1; zero when finished
 	Why    string
 	Cursor vnode.Cursor `json:",omitzero"`
@@ -398,12 +398,12 @@ type Cause string
 
 // The causes.
 const (
-	Silent      Cause = "silent"      // no response or no leader; transient
-	Stale       Cause = "stale"       // the sink has changed since the handshake
-	Gap         Cause = "gap"         // the log no longer has the next entries
-	Undescribed Cause = "undescribed" // the sink lacks a table's definition
-	Ahead       Cause = "ahead"       // the sink is waiting for its clock to catch up
-	Refused     Cause = "refused"     // permission, disk or schema problem; may need an operator
+	Unavailable  Cause = "silent"      // no response or no leader; transient
+	Stale        Cause = "stale"       // the sink has changed since the handshake
+	Gap          Cause = "gap"         // the log no longer has the next entries
+	UnknownTable Cause = "undescribed" // the sink lacks a table's definition
+	Ahead        Cause = "ahead"       // the sink is waiting for its clock to catch up
+	Refused      Cause = "refused"     // permission, disk or schema problem; may need an operator
 )
 
 // A Failure is the reason why an action failed, entirely or in part.
@@ -421,21 +421,21 @@ func FailureOf(err error) *Failure {
 	if f, ok := errors.AsType[*Failure](err); ok {
 		return f
 	}
-	f, code := &Failure{Cause: Silent, Text: err.Error()}, outcome.Coded(err).Code
+	f, code := &Failure{Cause: Unavailable, Text: err.Error()}, outcome.Coded(err).Code
 	switch conflict, conflicts := errors.AsType[*vnode.ConflictError](err); {
 	case conflicts:
 		f.Cause, f.Table = Refused, conflict.Table
 	case errors.Is(err, vnode.ErrGap):
 		f.Cause = Gap
 	case errors.Is(err, vnode.ErrUndescribed):
-		f.Cause = Undescribed
+		f.Cause = UnknownTable
 	case errors.Is(err, vnode.ErrAhead):
 		f.Cause = Ahead
 	case errors.Is(err, vnode.ErrSuperseded), errors.Is(err, outcome.ErrDropped), code == mnode.CodeConflict:
 		f.Cause = Stale
 	case code == mnode.CodeOutOfMemory, code == mnode.CodeOutOfVnodes: // the text names a dnode of the sink but is shown at the source
 		f.Cause, f.Text = Refused, "at the sink: "+f.Text
-	case errors.Is(err, vnode.ErrNoRoom), errors.Is(err, consensus.ErrDiskFull), outcome.Of(err) == outcome.Refused:
+	case errors.Is(err, vnode.ErrDiskSpace), errors.Is(err, consensus.ErrDiskFull), outcome.Of(err) == outcome.Refused:
 		f.Cause = Refused
 	}
 	return f

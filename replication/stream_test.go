@@ -25,7 +25,7 @@ type story struct {
 	latest id.Index
 	ends   Greeted // what both remember
 	lacks  int64   // rows from before the anchor
-	fails  map[Act]Cause
+	fails  map[Action]Cause
 	lines  []string
 }
 
@@ -36,7 +36,7 @@ type story struct {
 // It prints each act but a greeting without consequence. Equal lines are counted.
 func TestStories(t *testing.T) {
 	datadriven.Walk(t, "testdata/stories", func(t *testing.T, path string) {
-		s := &story{ends: Greeted{Sink: "b", Receipts: make([]vnode.Receipt, 2)}, fails: map[Act]Cause{}}
+		s := &story{ends: Greeted{Sink: "b", Receipts: make([]vnode.StreamCheckpoint, 2)}, fails: map[Action]Cause{}}
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 			s.change(t, d)
 			length := time.Second
@@ -56,7 +56,7 @@ func (s *story) change(t *testing.T, d *datadriven.TestData) {
 	case "new-master":
 		s.Stream, s.event = Stream{}, nil
 	case "fail":
-		for act := range Note + 1 {
+		for act := range SaveProgress + 1 {
 			if d.CmdArgs[0].Key == act.String() {
 				s.fails[act] = Cause(d.CmdArgs[1].Key)
 			}
@@ -77,10 +77,10 @@ func (s *story) change(t *testing.T, d *datadriven.TestData) {
 func (s *story) run(until time.Duration) string {
 	for s.lines = nil; s.now < until; {
 		e := s.Step(s.now, s.latest, s.event)
-		if cause := s.fails[e.Act]; cause != "" {
+		if cause := s.fails[e.Action]; cause != "" {
 			s.event = &Failure{Cause: cause, Text: "the log was cut"}
-			s.say("%s: %s", e.Act, cause)
-		} else if s.event = s.do(e); e.Act == Wait {
+			s.say("%s: %s", e.Action, cause)
+		} else if s.event = s.do(e); e.Action == Wait {
 			s.now = min(e.Until, until)
 		}
 	}
@@ -99,7 +99,7 @@ func (s *story) say(format string, args ...any) {
 
 func (s *story) do(e Effect) Event {
 	end := vnode.Position{Index: s.latest}
-	switch e.Act {
+	switch e.Action {
 	case Greet:
 		g := s.ends
 		g.Receipts = s.deliver(end)
@@ -107,8 +107,8 @@ func (s *story) do(e Effect) Event {
 	case Anchor:
 		s.latest++
 		end.Index++
-		s.ends.Hold, s.ends.Noted, s.ends.Unknown = vnode.Hold{Anchor: end, At: end}, Progress{}, false
-		s.say("anchor at %d, doubt %t: %s", end.Index, e.Doubt, s.why)
+		s.ends.Hold, s.ends.Noted, s.ends.Unknown = vnode.RetentionPin{ResyncStart: end, At: end}, Progress{}, false
+		s.say("anchor at %d, doubt %t: %s", end.Index, e.MayHaveLostEntries, s.why)
 		return Anchored{s.ends.Hold}
 	case Ship:
 		s.say("ship %d to %d", s.Read+1, end.Index)
@@ -116,21 +116,21 @@ func (s *story) do(e Effect) Event {
 	case Compare:
 		s.say("compare, pass %d: %d rows lack", s.Repair.Pass, s.lacks)
 		defer func() { s.lacks = 0 }()
-		return Compared{Cursor: vnode.Cursor{End: true}, Mended: s.lacks, Receipts: s.deliver(s.At, 0)}
+		return Compared{Cursor: vnode.Cursor{End: true}, RepairedRows: s.lacks, Receipts: s.deliver(s.At, 0)}
 	case Confirm:
 		if len(e.Vgroups) > 0 {
 			s.say("confirm %d to %v", s.At.Index, e.Vgroups)
 		}
 		return Confirmed{s.deliver(s.At, e.Vgroups...)}
-	case Note:
+	case SaveProgress:
 		s.say("hold the log after %d", s.At.Index)
 		s.ends.Hold.At, s.ends.Noted = s.At, s.Progress
-		return Noted{}
+		return ProgressSaved{}
 	}
 	return nil
 }
 
-func (s *story) deliver(upto vnode.Position, vgroups ...int) []vnode.Receipt {
+func (s *story) deliver(upto vnode.Position, vgroups ...int) []vnode.StreamCheckpoint {
 	for _, i := range vgroups {
 		r := &s.ends.Receipts[i]
 		if r.Count, r.Omitted = r.Count+1, s.Omitted; upto.Index > r.Index {
@@ -141,25 +141,25 @@ func (s *story) deliver(upto vnode.Position, vgroups ...int) []vnode.Receipt {
 }
 
 func TestTimeUnderWayCountsAsLingering(t *testing.T) {
-	s := &story{ends: Greeted{Sink: "b", Receipts: make([]vnode.Receipt, 2)}}
+	s := &story{ends: Greeted{Sink: "b", Receipts: make([]vnode.StreamCheckpoint, 2)}}
 	s.run(time.Second)
 	s.latest++
 	shipped := s.do(s.Step(s.now, s.latest, nil))
-	if e := s.Step(s.now+linger/2, s.latest+1, shipped); e.Act != Wait || e.Until != s.now+linger {
+	if e := s.Step(s.now+linger/2, s.latest+1, shipped); e.Action != Wait || e.Until != s.now+linger {
 		t.Errorf("got %+v, want to wait until %s", e, s.now+linger)
 	}
 }
 
 // Only a comparison may carry the news that ends what makes each batch fail.
 func TestRepairGoesOnThoughEachBatchMeetsAGap(t *testing.T) {
-	s := &story{ends: Greeted{Sink: "b", Receipts: make([]vnode.Receipt, 2)}}
+	s := &story{ends: Greeted{Sink: "b", Receipts: make([]vnode.StreamCheckpoint, 2)}}
 	for range 50 {
 		s.latest++
 		e := s.Step(s.now, s.latest, s.event)
-		if e.Act == Compare {
+		if e.Action == Compare {
 			return
 		}
-		if s.event, s.now = s.do(e), s.now+time.Second; e.Act == Ship {
+		if s.event, s.now = s.do(e), s.now+time.Second; e.Action == Ship {
 			s.event = FailureOf(vnode.ErrGap)
 		}
 	}

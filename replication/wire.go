@@ -43,14 +43,14 @@ type Hello struct {
 type Welcome struct {
 	Cluster  id.Cluster
 	Origin   id.Cluster
-	Groups   []id.Group      // vgroups of the database, in shard order
-	Receipts []vnode.Receipt // stream checkpoint of each vgroup
-	Direct   []id.Cluster    `json:",omitempty"` // origins that recently delivered to every vgroup
-	Oldest   int64           // oldest timestamp that every vgroup retains
-	Lost     []hlc.Stamp     `json:",omitempty"` // see vnode.Sink
-	Newest   id.Group        `json:",omitzero"`  // highest source vgroup that has a checkpoint
-	OneWay   bool            `json:",omitzero"`  // the sink has no outgoing pipe for the database
-	Empty    bool            `json:"-"`          // the database has no tables or super tables; used only at the sink
+	Groups   []id.Group               // vgroups of the database, in shard order
+	Receipts []vnode.StreamCheckpoint // stream checkpoint of each vgroup
+	Direct   []id.Cluster             `json:",omitempty"` // origins that recently delivered to every vgroup
+	Oldest   int64                    // oldest timestamp that every vgroup retains
+	Lost     []hlc.Timestamp          `json:",omitempty"` // see vnode.Sink
+	Newest   id.Group                 `json:",omitzero"`  // highest source vgroup that has a checkpoint
+	OneWay   bool                     `json:",omitzero"`  // the sink has no outgoing pipe for the database
+	Empty    bool                     `json:"-"`          // the database has no tables or super tables; used only at the sink
 	Clock    time.Time
 	// Hosts holds the URL of each dnode of the sink. An empty URL is currently unknown.
 	Hosts map[id.Host]string `json:",omitempty"`
@@ -147,7 +147,7 @@ func DecodeAnswer[T any](b []byte) (result T, _ error) {
 	case err == nil && a.Failure != nil:
 		return result, a.Failure
 	case err != nil || a.Result == nil:
-		return result, &Failure{Cause: Silent, Text: fmt.Sprintf("not a valid tnode response: %.100q", b)}
+		return result, &Failure{Cause: Unavailable, Text: fmt.Sprintf("not a valid tnode response: %.100q", b)}
 	}
 	return *a.Result, nil
 }

@@ -18,8 +18,8 @@ import (
 
 var (
 	someStream  = vnode.StreamID{Source: 11, Sink: 12, Group: 2, Pipe: 13}
-	someReceipt = vnode.Receipt{Count: 5, Position: vnode.Position{Index: 6, Stamp: 7}, Omitted: []id.Cluster{14}, Heard: 8}
-	someRequest = Request{Database: "d", Group: 3, Delivery: vnode.Delivery{Stream: someStream, Receipt: someReceipt, Cut: 9, Parcel: []byte("a\nparcel")}}
+	someReceipt = vnode.StreamCheckpoint{Count: 5, Position: vnode.Position{Index: 6, Stamp: 7}, Omitted: []id.Cluster{14}, Heard: 8}
+	someRequest = Request{Database: "d", Group: 3, Delivery: vnode.Delivery{Stream: someStream, StreamCheckpoint: someReceipt, Cut: 9, Parcel: []byte("a\nparcel")}}
 )
 
 // bodies is one of each thing that another version has to read.
@@ -30,11 +30,11 @@ func bodies(t testing.TB) (list [][]byte) {
 		}
 	}
 	add(json.Marshal(Hello{Pipe: "p", Cluster: 10, From: "a:6030", Stream: someStream, Database: "d", Options: mnode.DefaultOptions()}))
-	add(EncodeAnswer(Welcome{Cluster: 12, Origin: 12, Groups: []id.Group{3}, Receipts: []vnode.Receipt{someReceipt}, Direct: []id.Cluster{14}, Oldest: -1, Clock: time.Unix(1, 0).UTC()}, nil))
+	add(EncodeAnswer(Welcome{Cluster: 12, Origin: 12, Groups: []id.Group{3}, Receipts: []vnode.StreamCheckpoint{someReceipt}, Direct: []id.Cluster{14}, Oldest: -1, Clock: time.Unix(1, 0).UTC()}, nil))
 	add(someRequest.Encode())
-	add(EncodeAnswer(vnode.Delivered{Receipt: someReceipt, Tally: vnode.Tally{Stored: 1, TooOld: 2, Dropped: 3}, Differ: []int{4}}, nil))
+	add(EncodeAnswer(vnode.Delivered{Receipt: someReceipt, RowCounts: vnode.RowCounts{Stored: 1, TooOld: 2, Dropped: 3}, Differ: []int{4}}, nil))
 	add(EncodeAnswer(0, &Failure{Cause: Refused, Text: "no", Table: "t"}))
-	add(json.Marshal(Progress{"11 12 [3]", 1, []uint64{5}, Repair{2, "first copy", vnode.Cursor{Table: 1, Begun: true, Time: 2, Tables: 3}, true, 4}}))
+	add(json.Marshal(Progress{"11 12 [3]", 1, []uint64{5}, Resync{2, "first copy", vnode.Cursor{Table: 1, Begun: true, Time: 2, Tables: 3}, true, 4}}))
 	return list
 }
 
@@ -44,10 +44,10 @@ func TestWireGolden(t *testing.T) {
 
 func TestCauses(t *testing.T) {
 	for err, want := range map[error]Cause{
-		&vnode.ConflictError{}: Refused, vnode.ErrNoRoom: Refused, consensus.ErrDiskFull: Refused, vnode.ErrCorrupt: Refused,
-		vnode.ErrGap: Gap, vnode.ErrAhead: Ahead, vnode.ErrUndescribed: Undescribed,
+		&vnode.ConflictError{}: Refused, vnode.ErrDiskSpace: Refused, consensus.ErrDiskFull: Refused, vnode.ErrCorrupt: Refused,
+		vnode.ErrGap: Gap, vnode.ErrAhead: Ahead, vnode.ErrUndescribed: UnknownTable,
 		vnode.ErrStaleDelivery: Stale, vnode.ErrSuperseded: Stale, outcome.ErrDropped: Stale,
-		consensus.ErrUnknownOutcome: Silent, consensus.ErrBusy: Silent, &outcome.NoMasterError{}: Silent, context.Canceled: Silent,
+		consensus.ErrUnknownOutcome: Unavailable, consensus.ErrBusy: Unavailable, &outcome.NoMasterError{}: Unavailable, context.Canceled: Unavailable,
 	} {
 		body, _ := EncodeAnswer(0, fmt.Errorf("wrapped: %w", err))
 		if _, got := DecodeAnswer[int](body); FailureOf(got).Cause != want {
@@ -73,7 +73,7 @@ func FuzzWire(f *testing.F) {
 		f.Add(b)
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		progressOf(vnode.Hold{Note: b})
+		progressOf(vnode.RetentionPin{Note: b})
 		_, _ = Decompress(b)
 		_, _ = DecodeAnswer[Welcome](b)
 		if r, err := DecodeRequest(b); err == nil {

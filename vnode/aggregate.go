@@ -25,8 +25,8 @@ const (
 	aggregateBytes = 250 // for each column
 )
 
-// tablesAtOnce is the number of tables in one unit of work for an Aggregate goroutine.
-const tablesAtOnce = 16
+// tablesPerTask is the number of tables in one unit of work for an Aggregate goroutine.
+const tablesPerTask = 16
 
 // Aggregate computes the aggregates of a request and returns the groups, sorted by key. If a
 // block lies within one window and overlaps no other block, Aggregate uses the precomputed
@@ -53,8 +53,8 @@ func (s *state) aggregate(ctx context.Context, req AggregateRequest) ([]Group, e
 	if req.ignoreGaps {
 		in.view.IgnoreGaps()
 	}
-	work := make(chan []*Table, len(in.tables)/tablesAtOnce+1)
-	for tables := range slices.Chunk(in.tables, tablesAtOnce) {
+	work := make(chan []*Table, len(in.tables)/tablesPerTask+1)
+	for tables := range slices.Chunk(in.tables, tablesPerTask) {
 		work <- tables
 	}
 	close(work)
@@ -83,7 +83,7 @@ type aggregation struct {
 	textBytes int
 
 	windows map[int64]*Window // of the current group
-	now     *Window           // the last window used, or nil
+	current *Window           // the last window used, or nil
 	rows    *sql.Rows         // scratch copy of the rows, for filtering
 	filter  rowFilter
 	keys    []string // the group key of each row in rows
@@ -119,7 +119,7 @@ func (a *aggregation) everyRow() bool { return a.req.Filter != nil || a.req.Grou
 
 // group selects the current group, and creates it if necessary.
 func (a *aggregation) group(key string) {
-	a.now = nil
+	a.current = nil
 	if a.windows = a.groups[key]; a.windows == nil {
 		a.windows = make(map[int64]*Window)
 		a.groups[key] = a.windows
@@ -169,7 +169,7 @@ func (a *aggregation) addGroups(t *Table) error {
 
 // window sets a.now to the window that contains ts, and creates it if necessary.
 func (a *aggregation) window(ts int64) error {
-	if a.now != nil && ts >= a.now.Start && ts < a.now.End {
+	if a.current != nil && ts >= a.current.Start && ts < a.current.End {
 		return nil
 	}
 	start, end := a.span.From, a.span.To
@@ -179,7 +179,7 @@ func (a *aggregation) window(ts int64) error {
 			return fmt.Errorf("%w: timestamp %d is outside its window %d to %d", ErrBadStatement, ts, start, end)
 		}
 	}
-	if a.now = a.windows[start]; a.now != nil {
+	if a.current = a.windows[start]; a.current != nil {
 		return nil
 	}
 	if a.total++; a.total > maxWindows {
@@ -190,11 +190,11 @@ func (a *aggregation) window(ts int64) error {
 			return err
 		}
 	}
-	a.now = &Window{Start: start, End: end, Columns: make([]Aggregate, len(a.r.wanted))}
+	a.current = &Window{Start: start, End: end, Columns: make([]Aggregate, len(a.r.wanted))}
 	for i, c := range a.r.wanted {
-		a.now.Columns[i].Type = c.Type
+		a.current.Columns[i].Type = c.Type
 	}
-	a.windows[start] = a.now
+	a.windows[start] = a.current
 	return nil
 }
 
@@ -210,11 +210,11 @@ func (a *aggregation) reserveWindow() error {
 // head adds a whole block using only its header and directory. If they are not sufficient, it
 // returns false and the caller must decode the block.
 func (a *aggregation) head(c *cursor) (done bool, err error) {
-	if err := a.window(c.First); err != nil || c.Last >= a.now.End {
+	if err := a.window(c.First); err != nil || c.Last >= a.current.End {
 		return false, err
 	}
 	if len(a.r.wanted) == 0 {
-		a.now.add(int64(c.Rows), c.First, c.Last)
+		a.current.add(int64(c.Rows), c.First, c.Last)
 		return true, nil
 	}
 	if err := a.r.load(c); err != nil || c.head.oneRow {
@@ -230,14 +230,14 @@ func (a *aggregation) head(c *cursor) (done bool, err error) {
 		}
 		h := &dir.columns[place]
 		// If the column has NULLs, the timestamps of its first and last values are unknown.
-		if !h.exact || h.nulls > 0 {
+		if !h.hasAggregates || h.nulls > 0 {
 			return false, nil
 		}
 		if _, ok := sumWithin(a.r.wanted[j].Type, int64(c.Rows), h.min.int, h.max.int, h.sum.int); !ok {
 			return false, nil
 		}
 	}
-	a.now.add(int64(c.Rows), c.First, c.Last)
+	a.current.add(int64(c.Rows), c.First, c.Last)
 	for j, place := range c.from.want.from {
 		if place < 0 || dir.columns[place].nulls == c.Rows {
 			continue
@@ -250,7 +250,7 @@ func (a *aggregation) head(c *cursor) (done bool, err error) {
 			min: h.min, max: h.max, first: h.first, last: h.lastValue,
 			FirstTime: c.First, LastTime: c.Last,
 		}
-		a.now.Columns[j].Merge(&more)
+		a.current.Columns[j].Merge(&more)
 	}
 	return true, nil
 }
@@ -263,14 +263,14 @@ func (a *aggregation) add(rows *sql.Rows, lo, hi int) error {
 			return err
 		}
 		end := hi
-		if times[hi-1] >= a.now.End {
-			end = lo + sort.Search(hi-lo, func(i int) bool { return times[lo+i] >= a.now.End })
+		if times[hi-1] >= a.current.End {
+			end = lo + sort.Search(hi-lo, func(i int) bool { return times[lo+i] >= a.current.End })
 		}
-		a.now.add(int64(end-lo), times[lo], times[end-1])
+		a.current.add(int64(end-lo), times[lo], times[end-1])
 		for j := range rows.Columns {
 			more := Aggregate{Type: rows.Columns[j].Type}
 			more.addValues(times, &rows.Columns[j], lo, end)
-			into := &a.now.Columns[j]
+			into := &a.current.Columns[j]
 			a.textBytes -= into.textBytes()
 			into.Merge(&more)
 			a.textBytes += into.textBytes()
@@ -303,7 +303,7 @@ func (a *aggregation) reserveTexts() error {
 // addValues adds values [lo, hi) of a column to an empty aggregate.
 func (a *Aggregate) addValues(times []int64, c *sql.Values, lo, hi int) {
 	if len(c.Nulls) > 0 || c.Type.Storage() == sql.StoreBytes || c.Type == sql.TypeUBigInt {
-		a.addSlowly(times, c, lo, hi)
+		a.addEach(times, c, lo, hi)
 		return
 	}
 	a.Count = int64(hi - lo)
@@ -329,16 +329,16 @@ func (a *Aggregate) addValues(times []int64, c *sql.Values, lo, hi int) {
 	low, high, sum := floatStats(values)
 	if math.IsNaN(sum) { // a NaN or opposite infinities: min and max may be wrong
 		a.Count = 0
-		a.addSlowly(times, c, lo, hi)
+		a.addEach(times, c, lo, hi)
 		return
 	}
 	a.min.float, a.max.float, a.SumFloat = low, high, sum
 	a.first.float, a.last.float = values[0], values[len(values)-1]
 }
 
-// addSlowly is the slow path of addValues. It adds one value at a time, and handles NULLs, texts,
+// addEach is the slow path of addValues. It adds one value at a time, and handles NULLs, texts,
 // BIGINT UNSIGNED and NaN.
-func (a *Aggregate) addSlowly(times []int64, c *sql.Values, lo, hi int) {
+func (a *Aggregate) addEach(times []int64, c *sql.Values, lo, hi int) {
 	for i := lo; i < hi; i++ {
 		if c.Nulls.Get(i) {
 			continue

@@ -26,7 +26,7 @@ func (v *Vnode) StableStates() (states [][]byte) {
 
 // parseStableState decodes one of StableStates. It returns a drop record or a super table; the other result is zero.
 func parseStableState(src []byte) (r dropRecord, o object, err error) {
-	if d := newDecoder(src); len(src) > 0 && src[0] == keyLastDrop {
+	if d := newDecoder(src); len(src) > 0 && src[0] == keyTableTombstone {
 		r = d.dropRecord()
 		return r, o, d.end()
 	}
@@ -44,7 +44,7 @@ func PlanAlignment(groups [][][]byte, grace Grace) (plan [][]byte, err error) {
 	var (
 		newest    = map[uint64]*object{} // by serial
 		revisions = map[string]uint64{}  // the largest revision of each name
-		drops     = map[string]lastDrop{}
+		drops     = map[string]tableTombstone{}
 		holders   = map[any]int{} // how many vgroups have a drop record, or a serial and revision
 	)
 	for _, state := range slices.Concat(groups...) {
@@ -54,7 +54,7 @@ func PlanAlignment(groups [][][]byte, grace Grace) (plan [][]byte, err error) {
 		}
 		if o.name == "" {
 			r.index = 0 // the index differs among vgroups
-			drops[r.name] = drops[r.name].merge(r.lastDrop)
+			drops[r.name] = drops[r.name].merge(r.tableTombstone)
 			holders[r]++
 			continue
 		}
@@ -65,7 +65,7 @@ func PlanAlignment(groups [][][]byte, grace Grace) (plan [][]byte, err error) {
 		holders[[2]uint64{o.serial, o.schema.revision}]++
 	}
 	for _, name := range slices.Sorted(maps.Keys(drops)) {
-		if r := (dropRecord{identity: identity{name: name, stable: true}, lastDrop: drops[name]}); holders[r] < len(groups) {
+		if r := (dropRecord{identity: identity{name: name, stable: true}, tableTombstone: drops[name]}); holders[r] < len(groups) {
 			plan = append(plan, append(r.key(), r.value()...))
 		}
 	}
@@ -115,9 +115,9 @@ func (a *applier) alignStable(op AlignStable) outcome {
 	if err != nil {
 		return outcome{fault: faultBadStatement}
 	}
-	a.doubt()
+	a.forceResync()
 	if o.name == "" {
-		a.mergeDrop(r.identity, r.lastDrop)
+		a.mergeDrop(r.identity, r.tableTombstone)
 		return outcome{}
 	}
 	var own *Stable

@@ -83,7 +83,7 @@ func TestChangesGolden(t *testing.T) {
 		appendStable(nil, v.Stable("st")), appendTable(nil, v.Table("p")), someErasures.append(nil)))
 }
 
-var someErasures = erasuresShipment{ticket{1, 2, 3}, []shippedErasure{{6, Range{-7, 8}, version{9, 10}, true}}}
+var someErasures = tombstoneBatch{fencingToken{1, 2, 3}, []shippedErasure{{6, Range{-7, 8}, version{9, 10}, true}}}
 
 func addColumn(table string, stable bool, c sql.Column) Alter {
 	return Alter{Name: table, Stable: stable, Alteration: sql.Alteration{Action: sql.AlterAdd, Column: c}}

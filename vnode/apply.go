@@ -28,7 +28,7 @@ type applier struct {
 	at        position
 	head      entryHead
 	pos       objectID // log position of the current statement
-	me        version  // version of the current statement
+	version   version  // version of the current statement
 	date      Date     // set if the current statement is Dated
 	number    uint64   // set if the current statement is Numbered
 	ids       []byte   // dedup record of the current entry
@@ -82,7 +82,7 @@ func (v *Vnode) applySome(s *state, entries []consensus.Entry, results []any) (n
 }
 
 // index returns the index of the current entry.
-func (a *applier) index() id.Index { return dedup.Place(a.pos).Index() }
+func (a *applier) index() id.Index { return dedup.Position(a.pos).Index() }
 
 // entryWeight is the fixed cost of replaying an entry, expressed in bytes of entry data.
 const entryWeight = 256
@@ -99,7 +99,7 @@ func (a *applier) commit(weight int) {
 		s.store.Set([]byte{keyPiping}, s.piping.append(nil))
 		s.publishPiping()
 	}
-	for _, index := range s.dedup.Forget(a.at.dedupFrom, forgetAtOnce+weight/entryWeight) {
+	for _, index := range s.dedup.Evict(a.at.dedupFrom, maxDedupDeletes+weight/entryWeight) {
 		s.store.Delete(objectKey(keyDedup, objectID(index)))
 	}
 	s.store.Commit(a.at.index, int64(weight), a.at.retained().From)
@@ -129,12 +129,12 @@ func (a *applier) entry(e consensus.Entry) ([]outcome, error) {
 		place := next
 		next += places(kind, body)
 		a.pos, a.date, a.number = place, Date{}, 0
-		concerned = concerned || a.state.piping.on && concernsPipes(kind, body)
-		a.me = version{stamp: a.head.first + hlc.Stamp(i), origin: a.head.origin}
+		concerned = concerned || a.state.piping.on && hasPipeData(kind, body)
+		a.version = version{stamp: a.head.first + hlc.Timestamp(i), origin: a.head.origin}
 		if !who.IsZero() {
-			if r, ok := a.state.dedup.Seen(who, dedup.Place(a.pos), a.head.dedupFrom); ok {
+			if r, ok := a.state.dedup.Seen(who, dedup.Position(a.pos), a.head.dedupFrom); ok {
 				outcomes[i] = outcome{result: r.result(), fault: r.fault}
-				a.void(kind, i)
+				a.markUnstored(kind, i)
 				continue
 			}
 		}
@@ -143,7 +143,7 @@ func (a *applier) entry(e consensus.Entry) ([]outcome, error) {
 			return nil, fmt.Errorf("statement %d: %w", i, err)
 		}
 		if outcomes[i] = out; out.fault != faultNone {
-			a.void(kind, i)
+			a.markUnstored(kind, i)
 		}
 		if !who.IsZero() && out.fault != faultSealed { // a statement refused by a seal is retried
 			a.record(place, who, out)
@@ -154,9 +154,9 @@ func (a *applier) entry(e consensus.Entry) ([]outcome, error) {
 	}
 	a.deleteOrphans()
 	a.at.index = max(a.at.index, e.Index)
-	a.at.stamp = max(a.at.stamp, a.head.first+hlc.Stamp(a.head.count-1))
+	a.at.stamp = max(a.at.stamp, a.head.first+hlc.Timestamp(a.head.count-1))
 	a.at.age(before)
-	a.state.piping.passed(e.Index, concerned)
+	a.state.piping.advancePins(e.Index, concerned)
 	a.at.dedupFrom = max(a.at.dedupFrom, a.head.dedupFrom)
 	if len(a.ids) > 0 {
 		a.state.store.Set(objectKey(keyDedup, objectID(e.Index)), a.ids)
@@ -187,8 +187,8 @@ func (a *applier) record(place objectID, who StatementID, out outcome) {
 	a.state.dedup.Add(a.head.first, who, r)
 }
 
-// forgetAtOnce bounds how many more dedup records one commit deletes than it may have added.
-const forgetAtOnce = 256
+// maxDedupDeletes bounds how many more dedup records one commit deletes than it may have added.
+const maxDedupDeletes = 256
 
 // statement applies one statement. If the statement is refused, the outcome has a fault. An
 // error is a failure of Apply itself, such as an entry that this version cannot decode.
@@ -218,7 +218,7 @@ func (a *applier) statement(kind opKind, body []byte) (outcome, error) {
 	case kind == opHold:
 		return a.hold(&d)
 	case kind == opUniteTables:
-		return a.uniteTables(&d)
+		return a.mergeTables(&d)
 	case kind == opNewSeries:
 		return a.newSeries(&d)
 	case kind == opDeliver:
@@ -237,7 +237,7 @@ func (a *applier) op(op Op) outcome {
 	case CreateStable:
 		return a.once(op.Numbered, func() outcome { return a.createStable(op) })
 	case CreateTable:
-		o := object{kind: objectPlain, name: op.Name, schema: newSchema(op.Columns, nil, a.pos, a.me.stamp)}
+		o := object{kind: objectPlain, name: op.Name, schema: newSchema(op.Columns, nil, a.pos, a.version.stamp)}
 		return a.createTable(&o, nil, op.IfNotExists)
 	case CreateChild:
 		stable := a.stable(op.Using.Stable)
@@ -262,7 +262,7 @@ func (a *applier) op(op Op) outcome {
 	case Dated:
 		a.date = op.Date
 		return a.op(op.Op)
-	case UniteStable:
+	case MergeStable:
 		return a.once(op.Numbered, func() outcome { return a.uniteStable(op) })
 	case AlignStable:
 		return a.alignStable(op)
@@ -277,24 +277,24 @@ func (a *applier) op(op Op) outcome {
 // position describes how far the log has been applied.
 type position struct {
 	index     id.Index
-	stamp     hlc.Stamp // the largest HLC timestamp applied so far
-	dedupFrom id.Index  // statement ids in older entries have expired (R46)
-	aged      hlc.Stamp // the reference time for KEEP; see age
+	stamp     hlc.Timestamp // the largest HLC timestamp applied so far
+	dedupFrom id.Index      // statement ids in older entries have expired (R46)
+	aged      hlc.Timestamp // the reference time for KEEP; see age
 	horizon   horizon
 	skips     uint64 // checksum of the skipped entries; stored in a separate record
 }
 
-// longestPause caps the time between two consecutive entries that counts towards retention.
-const longestPause = 6 * time.Hour
+// maxRetentionStep caps the time between two consecutive entries that counts towards retention.
+const maxRetentionStep = 6 * time.Hour
 
 // age advances p.aged towards p.stamp. before is the value of p.stamp before the current entry.
 // This drives retention until the log has a horizon, which then supplies the time (keep.go).
 //
 // HLC timestamps jump if the leader's clock is wrong, for example if it starts years ahead and is
 // corrected a second later. If retention followed the jump, it would delete all rows. One entry
-// therefore advances p.aged by at most twice longestPause. A log that was idle for longer catches
+// therefore advances p.aged by at most twice maxRetentionStep. A log that was idle for longer catches
 // up at twice the speed of the clock.
-func (p *position) age(before hlc.Stamp) {
+func (p *position) age(before hlc.Timestamp) {
 	if p.horizon.keep != 0 {
 		return
 	}
@@ -302,7 +302,7 @@ func (p *position) age(before hlc.Stamp) {
 		p.aged = p.stamp
 		return
 	}
-	p.aged = min(p.stamp, p.aged+2*min(p.stamp-before, hlc.Stamp(longestPause)))
+	p.aged = min(p.stamp, p.aged+2*min(p.stamp-before, hlc.Timestamp(maxRetentionStep)))
 }
 
 func (p position) append(dst []byte) []byte {
@@ -314,8 +314,8 @@ func (p position) append(dst []byte) []byte {
 
 func parsePosition(src []byte) (position, error) {
 	d := newDecoder(src)
-	p := position{index: id.Index(d.uint64()), stamp: hlc.Stamp(d.uint64()), dedupFrom: id.Index(d.uint64())}
-	p.aged = hlc.Stamp(d.uint64())
+	p := position{index: id.Index(d.uint64()), stamp: hlc.Timestamp(d.uint64()), dedupFrom: id.Index(d.uint64())}
+	p.aged = hlc.Timestamp(d.uint64())
 	p.horizon = d.horizon()
 	return p, d.end()
 }

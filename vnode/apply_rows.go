@@ -48,15 +48,15 @@ func (a *applier) checkInsert(d decoder, n int) (fault, error) {
 		if d.err() != nil {
 			break
 		}
-		if fault := a.refusal(&in); fault != faultNone {
+		if fault := a.checkTarget(&in); fault != faultNone {
 			return fault, nil
 		}
 	}
 	return faultNone, d.end()
 }
 
-// refusal reports why a table cannot take the rows of an insert.
-func (a *applier) refusal(in *insertTable) fault {
+// checkTarget reports why a table cannot take the rows of an insert.
+func (a *applier) checkTarget(in *insertTable) fault {
 	if in.id != 0 {
 		if a.state.catalog.tableOf(in.id) == nil {
 			return faultNoTable
@@ -98,7 +98,7 @@ func (a *applier) block(t *Table, in *insertTable, block []byte) (rows int, err 
 	if h.schema > t.Schema().Version {
 		return 0, corruptf("block has schema version %d, but table %d is at version %d", h.schema, t.id, t.Schema().Version)
 	}
-	v := a.me
+	v := a.version
 	if in.foreign {
 		// Later local writes must win over these rows.
 		v = in.own
@@ -110,13 +110,13 @@ func (a *applier) block(t *Table, in *insertTable, block []byte) (rows int, err 
 
 // putRows stores a block. v is an upper bound on the versions of its values, and oldest is a
 // lower bound on their HLC timestamps.
-func (a *applier) putRows(t *Table, v version, oldest hlc.Stamp, block []byte, h *blockHead) error {
+func (a *applier) putRows(t *Table, v version, oldest hlc.Timestamp, block []byte, h *blockHeader) error {
 	b := store.Block{
 		Series: t.series, First: h.first, Last: h.last, Rows: h.rows,
 		Stamp: v.stamp, Origin: v.origin, Oldest: oldest, Size: len(block), Data: block,
 		Decoded: a.state.tails.b.dec.sizeOf(block, t.Schema()),
 	}
-	a.raise(t, v)
+	a.noteWrite(t, v)
 	a.noteRow(h.first)
 	return a.state.store.Add(&b, a.packTail)
 }
@@ -193,10 +193,10 @@ func cutBlock(src []byte) (block, rest []byte) {
 }
 
 // parse is like parseHead, but fills h in place and has a fast path for a plainRow block.
-func (h *blockHead) parse(block []byte) (err error) {
+func (h *blockHeader) parse(block []byte) (err error) {
 	if len(block) > 2 && block[0] == plainRow && block[1] > 0 && block[1] < 0x80 {
 		if time, n := binary.Varint(block[2:]); n > 0 {
-			*h = blockHead{}
+			*h = blockHeader{}
 			h.schema, h.rows, h.oneRow, h.first, h.last, h.size, h.body = uint32(block[1]), 1, true, time, time, len(block), block[2+n:]
 			return nil
 		}
@@ -231,7 +231,7 @@ func fits(body []byte, columns []sql.Column) bool {
 // receives one plainRow block of its current schema version.
 func (a *applier) singleRows(d decoder, n int) (rows []singleRow) {
 	rows = a.state.single[:0]
-	var head blockHead
+	var head blockHeader
 	for range n {
 		table, block, rest := cutSingle(d.rest())
 		t := visible(a.state.catalog.byID[table]) // no lock: only Apply writes byID
@@ -249,13 +249,13 @@ func (a *applier) singleRows(d decoder, n int) (rows []singleRow) {
 
 // insertSingle stores the rows that singleRows returned.
 func (a *applier) insertSingle(rows []singleRow) (outcome, error) {
-	b := store.Block{Rows: 1, Stamp: a.me.stamp, Origin: a.me.origin, Oldest: a.me.stamp}
+	b := store.Block{Rows: 1, Stamp: a.version.stamp, Origin: a.version.origin, Oldest: a.version.stamp}
 	for i := range rows {
 		r := &rows[i]
 		b.Series, b.First, b.Last, b.Size, b.Data = r.table.series, r.time, r.time, len(r.block), r.block
-		a.raise(r.table, a.me)
+		a.noteWrite(r.table, a.version)
 		a.noteRow(r.time)
-		a.state.changes.note(r.table.id, Range{From: r.time, To: r.time + 1}, a.me.stamp)
+		a.state.changes.note(r.table.id, Range{From: r.time, To: r.time + 1}, a.version.stamp)
 		if err := a.state.store.Add(&b, a.packTail); err != nil {
 			return outcome{}, err
 		}
@@ -269,7 +269,7 @@ func (b *builder) addSingle(rows []store.Row, origin id.Cluster) (ok bool) {
 	for i := range rows {
 		d := newDecoder(rows[i].Data)
 		if d.byte() != plainRow || d.uvarint() != uint64(b.schema.Version) {
-			d.stop(errEnough)
+			d.stop(errStop)
 		}
 		for d.byte() >= 0x80 { //nolint:revive // skip the timestamp; rows[i].Time has it
 		}

@@ -64,7 +64,7 @@ func (a *applier) createStable(op CreateStable) outcome {
 
 // newStable creates a super table. The caller has checked that the name is free.
 func (a *applier) newStable(name string, schema *Schema) {
-	s := newStable(a.pos, &object{created: a.me.stamp, name: name, serial: a.number})
+	s := newStable(a.pos, &object{created: a.version.stamp, name: name, serial: a.number})
 	a.putStable(s, schema)
 	a.state.catalog.addStable(s)
 }
@@ -96,8 +96,8 @@ func (a *applier) createTable(o *object, stable *Stable, ifNotExists bool) outco
 
 // newTable creates a table. The caller has checked that the name is free.
 func (a *applier) newTable(o *object, stable *Stable) *Table {
-	if o.created = a.me.stamp; a.me.origin != a.state.cfg.Cluster {
-		o.history.origin = a.me.origin
+	if o.created = a.version.stamp; a.version.origin != a.state.cfg.Cluster {
+		o.history.origin = a.version.origin
 	}
 	t := newTable(a.pos, o, stable)
 	t.incarnation = a.newIncarnation(t.identity(), stable)

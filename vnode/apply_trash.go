@@ -24,7 +24,7 @@ func (a *applier) trash(op Trash) outcome {
 }
 
 // hideTable moves a table to the trash. sharedAt is the time of its drop, or zero if that is local.
-func (a *applier) hideTable(t *Table, grace Grace, sharedAt hlc.Stamp) {
+func (a *applier) hideTable(t *Table, grace Grace, sharedAt hlc.Timestamp) {
 	a.hide(&Trashed{Name: t.Name, Table: t, Grace: grace, shared: sharedAt})
 }
 
@@ -69,7 +69,7 @@ func (a *applier) purgeTrashed(t *Trashed) {
 	a.state.catalog.purge(t)
 	a.deleteRecords(t.id())
 	a.redefined = true
-	a.state.store.Litter()
+	a.state.store.MarkGarbage()
 }
 
 // orphansPerEntry bounds how many orphans one log entry deletes, about 0.3 ms of work.
@@ -89,9 +89,9 @@ func (a *applier) deleteRecords(object objectID) {
 	for _, series := range appendSeries(nil, s.Records(), object) {
 		delete(a.state.owners, series)
 		s.Delete(seriesKey(object, objectID(series)))
-		s.Delete(objectKey(keyErased, objectID(series)))
+		s.Delete(objectKey(keyRangeTombstones, objectID(series)))
 	}
-	s.Delete(objectKey(keySharedErased, object))
+	s.Delete(objectKey(keySharedRangeTombstones, object))
 	s.Delete(objectKey(keyObject, object))
 }
 
@@ -119,7 +119,7 @@ func (a *applier) undropStable(t *Trashed, as incarnation) {
 	// A child that got its name after this time is not one of the children in the trash.
 	hidden := max(a.state.lastDropLocked(s.identity()).withUndrop(s.Schema().incarnation).since, t.shared)
 	if as.undropped {
-		a.mergeDrop(s.identity(), lastDrop{undone: as})
+		a.mergeDrop(s.identity(), tableTombstone{undone: as})
 	}
 	for _, child := range a.showStable(s, as) {
 		a.hideTable(child, t.Grace, a.recordDrop(child.identity(), child.since))
@@ -139,14 +139,14 @@ func (a *applier) undropStable(t *Trashed, as incarnation) {
 // was in the trash.
 func (a *applier) showUndroppedChildren(drops []dropRecord) {
 	for _, r := range drops {
-		a.showUndroppedChild(r.identity, r.lastDrop)
+		a.showUndroppedChild(r.identity, r.tableTombstone)
 	}
 }
 
 // showUndroppedChild takes a child out of the trash if its drop record ends with an UNDROP and
 // its name is free. The cluster that undropped the child may never ship the table itself,
 // because the super table may be in the trash there by now.
-func (a *applier) showUndroppedChild(who identity, last lastDrop) {
+func (a *applier) showUndroppedChild(who identity, last tableTombstone) {
 	stable := a.stable(who.under)
 	if stable == nil || last.covers(last.undone) || a.taken(who.name) != faultNone {
 		return
@@ -164,7 +164,7 @@ func (a *applier) undropIncarnation(who identity, under *Stable, old incarnation
 	if shared {
 		next.generation, next.span, next.undropped = old.generation, old.span, true
 		if under != nil {
-			a.mergeDrop(who, lastDrop{undone: next})
+			a.mergeDrop(who, tableTombstone{undone: next})
 		}
 	}
 	return next
@@ -176,7 +176,7 @@ func (a *applier) showTable(t *Table, as incarnation) {
 	t = t.clone()
 	t.incarnation = t.incarnation.after(as)
 	a.putTable(t)
-	a.doubt()
+	a.forceResync()
 }
 
 // showStable is showTable for a super table in the trash. It returns the children whose
@@ -191,7 +191,7 @@ func (a *applier) setIncarnation(s *Stable, as incarnation) {
 	schema := *s.Schema()
 	schema.incarnation = schema.incarnation.after(as)
 	a.putStable(s, &schema)
-	a.doubt()
+	a.forceResync()
 }
 
 // coveredChildren returns the children of s that are covered by drops received while s was in

@@ -75,7 +75,7 @@ func TestWhenAHeadIsFlushed(t *testing.T) {
 			t.Error("a quiet replica holds the log of a busy host")
 		}
 		free.Store(0)
-		disk.SetTight(true)
+		disk.SetLowSpace(true)
 		if fill(t, quiet, 60); flushedAfter(t, quiet, time.Minute) { // Apply does not wait for room
 			t.Error("a flush has begun without room")
 		}
@@ -104,7 +104,7 @@ func TestGarbageGoesWithinSeconds(t *testing.T) {
 		want("with half of it erased", 10)
 		erase(11)
 		want("with little more", 10)
-		disk.SetTight(true)
+		disk.SetLowSpace(true)
 		want("on a tight disk", 9)
 		view := v.current.Load().view()
 		write(t, v, Trash{Name: "d"})

@@ -28,9 +28,9 @@ type batcher struct {
 		leader id.UUID // zero if unknown
 		queue  []*waiter
 		bytes  int
-		floor  hlc.Stamp // lower bound for new HLC timestamps; see lift
+		floor  hlc.Timestamp // lower bound for new HLC timestamps; see lift
 	}
-	some loop.Bell // signals that the queue may be non-empty
+	wake loop.Bell // signals that the queue may be non-empty
 
 	// Owned by run.
 	clock hlc.Clock
@@ -51,7 +51,7 @@ type answer struct {
 }
 
 func newBatcher(v *Vnode) *batcher {
-	return &batcher{v: v, some: loop.NewBell()}
+	return &batcher{v: v, wake: loop.NewBell()}
 }
 
 // notLeader returns a *consensus.NotLeaderError unless this host is the leader.
@@ -117,14 +117,14 @@ func (b *batcher) push(waiters ...*waiter) error {
 	}
 	b.mu.queue = append(b.mu.queue, waiters...)
 	b.mu.bytes += size
-	b.some.Ring()
+	b.wake.Ring()
 	return nil
 }
 
-// lift makes the HLC timestamps of all later entries larger than floor, which comes from another
+// raiseFloor makes the HLC timestamps of all later entries larger than floor, which comes from another
 // cluster. This includes statements that share an entry with the one that carries floor. It
 // returns the largest floor so far.
-func (b *batcher) lift(floor hlc.Stamp) hlc.Stamp {
+func (b *batcher) raiseFloor(floor hlc.Timestamp) hlc.Timestamp {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.mu.floor = max(b.mu.floor, floor)
@@ -146,7 +146,7 @@ func (b *batcher) run(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-b.some:
+		case <-b.wake:
 		}
 		for {
 			waiters := b.nextEntry()
@@ -198,14 +198,14 @@ func (b *batcher) propose(ctx context.Context, waiters []*waiter) {
 	// well in compacted blocks.
 	wall := b.v.trustedTime().UnixNano() &^ (1<<stampShift - 1)
 	head := entryHead{
-		first:     b.clock.Next(wall, b.lift(at.stamp)),
+		first:     b.clock.Next(wall, b.raiseFloor(at.stamp)),
 		origin:    b.v.cfg.Origin(),
 		count:     len(waiters),
 		dedupFrom: at.dedupFrom,
 		skips:     at.skips,
 	}
 	head.dedupFrom = max(head.dedupFrom, b.v.current.Load().dedup.From(head.first))
-	b.clock.Next(0, head.first+hlc.Stamp(len(waiters)-1))
+	b.clock.Next(0, head.first+hlc.Timestamp(len(waiters)-1))
 	size := entryHeadBytes
 	for _, w := range waiters {
 		size += len(w.statement)
@@ -223,7 +223,7 @@ func (b *batcher) propose(ctx context.Context, waiters []*waiter) {
 		err = fmt.Errorf("%w: entry with %d statements has an unexpected result of type %T", consensus.ErrUnknownOutcome, len(waiters), result)
 	}
 	if err != nil {
-		err = fmt.Errorf("propose to group %d: %w", b.v.cfg.Group, notCanceled(ctx, err))
+		err = fmt.Errorf("propose to group %d: %w", b.v.cfg.Group, unknownIfCanceled(ctx, err))
 	}
 	for i, w := range waiters {
 		if err != nil {
@@ -231,14 +231,14 @@ func (b *batcher) propose(ctx context.Context, waiters []*waiter) {
 			continue
 		}
 		out := outcomes[i]
-		out.version = version{head.first + hlc.Stamp(i), head.origin}
+		out.version = version{head.first + hlc.Timestamp(i), head.origin}
 		w.done <- answer{out: out}
 	}
 }
 
-// notCanceled wraps err in consensus.ErrUnknownOutcome if the proposal was canceled because this
+// unknownIfCanceled wraps err in consensus.ErrUnknownOutcome if the proposal was canceled because this
 // host is stopping. The entry may still commit.
-func notCanceled(ctx context.Context, err error) error {
+func unknownIfCanceled(ctx context.Context, err error) error {
 	if ctx.Err() != nil && errors.Is(err, context.Canceled) && !errors.Is(err, consensus.ErrUnknownOutcome) {
 		return fmt.Errorf("%w: %w", consensus.ErrUnknownOutcome, err)
 	}

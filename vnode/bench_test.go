@@ -19,7 +19,7 @@ func benchEntries(v *Vnode, from id.Index, at int64, entries, perEntry, tables, 
 	list := make([]consensus.Entry, entries)
 	e := new(encoder)
 	for i := range list {
-		h := entryHead{first: hlc.At(testNow) + hlc.Stamp(int(from)+i)<<stampShift, origin: testCluster, count: perEntry}
+		h := entryHead{first: hlc.At(testNow) + hlc.Timestamp(int(from)+i)<<stampShift, origin: testCluster, count: perEntry}
 		data := appendEntryHead(nil, h)
 		for j := range perEntry {
 			n := i*perEntry + j

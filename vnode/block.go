@@ -39,12 +39,12 @@ const (
 // The codecs of a column. The numbers are part of the format.
 const (
 	codecInts       = 1 // packed integers
-	codecSteps      = 2 // packed differences
+	codecDeltas     = 2 // packed differences
 	codecDecimals   = 3 // doubles as packed decimals
 	codecGorilla    = 4 // doubles as XORs
 	codecTexts      = 5 // packed lengths, bytes
 	codecDictionary = 6 // distinct texts, packed indexes
-	codecNothing    = 7 // all NULL
+	codecAllNull    = 7 // all NULL
 	codecAbsent     = 8 // all absent
 
 	codecMask      = 0x0f
@@ -53,8 +53,8 @@ const (
 	codecNulls     = 0x80
 )
 
-// blockHead is the decoded header of a block.
-type blockHead struct {
+// blockHeader is the decoded header of a block.
+type blockHeader struct {
 	schema      uint32
 	rows        int
 	first, last int64
@@ -70,15 +70,15 @@ type blockHead struct {
 }
 
 // parseHead decodes and validates the header of a block. It does not read the body.
-func parseHead(src []byte) (blockHead, error) {
+func parseHead(src []byte) (blockHeader, error) {
 	d := newDecoder(src)
 	flags := d.byte()
 	if d.err() == nil && flags&versionMask != blockVersion {
 		if err := checkVersion("block", flags&versionMask, partialVersion); err != nil {
-			return blockHead{}, err
+			return blockHeader{}, err
 		}
 	}
-	h := blockHead{
+	h := blockHeader{
 		rows:    1,
 		oneRow:  flags&flagOneRow != 0,
 		stamped: flags&flagStamps != 0,
@@ -86,7 +86,7 @@ func parseHead(src []byte) (blockHead, error) {
 		nulls:   flags&flagNulls != 0,
 	}
 	if h.oneRow && h.stamped { // never written: the format has no field for the version
-		return blockHead{}, corruptf("compacted block in the one-row format")
+		return blockHeader{}, corruptf("compacted block in the one-row format")
 	}
 	schema := d.uvarint()
 	h.schema = uint32(schema)
@@ -96,7 +96,7 @@ func parseHead(src []byte) (blockHead, error) {
 	} else {
 		rows := d.uvarint()
 		if rows == 0 || rows > maxBlockRows {
-			return blockHead{}, corruptf("invalid block row count %d", rows)
+			return blockHeader{}, corruptf("invalid block row count %d", rows)
 		}
 		h.rows = int(rows)
 		h.first = d.varint()
@@ -107,7 +107,7 @@ func parseHead(src []byte) (blockHead, error) {
 		}
 	}
 	if d.err() == nil && (h.last < h.first || schema == 0 || schema > 1<<31) {
-		return blockHead{}, corruptf("invalid block header: schema version %d, timestamps %d to %d", schema, h.first, h.last)
+		return blockHeader{}, corruptf("invalid block header: schema version %d, timestamps %d to %d", schema, h.first, h.last)
 	}
 	h.size, h.body = len(src), d.rest()
 	return h, d.err()
@@ -115,16 +115,16 @@ func parseHead(src []byte) (blockHead, error) {
 
 // columnHead is the entry of one column in a block's directory.
 type columnHead struct {
-	codec     uint8
-	nulls     int  // how many values are NULL
-	exact     bool // the aggregates below are set
-	cells     bool // values have their own versions
-	min, max  scalar
-	first     scalar
-	lastValue scalar
-	sum       scalar
-	size      int
-	body      []byte
+	codec         uint8
+	nulls         int  // how many values are NULL
+	hasAggregates bool // the aggregates below are set
+	cells         bool // values have their own versions
+	min, max      scalar
+	first         scalar
+	lastValue     scalar
+	sum           scalar
+	size          int
+	body          []byte
 }
 
 // directory describes the columns of a block that is not in the single-row form.
@@ -139,7 +139,7 @@ type directory struct {
 
 // parse decodes the directory that follows h. columns are the columns of the block's schema
 // version.
-func (dir *directory) parse(h *blockHead, columns []sql.Column) error {
+func (dir *directory) parse(h *blockHeader, columns []sql.Column) error {
 	d := newDecoder(h.body)
 	if n := d.uvarint(); n != uint64(len(columns)) {
 		return corruptf("block has %d columns, but its schema has %d", n, len(columns))
@@ -151,14 +151,14 @@ func (dir *directory) parse(h *blockHead, columns []sql.Column) error {
 	for i := range dir.columns {
 		c := &dir.columns[i]
 		flags := d.byte()
-		*c = columnHead{codec: flags & codecMask, exact: flags&codecAggregate != 0, cells: flags&codecCells != 0, size: d.size()}
+		*c = columnHead{codec: flags & codecMask, hasAggregates: flags&codecAggregate != 0, cells: flags&codecCells != 0, size: d.size()}
 		if flags&codecNulls != 0 {
 			c.nulls = int(min(d.uvarint(), maxBlockRows+1))
 			if c.nulls > h.rows {
 				d.fail("more NULLs than rows")
 			}
 		}
-		if c.exact {
+		if c.hasAggregates {
 			d.aggregate(c, columns[i].Type)
 		}
 	}
@@ -167,7 +167,7 @@ func (dir *directory) parse(h *blockHead, columns []sql.Column) error {
 }
 
 // find locates the timestamps, versions and column bodies of the block. Call parse first.
-func (dir *directory) find(h *blockHead) error {
+func (dir *directory) find(h *blockHeader) error {
 	d := newDecoder(dir.rest)
 	dir.times = d.take(h.timesBytes)
 	dir.stamps = d.take(h.stampsBytes)
@@ -262,7 +262,7 @@ func (s *Schema) columnsAt(version uint32) (columns []sql.Column, err error) {
 // measure returns the decoded size of an untrusted block. It returns ErrTooLarge for a block
 // that is more than twice as large as splits allows. A block of the one-row form has the size
 // zero: it does not repeat anything.
-func (b *blockDecoder) measure(h *blockHead, s *Schema) (size store.DecodedSize, err error) {
+func (b *blockDecoder) measure(h *blockHeader, s *Schema) (size store.DecodedSize, err error) {
 	if h.oneRow {
 		return size, nil
 	}
@@ -302,7 +302,7 @@ func (b *blockDecoder) measure(h *blockHead, s *Schema) (size store.DecodedSize,
 func leastRowBytes(columns int) int { return 8 + 2*columns }
 
 // plainSize returns the decoded size of a block without dictionaries and absent values.
-func plainSize(h *blockHead, columns int) int { return h.size + h.rows*(1+columns)*decodedValueBytes }
+func plainSize(h *blockHeader, columns int) int { return h.size + h.rows*(1+columns)*decodedValueBytes }
 
 // dictionaryBytes returns the total length of the texts of a dictionary column.
 func (b *blockDecoder) dictionaryBytes(c *columnHead, rows int) (total int, err error) {

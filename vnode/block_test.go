@@ -113,7 +113,7 @@ func randomValue(rng *rand.Rand, t sql.Type, style int) sql.Value {
 	return v
 }
 
-func encode(r *sql.Rows, stamps *rowStamps) []byte {
+func encode(r *sql.Rows, stamps *rowVersions) []byte {
 	return new(encoder).appendBlock(nil, r, 0, r.Len(), 3, stamps)
 }
 
@@ -137,12 +137,12 @@ func sameRows(got, want *sql.Rows) error {
 	return nil
 }
 
-func decodeAll(src []byte, columns []sql.Column) (*sql.Rows, *rowStamps, error) {
+func decodeAll(src []byte, columns []sql.Column) (*sql.Rows, *rowVersions, error) {
 	h, err := parseHead(src)
 	if err != nil {
 		return nil, nil, err
 	}
-	got, stamps := sql.NewRows(columns, 0), &rowStamps{}
+	got, stamps := sql.NewRows(columns, 0), &rowVersions{}
 	err = new(blockDecoder).decode(got, stamps, &h, columns, everything(len(columns)))
 	return got, stamps, err
 }
@@ -151,9 +151,9 @@ func TestBlockRoundTrip(t *testing.T) {
 	for _, seed := range sample.Of(t, 0, 400) {
 		rng := rand.New(rand.NewPCG(seed, 7))
 		want := randomRows(rng, 1+rng.IntN(1+1<<rng.IntN(12)))
-		var stamps *rowStamps
+		var stamps *rowVersions
 		if seed%3 == 0 {
-			stamps = &rowStamps{}
+			stamps = &rowVersions{}
 			for range want.Timestamps {
 				stamps.stamps = append(stamps.stamps, rng.Int64())
 				stamps.origins = append(stamps.origins, int64(rng.Uint64()))
@@ -190,7 +190,7 @@ func TestBlockAggregates(t *testing.T) {
 		sum, low, high = sum+v, min(low, v), max(high, v)
 	}
 	c := dir.columns[0]
-	if !c.exact || c.min.float != low || c.max.float != high || c.sum.float != sum ||
+	if !c.hasAggregates || c.min.float != low || c.max.float != high || c.sum.float != sum ||
 		c.first.float != rows.Columns[0].Floats[0] || c.lastValue.float != rows.Columns[0].Floats[999] {
 		t.Errorf("got %+v, want min %v max %v sum %v", c, low, high, sum)
 	}
@@ -298,7 +298,7 @@ func BenchmarkBlockDecode(b *testing.B) {
 			for b.Loop() {
 				h, err := parseHead(src)
 				if err == nil {
-					err = d.decode(dst, &rowStamps{}, &h, sensorColumns, want)
+					err = d.decode(dst, &rowVersions{}, &h, sensorColumns, want)
 				}
 				if err != nil {
 					b.Fatal(err)

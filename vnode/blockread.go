@@ -40,7 +40,7 @@ func project(from []int, n int) projection {
 // decode replaces the contents of dst with the rows of a block. dst must have the projected
 // columns, and columns must be those of the block's schema version. On entry, stamps holds the
 // version of the block. decode adds the versions of rows and values that have their own.
-func (b *blockDecoder) decode(dst *sql.Rows, stamps *rowStamps, h *blockHead, columns []sql.Column, want projection) error {
+func (b *blockDecoder) decode(dst *sql.Rows, stamps *rowVersions, h *blockHeader, columns []sql.Column, want projection) error {
 	dst.Reset()
 	stamps.reset()
 	if b.unpacked = 0; h.oneRow {
@@ -81,7 +81,7 @@ func (b *blockDecoder) decode(dst *sql.Rows, stamps *rowStamps, h *blockHead, co
 }
 
 // times fills dst with the timestamps of the block that was parsed last.
-func (b *blockDecoder) times(dst []int64, h *blockHead) error {
+func (b *blockDecoder) times(dst []int64, h *blockHeader) error {
 	d := newDecoder(b.dir.times)
 	d.steps(dst, h.first)
 	if len(dst) > 1 && dst[len(dst)-1] != h.last {
@@ -90,7 +90,7 @@ func (b *blockDecoder) times(dst []int64, h *blockHead) error {
 	return d.end()
 }
 
-func (b *blockDecoder) stamps(dst *rowStamps, rows int) error {
+func (b *blockDecoder) stamps(dst *rowVersions, rows int) error {
 	d := newDecoder(b.dir.stamps)
 	dst.stamps, dst.origins = resize(dst.stamps, rows), resize(dst.origins, rows)
 	d.steps(dst.stamps, d.varint())
@@ -105,7 +105,7 @@ func (b *blockDecoder) stamps(dst *rowStamps, rows int) error {
 
 // values appends one column of the block to v, which is empty.
 func (b *blockDecoder) values(v *sql.Values, d decoder, c *columnHead, stored sql.Type, rows int) error {
-	if c.codec == codecNothing {
+	if c.codec == codecAllNull {
 		v.AppendNulls(rows)
 		return d.end()
 	}
@@ -148,7 +148,7 @@ func (d *decoder) intColumn(dst []int64, codec uint8) {
 	switch codec {
 	case codecInts:
 		d.ints(dst)
-	case codecSteps:
+	case codecDeltas:
 		d.steps(dst, d.varint())
 	default:
 		d.fail("unknown integer codec")
@@ -263,7 +263,7 @@ func (b *blockDecoder) textColumn(d *decoder, v *sql.Values, codec uint8, rows, 
 
 // decodeOneRow appends the row of a single-row block to dst. If a wanted value may be absent,
 // stamps must be non-nil and describe only this row.
-func decodeOneRow(dst *sql.Rows, stamps *rowStamps, h *blockHead, columns []sql.Column, want projection) error {
+func decodeOneRow(dst *sql.Rows, stamps *rowVersions, h *blockHeader, columns []sql.Column, want projection) error {
 	d := newDecoder(h.body)
 	dst.Timestamps = append(dst.Timestamps, h.first)
 	var nulls, missing []byte
@@ -334,7 +334,7 @@ func resize[T any](s []T, n int) []T {
 // aggregatesMatch reports whether a directory entry has the aggregates of the decoded column, or
 // none. Queries use either, depending on how a replica has merged its blocks.
 func (b *blockDecoder) aggregatesMatch(c *columnHead, v *sql.Values) bool {
-	if !c.exact {
+	if !c.hasAggregates {
 		return true
 	}
 	nulls := countNulls(v.Nulls, 0, v.Len())

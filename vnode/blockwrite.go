@@ -23,15 +23,15 @@ type encoder struct {
 // appendBlock appends rows [from, to) as one block. There must be 1 to maxBlockRows rows, with
 // strictly increasing timestamps and the columns of the given schema version. stamps holds the
 // versions of these rows, or is nil.
-func (e *encoder) appendBlock(dst []byte, rows *sql.Rows, from, to int, schema uint32, stamps *rowStamps) []byte {
+func (e *encoder) appendBlock(dst []byte, rows *sql.Rows, from, to int, schema uint32, stamps *rowVersions) []byte {
 	return e.appendPlaced(dst, &placed{rows: rows}, len(rows.Columns), from, to, schema, stamps)
 }
 
 // appendPlaced is like appendBlock, for rows that may have only some of the schema's columns.
 // columns is the number of columns in the schema.
-func (e *encoder) appendPlaced(dst []byte, p *placed, columns, from, to int, schema uint32, stamps *rowStamps) []byte {
+func (e *encoder) appendPlaced(dst []byte, p *placed, columns, from, to int, schema uint32, stamps *rowVersions) []byte {
 	if stamps == nil {
-		stamps = &rowStamps{}
+		stamps = &rowVersions{}
 	}
 	stamped := len(stamps.stamps) > 0
 	if to-from == 1 && !stamped && len(stamps.cells) == 0 {
@@ -78,7 +78,7 @@ func (e *encoder) appendPlaced(dst []byte, p *placed, columns, from, to int, sch
 // follows the clock and the low part is small.
 const stampShift = 20
 
-func (e *encoder) appendStamps(dst []byte, s *rowStamps) []byte {
+func (e *encoder) appendStamps(dst []byte, s *rowVersions) []byte {
 	half := e.ints[:0]
 	for _, stamp := range s.stamps {
 		half = append(half, int64(uint64(stamp)>>stampShift))
@@ -95,7 +95,7 @@ func (e *encoder) appendStamps(dst []byte, s *rowStamps) []byte {
 }
 
 // appendValues appends column j to the directory and to the bodies.
-func (e *encoder) appendValues(v *sql.Values, from, to int, stamps *rowStamps, j int) {
+func (e *encoder) appendValues(v *sql.Values, from, to int, stamps *rowVersions, j int) {
 	nulls := countNulls(v.Nulls, from, to)
 	at, own := len(e.bodies), stamps.column(j)
 	if len(own) > 0 && !slices.ContainsFunc(own, func(v version) bool { return v != absent }) {
@@ -115,7 +115,7 @@ func (e *encoder) appendValues(v *sql.Values, from, to int, stamps *rowStamps, j
 	extra := tail[:0]
 	switch storage := v.Type.Storage(); {
 	case nulls == to-from:
-		codec = codecNothing
+		codec = codecAllNull
 	case storage == sql.StoreInts:
 		codec, extra = e.appendIntColumn(present(&e.ints, v.Ints, v.Nulls, from, to, nulls), extra, v.Type)
 	case storage == sql.StoreFloats:
@@ -184,7 +184,7 @@ func (e *encoder) appendIntsOrSteps(values []int64, low, high int64) (codec byte
 		if bits.Len64(uint64(up-down)) < bits.Len64(uint64(high-low)) {
 			e.bodies = binary.AppendVarint(e.bodies, values[0])
 			e.bodies = appendPackedInts(e.bodies, steps, down, uint64(up-down))
-			return codecSteps
+			return codecDeltas
 		}
 	}
 	e.bodies = appendPackedInts(e.bodies, values, low, uint64(high-low))
@@ -261,7 +261,7 @@ func (e *encoder) appendDecimals(values []float64, single bool) bool {
 	at := len(e.bodies)
 	e.bodies = append(e.bodies, byte(digits))
 	low, high := extent(scaled)
-	if e.appendIntsOrSteps(scaled, low, high) == codecSteps {
+	if e.appendIntsOrSteps(scaled, low, high) == codecDeltas {
 		e.bodies[at] |= decimalSteps
 	}
 	if len(strays) > 0 {

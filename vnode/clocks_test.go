@@ -125,11 +125,11 @@ func TestAClockThatLeapsRemovesNothing(t *testing.T) {
 
 // TestRowsGrowOldSteadily: pauses are caught up with, leaps are not followed.
 func TestRowsGrowOldSteadily(t *testing.T) {
-	const start = hlc.Stamp(1_700_000_000_000_000_000)
+	const start = hlc.Timestamp(1_700_000_000_000_000_000)
 	var p position
 	step := func(pause time.Duration) {
 		before := p.stamp
-		p.stamp += hlc.Stamp(pause)
+		p.stamp += hlc.Timestamp(pause)
 		p.age(before)
 	}
 	behind := func() time.Duration { return time.Duration(p.stamp - p.aged) }
@@ -155,7 +155,7 @@ func TestRowsGrowOldSteadily(t *testing.T) {
 	for range 1000 {
 		step(1) // a clock that was set back
 	}
-	if got := time.Duration(p.aged - aged); got > 2*longestPause+2000 {
+	if got := time.Duration(p.aged - aged); got > 2*maxRetentionStep+2000 {
 		t.Errorf("a leap of a year made rows older by %s", got)
 	}
 }

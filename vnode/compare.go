@@ -32,23 +32,23 @@ type Cursor struct {
 	End    bool   `json:",omitzero"`
 }
 
-// Stretch is a range of consecutive rows of one table.
-type Stretch struct {
+// RowRange is a range of consecutive rows of one table.
+type RowRange struct {
 	table objectID
 	Range
 }
 
-// Survey returns the batch for the next step of a resync, and advances the cursor. It stops after
+// ResyncStep returns the batch for the next step of a resync, and advances the cursor. It stops after
 // reading approximately the given number of bytes, and returns the amount read. It returns ErrGap
 // if the resync must restart.
-func (v *Vnode) Survey(ctx context.Context, at *Cursor, anchor Position, bytes int, to Sink) (b *Batch, read int, err error) {
+func (v *Vnode) ResyncStep(ctx context.Context, at *Cursor, anchor Position, bytes int, to Sink) (b *Batch, read int, err error) {
 	err = v.reading(ctx, func(ctx context.Context, s *state) (err error) {
 		x := s.newDispatch(to)
 		x.comparing, x.entry = true, anchor.Index
 		w := walk{Cursor: *at, state: s, span: Range{to.Oldest, math.MaxInt64}, anchor: anchor, left: bytes, stretch: x.addStretch}
-		w.stable = func(s *Stable) { x.mention(s.Name) }
-		w.table = func(t tableAs) { x.mention(t.Name) }
-		if w.Table > 0 || w.drops(x.mention) {
+		w.stable = func(s *Stable) { x.addName(s.Name) }
+		w.table = func(t tableAs) { x.addName(t.Name) }
+		if w.Table > 0 || w.drops(x.addName) {
 			if err := w.step(ctx); err != nil {
 				return err
 			}
@@ -61,18 +61,18 @@ func (v *Vnode) Survey(ctx context.Context, at *Cursor, anchor Position, bytes i
 	return b, read, err
 }
 
-func (x *dispatch) addStretch(t tableAs, span Range, sum rowSum) {
+func (x *batchBuilder) addStretch(t tableAs, span Range, sum rowSum) {
 	if x.skips(t.identity()) {
 		x.Skipped += int64(sum.rows)
 		return
 	}
-	p, n := x.place(x.Of(t.Name), t)
-	p.addStretch(n, Stretch{t.id, span}, sum)
+	p, n := x.place(x.VgroupOf(t.Name), t)
+	p.addChecksum(n, RowRange{t.id, span}, sum)
 }
 
 // Fetch returns a batch with the rows in the given ranges, as of the resync start anchor. It
 // returns ErrGap if the resync must restart.
-func (v *Vnode) Fetch(ctx context.Context, stretches []Stretch, anchor Position, to Sink) (b *Batch, err error) {
+func (v *Vnode) Fetch(ctx context.Context, stretches []RowRange, anchor Position, to Sink) (b *Batch, err error) {
 	err = v.reading(ctx, func(ctx context.Context, s *state) (err error) {
 		x, tables := s.newDispatch(to), map[objectID]*Table{}
 		x.comparing, x.entry, x.erasedAfter = true, anchor.Index, math.MaxUint64
@@ -89,7 +89,7 @@ func (v *Vnode) Fetch(ctx context.Context, stretches []Stretch, anchor Position,
 		defer from.close()
 		for _, stretch := range stretches {
 			if t := tables[stretch.table]; t != nil {
-				if err := x.fetch(ctx, from, build, asItIs(t), stretch.Range, anchor.Stamp); err != nil {
+				if err := x.fetch(ctx, from, build, withCurrentSchema(t), stretch.Range, anchor.Stamp); err != nil {
 					return err
 				}
 			}
@@ -102,10 +102,10 @@ func (v *Vnode) Fetch(ctx context.Context, stretches []Stretch, anchor Position,
 
 // fetch adds the rows in span that have a version at or before cut. Newer rows are shipped from
 // the log.
-func (x *dispatch) fetch(ctx context.Context, from *Export, build *builder, t tableAs, span Range, cut hlc.Stamp) error {
-	path := []id.Cluster{foundAt | id.Cluster(x.state.position().stamp), x.Stream.Source}
+func (x *batchBuilder) fetch(ctx context.Context, from *Export, build *builder, t tableAs, span Range, cut hlc.Timestamp) error {
+	path := []id.Cluster{resyncPathFlag | id.Cluster(x.state.position().stamp), x.Stream.Source}
 	build.begin(store.Series(t.id), t.schema, func(b *store.Block) error {
-		x.addBlock(x.Of(t.Name), t, pipedBlock{shippedBlock{newest: versionOf(b), block: b.Data, head: blockHead{rows: b.Rows}}, path})
+		x.addBlock(x.VgroupOf(t.Name), t, pipedBlock{shippedBlock{newest: versionOf(b), block: b.Data, head: blockHeader{rows: b.Rows}}, path})
 		return nil
 	})
 	err := from.runs(ctx, t.frozen(), span, func(r run) error {
@@ -115,7 +115,7 @@ func (x *dispatch) fetch(ctx context.Context, from *Export, build *builder, t ta
 }
 
 // allAbove reports whether a row and all its values are newer than cut.
-func (s *rowStamps) allAbove(row int, cut hlc.Stamp) bool {
+func (s *rowVersions) allAbove(row int, cut hlc.Timestamp) bool {
 	older := func(cells []version) bool { return len(cells) > 0 && cells[row] != absent && cells[row].stamp <= cut }
 	return s.at(row).stamp > cut && !slices.ContainsFunc(s.cells, older)
 }
@@ -148,7 +148,7 @@ func (w *walk) drops(mention func(name string)) bool {
 	}
 	return walkDrops(w.state.records(), w.Drop, allDrops, func(r dropRecord) error {
 		if w.Drop = r.key(); w.left <= 0 {
-			return errEnough
+			return errStop
 		}
 		mention(r.name)
 		w.left -= tableCost
@@ -162,10 +162,10 @@ func (w *walk) step(ctx context.Context) error {
 	var ids []objectID
 	tables := map[objectID]*Table{}
 	s.store.Lock()
-	_ = s.store.Records().WalkFrom(objectKey(keyObject, objectID(w.Table)), []byte{keyObject}, func(key, _ []byte) error { // the only error is errEnough
+	_ = s.store.Records().WalkFrom(objectKey(keyObject, objectID(w.Table)), []byte{keyObject}, func(key, _ []byte) error { // the only error is errStop
 		of := objectID(binary.BigEndian.Uint64(key[1:]))
-		if len(ids) == walkTables || dedup.Place(of).Index() > w.anchor.Index {
-			return errEnough
+		if len(ids) == walkTables || dedup.Position(of).Index() > w.anchor.Index {
+			return errStop
 		}
 		if ids = append(ids, of); s.catalog.tableOf(of) != nil {
 			tables[of] = s.catalog.tableOf(of)
@@ -184,7 +184,7 @@ func (w *walk) step(ctx context.Context) error {
 			return nil
 		}
 		if t := tables[of]; t != nil {
-			if err := w.rows(ctx, from, asItIs(t), span); err != nil || w.Begun {
+			if err := w.rows(ctx, from, withCurrentSchema(t), span); err != nil || w.Begun {
 				return err
 			}
 			if w.Tables++; t.Stable == nil {
@@ -216,7 +216,7 @@ func (w *walk) rows(ctx context.Context, from *Export, t tableAs, span Range) er
 	err := from.runs(ctx, t.frozen(), span, func(r run) error {
 		times, before := r.block.rows.Timestamps, sum.rowSum
 		if w.Time = times[r.lo]; w.left <= 0 {
-			return errEnough
+			return errStop
 		}
 		// Rows newer than the anchor cost no budget. Otherwise the scan might never catch up
 		// with a writer.
@@ -226,12 +226,12 @@ func (w *walk) rows(ctx context.Context, from *Export, t tableAs, span Range) er
 		if before == (rowSum{}) {
 			stretch.From = times[r.lo]
 		}
-		if stretch.To, w.left = times[r.hi-1]+1, w.left-surveyCost(r); sum.rows >= stretchRows {
+		if stretch.To, w.left = times[r.hi-1]+1, w.left-readCost(r); sum.rows >= checksumRows {
 			end()
 		}
 		return nil
 	})
-	if w.Begun = errors.Is(err, errEnough); err != nil && !w.Begun {
+	if w.Begun = errors.Is(err, errStop); err != nil && !w.Begun {
 		return fmt.Errorf("table %s: %w", t.Name, err)
 	}
 	end()

@@ -54,29 +54,29 @@ func parseProgress(src []byte) (progress, error) {
 	return p, d.end()
 }
 
-// readProgress returns the progress of the incoming snapshot in dir. It returns errNoCopy if
+// readProgress returns the progress of the incoming snapshot in dir. It returns errNoPartialSnapshot if
 // there is no snapshot to resume.
 func readProgress(dir string) (progress, error) {
 	content, err := checkfile.Read(filepath.Join(dir, progressName), progressMagic)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, checkfile.ErrCorrupt) {
-		return progress{}, errNoCopy
+		return progress{}, errNoPartialSnapshot
 	}
 	if err != nil {
 		return progress{}, err
 	}
 	p, err := parseProgress(content)
 	if err != nil {
-		return progress{}, errNoCopy
+		return progress{}, errNoPartialSnapshot
 	}
 	return p, nil
 }
 
-// errNoCopy means that there is no partial snapshot to resume.
-var errNoCopy = errors.New("no partial snapshot to resume")
+// errNoPartialSnapshot means that there is no partial snapshot to resume.
+var errNoPartialSnapshot = errors.New("no partial snapshot to resume")
 
-// incoming is a snapshot that is being received. It builds a separate store next to the store of
+// snapshotReceiver is a snapshot that is being received. It builds a separate store next to the store of
 // the current state.
-type incoming struct {
+type snapshotReceiver struct {
 	v   *Vnode
 	dir string
 	progress
@@ -96,13 +96,13 @@ type resumableHash interface {
 func (v *Vnode) Finished() (consensus.Image, bool) { return v.dirs.finishedCopy() }
 
 // Receive implements consensus.Snapshotter.
-func (v *Vnode) Receive(snapshot consensus.SnapshotID, image consensus.Image) (consensus.Copy, error) {
+func (v *Vnode) Receive(snapshot consensus.SnapshotID, image consensus.Image) (consensus.IncomingSnapshot, error) {
 	if err := v.dirs.receive(image.Index); err != nil {
 		return nil, fmt.Errorf("receive snapshot of group %d at entry %d: %w", v.cfg.Group, image.Index, err)
 	}
-	c := &incoming{v: v, dir: v.dirs.copy(), progress: progress{snapshot: snapshot, image: image}, hash: sha256.New().(resumableHash)}
+	c := &snapshotReceiver{v: v, dir: v.dirs.copy(), progress: progress{snapshot: snapshot, image: image}, hash: sha256.New().(resumableHash)}
 	err := c.resume()
-	if errors.Is(err, errNoCopy) {
+	if errors.Is(err, errNoPartialSnapshot) {
 		err = c.begin()
 	}
 	if err != nil {
@@ -112,27 +112,27 @@ func (v *Vnode) Receive(snapshot consensus.SnapshotID, image consensus.Image) (c
 	return c, nil
 }
 
-// resume continues a partial transfer of the same snapshot. It returns errNoCopy if there is no
+// resume continues a partial transfer of the same snapshot. It returns errNoPartialSnapshot if there is no
 // usable one.
-func (c *incoming) resume() error {
+func (c *snapshotReceiver) resume() error {
 	p, err := readProgress(c.dir)
 	if err != nil {
 		return err
 	}
 	if p.snapshot != c.snapshot || p.image.Index != c.image.Index {
-		return errNoCopy
+		return errNoPartialSnapshot
 	}
 	c.load, err = store.NewLoader(c.dir, c.v.cfg.Disk, p.files)
 	if err = errors.Join(err, c.hash.UnmarshalBinary(p.hashed)); err != nil { // not worth repairing: fetch it again
 		c.v.log.Warn("resuming snapshot transfer failed, restarting it", "index", c.image.Index, "err", err)
-		return errNoCopy
+		return errNoPartialSnapshot
 	}
 	c.progress, c.kept = p, p.after
 	return nil
 }
 
 // begin discards any partial snapshot and starts an empty one.
-func (c *incoming) begin() (err error) {
+func (c *snapshotReceiver) begin() (err error) {
 	if err := c.v.dirs.discardCopy(); err != nil {
 		return err
 	}
@@ -144,16 +144,16 @@ func (c *incoming) begin() (err error) {
 	return err
 }
 
-// After implements consensus.Copy.
-func (c *incoming) After() []byte { return bytes.Clone(c.after) }
+// After implements consensus.IncomingSnapshot.
+func (c *snapshotReceiver) After() []byte { return bytes.Clone(c.after) }
 
-// Write implements consensus.Copy.
-func (c *incoming) Write(piece, _ []byte) error {
+// Write implements consensus.IncomingSnapshot.
+func (c *snapshotReceiver) Write(piece, _ []byte) error {
 	if c.failed != nil {
 		return c.failed
 	}
-	if c.v.cfg.Room != nil {
-		if err := c.v.cfg.Room(); err != nil {
+	if c.v.cfg.CheckSnapshotSpace != nil {
+		if err := c.v.cfg.CheckSnapshotSpace(); err != nil {
 			return c.fail(err)
 		}
 	}
@@ -161,7 +161,7 @@ func (c *incoming) Write(piece, _ []byte) error {
 }
 
 // add loads one record. It saves the progress after each file.
-func (c *incoming) add(key, value, whole []byte) error {
+func (c *snapshotReceiver) add(key, value, whole []byte) error {
 	if c.load.EndsFile(key) || c.kept == nil {
 		if err := c.sync(); err != nil {
 			return err
@@ -173,7 +173,7 @@ func (c *incoming) add(key, value, whole []byte) error {
 }
 
 // fail marks the transfer as failed if err is not nil, and returns the wrapped error.
-func (c *incoming) fail(err error) error {
+func (c *snapshotReceiver) fail(err error) error {
 	if err == nil {
 		return nil
 	}
@@ -182,7 +182,7 @@ func (c *incoming) fail(err error) error {
 }
 
 // sync makes the blocks written so far durable, and updates the progress file.
-func (c *incoming) sync() (err error) {
+func (c *snapshotReceiver) sync() (err error) {
 	if c.files, err = c.load.Cut(); c.files == nil || bytes.Equal(c.after, c.kept) {
 		return err
 	}
@@ -196,8 +196,8 @@ func (c *incoming) sync() (err error) {
 	return checkfile.Write(filepath.Join(c.dir, progressName), progressMagic, c.append(nil))
 }
 
-// Finish implements consensus.Copy.
-func (c *incoming) Finish(ctx context.Context, digest []byte) error {
+// Finish implements consensus.IncomingSnapshot.
+func (c *snapshotReceiver) Finish(ctx context.Context, digest []byte) error {
 	err := c.failed
 	if err == nil {
 		err = c.fail(c.complete(ctx, digest))
@@ -210,7 +210,7 @@ func (c *incoming) Finish(ctx context.Context, digest []byte) error {
 
 // complete verifies the received data against digest, makes it durable, and marks the snapshot
 // as finished.
-func (c *incoming) complete(ctx context.Context, digest []byte) error {
+func (c *snapshotReceiver) complete(ctx context.Context, digest []byte) error {
 	if got := c.hash.Sum(nil); !bytes.Equal(got, digest) {
 		return corruptf("snapshot checksum mismatch: got %x, want %x", got, digest)
 	}
@@ -231,7 +231,7 @@ func (c *incoming) complete(ctx context.Context, digest []byte) error {
 
 // check verifies that the snapshot can be opened as a state. Once the log refers to it, there is
 // no other state to fall back to.
-func (c *incoming) check() error {
+func (c *snapshotReceiver) check() error {
 	s, err := c.v.openState(c.dir, c.image.Index)
 	if err != nil {
 		return err
@@ -243,8 +243,8 @@ func (c *incoming) check() error {
 	return nil
 }
 
-// Close implements consensus.Copy.
-func (c *incoming) Close() error {
+// Close implements consensus.IncomingSnapshot.
+func (c *snapshotReceiver) Close() error {
 	var err error
 	if c.load != nil && c.failed == nil {
 		err = c.sync()
@@ -256,7 +256,7 @@ func (c *incoming) Close() error {
 }
 
 // end closes the loader and discards unsynced data.
-func (c *incoming) end() (err error) {
+func (c *snapshotReceiver) end() (err error) {
 	if c.load != nil {
 		err, c.load = c.load.Close(), nil
 	}

@@ -322,7 +322,7 @@ func cutPowerAtCopy(t *testing.T, dir string) {
 	switch step {
 	case "under way":
 		pieces(t, n, c, 3)
-		must(t, c.(*incoming).sync())
+		must(t, c.(*snapshotReceiver).sync())
 		pieces(t, n, c, 5)
 	case "broken off":
 		pieces(t, n, c, 10)

@@ -22,14 +22,14 @@ import (
 type cursor struct {
 	store.Block
 	source *store.Reader
-	erased erasures // range tombstones that may affect the block
+	erased rangeTombstones // range tombstones that may affect the block
 
 	raw  []byte // buffer for the block's bytes
-	head blockHead
+	head blockHeader
 	from *plan // nil until the block is loaded
 
 	rows    *sql.Rows // the wanted columns, or fewer if narrow; nil until decoded
-	stamps  rowStamps
+	stamps  rowVersions
 	at, end int // rows [at, end) have not been returned yet
 }
 
@@ -277,8 +277,8 @@ func (r *reader) decodeReceived(b *shippedBlock) (c *cursor, err error) {
 	return c, nil
 }
 
-// withoutErased removes from a decoded block the rows and values that its range tombstones cover.
-func (r *reader) withoutErased(c *cursor) {
+// applyTombstones removes from a decoded block the rows and values that its range tombstones cover.
+func (r *reader) applyTombstones(c *cursor) {
 	left, times, row := r.scratch(c.width()), c.rows.Timestamps, 0
 	keep := func(end int) {
 		left.rows.Append(c.rows, row, end)

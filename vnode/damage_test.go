@@ -48,11 +48,11 @@ func TestDeadFileSystemIsNoLoss(t *testing.T) {
 		p.apart = true
 		dir := p.a.current.Load().dir
 		must(p, os.Rename(dir, dir+".away"))
-		if err := p.read("t0", Range{}); !errors.Is(err, ErrDiskFails) || errors.Is(err, ErrDamaged) {
+		if err := p.read("t0", Range{}); !errors.Is(err, ErrDiskFailure) || errors.Is(err, ErrDamaged) {
 			p.Errorf("got %v, want ErrDiskFails", err)
 		}
 		change(p, rowFiles(p, p.b)[0], flipAt(100))
-		if _, err := p.b.Digest(p.Context()); err == nil || p.b.Damage().Why != ErrDiskFails.Error() {
+		if _, err := p.b.Digest(p.Context()); err == nil || p.b.Damage().Reason != ErrDiskFailure.Error() {
 			p.Errorf("the other replica: got %v, %+v", err, p.b.Damage())
 		}
 		must(p, os.Rename(dir+".away", dir))
@@ -64,10 +64,10 @@ func TestRefusedCopyIsToldOf(t *testing.T) {
 		p.insert(1, 100, 10)
 		flushNow(p, p.a)
 		change(p, rowFiles(p, p.a)[1], flipAt(10))
-		if err := p.read("t1", Range{}); err == nil || p.a.Damage().CopyWanted {
+		if err := p.read("t1", Range{}); err == nil || p.a.Damage().SnapshotBlocked {
 			p.Errorf("the other is only behind: got %v, %+v", err, p.a.Damage())
 		}
-		if _, err := p.a.Snapshot(); err == nil || !p.a.Damage().CopyWanted {
+		if _, err := p.a.Snapshot(); err == nil || !p.a.Damage().SnapshotBlocked {
 			p.Errorf("it asks for a copy: got %v, %+v", err, p.a.Damage())
 		}
 	})

@@ -13,7 +13,7 @@ import (
 )
 
 // DedupFor is how long a statement id is remembered, measured by the log's HLC timestamps (R46).
-const DedupFor = dedup.For
+const DedupFor = dedup.TTL
 
 // dedupWindow holds the statements of the last 30 seconds of the log by id (R46), so that a
 // retried statement returns its first result. The store has a record for each entry with ids,
@@ -31,7 +31,7 @@ type firstOutcome struct {
 }
 
 // Place returns the log position of the statement.
-func (r firstOutcome) Place() dedup.Place { return dedup.Place(r.pos) }
+func (r firstOutcome) Place() dedup.Position { return dedup.Position(r.pos) }
 
 // Outcome returns the result of a statement that this replica has recently applied (R46). It
 // returns false if the statement is not in the dedup window or was refused.
@@ -64,7 +64,7 @@ func appendFirstOutcome(dst []byte, before, who StatementID, r firstOutcome) []b
 // loadOutcomes adds the statements in the stored record of an entry to w.
 func loadOutcomes(w *dedupWindow, index id.Index, record []byte) error {
 	d := newDecoder(record)
-	stamp := hlc.Stamp(d.uint64())
+	stamp := hlc.Timestamp(d.uint64())
 	var who StatementID
 	for len(d.rest()) > 0 {
 		flags := d.byte()

@@ -16,9 +16,9 @@ type Delete struct {
 	Stable bool // Table is a super table; delete from its children
 	// Tables, if set, filters the tables. It is evaluated when Pick or Write is called.
 	Tables func(*Table) bool
-	Shape  Shape // as in ScanRequest
-	Range  Range // taken literally: the zero Range is empty
-	Rows   int64 // the row count to report, fixed so that retries agree; see Count
+	Shape  SchemaHash // as in ScanRequest
+	Range  Range      // taken literally: the zero Range is empty
+	Rows   int64      // the row count to report, fixed so that retries agree; see Count
 	Numbered
 
 	some   bool       // Tables has been evaluated
@@ -153,7 +153,7 @@ func (a *applier) delete(op Delete) outcome {
 	}
 	for _, t := range tables {
 		if op.Range.From < op.Range.To {
-			a.erase(t, erasures{{Range: op.Range, upTo: a.me}}, a.state.piping.on)
+			a.erase(t, rangeTombstones{{Range: op.Range, upTo: a.version}}, a.state.piping.on)
 		}
 	}
 	return outcome{result: Result{Rows: op.Rows}}

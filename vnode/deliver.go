@@ -17,10 +17,10 @@ type Delivery struct {
 	Stream StreamID
 	// Receipt is the stream checkpoint. Its Count is the value that the source expects the vgroup
 	// to have. Its Position, Horizon and Omitted are the new values to store.
-	Receipt
+	StreamCheckpoint
 	// Cut is set during a resync. Only versions up to this HLC timestamp are compared, and only
 	// missing rows are stored.
-	Cut hlc.Stamp `json:",omitzero"`
+	Cut hlc.Timestamp `json:",omitzero"`
 	// Again is set in the later passes of a resync. The first pass has counted the conflicts.
 	Again bool `json:",omitzero"`
 	// SourceLost reports that the source may have lost rows that it has delivered. In a ring
@@ -31,13 +31,13 @@ type Delivery struct {
 
 // Delivered is the result of a delivery.
 type Delivered struct {
-	Receipt Receipt
-	Tally
+	Receipt StreamCheckpoint
+	RowCounts
 	Differ []int `json:",omitempty"` // indexes of the row ranges whose checksums differ here
 }
 
-// Tally counts rows that have reached a sink (P9).
-type Tally struct {
+// RowCounts counts rows that have reached a sink (P9).
+type RowCounts struct {
 	Stored  int64 `json:",omitzero"`
 	TooOld  int64 `json:",omitzero"` // older than the sink's KEEP
 	Dropped int64 `json:",omitzero"` // their table was dropped
@@ -48,28 +48,28 @@ type Tally struct {
 }
 
 // Add adds the counts of o to t.
-func (t *Tally) Add(o Tally) {
+func (t *RowCounts) Add(o RowCounts) {
 	t.Stored, t.TooOld, t.Dropped = t.Stored+o.Stored, t.TooOld+o.TooOld, t.Dropped+o.Dropped
 	t.Overruled, t.Partial = t.Overruled+o.Overruled, t.Partial+o.Partial
 }
 
-// Reception connects Deliver to the cluster of the receiving vgroup.
-type Reception struct {
+// DeliverOptions connects Deliver to the cluster of the receiving vgroup.
+type DeliverOptions struct {
 	Piped bool                    // the database has an outgoing pipe
 	Grace Grace                   // for tables that the delivery drops
 	Owns  func(table string) bool // reports whether the name hashes to this vgroup
-	// Define returns once all vgroups of the database have applied a UniteStable.
+	// Define returns once all vgroups of the database have applied a MergeStable.
 	// It returns ErrTableExists if a table has the name.
 	Define func(ctx context.Context, stable string, definition []byte) error
-	// Keep, if set, receives the values that lost a conflict, before the delivery takes effect.
+	// SaveConflicts, if set, receives the values that lost a conflict, before the delivery takes effect.
 	// It may receive a row more than once.
-	Keep func([]Overruled) error
+	SaveConflicts func([]Conflict) error
 	// Audit, if set, is called before the delivery drops tables, changes their definitions or deletes rows.
 	// action is "drop", "define" or "delete from". New child tables, tags and rows are not reported.
 	Audit func(action string, tables []string)
 }
 
-// changedTables collects the names of tables for Reception.Audit, by action.
+// changedTables collects the names of tables for DeliverOptions.Audit, by action.
 type changedTables map[string][]string
 
 // add records the step of a merge. redefines is true if a step other than a drop changes a schema.
@@ -93,7 +93,7 @@ func (c changedTables) report(audit func(action string, tables []string)) {
 // changed definitions, and then stores the rows together with the stream checkpoint. It is safe
 // to retry. In addition to the errors of Write, it returns ErrStaleDelivery, ErrUndescribed,
 // ErrAhead, ErrCatalogFull and *ConflictError.
-func (v *Vnode) Deliver(ctx context.Context, d Delivery, r Reception) (Delivered, error) {
+func (v *Vnode) Deliver(ctx context.Context, d Delivery, r DeliverOptions) (Delivered, error) {
 	if err := v.batcher.notLeader(); err != nil {
 		return Delivered{}, err
 	}
@@ -102,10 +102,10 @@ func (v *Vnode) Deliver(ctx context.Context, d Delivery, r Reception) (Delivered
 		return Delivered{}, err
 	}
 	defer s.leave()
-	ctx, done := s.during(ctx)
+	ctx, done := s.withLifetime(ctx)
 	defer done()
-	in := &intake{v: v, state: s, Delivery: d, Reception: r, parcel: &parcel{}}
-	for _, step := range []func(context.Context) error{in.open, in.stables, in.uniteTables, in.bypassLocalDeletes, in.rows} {
+	in := &deliveryState{v: v, state: s, Delivery: d, DeliverOptions: r, pipeBatch: &pipeBatch{}}
+	for _, step := range []func(context.Context) error{in.open, in.stables, in.mergeTables, in.bypassLocalDeletes, in.rows} {
 		if err := step(ctx); err != nil {
 			return Delivered{}, err
 		}
@@ -113,23 +113,23 @@ func (v *Vnode) Deliver(ctx context.Context, d Delivery, r Reception) (Delivered
 	return in.done, nil
 }
 
-// intake is the state of one call of Deliver.
-type intake struct {
+// deliveryState is the state of one call of Deliver.
+type deliveryState struct {
 	v     *Vnode
 	state *state
 	Delivery
-	Reception
-	*parcel
+	DeliverOptions
+	*pipeBatch
 	conflict error // a super table conflict; a drop in this delivery may resolve it
 	done     Delivered
 }
 
 // open validates the delivery, and updates the group's pipe state for it.
-func (in *intake) open(ctx context.Context) error {
+func (in *deliveryState) open(ctx context.Context) error {
 	if in.v.superseded.Load() {
 		return ErrStaleDelivery
 	}
-	if in.done.Receipt = in.v.Receipt(in.Stream); in.done.Receipt.Count != in.Count {
+	if in.done.Receipt = in.v.StreamCheckpoint(in.Stream); in.done.Receipt.Count != in.Count {
 		return ErrStaleDelivery
 	}
 	if len(in.Omitted) > MaxClusters {
@@ -146,10 +146,10 @@ func (in *intake) open(ctx context.Context) error {
 	return in.v.ShareRemovals(ctx, in.Piped) // a DROP of a table that arrives now must be shared
 }
 
-func (in *intake) unpack() error {
+func (in *deliveryState) unpack() error {
 	d, x := newDecoder(in.Parcel), in.v.newValidator()
 	defer x.release()
-	if in.parcel = x.parcel(&d); d.end() != nil {
+	if in.pipeBatch = x.parcel(&d); d.end() != nil {
 		return d.err()
 	}
 	for i := range in.tables {
@@ -161,12 +161,12 @@ func (in *intake) unpack() error {
 	if newest > in.v.Newest() && newest.Ahead(now.UnixNano()) > maxAhead {
 		return fmt.Errorf("%w: %s at the source, %s at the sink", ErrAhead, newest.Time().Format(time.RFC3339), now.UTC().Format(time.RFC3339))
 	}
-	in.v.batcher.lift(newest)
+	in.v.batcher.raiseFloor(newest)
 	return nil
 }
 
 // stables asks the mnode to apply changed definitions of super tables in all vgroups.
-func (in *intake) stables(ctx context.Context) error {
+func (in *deliveryState) stables(ctx context.Context) error {
 	for _, f := range in.definitions {
 		if f.name == "" {
 			continue
@@ -189,7 +189,7 @@ func (in *intake) stables(ctx context.Context) error {
 
 // define reserves catalog memory for a super table in all vgroups, and asks the mnode to apply
 // its definition.
-func (in *intake) define(ctx context.Context, f *definition, p stablePlan) error {
+func (in *deliveryState) define(ctx context.Context, f *definition, p stablePlan) error {
 	release, err := in.v.reserve(p.growth(f), true)
 	if err != nil {
 		return err
@@ -201,21 +201,21 @@ func (in *intake) define(ctx context.Context, f *definition, p stablePlan) error
 	return in.Define(ctx, f.name, f.append(nil))
 }
 
-func (in *intake) planStable(f *definition) (stablePlan, error) {
+func (in *deliveryState) planStable(f *definition) (stablePlan, error) {
 	in.state.store.Lock()
 	defer in.state.store.Unlock()
 	return in.state.planStableLocked(f)
 }
 
-// uniteRounds bounds how often the tables of a delivery are proposed. One round is enough unless
+// maxMergeRounds bounds how often the tables of a delivery are proposed. One round is enough unless
 // the work exceeds maxMergeBytes, or a client changes a table meanwhile. After the last round the
 // source sends the delivery again, and the tables that were merged need no more work.
-const uniteRounds = 16
+const maxMergeRounds = 16
 
-// uniteTables proposes the states of tables until they contain nothing new.
-func (in *intake) uniteTables(ctx context.Context) error {
-	for range uniteRounds {
-		news, conflict, growth := &parcelWriter{}, in.conflict, int64(0)
+// mergeTables proposes the states of tables until they contain nothing new.
+func (in *deliveryState) mergeTables(ctx context.Context) error {
+	for range maxMergeRounds {
+		news, conflict, growth := &pipeBatchWriter{}, in.conflict, int64(0)
 		changed := changedTables{}
 		for i, work := 0, 0; i < len(in.tables) && work < maxMergeBytes; i++ {
 			t := &in.tables[i]
@@ -230,7 +230,7 @@ func (in *intake) uniteTables(ctx context.Context) error {
 			} else if p.step == stepDrop || p.step != stepNone && in.conflict == nil {
 				news.add(t)
 				work, growth = work+p.work, growth+p.growth(t, in.state.catalog.stable(t.def.name))
-				changed.add(t.name, p.step, t.def.name == "" && (p.step != stepUnite || p.next != nil))
+				changed.add(t.name, p.step, t.def.name == "" && (p.step != stepMerge || p.next != nil))
 				if p.erased != nil || p.step == stepCreate && t.erased != nil {
 					changed["delete from"] = append(changed["delete from"], t.name)
 				}
@@ -247,7 +247,7 @@ func (in *intake) uniteTables(ctx context.Context) error {
 }
 
 // proposeTables reserves the growth of the catalog, and proposes the states of tables.
-func (in *intake) proposeTables(ctx context.Context, news *parcelWriter, growth int64, changed changedTables) error {
+func (in *deliveryState) proposeTables(ctx context.Context, news *pipeBatchWriter, growth int64, changed changedTables) error {
 	release, err := in.v.reserve(growth, false)
 	if err != nil {
 		return err
@@ -258,36 +258,36 @@ func (in *intake) proposeTables(ctx context.Context, news *parcelWriter, growth 
 }
 
 // plan returns the next step for a table.
-func (in *intake) plan(t *tableState) (tablePlan, error) {
+func (in *deliveryState) plan(t *tableState) (tablePlan, error) {
 	in.state.store.Lock()
 	p, err := in.state.planTableLocked(t, in.state.position())
 	in.state.store.Unlock()
 	if p.step == stepCreate {
-		err = in.v.roomFor(CreateTable{})
+		err = in.v.checkSpace(CreateTable{})
 	}
 	return p, err
 }
 
-func (in *intake) propose(ctx context.Context, kind opKind, body []byte) error {
+func (in *deliveryState) propose(ctx context.Context, kind opKind, body []byte) error {
 	_, err := in.v.propose(ctx, kind, body)
 	return err
 }
 
 // rows stores the rows and advances the stream checkpoint. This is atomic if the rows fit into one
 // statement. Otherwise a failure may leave some rows stored, and the source sends them again.
-func (in *intake) rows(ctx context.Context) error {
+func (in *deliveryState) rows(ctx context.Context) error {
 	var x *translation
-	err := in.state.despiteDamage(ctx, func() (err error) {
+	err := in.state.retryAfterRepair(ctx, func() (err error) {
 		x, err = in.translate(ctx)
 		return err
 	})
 	if err == nil && x.Stored > 0 {
-		err = in.v.roomFor(Insert{})
+		err = in.v.checkSpace(Insert{})
 	}
 	if err != nil {
 		return err
 	}
-	in.done.Tally, in.done.Differ = x.Tally, x.differ
+	in.done.RowCounts, in.done.Differ = x.RowCounts, x.differ
 	for i, blocks := range x.statements {
 		r := &in.done.Receipt
 		if r.Count, r.Heard = r.Count+1, hlc.At(in.v.now()); i == len(x.statements)-1 {
@@ -307,18 +307,18 @@ func (in *intake) rows(ctx context.Context) error {
 // Detection requires a read. Table.written avoids that read unless this cluster has written to
 // the table later than the other cluster.
 
-// Overruled holds the values of a remote row that lost a conflict: they differ from newer local
+// Conflict holds the values of a remote row that lost a conflict: they differ from newer local
 // values, or a newer DELETE covers them.
-type Overruled struct {
+type Conflict struct {
 	Table   string
 	Columns []string // the timestamp is the first
 	Values  []sql.Value
 	Written time.Time // by the clock of the origin cluster
 }
 
-// losers buffers conflicts until they are passed to Reception.Keep.
-type losers struct {
-	rows  []Overruled
+// conflictBuffer buffers conflicts until they are passed to DeliverOptions.SaveConflicts.
+type conflictBuffer struct {
+	rows  []Conflict
 	bytes int // approximate memory use
 }
 
@@ -329,20 +329,20 @@ const (
 	valueBytes = 64
 )
 
-// raise updates t.written for a row or range tombstone with the version v.
-func (a *applier) raise(t *Table, v version) {
-	t.written = max(cmp.Or(t.written, max(a.at.stamp, a.me.stamp)), v.stamp)
+// noteWrite updates t.written for a row or range tombstone with the version v.
+func (a *applier) noteWrite(t *Table, v version) {
+	t.written = max(cmp.Or(t.written, max(a.at.stamp, a.version.stamp)), v.stamp)
 }
 
 // writtenUpTo initializes Table.written for all tables of a newly loaded catalog.
-func (c *catalog) writtenUpTo(newest hlc.Stamp) {
+func (c *catalog) writtenUpTo(newest hlc.Timestamp) {
 	for t := range c.storedLocked {
 		t.written = newest
 	}
 }
 
-// countLosers counts the conflicts among the rows of a decoded block that x.take selects.
-func (x *translation) countLosers(ctx context.Context, c *cursor, to *destination) error {
+// countConflicts counts the conflicts among the rows of a decoded block that x.take selects.
+func (x *translation) countConflicts(ctx context.Context, c *cursor, to *destination) error {
 	times, erased := c.rows.Timestamps, erasuresOf(x.own.r.view.Records, to.table.series)
 	next := 0 // the first row that has not been checked
 	// judgeUpTo checks the rows before end. If own is not nil, its row at has the same timestamp
@@ -352,9 +352,9 @@ func (x *translation) countLosers(ctx context.Context, c *cursor, to *destinatio
 			switch {
 			case !x.take[next]:
 			case own != nil && next == end-1:
-				err = x.judge(c, next, to, erased, own, at)
+				err = x.checkConflict(c, next, to, erased, own, at)
 			case len(erased) > 0:
-				err = x.judge(c, next, to, erased, nil, 0)
+				err = x.checkConflict(c, next, to, erased, nil, 0)
 			}
 		}
 		return err
@@ -373,11 +373,11 @@ func (x *translation) countLosers(ctx context.Context, c *cursor, to *destinatio
 	return judgeUpTo(len(times), nil, 0)
 }
 
-// judge checks one row for a conflict. If own is not nil, its row at is the local row with the
+// checkConflict checks one row for a conflict. If own is not nil, its row at is the local row with the
 // same timestamp.
-func (x *translation) judge(c *cursor, row int, to *destination, erased erasures, own *cursor, at int) error {
+func (x *translation) checkConflict(c *cursor, row int, to *destination, erased rangeTombstones, own *cursor, at int) error {
 	ts := c.rows.Timestamps[row]
-	deleted, lost := erased.within(ts, ts).newest(), Overruled{Table: to.table.Name, Written: c.version(row).stamp.Time()}
+	deleted, lost := erased.overlapping(ts, ts).newest(), Conflict{Table: to.table.Name, Written: c.version(row).stamp.Time()}
 	for j := range c.rows.Columns {
 		v, winner := c.stamps.cell(j, row), deleted
 		if own != nil && own.stamps.cell(j, at) != absent {
@@ -392,7 +392,7 @@ func (x *translation) judge(c *cursor, row int, to *destination, erased erasures
 	if len(lost.Values) == 0 {
 		return nil
 	}
-	if x.Overruled++; x.Keep == nil {
+	if x.Overruled++; x.SaveConflicts == nil {
 		return nil
 	}
 	lost.Columns = slices.Insert(lost.Columns, 0, to.schema.Time.Name)
@@ -403,16 +403,16 @@ func (x *translation) judge(c *cursor, row int, to *destination, erased erasures
 	if x.losers.rows = append(x.losers.rows, lost); x.losers.bytes < keepBytes {
 		return nil
 	}
-	return x.keepLosers()
+	return x.flushConflicts()
 }
 
-func (x *translation) keepLosers() error {
+func (x *translation) flushConflicts() error {
 	rows := x.losers.rows
-	if x.losers = (losers{}); len(rows) == 0 {
+	if x.losers = (conflictBuffer{}); len(rows) == 0 {
 		return nil
 	}
-	if err := x.v.roomFor(Insert{}); err != nil { // otherwise every refused retry would save them again
+	if err := x.v.checkSpace(Insert{}); err != nil { // otherwise every refused retry would save them again
 		return err
 	}
-	return x.Keep(rows)
+	return x.SaveConflicts(rows)
 }

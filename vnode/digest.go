@@ -123,23 +123,23 @@ func (s rowSum) append(dst []byte) []byte {
 	return binary.BigEndian.AppendUint64(binary.AppendUvarint(dst, s.rows), s.sum)
 }
 
-// summer computes the row checksum of one table, which backups, splits, pipes and replica
+// rowHasher computes the row checksum of one table, which backups, splits, pipes and replica
 // digests all use. It is the sum of a hash for each row and for each value that is not absent.
 // The hashes cover the table name, timestamp, column name, version and value. The checksum
 // detects accidents, not forgeries. docs/format/pipe.md has the formula.
-type summer struct {
+type rowHasher struct {
 	rowSum
-	cut     hlc.Stamp // newer versions are excluded
-	table   uint64    // hash of the name
-	columns []uint64  // hashes of the names
+	cut     hlc.Timestamp // newer versions are excluded
+	table   uint64        // hash of the name
+	columns []uint64      // hashes of the names
 }
 
 // allVersions is the cut that excludes no version.
-const allVersions hlc.Stamp = math.MaxUint64
+const allVersions hlc.Timestamp = math.MaxUint64
 
 // checksum returns the row checksum of a table in a range.
 func (e *Export) checksum(ctx context.Context, t *Table, span Range) (rowSum, error) {
-	t = asItIs(t).frozen() // the summer and the reader need the same schema
+	t = withCurrentSchema(t).frozen() // the summer and the reader need the same schema
 	s := newSummer(t.Name, t.Schema(), allVersions)
 	err := e.runs(ctx, t, span, func(r run) error {
 		s.add(r)
@@ -148,15 +148,15 @@ func (e *Export) checksum(ctx context.Context, t *Table, span Range) (rowSum, er
 	return s.rowSum, err
 }
 
-func newSummer(table string, s *Schema, cut hlc.Stamp) *summer {
-	x := &summer{cut: cut, table: xxhash.Sum64String(table)}
+func newSummer(table string, s *Schema, cut hlc.Timestamp) *rowHasher {
+	x := &rowHasher{cut: cut, table: xxhash.Sum64String(table)}
 	for _, c := range s.Live() {
 		x.columns = append(x.columns, xxhash.Sum64String(c.Name))
 	}
 	return x
 }
 
-func (x *summer) add(r run) {
+func (x *rowHasher) add(r run) {
 	for row, stamps := r.lo, &r.block.stamps; row < r.hi; row++ {
 		place := mix(x.table + uint64(r.block.rows.Timestamps[row]))
 		if v := stamps.at(row); v.stamp <= x.cut {

@@ -11,10 +11,10 @@ import (
 // Sink describes the destination of a batch.
 type Sink struct {
 	Stream StreamID
-	// Has holds, for each vgroup of the sink, the last entry of this log that it has received.
-	Has []id.Index
-	// Of returns the index in Has of the vgroup that a name hashes to.
-	Of func(name string) int
+	// Applied holds, for each vgroup of the sink, the last entry of this log that it has received.
+	Applied []id.Index
+	// VgroupOf returns the index in Has of the vgroup that a name hashes to.
+	VgroupOf func(name string) int
 	// Direct lists the origins that have their own pipes to the sink. Their rows are omitted.
 	Direct []id.Cluster
 	// OwnOnly omits all rows that arrived through another pipe.
@@ -22,22 +22,22 @@ type Sink struct {
 	// Oldest is the smallest timestamp that the sink retains.
 	Oldest int64
 	// Lost holds the result of Vnode.Lost for each vgroup of the sink.
-	Lost []hlc.Stamp
+	Lost []hlc.Timestamp
 	// Describe includes the full state of every table that has rows in the batch, and of every
 	// dropped super table.
 	Describe bool
 	// Skips, if set, reports whether an operator has excluded a table or super table from an entry.
 	Skips func(name string, entry id.Index) bool
 	// Roster, if set, is the table cache that the stream's previous batch used.
-	Roster *Roster
+	Roster *TableCache
 }
 
 // Batch is the set of changes that a stream sends to its sink in one round.
 type Batch struct {
-	Parcels [][]Parcel // for each vgroup of the sink, in delivery order
+	Parcels [][]Payload // for each vgroup of the sink, in delivery order
 	// Since is the HLC timestamp of the first entry that is relevant to pipes, and Upto is the
 	// position of the last. Both are zero if there is none.
-	Since   hlc.Stamp
+	Since   hlc.Timestamp
 	Upto    Position
 	Omitted []id.Cluster // the origins in Sink.Direct whose rows were omitted
 	// Horizon is zero unless the rows of a dropped table were left out. It is then an entry at
@@ -48,16 +48,16 @@ type Batch struct {
 	Rows, Filtered, Skipped int64
 }
 
-// Parcel is the encoded payload of one Delivery, with the row ranges that the sink must compare.
-type Parcel struct {
+// Payload is the encoded payload of one Delivery, with the row ranges that the sink must compare.
+type Payload struct {
 	Bytes     []byte
-	Stretches []Stretch
+	Stretches []RowRange
 }
 
-// dispatch builds the payloads of one batch. It does not block Apply, so it may see a table that
+// batchBuilder builds the payloads of one batch. It does not block Apply, so it may see a table that
 // is dropped a moment later. It reads the table tombstone after the table, so a table is never
 // sent with an older tombstone than the one that it has outlived.
-type dispatch struct {
+type batchBuilder struct {
 	Sink
 	Batch
 	state *state
@@ -67,7 +67,7 @@ type dispatch struct {
 	comparing   bool
 	leftOut     bool // the rows of a dropped table were omitted
 
-	open        []*parcelWriter // by vgroup
+	open        []*pipeBatchWriter // by vgroup
 	definitions map[*Schema]*definition
 	mentioned   map[string]bool
 	dec         blockDecoder
@@ -79,7 +79,7 @@ type tableAs struct {
 	schema *Schema
 }
 
-func asItIs(t *Table) tableAs { return tableAs{t, t.Schema()} }
+func withCurrentSchema(t *Table) tableAs { return tableAs{t, t.Schema()} }
 
 // frozen returns a copy of the table whose schema is fixed at t.schema, for use by a reader.
 func (t tableAs) frozen() *Table {
@@ -89,28 +89,28 @@ func (t tableAs) frozen() *Table {
 	return frozen
 }
 
-func (s *state) newDispatch(to Sink) *dispatch {
-	to.Roster = cmp.Or(to.Roster, &Roster{})
-	to.Roster.begin(s.catalog, len(to.Has))
-	return &dispatch{
-		Sink: to, Batch: Batch{Parcels: make([][]Parcel, len(to.Has))}, state: s,
-		open: make([]*parcelWriter, len(to.Has)), definitions: map[*Schema]*definition{}, mentioned: map[string]bool{},
+func (s *state) newDispatch(to Sink) *batchBuilder {
+	to.Roster = cmp.Or(to.Roster, &TableCache{})
+	to.Roster.begin(s.catalog, len(to.Applied))
+	return &batchBuilder{
+		Sink: to, Batch: Batch{Parcels: make([][]Payload, len(to.Applied))}, state: s,
+		open: make([]*pipeBatchWriter, len(to.Applied)), definitions: map[*Schema]*definition{}, mentioned: map[string]bool{},
 	}
 }
 
 // due returns the sink vgroup of a name, and whether that vgroup still needs the current entry.
-func (x *dispatch) due(name string) (vgroup int, ok bool) {
-	vgroup = x.Of(name)
-	return vgroup, x.comparing || x.entry > x.Has[vgroup]
+func (x *batchBuilder) due(name string) (vgroup int, ok bool) {
+	vgroup = x.VgroupOf(name)
+	return vgroup, x.comparing || x.entry > x.Applied[vgroup]
 }
 
-func (x *dispatch) skips(who identity) bool {
+func (x *batchBuilder) skips(who identity) bool {
 	return x.Skips != nil && (x.Skips(who.name, x.entry) || who.under != "" && x.Skips(who.under, x.entry))
 }
 
-// room returns a writer for the vgroup with space for one more item. It starts a new payload if
+// writerFor returns a writer for the vgroup with space for one more item. It starts a new payload if
 // the current one is full.
-func (x *dispatch) room(vgroup int) *parcelWriter {
+func (x *batchBuilder) writerFor(vgroup int) *pipeBatchWriter {
 	p := x.open[vgroup]
 	if p != nil && !p.full() {
 		return p
@@ -120,15 +120,15 @@ func (x *dispatch) room(vgroup int) *parcelWriter {
 	x.open[vgroup] = newParcelWriter(x.Roster.parcels)
 	if p == nil && x.Describe { // a child of a dropped super table may block a new table of its name
 		for _, r := range x.state.piped.Load().sharedDrops(x.state.records(), allDrops, func(r dropRecord) bool { return r.stable && !x.skips(r.identity) }) {
-			x.room(vgroup).define(&definition{name: r.name, lastDrop: r.lastDrop})
+			x.writerFor(vgroup).define(&definition{name: r.name, tableTombstone: r.tableTombstone})
 		}
 	}
 	return x.open[vgroup]
 }
 
-func (x *dispatch) seal(vgroup int) {
+func (x *batchBuilder) seal(vgroup int) {
 	if p := x.open[vgroup]; p != nil {
-		x.Parcels[vgroup] = append(x.Parcels[vgroup], Parcel{p.append(nil), p.asked})
+		x.Parcels[vgroup] = append(x.Parcels[vgroup], Payload{p.append(nil), p.asked})
 		x.open[vgroup] = nil
 		p.release()
 	}
@@ -136,13 +136,13 @@ func (x *dispatch) seal(vgroup int) {
 
 // end finishes the batch and returns it. It returns ErrGap if changes that follow the entry
 // after may be missing from it.
-func (x *dispatch) end(after id.Index) (*Batch, error) {
+func (x *batchBuilder) end(after id.Index) (*Batch, error) {
 	for vgroup := range x.open {
 		x.seal(vgroup)
 	}
 	x.state.store.Lock()
 	defer x.state.store.Unlock()
-	if p := &x.state.piping; after < p.gap || p.holdOf(x.Stream.Pipe) == nil {
+	if p := &x.state.piping; after < p.resyncBefore || p.holdOf(x.Stream.Pipe) == nil {
 		return nil, ErrGap
 	}
 	if x.leftOut {
@@ -151,18 +151,18 @@ func (x *dispatch) end(after id.Index) (*Batch, error) {
 	return &x.Batch, nil
 }
 
-func (x *dispatch) stableDefinition(s *Stable, schema *Schema) *definition {
+func (x *batchBuilder) stableDefinition(s *Stable, schema *Schema) *definition {
 	if x.definitions[schema] == nil {
 		x.state.store.Lock()
 		defer x.state.store.Unlock()
-		x.definitions[schema] = &definition{name: s.Name, lastDrop: x.state.lastDropLocked(s.identity()), schema: schema}
+		x.definitions[schema] = &definition{name: s.Name, tableTombstone: x.state.lastDropLocked(s.identity()), schema: schema}
 	}
 	return x.definitions[schema]
 }
 
 // describe adds the state of a table to the payload for its vgroup, including the range
 // tombstones written after the entry erasedAfter.
-func (x *dispatch) describe(vgroup int, t tableAs, erasedAfter id.Index) {
+func (x *batchBuilder) describe(vgroup int, t tableAs, erasedAfter id.Index) {
 	var def *definition
 	if t.Stable != nil {
 		def = x.stableDefinition(t.Stable, t.schema)
@@ -172,19 +172,19 @@ func (x *dispatch) describe(vgroup int, t tableAs, erasedAfter id.Index) {
 	x.state.store.Lock()
 	state := x.state.stateLocked(t.Table, def)
 	x.state.store.Unlock()
-	left := slices.DeleteFunc(state.erased, func(e erasure) bool { return e.index <= erasedAfter })
+	left := slices.DeleteFunc(state.erased, func(e rangeTombstone) bool { return e.index <= erasedAfter })
 	for more := true; more; more = len(left) > 0 {
-		p, n := x.room(vgroup), min(len(left), shipmentItems)
+		p, n := x.writerFor(vgroup), min(len(left), splitBatchItems)
 		state.erased, left = left[:n], left[n:]
-		at := x.Roster.enrol(x.state, t.Table, vgroup)
+		at := x.Roster.findOrAdd(x.state, t.Table, vgroup)
 		at.parcel, at.number, at.schema = p.serial, p.add(&state), t.schema
 	}
 }
 
 // place returns the writer for the rows of a table, and the table's number in that payload. It
 // adds the table to the payload if necessary.
-func (x *dispatch) place(vgroup int, t tableAs) (*parcelWriter, int) {
-	p, at := x.room(vgroup), x.Roster.enrol(x.state, t.Table, vgroup)
+func (x *batchBuilder) place(vgroup int, t tableAs) (*pipeBatchWriter, int) {
+	p, at := x.writerFor(vgroup), x.Roster.findOrAdd(x.state, t.Table, vgroup)
 	switch {
 	case at.parcel == p.serial && at.schema == t.schema:
 	case x.Describe:
@@ -198,22 +198,22 @@ func (x *dispatch) place(vgroup int, t tableAs) (*parcelWriter, int) {
 }
 
 // name adds a child table to a payload by name, without its full state.
-func (x *dispatch) name(p *parcelWriter, child *seat, schema *Schema) {
+func (x *batchBuilder) name(p *pipeBatchWriter, child *cachedTable, schema *Schema) {
 	if p.child.schema != schema {
 		p.child.schema, p.child.definition = schema, p.define(x.stableDefinition(child.stable, schema))
 	}
 	child.parcel, child.number, child.schema = p.serial, p.addName(p.child.definition, child), schema
 }
 
-func (x *dispatch) addBlock(vgroup int, t tableAs, b pipedBlock) {
+func (x *batchBuilder) addBlock(vgroup int, t tableAs, b pipedBlock) {
 	p, n := x.place(vgroup, t)
 	p.addBlock(n, &b)
 	p.decodedBytes += x.dec.sizeOf(b.block, t.schema).Bytes
 	x.Rows += int64(b.head.rows)
 }
 
-// mention adds the current state of a name: its table tombstones, and its table or super table.
-func (x *dispatch) mention(name string) {
+// addName adds the current state of a name: its table tombstones, and its table or super table.
+func (x *batchBuilder) addName(name string) {
 	vgroup, due := x.due(name)
 	t, s := x.state.catalog.table(name), x.state.catalog.stable(name)
 	if !due || x.mentioned[name] || x.skips(identity{name: name}) || t != nil && x.skips(t.identity()) {
@@ -227,28 +227,28 @@ func (x *dispatch) mention(name string) {
 	x.state.store.Unlock()
 	for _, r := range drops {
 		if r.stable {
-			x.room(vgroup).define(&definition{name: name, lastDrop: r.lastDrop})
+			x.writerFor(vgroup).define(&definition{name: name, tableTombstone: r.tableTombstone})
 		} else {
-			x.room(vgroup).add(&tableState{name: name, def: &definition{name: r.under}, described: true, lastDrop: r.lastDrop})
+			x.writerFor(vgroup).add(&tableState{name: name, def: &definition{name: r.under}, described: true, tableTombstone: r.tableTombstone})
 		}
 	}
 	if s != nil {
-		x.room(vgroup).define(x.stableDefinition(s, s.Schema()))
+		x.writerFor(vgroup).define(x.stableDefinition(s, s.Schema()))
 	}
 	if t != nil {
-		x.describe(vgroup, asItIs(t), x.erasedAfter)
+		x.describe(vgroup, withCurrentSchema(t), x.erasedAfter)
 	}
 }
 
-// Roster caches a stream's tables between batches, so that a row needs no catalog lookup and no
+// TableCache caches a stream's tables between batches, so that a row needs no catalog lookup and no
 // hash of its table name. The zero value is an empty cache. It is not safe for concurrent use.
 //
 // Invariant: at the start of a batch it holds only tables that are in the catalog, which also
 // bounds its size. The cache therefore does not affect the contents of a batch, except that a
 // concurrent drop is treated as if it came after the batch.
-type Roster struct {
+type TableCache struct {
 	validFor rosterKey
-	seats    []seat // in order of first use
+	seats    []cachedTable // in order of first use
 	places   map[objectID]int
 	next     int    // the index after the last entry found
 	parcels  uint64 // the number of payloads started
@@ -261,31 +261,31 @@ type rosterKey struct {
 	vgroups  int // of the sink
 }
 
-// seat is the Roster entry of a table. It includes the table's number in the last payload that
+// cachedTable is the Roster entry of a table. It includes the table's number in the last payload that
 // contained it.
-type seat struct {
+type cachedTable struct {
 	table       objectID
 	name        string
 	stable      *Stable // nil for a plain table
 	vgroup      int
 	incarnation incarnation
-	lastDrop    lastDrop
+	lastDrop    tableTombstone
 
-	parcel uint64 // see parcelWriter.serial
+	parcel uint64 // see pipeBatchWriter.serial
 	number int
 	schema *Schema
 }
 
 // begin clears the cache if it is stale. It must be called before a batch reads the catalog.
-func (r *Roster) begin(c *catalog, vgroups int) {
+func (r *TableCache) begin(c *catalog, vgroups int) {
 	if key := (rosterKey{c, c.removals.Load(), vgroups}); key != r.validFor {
 		clear(r.seats)
-		*r = Roster{validFor: key, seats: r.seats[:0], places: make(map[objectID]int, len(r.seats))}
+		*r = TableCache{validFor: key, seats: r.seats[:0], places: make(map[objectID]int, len(r.seats))}
 	}
 }
 
 // find returns the entry of a table, or nil. The pointer is valid until the next call of enrol.
-func (r *Roster) find(table objectID) *seat {
+func (r *TableCache) find(table objectID) *cachedTable {
 	at := r.next // collectors write their tables in the same order each time
 	if at == len(r.seats) || r.seats[at].table != table {
 		var known bool
@@ -297,8 +297,8 @@ func (r *Roster) find(table objectID) *seat {
 	return &r.seats[at]
 }
 
-// enrol is like find, but adds the table if it is not cached.
-func (r *Roster) enrol(in *state, t *Table, vgroup int) *seat {
+// findOrAdd is like find, but adds the table if it is not cached.
+func (r *TableCache) findOrAdd(in *state, t *Table, vgroup int) *cachedTable {
 	if s := r.find(t.id); s != nil {
 		return s
 	}
@@ -306,6 +306,6 @@ func (r *Roster) enrol(in *state, t *Table, vgroup int) *seat {
 	last := in.lastDropLocked(t.identity())
 	in.store.Unlock()
 	r.places[t.id] = len(r.seats)
-	r.seats = append(r.seats, seat{table: t.id, name: t.Name, stable: t.Stable, vgroup: vgroup, incarnation: t.incarnation, lastDrop: last})
+	r.seats = append(r.seats, cachedTable{table: t.id, name: t.Name, stable: t.Stable, vgroup: vgroup, incarnation: t.incarnation, lastDrop: last})
 	return &r.seats[len(r.seats)-1]
 }

@@ -71,7 +71,7 @@ func TestStoreGolden(t *testing.T) {
 	golden.Promise(t, "table.golden", appendTable(nil, newTable(4<<positionBits, &o, nil)))
 	golden.Promise(t, "executed.golden", (&executed{Numbered{7, 5}, 9 << positionBits, outcome{fault: faultTableExists}}).append(nil))
 	golden.Promise(t, "position.golden", position{index: 7, stamp: 1 << 60, dedupFrom: 3, aged: 1 << 59, horizon: horizon{}}.append(nil))
-	expired := erasures{{Range{-99, -7}, version{1 << 58, 2}, 5}}
+	expired := rangeTombstones{{Range{-99, -7}, version{1 << 58, 2}, 5}}
 	golden.Promise(t, "horizon.golden", position{index: 7, stamp: 1 << 60, dedupFrom: 3, aged: 1 << 59, horizon: horizon{time.Hour, DefaultKeep, 1 << 60, 9, -5, true, -7, expired}}.append(nil))
 	golden.Promise(t, "setkeep.golden", appendOp(nil, SetKeep{DefaultKeep, time.Hour, Numbered{7, 5}, hlc.At(testNow)}))
 	var ids []byte

@@ -13,22 +13,22 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// erasure is a range tombstone, written by DELETE. It hides the values of a series in a time range
+// rangeTombstone is a range tombstone, written by DELETE. It hides the values of a series in a time range
 // whose version is upTo or older, whenever they arrive. It hides a whole row if all writes to the
 // row are that old.
-type erasure struct {
+type rangeTombstone struct {
 	Range
 	upTo  version
 	index id.Index // of the log entry; files written after it hold no covered value
 }
 
-// erasures holds the range tombstones of one series. They are sorted by time and do not overlap.
-type erasures []erasure
+// rangeTombstones holds the range tombstones of one series. They are sorted by time and do not overlap.
+type rangeTombstones []rangeTombstone
 
 const erasuresVersion = 1
 
 // append appends the record of the list. See docs/format/vnode.md.
-func (list erasures) append(dst []byte) []byte {
+func (list rangeTombstones) append(dst []byte) []byte {
 	dst = append(dst, erasuresVersion)
 	for _, e := range list {
 		dst = binary.AppendVarint(binary.AppendVarint(dst, e.From), e.To)
@@ -38,13 +38,13 @@ func (list erasures) append(dst []byte) []byte {
 	return dst
 }
 
-func parseErasures(src []byte) (list erasures, err error) {
+func parseErasures(src []byte) (list rangeTombstones, err error) {
 	d := newDecoder(src)
 	if len(src) > 0 {
 		d.stop(checkVersion("range tombstone record", d.byte(), erasuresVersion))
 	}
 	for len(d.rest()) > 0 {
-		e := erasure{Range{d.varint(), d.varint()}, version{hlc.Stamp(d.uint64()), id.Cluster(d.uint64())}, id.Index(d.uvarint())}
+		e := rangeTombstone{Range{d.varint(), d.varint()}, version{hlc.Timestamp(d.uint64()), id.Cluster(d.uint64())}, id.Index(d.uvarint())}
 		if e.From >= e.To || len(list) > 0 && e.From < list[len(list)-1].To {
 			d.fail("range tombstones out of order")
 		}
@@ -53,13 +53,13 @@ func parseErasures(src []byte) (list erasures, err error) {
 	return list, d.end()
 }
 
-func erasuresOf(records store.Records, of store.Series) erasures {
-	list, _ := parseErasures(records.Get(objectKey(keyErased, objectID(of)))) // state.load has checked all records
+func erasuresOf(records store.Records, of store.Series) rangeTombstones {
+	list, _ := parseErasures(records.Get(objectKey(keyRangeTombstones, objectID(of)))) // state.load has checked all records
 	return list
 }
 
-// within returns the tombstones that overlap the timestamps [first, last].
-func (list erasures) within(first, last int64) erasures {
+// overlapping returns the tombstones that overlap the timestamps [first, last].
+func (list rangeTombstones) overlapping(first, last int64) rangeTombstones {
 	if len(list) == 0 {
 		return nil
 	}
@@ -68,26 +68,26 @@ func (list erasures) within(first, last int64) erasures {
 }
 
 // newest returns the largest version that any tombstone in the list covers.
-func (list erasures) newest() (newest version) {
+func (list rangeTombstones) newest() (newest version) {
 	for _, e := range list {
 		newest = newest.max(e.upTo)
 	}
 	return newest
 }
 
-// touch reports whether the tombstones may cover a value of b. They must all overlap b.
-func (list erasures) touch(b *store.Block) bool {
-	return slices.ContainsFunc(list, func(e erasure) bool { return e.upTo.stamp >= b.Oldest })
+// mayCover reports whether the tombstones may cover a value of b. They must all overlap b.
+func (list rangeTombstones) mayCover(b *store.Block) bool {
+	return slices.ContainsFunc(list, func(e rangeTombstone) bool { return e.upTo.stamp >= b.Oldest })
 }
 
 // cover reports whether a single tombstone covers all of b. The tombstones must all overlap b.
-func (list erasures) cover(b *store.Block) bool {
+func (list rangeTombstones) cover(b *store.Block) bool {
 	return len(list) == 1 && list[0].From <= b.First && b.Last < list[0].To && !versionOf(b).above(list[0].upTo)
 }
 
 // with returns a new list that includes e. Where two tombstones overlap, the newer version wins.
-func (list erasures) with(e erasure) (next erasures) {
-	add := func(x erasure, from, to int64) {
+func (list rangeTombstones) with(e rangeTombstone) (next rangeTombstones) {
+	add := func(x rangeTombstone, from, to int64) {
 		if x.From, x.To = max(x.From, from), min(x.To, to); x.From < x.To {
 			next = append(next, x)
 		}
@@ -103,12 +103,12 @@ func (list erasures) with(e erasure) (next erasures) {
 		}
 	}
 	add(e, done, e.To)
-	slices.SortFunc(next, func(a, b erasure) int { return cmp.Compare(a.From, b.From) })
+	slices.SortFunc(next, func(a, b rangeTombstone) int { return cmp.Compare(a.From, b.From) })
 	return next
 }
 
 // union returns the tombstones of both lists. The result may share memory with either.
-func (list erasures) union(other erasures) erasures {
+func (list rangeTombstones) union(other rangeTombstones) rangeTombstones {
 	if len(list) == 0 {
 		return other
 	}
@@ -119,15 +119,15 @@ func (list erasures) union(other erasures) erasures {
 }
 
 // sharedErasures returns the shared range tombstones of a table.
-func (p *piping) sharedErasures(records store.Records, table objectID) erasures {
-	list, _ := parseErasures(records.Get(objectKey(keySharedErased, table))) // state.load has checked all records
-	return slices.DeleteFunc(list, func(e erasure) bool { return !p.shares(e.index) })
+func (p *pipeState) sharedErasures(records store.Records, table objectID) rangeTombstones {
+	list, _ := parseErasures(records.Get(objectKey(keySharedRangeTombstones, table))) // state.load has checked all records
+	return slices.DeleteFunc(list, func(e rangeTombstone) bool { return !p.shares(e.index) })
 }
 
-// lack reports whether e would hide more than the list does, from the timestamp oldest on.
-func (list erasures) lack(e erasure, oldest int64) bool {
+// missing reports whether e would hide more than the list does, from the timestamp oldest on.
+func (list rangeTombstones) missing(e rangeTombstone, oldest int64) bool {
 	from := max(e.From, oldest)
-	for _, own := range list.within(from, e.To-1) {
+	for _, own := range list.overlapping(from, e.To-1) {
 		if own.From > from || e.upTo.above(own.upTo) {
 			break
 		}
@@ -137,26 +137,26 @@ func (list erasures) lack(e erasure, oldest int64) bool {
 }
 
 // erase adds range tombstones to all series of a table and, if they are shared, to those that pipes ship.
-func (a *applier) erase(t *Table, more erasures, shared bool) {
+func (a *applier) erase(t *Table, more rangeTombstones, shared bool) {
 	s := a.state.store
 	for _, of := range appendSeries(nil, s.Records(), t.id) {
-		a.putErasures(objectKey(keyErased, objectID(of)), erasuresOf(s.Records(), of), more)
+		a.putErasures(objectKey(keyRangeTombstones, objectID(of)), erasuresOf(s.Records(), of), more)
 	}
 	if shared {
-		a.putErasures(objectKey(keySharedErased, t.id), a.state.piping.sharedErasures(s.Records(), t.id), more)
+		a.putErasures(objectKey(keySharedRangeTombstones, t.id), a.state.piping.sharedErasures(s.Records(), t.id), more)
 	}
-	a.raise(t, more.newest())
+	a.noteWrite(t, more.newest())
 	a.state.changes.noteErasure(t.id)
-	s.Litter()
+	s.MarkGarbage()
 }
 
 // putErasures stores the union of two lists under a key, without the ranges that are older than KEEP.
 // It takes linear time, and overwrites list.
-func (a *applier) putErasures(key []byte, list, more erasures) {
-	var done erasures // the result so far; it precedes list and the rest of more
+func (a *applier) putErasures(key []byte, list, more rangeTombstones) {
+	var done rangeTombstones // the result so far; it precedes list and the rest of more
 	for _, e := range more {
 		first := sort.Search(len(list), func(i int) bool { return list[i].To > e.From })
-		met := list.within(e.From, e.To-1)
+		met := list.overlapping(e.From, e.To-1)
 		e.index = a.index()
 		done = append(append(done, list[:first]...), met.with(e)...)
 		if list = list[first:]; len(met) > 0 { // the last one may overlap the next element of more
@@ -164,7 +164,7 @@ func (a *applier) putErasures(key []byte, list, more erasures) {
 			list[0], done = done[len(done)-1], done[:len(done)-1]
 		}
 	}
-	a.state.store.Set(key, append(done, list...).within(a.at.retained().From, math.MaxInt64).append(nil))
+	a.state.store.Set(key, append(done, list...).overlapping(a.at.retained().From, math.MaxInt64).append(nil))
 }
 
 // A table starts with one series, whose id is the table's. It gets another when a pipe
@@ -210,13 +210,13 @@ func appendSeries(list []store.Series, records store.Records, table objectID) []
 }
 
 // bypassLocalDeletes starts a new series for each table in which a local DELETE would hide rows of the delivery.
-func (in *intake) bypassLocalDeletes(ctx context.Context) error {
+func (in *deliveryState) bypassLocalDeletes(ctx context.Context) error {
 	local := in.localErasures()
 	var tables []byte
 	d := newDecoder(in.blocks)
 	for b := (pipedBlock{}); len(local) > 0 && d.pipedBlock(&b); {
 		t := local[int(b.table)]
-		if t.erased.within(b.head.first, b.head.last).touch(&store.Block{Oldest: b.earliest()}) {
+		if t.erased.overlapping(b.head.first, b.head.last).mayCover(&store.Block{Oldest: b.earliest()}) {
 			tables = binary.AppendUvarint(tables, uint64(t.id))
 			delete(local, int(b.table))
 		}
@@ -230,16 +230,16 @@ func (in *intake) bypassLocalDeletes(ctx context.Context) error {
 // erasedTable is a table with some of its range tombstones.
 type erasedTable struct {
 	id     objectID
-	erased erasures
+	erased rangeTombstones
 }
 
 // localErasures returns the local range tombstones of the delivery's tables, by their numbers in the delivery.
-func (in *intake) localErasures() map[int]erasedTable {
+func (in *deliveryState) localErasures() map[int]erasedTable {
 	s := in.state
 	s.store.Lock()
 	defer s.store.Unlock()
 	records, expired, local := s.store.Records(), s.position().horizon.expired, map[int]erasedTable{}
-	if !hasAny(records, keyErased) && len(expired) == 0 {
+	if !hasAny(records, keyRangeTombstones) && len(expired) == 0 {
 		return nil
 	}
 	for i := range in.tables {
@@ -248,7 +248,7 @@ func (in *intake) localErasures() map[int]erasedTable {
 			continue
 		}
 		shared := s.piping.sharedErasures(records, t.id)
-		isShared := func(e erasure) bool { return !shared.lack(e, s.position().retained().From) }
+		isShared := func(e rangeTombstone) bool { return !shared.missing(e, s.position().retained().From) }
 		if list := slices.DeleteFunc(erasuresOf(records, t.series), isShared).union(expired.of(t.series)); len(list) > 0 {
 			local[i] = erasedTable{t.id, list}
 		}
@@ -265,11 +265,11 @@ func (a *applier) newSeries(d *decoder) (outcome, error) {
 		}
 		a.pos++
 		t = t.clone()
-		t.series, t.seriesSince = store.Series(a.pos), a.me.stamp
+		t.series, t.seriesSince = store.Series(a.pos), a.version.stamp
 		a.state.owners[t.series] = t.id
 		s.Set(seriesKey(t.id, a.pos), nil)
 		if shared := a.state.piping.sharedErasures(s.Records(), t.id); len(shared) > 0 {
-			s.Set(objectKey(keyErased, a.pos), shared.append(nil))
+			s.Set(objectKey(keyRangeTombstones, a.pos), shared.append(nil))
 		}
 		a.putTable(t)
 	}

@@ -39,8 +39,8 @@ var (
 	ErrBadStatement  = errors.New("invalid statement")
 	// ErrTooLarge means that the statement exceeds MaxStatementBytes.
 	ErrTooLarge = errors.New("statement too large")
-	// ErrNoRoom means that a disk is low on space, so statements that add data are refused.
-	ErrNoRoom = errors.New("not enough disk space")
+	// ErrDiskSpace means that a disk is low on space, so statements that add data are refused.
+	ErrDiskSpace = errors.New("not enough disk space")
 	// ErrCatalogFull means that a host has no memory left for more tables, columns or tags.
 	ErrCatalogFull = errors.New("not enough memory for tables")
 	// ErrClosed means that the replica was closed. Nothing was proposed.
@@ -52,8 +52,8 @@ var (
 	ErrSuperseded = errors.New("the database has new vgroups")
 	// ErrSealed means that a split is about to supersede the vgroup. Retry the statement on this
 	// vgroup with the same ID.
-	ErrSealed       = errors.New("the database is switching to new vgroups: see SHOW TRANSACTIONS")
-	errLateShipment = errors.New("split batch was superseded by a later one")
+	ErrSealed     = errors.New("the database is switching to new vgroups: see SHOW TRANSACTIONS")
+	errStaleBatch = errors.New("split batch was superseded by a later one")
 	// ErrGap means that the log lacks some changes that a pipe has missed. The pipe must resync.
 	ErrGap = errors.New("the log has a gap, or a statement requires a full resync")
 	// ErrStaleDelivery means that the stream checkpoint or the tables have changed since the
@@ -69,9 +69,9 @@ var (
 	ErrCorrupt = store.ErrCorrupt
 	// ErrDamaged means that a disk returned different data than was written.
 	ErrDamaged = store.ErrDamaged
-	// ErrDiskFails means that a read failed because the whole file system is failing. The rows
+	// ErrDiskFailure means that a read failed because the whole file system is failing. The rows
 	// are not necessarily lost. Retry the read, on another host if there is one.
-	ErrDiskFails = errors.New("a replica's file system is failing: see SHOW ALARMS")
+	ErrDiskFailure = errors.New("a replica's file system is failing: see SHOW ALARMS")
 	// ErrNewer means that the data was written by a newer version in a format that this version
 	// cannot read. The replica stops, because skipping the data would make it diverge.
 	ErrNewer = errors.New("written by a newer version of tnode: upgrade this host")
@@ -124,7 +124,7 @@ var faultErrors = [...]error{
 	faultStableInTrash: ErrStableInTrash,
 	faultNameTaken:     ErrNameTaken,
 	faultSealed:        ErrSealed,
-	faultLateShipment:  errLateShipment,
+	faultLateShipment:  errStaleBatch,
 	faultMustStay:      ErrMustStay,
 	faultNotWider:      ErrNotWider,
 	faultTableLimit:    ErrTableLimit,

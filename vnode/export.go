@@ -23,17 +23,17 @@ import (
 // concurrent use.
 type Export struct {
 	Index   id.Index
-	Stamp   hlc.Stamp // no row is newer
-	Stables []*Stable // by name
-	Tables  []*Table  // oldest first
+	Stamp   hlc.Timestamp // no row is newer
+	Stables []*Stable     // by name
+	Tables  []*Table      // oldest first
 
 	r     *reader
 	local id.Cluster
 	group id.Group
-	day   int64     // the length of a day, in the database's precision
-	span  Range     // the time range within KEEP
-	spans []Range   // the time range with rows for each of Tables; set by Days
-	cut   hlc.Stamp // if set, runs may skip blocks that are entirely newer
+	day   int64         // the length of a day, in the database's precision
+	span  Range         // the time range within KEEP
+	spans []Range       // the time range with rows for each of Tables; set by Days
+	cut   hlc.Timestamp // if set, runs may skip blocks that are entirely newer
 }
 
 // Export calls read with an Export that is valid until read returns. The context passed to read is
@@ -47,7 +47,7 @@ func (v *Vnode) Export(ctx context.Context, read func(context.Context, *Export) 
 }
 
 func (s *state) export(ctx context.Context, read func(context.Context, *Export) error) error {
-	if err := s.despiteDamage(ctx, s.complete); err != nil {
+	if err := s.retryAfterRepair(ctx, s.complete); err != nil {
 		return err
 	}
 	view := s.view()
@@ -90,7 +90,7 @@ func (e *Export) runs(ctx context.Context, t *Table, span Range, take func(run) 
 // VersionedRows holds rows with the HLC timestamp and origin cluster of each.
 type VersionedRows struct {
 	Rows    *sql.Rows
-	Stamps  []hlc.Stamp
+	Stamps  []hlc.Timestamp
 	Origins []id.Cluster
 }
 
@@ -159,7 +159,7 @@ func (b *exportBatch) flush() error {
 
 // Newest returns the largest HLC timestamp that this replica has applied. Unlike Applied, it is
 // not advanced by the empty entries of elections, so it shows which of two replicas has newer data.
-func (v *Vnode) Newest() hlc.Stamp { return v.position().stamp }
+func (v *Vnode) Newest() hlc.Timestamp { return v.position().stamp }
 
 // Day summarizes the rows of all tables whose timestamps lie in one day.
 type Day struct {
@@ -174,13 +174,13 @@ type Day struct {
 // Days reads every row and returns the days that have rows, oldest first. It calls read
 // with the approximate cost in bytes of each step.
 func (e *Export) Days(ctx context.Context, read func(bytes int) error) ([]Day, error) {
-	s := &survey{export: e, days: map[int64]*daySum{}}
+	s := &dayScan{export: e, days: map[int64]*daySum{}}
 	e.spans = make([]Range, len(e.Tables))
 	for i, t := range e.Tables {
 		s.begin(t, &e.spans[i])
 		err := e.runs(ctx, t, e.span, func(r run) error {
 			s.add(r)
-			return read(surveyCost(r))
+			return read(readCost(r))
 		})
 		if err != nil {
 			return nil, fmt.Errorf("export table %s: %w", t.Name, err)
@@ -195,25 +195,25 @@ func (e *Export) Days(ctx context.Context, read func(bytes int) error) ([]Day, e
 	return days, nil
 }
 
-// surveyCost returns the approximate cost in bytes of reading a run. It is the run's share of the
+// readCost returns the approximate cost in bytes of reading a run. It is the run's share of the
 // block's size, with a minimum per row for highly compressed rows and a fixed overhead per run
 // for single-row blocks.
-func surveyCost(r run) int {
+func readCost(r run) int {
 	const eachRun, eachRow = 64, 3
 	rows := r.hi - r.lo
 	return eachRun + max(eachRow*rows, r.block.Size*rows/r.block.Rows)
 }
 
-// survey is the state of one call of Days.
-type survey struct {
+// dayScan is the state of one call of Days.
+type dayScan struct {
 	export *Export
 	days   map[int64]*daySum
 
 	// The current table:
-	table []byte  // its identity and definition
-	span  *Range  // the days in which it has rows, so far
-	day   int64   // the day of its latest row
-	sum   *summer // its rows in that day
+	table []byte     // its identity and definition
+	span  *Range     // the days in which it has rows, so far
+	day   int64      // the day of its latest row
+	sum   *rowHasher // its rows in that day
 }
 
 type daySum struct {
@@ -222,7 +222,7 @@ type daySum struct {
 }
 
 // begin starts the next table.
-func (s *survey) begin(t *Table, span *Range) {
+func (s *dayScan) begin(t *Table, span *Range) {
 	b := s.table[:0]
 	for _, n := range []uint64{uint64(s.export.local), uint64(s.export.group), uint64(t.id), uint64(t.Schema().Shape())} {
 		b = binary.AppendUvarint(b, n)
@@ -231,7 +231,7 @@ func (s *survey) begin(t *Table, span *Range) {
 }
 
 // add splits a run at day boundaries and adds each part to the checksum of its day.
-func (s *survey) add(r run) {
+func (s *dayScan) add(r run) {
 	times := r.block.rows.Timestamps[:r.hi]
 	for r.lo < len(times) {
 		if s.sum.rows == 0 || times[r.lo] >= s.span.To {
@@ -245,7 +245,7 @@ func (s *survey) add(r run) {
 }
 
 // startDay finishes the current day and starts the one that contains ts.
-func (s *survey) startDay(ts int64) {
+func (s *dayScan) startDay(ts int64) {
 	first := s.sum.rows == 0
 	s.flush()
 	if s.day = ts / s.export.day; ts%s.export.day < 0 {
@@ -258,7 +258,7 @@ func (s *survey) startDay(ts int64) {
 }
 
 // flush adds the current table's rows in the current day to that day's digest.
-func (s *survey) flush() {
+func (s *dayScan) flush() {
 	if s.sum.rows == 0 {
 		return
 	}

@@ -21,10 +21,10 @@ func (v *Vnode) Extract(after id.Index, entries []consensus.Entry, to Sink) (*Ba
 		return nil, err
 	}
 	defer s.leave()
-	if after < s.piped.Load().gap { // check first: Apply may have skipped one of the entries
+	if after < s.piped.Load().resyncBefore { // check first: Apply may have skipped one of the entries
 		return nil, ErrGap
 	}
-	x := &extraction{dispatch: s.newDispatch(to), own: []id.Cluster{to.Stream.Source}}
+	x := &extraction{batchBuilder: s.newDispatch(to), own: []id.Cluster{to.Stream.Source}}
 	if !to.Describe {
 		x.erasedAfter = after
 	}
@@ -42,7 +42,7 @@ func (v *Vnode) Extract(after id.Index, entries []consensus.Entry, to Sink) (*Ba
 
 // extraction holds the state of one call of Extract.
 type extraction struct {
-	*dispatch
+	*batchBuilder
 	own   []id.Cluster   // the path of locally written rows
 	voids *store.Records // marks statements whose rows were not stored; nil if none
 }
@@ -55,7 +55,7 @@ func (x *extraction) add(e consensus.Entry) error {
 	head, next := d.entryHead(), objectID(e.Index)<<positionBits
 	for i := 0; i < head.count && d.err() == nil; i++ {
 		kind, _, body := d.statement()
-		if next += places(kind, body); d.err() != nil || !concernsPipes(kind, body) {
+		if next += places(kind, body); d.err() != nil || !hasPipeData(kind, body) {
 			continue
 		}
 		x.entry, x.Upto, x.Since = e.Index, Position{e.Index, head.first}, cmp.Or(x.Since, head.first)
@@ -65,13 +65,13 @@ func (x *extraction) add(e consensus.Entry) error {
 		statement := newDecoder(body)
 		switch kind {
 		case opInsert:
-			x.insert(&statement, version{head.first + hlc.Stamp(i), head.origin}, next)
+			x.insert(&statement, version{head.first + hlc.Timestamp(i), head.origin}, next)
 		case opDeliver:
 			x.forward(&statement)
 		case opUniteTables:
 			statement.grace()
 			for _, t := range statement.parcel().tables {
-				x.mention(t.name)
+				x.addName(t.name)
 			}
 		case opAdoptTables, opAdoptRows, opAdoptErasures, opAdoptDrops: // these arrived late and were refused
 		default:
@@ -92,7 +92,7 @@ func (x *extraction) insert(d *decoder, own version, end objectID) {
 		in := d.insertTable()
 		t := x.state.catalog.tableOf(in.id)
 		if in.id == 0 {
-			x.mention(in.name)
+			x.addName(in.name)
 			if t = x.state.catalog.table(in.name); t != nil && t.id >= end { // a later table of the same name
 				t = nil
 			}
@@ -113,10 +113,10 @@ func (x *extraction) singleRow(d *decoder, row *pipedBlock) bool {
 		return false
 	}
 	at := x.Roster.find(table)
-	if at == nil || x.entry <= x.Has[at.vgroup] {
+	if at == nil || x.entry <= x.Applied[at.vgroup] {
 		return false
 	}
-	p := x.room(at.vgroup)
+	p := x.writerFor(at.vgroup)
 	if at.parcel != p.serial {
 		if x.Describe || at.stable == nil {
 			return false
@@ -158,26 +158,26 @@ func (x *extraction) forward(d *decoder) {
 // here through another cluster.
 func (x *extraction) mayHaveLost(b *pipedBlock) bool {
 	path, sent := b.path, b.newest.stamp
-	if path[0] >= foundAt {
-		path, sent = path[1:], hlc.Stamp(path[0]-foundAt)
+	if path[0] >= resyncPathFlag {
+		path, sent = path[1:], hlc.Timestamp(path[0]-resyncPathFlag)
 	}
-	if len(path) < 2 || path[0] != x.Stream.Sink || len(x.Lost) != len(x.Has) {
+	if len(path) < 2 || path[0] != x.Stream.Sink || len(x.Lost) != len(x.Applied) {
 		return false
 	}
 	t := x.state.catalog.tableOf(b.table)
-	return t != nil && sent < x.Lost[x.Of(t.Name)]
+	return t != nil && sent < x.Lost[x.VgroupOf(t.Name)]
 }
 
 // mayBeLost returns path with the earliest possible send time, so that mayHaveLost treats the
 // block as sent before any data loss in the path's first cluster.
 func mayBeLost(path []id.Cluster) []id.Cluster {
-	if path[0] >= foundAt {
-		return slices.Concat([]id.Cluster{foundAt}, path[1:])
+	if path[0] >= resyncPathFlag {
+		return slices.Concat([]id.Cluster{resyncPathFlag}, path[1:])
 	}
 	if len(path) < 2 || len(path) == MaxClusters {
 		return path
 	}
-	return slices.Concat([]id.Cluster{foundAt}, path)
+	return slices.Concat([]id.Cluster{resyncPathFlag}, path)
 }
 
 func (x *extraction) block(t *Table, b pipedBlock) {
@@ -190,7 +190,7 @@ func (x *extraction) block(t *Table, b pipedBlock) {
 	case x.skips(t.identity()):
 		x.Skipped += int64(b.head.rows)
 	default:
-		x.addBlock(vgroup, asItIs(t), b)
+		x.addBlock(vgroup, withCurrentSchema(t), b)
 	}
 }
 
@@ -200,24 +200,24 @@ func (x *extraction) op(op Op) {
 	case Dated:
 		x.op(op.Op)
 	case CreateStable:
-		x.mention(op.Name)
+		x.addName(op.Name)
 	case CreateTable:
-		x.mention(op.Name)
+		x.addName(op.Name)
 	case CreateChild:
-		x.mention(op.Name)
+		x.addName(op.Name)
 	case Trash:
-		x.mention(op.Name)
+		x.addName(op.Name)
 	case Alter:
-		x.mention(op.Name)
+		x.addName(op.Name)
 	case SetTags:
-		x.mention(op.Table)
-	case UniteStable:
+		x.addName(op.Table)
+	case MergeStable:
 		f, _ := op.definition() // the decoder has validated it
-		x.mention(f.name)
+		x.addName(f.name)
 	case Delete:
 		tables, _ := op.targets(x.state.catalog)
 		for _, t := range tables {
-			x.mention(t.Name)
+			x.addName(t.Name)
 		}
 	}
 }

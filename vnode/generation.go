@@ -33,15 +33,15 @@ import (
 type incarnation struct {
 	// generation is the time of the last shared drop of the name that the creating cluster had
 	// recorded, or zero. Tables that two clusters create concurrently are one table.
-	generation hlc.Stamp
-	since      hlc.Stamp // when it got the name; always after generation
-	undropped  bool      // it got the name from UNDROP
+	generation hlc.Timestamp
+	since      hlc.Timestamp // when it got the name; always after generation
+	undropped  bool          // it got the name from UNDROP
 	// span is zero unless tables of different generations were merged. generation is then
 	// the newest of them, and generation-span the oldest.
-	span hlc.Stamp
+	span hlc.Timestamp
 }
 
-func (i incarnation) oldestGeneration() hlc.Stamp { return i.generation - i.span }
+func (i incarnation) oldestGeneration() hlc.Timestamp { return i.generation - i.span }
 
 func (i incarnation) merge(o incarnation) incarnation {
 	if o.since > i.since || o.since == i.since && o.undropped {
@@ -69,7 +69,7 @@ func (i incarnation) after(undrop incarnation) incarnation {
 }
 
 // includes reports whether generation is the oldest or the newest of those that were merged into i.
-func (i incarnation) includes(generation hlc.Stamp) bool {
+func (i incarnation) includes(generation hlc.Timestamp) bool {
 	return generation == i.generation || generation == i.oldestGeneration()
 }
 
@@ -92,11 +92,11 @@ func (i incarnation) append(dst []byte) []byte {
 }
 
 func (d *decoder) incarnation() incarnation {
-	i := incarnation{generation: hlc.Stamp(d.uvarint()), since: hlc.Stamp(d.uvarint())}
+	i := incarnation{generation: hlc.Timestamp(d.uvarint()), since: hlc.Timestamp(d.uvarint())}
 	flags := d.byte()
 	i.undropped = flags&flagUndropped != 0
 	if flags&flagSpan != 0 {
-		i.span = hlc.Stamp(d.uvarint())
+		i.span = hlc.Timestamp(d.uvarint())
 	}
 	if i.span > i.generation {
 		d.fail("invalid table generations")
@@ -104,19 +104,19 @@ func (d *decoder) incarnation() incarnation {
 	return i
 }
 
-// lastDrop is the table tombstone of a name, and summarises all its shared drops. The zero value
+// tableTombstone is the table tombstone of a name, and summarises all its shared drops. The zero value
 // covers nothing. After concurrent drops, of and at may come from different drops; see Limits in
 // docs/pipes.md.
-type lastDrop struct {
-	of hlc.Stamp // incarnation.since of the dropped table
-	at hlc.Stamp // when it was dropped
+type tableTombstone struct {
+	of hlc.Timestamp // incarnation.since of the dropped table
+	at hlc.Timestamp // when it was dropped
 	// undone is the incarnation of the last UNDROP of a child or a super table, or zero. The record
 	// has to carry it, because neither is shipped once the super table is in the trash again.
 	undone incarnation
 }
 
 // withUndrop returns the incarnation of a table, updated by the last UNDROP of its generation.
-func (l lastDrop) withUndrop(i incarnation) incarnation {
+func (l tableTombstone) withUndrop(i incarnation) incarnation {
 	if l.undone.revives(i) {
 		return i.merge(l.undone)
 	}
@@ -124,31 +124,31 @@ func (l lastDrop) withUndrop(i incarnation) incarnation {
 }
 
 // newest returns the time of the last DROP or UNDROP.
-func (l lastDrop) newest() hlc.Stamp { return max(l.at, l.undone.since) }
+func (l tableTombstone) newest() hlc.Timestamp { return max(l.at, l.undone.since) }
 
 // covers reports whether the drop hides a table. It spares a table that got its name
 // after the drop. It also spares one whose creator had already dropped the same table:
 // if both clusters run DROP and CREATE, neither DROP hides the other's new table.
-func (l lastDrop) covers(i incarnation) bool {
+func (l tableTombstone) covers(i incarnation) bool {
 	return l.withUndrop(i).since < l.at && i.generation < l.of
 }
 
 // admits reports whether to accept a remote table with the incarnation in. own is the local
 // table's incarnation, or zero. A covered table is still accepted if this cluster has undropped
 // it: with a one-way pipe, the source never receives the DROP or the UNDROP.
-func (l lastDrop) admits(in, own incarnation) bool {
+func (l tableTombstone) admits(in, own incarnation) bool {
 	return !l.covers(in) || own.revives(in) && !l.covers(own)
 }
 
-func (l lastDrop) merge(o lastDrop) lastDrop {
+func (l tableTombstone) merge(o tableTombstone) tableTombstone {
 	if cmp.Or(cmp.Compare(o.undone.since, l.undone.since), cmp.Compare(o.undone.generation, l.undone.generation), cmp.Compare(o.undone.span, l.undone.span)) > 0 {
 		l.undone = o.undone
 	}
-	return lastDrop{max(l.of, o.of), max(l.at, o.at), l.undone}
+	return tableTombstone{max(l.of, o.of), max(l.at, o.at), l.undone}
 }
 
 // next returns the incarnation of a table that is created after the drop.
-func (l lastDrop) next(now hlc.Stamp) incarnation {
+func (l tableTombstone) next(now hlc.Timestamp) incarnation {
 	return incarnation{generation: l.at, since: max(now, l.newest()+1)}
 }
 
@@ -156,19 +156,19 @@ func (l lastDrop) next(now hlc.Stamp) incarnation {
 // at=1, which is invalid, so it is unambiguous.
 var undoneMarker = []byte{0, 1}
 
-func (l lastDrop) append(dst []byte) []byte {
+func (l tableTombstone) append(dst []byte) []byte {
 	if l.undone != (incarnation{}) {
 		dst = l.undone.append(append(dst, undoneMarker...))
 	}
 	return binary.AppendUvarint(binary.AppendUvarint(dst, uint64(l.of)), uint64(l.at))
 }
 
-func (d *decoder) lastDrop() (l lastDrop) {
+func (d *decoder) lastDrop() (l tableTombstone) {
 	if rest, ok := bytes.CutPrefix(d.rest(), undoneMarker); ok {
 		d.skipTo(rest)
 		l.undone = d.incarnation()
 	}
-	l.of, l.at = hlc.Stamp(d.uvarint()), hlc.Stamp(d.uvarint())
+	l.of, l.at = hlc.Timestamp(d.uvarint()), hlc.Timestamp(d.uvarint())
 	if l.of > l.at || l.of == 0 && l.at != 0 || l.undone.generation > l.undone.since {
 		d.fail("invalid timestamps in a table tombstone")
 	}
@@ -204,10 +204,10 @@ func (who identity) kind() string {
 }
 
 // allDrops is the key prefix of all drop records.
-var allDrops = []byte{keyLastDrop}
+var allDrops = []byte{keyTableTombstone}
 
 // dropsOf returns the key prefix of the drop records of a name.
-func dropsOf(name string) []byte { return appendBytes([]byte{keyLastDrop}, name) }
+func dropsOf(name string) []byte { return appendBytes([]byte{keyTableTombstone}, name) }
 
 func (who identity) key() []byte {
 	return appendBytes(appendBool(dropsOf(who.name), who.stable), who.under)
@@ -216,7 +216,7 @@ func (who identity) key() []byte {
 // dropRecord is a lastDrop in the store. See docs/format/pipe.md.
 type dropRecord struct {
 	identity
-	lastDrop
+	tableTombstone
 	index id.Index // of the entry that wrote it
 }
 
@@ -239,11 +239,11 @@ func dropRecordOf(records store.Records, who identity) dropRecord {
 }
 
 // lastDropLocked returns the shared drops of an identity.
-func (s *state) lastDropLocked(who identity) lastDrop {
+func (s *state) lastDropLocked(who identity) tableTombstone {
 	if r := dropRecordOf(s.store.Records(), who); s.piping.shares(r.index) {
-		return r.lastDrop
+		return r.tableTombstone
 	}
-	return lastDrop{}
+	return tableTombstone{}
 }
 
 // walkDrops calls do for the drop records whose keys have a prefix, from a key on.
@@ -261,7 +261,7 @@ func walkDrops(records store.Records, from, prefix []byte, do func(dropRecord) e
 }
 
 // sharedDrops returns the wanted records of shared drops whose keys have a prefix.
-func (p *piping) sharedDrops(records store.Records, prefix []byte, wanted func(dropRecord) bool) (list []dropRecord) {
+func (p *pipeState) sharedDrops(records store.Records, prefix []byte, wanted func(dropRecord) bool) (list []dropRecord) {
 	_ = walkDrops(records, prefix, prefix, func(r dropRecord) error { // state.load has checked all records
 		if p.shares(r.index) && wanted(r) {
 			list = append(list, r)
@@ -272,7 +272,7 @@ func (p *piping) sharedDrops(records store.Records, prefix []byte, wanted func(d
 }
 
 // mergeDrop adds a drop to the record of an identity.
-func (a *applier) mergeDrop(who identity, l lastDrop) {
+func (a *applier) mergeDrop(who identity, l tableTombstone) {
 	a.state.catalog.removals.Add(1) // rosters cache the record
 	a.state.store.Set(who.key(), dropRecord{who, a.state.lastDropLocked(who).merge(l), a.index()}.value())
 }
@@ -283,12 +283,12 @@ func (a *applier) now() Date {
 	if a.date.Stamp != 0 {
 		return a.date
 	}
-	return Date{a.me.stamp, a.state.piping.on}
+	return Date{a.version.stamp, a.state.piping.on}
 }
 
 // visibleSince returns when a table last got its name. UNDROP STABLE gives all children their
 // names again, without changing their records.
-func (a *applier) visibleSince(t *Table) hlc.Stamp {
+func (a *applier) visibleSince(t *Table) hlc.Timestamp {
 	since := a.state.lastDropLocked(t.identity()).withUndrop(t.incarnation).since
 	if t.Stable != nil && t.Stable.Schema().incarnation.undropped {
 		return max(since, t.Stable.Schema().incarnation.since)
@@ -298,12 +298,12 @@ func (a *applier) visibleSince(t *Table) hlc.Stamp {
 
 // recordDrop records that the current statement drops a table or super table that got its
 // name at since. It returns the time of the drop, or zero if the drop is local.
-func (a *applier) recordDrop(who identity, since hlc.Stamp) hlc.Stamp {
+func (a *applier) recordDrop(who identity, since hlc.Timestamp) hlc.Timestamp {
 	now := a.now()
 	if !now.Piped {
 		return 0
 	}
-	l := lastDrop{of: since, at: max(now.Stamp, since+1, a.state.lastDropLocked(who).newest()+1)}
+	l := tableTombstone{of: since, at: max(now.Stamp, since+1, a.state.lastDropLocked(who).newest()+1)}
 	a.mergeDrop(who, l)
 	return l.at
 }
@@ -312,7 +312,7 @@ func (a *applier) recordDrop(who identity, since hlc.Stamp) hlc.Stamp {
 // stable is its super table, or nil. A child is never of an earlier generation than its super
 // table, so a drop in an earlier super table of that name does not cover it.
 func (a *applier) newIncarnation(who identity, stable *Stable) incarnation {
-	last := dropRecordOf(a.state.store.Records(), who).lastDrop // even if it is no longer shared: generations do not repeat
+	last := dropRecordOf(a.state.store.Records(), who).tableTombstone // even if it is no longer shared: generations do not repeat
 	if stable != nil {
 		last.at = max(last.at, stable.Schema().incarnation.generation)
 	}
@@ -321,13 +321,13 @@ func (a *applier) newIncarnation(who identity, stable *Stable) incarnation {
 
 // shipLastDrops sends the successor of a split the drop records that it lacks, and whether the
 // database has outgoing pipes.
-func (s *successor) shipLastDrops(ctx context.Context, m *moment) error {
+func (s *successor) shipLastDrops(ctx context.Context, m *splitSnapshot) error {
 	list := m.piping.sharedDrops(m.view.Records, allDrops, func(r dropRecord) bool {
 		return r.index > s.dropsUpTo && (r.stable || s.route.Of(r.name) == s.number)
 	})
 	for more := m.piping.used || len(list) > 0; more; more = len(list) > 0 {
 		request := appendBool(s.ticket(m).append([]byte{byte(opAdoptDrops)}), m.piping.on)
-		for ; len(list) > 0 && len(request) < shipmentBytes; list = list[1:] {
+		for ; len(list) > 0 && len(request) < splitBatchBytes; list = list[1:] {
 			request = append(append(request, list[0].key()...), list[0].value()...)
 		}
 		if _, err := s.route.Send(ctx, s.number, request); err != nil {
@@ -338,7 +338,7 @@ func (s *successor) shipLastDrops(ctx context.Context, m *moment) error {
 	return nil
 }
 
-func (d *decoder) dropsShipment() (t ticket, piped bool, list []dropRecord) {
+func (d *decoder) dropsShipment() (t fencingToken, piped bool, list []dropRecord) {
 	for t, piped = d.ticket(), d.byte() != 0; len(d.rest()) > 0; {
 		list = append(list, d.dropRecord())
 	}
@@ -358,7 +358,7 @@ func (a *applier) adoptDrops(d *decoder) (outcome, error) {
 	}
 	a.state.piping.used, a.state.piping.on = true, piped // bypass setPiped: records adopted so far stay shared
 	for _, r := range list {
-		a.mergeDrop(r.identity, r.lastDrop)
+		a.mergeDrop(r.identity, r.tableTombstone)
 	}
 	return outcome{}, nil
 }

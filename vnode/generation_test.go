@@ -8,9 +8,9 @@ import (
 
 // sampleIncarnations returns all incarnations over a few generations and times.
 func sampleIncarnations() (all []incarnation) {
-	for generation := range hlc.Stamp(3) {
+	for generation := range hlc.Timestamp(3) {
 		for span := range generation + 1 {
-			for since := hlc.Stamp(3); since < 5; since++ {
+			for since := hlc.Timestamp(3); since < 5; since++ {
 				all = append(all, incarnation{generation, since, false, span}, incarnation{generation, since, true, span})
 			}
 		}
@@ -49,7 +49,7 @@ func TestIncarnationEncoding(t *testing.T) {
 
 func TestUndropRevivesOnlyMergedGenerations(t *testing.T) {
 	merged := incarnation{generation: 10, since: 15}.merge(incarnation{generation: 30, since: 35})
-	for generation, want := range map[hlc.Stamp]bool{0: false, 10: true, 20: false, 30: true, 40: false} {
+	for generation, want := range map[hlc.Timestamp]bool{0: false, 10: true, 20: false, 30: true, 40: false} {
 		undrop := incarnation{generation: generation, since: 50, undropped: true}
 		if got := undrop.revives(merged); got != want {
 			t.Errorf("an UNDROP of generation %d revives the merge of 10 and 30: %v, want %v", generation, got, want)

@@ -107,9 +107,9 @@ func (in *inserter) table(first int) error {
 		return err
 	}
 	if in.mentions[first].next == 0 {
-		err = in.once(&p, t)
+		err = in.singleMention(&p, t)
 	} else {
-		err = in.repeatedly(&p, first)
+		err = in.multipleMentions(&p, first)
 	}
 	if err != nil {
 		return fmt.Errorf("table %s: %w", t.Table, err)
@@ -117,8 +117,8 @@ func (in *inserter) table(first int) error {
 	return nil
 }
 
-// once appends a table that has one mention.
-func (in *inserter) once(p *target, t *TableRows) error {
+// singleMention appends a table that has one mention.
+func (in *inserter) singleMention(p *target, t *TableRows) error {
 	rows, err := in.arrange(p.schema, t)
 	if err != nil {
 		return err
@@ -130,8 +130,8 @@ func (in *inserter) once(p *target, t *TableRows) error {
 	return in.rows(p, rows.cut(from, to, &in.own))
 }
 
-// repeatedly appends a table that has several mentions.
-func (in *inserter) repeatedly(p *target, first int) error {
+// multipleMentions appends a table that has several mentions.
+func (in *inserter) multipleMentions(p *target, first int) error {
 	var list []placed
 	for i := first; i != 0 || list == nil; i = in.mentions[i].next {
 		t := &in.tables[i]
@@ -180,7 +180,7 @@ func (in *inserter) rows(p *target, all placed) error {
 			all.unnamed[i] = all.rows.Columns[i].Nulls
 		}
 	}
-	all.ascend()
+	all.sortByTime()
 	return in.blocks(p, &all, splits(all.rows, len(p.schema.Live()), in.window))
 }
 

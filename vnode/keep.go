@@ -33,7 +33,7 @@ type SetKeep struct {
 	Grace time.Duration
 	Numbered
 
-	wall hlc.Stamp // the leader's wall clock
+	wall hlc.Timestamp // the leader's wall clock
 }
 
 func (SetKeep) kind() opKind { return opSetKeep }
@@ -44,7 +44,7 @@ func (op SetKeep) append(dst []byte) []byte {
 }
 
 func (d *decoder) setKeep() SetKeep {
-	op := SetKeep{Keep: time.Duration(d.uvarint()), Numbered: d.numbered(), wall: hlc.Stamp(d.uint64()), Grace: time.Duration(d.uvarint())}
+	op := SetKeep{Keep: time.Duration(d.uvarint()), Numbered: d.numbered(), wall: hlc.Timestamp(d.uint64()), Grace: time.Duration(d.uvarint())}
 	if d.err() == nil && (op.Keep <= 0 || op.Grace < 0) {
 		d.fail("bad KEEP")
 	}
@@ -65,7 +65,7 @@ func (d *decoder) setKeep() SetKeep {
 type horizon struct {
 	keep     time.Duration // zero until the first SetKeep or Age; the next four fields are then unset
 	retain   time.Duration // the KEEP for deletion: longer than keep during a grace period
-	graceEnd hlc.Stamp     // when retain becomes keep
+	graceEnd hlc.Timestamp // when retain becomes keep
 	oldest   int64         // the smallest visible timestamp
 	retained int64         // the smallest timestamp that every replica still stores
 
@@ -74,7 +74,7 @@ type horizon struct {
 
 	// expired holds the range tombstones that reopen has added. They are local, and apply to
 	// every series that existed then. Copies of a horizon share the slice, so it is never modified.
-	expired erasures
+	expired rangeTombstones
 }
 
 // append encodes h. It appends nothing for the zero horizon.
@@ -97,7 +97,7 @@ func (d *decoder) horizon() (h horizon) {
 		return h
 	}
 	h = horizon{
-		keep: time.Duration(d.varint()), retain: time.Duration(d.varint()), graceEnd: hlc.Stamp(d.varint()),
+		keep: time.Duration(d.varint()), retain: time.Duration(d.varint()), graceEnd: hlc.Timestamp(d.varint()),
 		oldest: d.varint(), retained: d.varint(), first: d.varint(), written: d.byte() != 0,
 	}
 	if d.err() == nil && (h.keep < 0 || h.retain < h.keep || h.oldest < h.retained) {
@@ -145,7 +145,7 @@ func (v *Vnode) Oldest(in time.Duration) int64 {
 func (a *applier) noteRow(ts int64) {
 	h := &a.at.horizon
 	if !h.written { // no row can expire yet, so it is safe to accept a forward clock jump
-		h.written, h.first, a.at.aged = true, ts, max(a.at.aged, a.me.stamp)
+		h.written, h.first, a.at.aged = true, ts, max(a.at.aged, a.version.stamp)
 	}
 	h.first = min(h.first, ts)
 }
@@ -155,11 +155,11 @@ func (a *applier) setKeep(op SetKeep) outcome {
 	retain := max(cfg.retain(a.at), op.Keep)
 	switch before := cfg.keep(a.at); {
 	case op.Keep > before:
-		a.doubt() // make pipes resync: they have skipped the rows that were too old
+		a.forceResync() // make pipes resync: they have skipped the rows that were too old
 	case op.Grace == 0:
 		retain = op.Keep
 	case op.Keep < before:
-		h.graceEnd = max(h.graceEnd, max(op.wall, a.at.aged)+hlc.Stamp(op.Grace)) // the leader's clock may be behind
+		h.graceEnd = max(h.graceEnd, max(op.wall, a.at.aged)+hlc.Timestamp(op.Grace)) // the leader's clock may be behind
 	}
 	// Use the earlier of the log's and the leader's time, so one wrong clock cannot expire rows.
 	now := min(cmp.Or(a.at.aged, op.wall), op.wall)
@@ -167,7 +167,7 @@ func (a *applier) setKeep(op SetKeep) outcome {
 		a.reopen()
 	}
 	a.moveHorizon(op.Keep, retain, now)
-	a.state.store.Litter()
+	a.state.store.MarkGarbage()
 	return outcome{}
 }
 
@@ -176,16 +176,16 @@ func (a *applier) setKeep(op SetKeep) outcome {
 // to now in that range. Later writes have larger versions and are not affected.
 func (a *applier) reopen() {
 	h := &a.at.horizon
-	upTo := version{stamp: max(a.at.stamp, a.me.stamp), origin: math.MaxUint64}
-	h.expired = h.expired.with(erasure{Range{math.MinInt64, h.retained}, upTo, a.index()})
+	upTo := version{stamp: max(a.at.stamp, a.version.stamp), origin: math.MaxUint64}
+	h.expired = h.expired.with(rangeTombstone{Range{math.MinInt64, h.retained}, upTo, a.index()})
 	h.first, h.retained = max(h.first, h.retained), math.MinInt64
-	a.doubt() // pipes refill the range
+	a.forceResync() // pipes refill the range
 }
 
 // of returns the range tombstones of horizon.expired that apply to a series. A series that was
 // started later cannot hold expired rows.
-func (expired erasures) of(series store.Series) erasures {
-	return slices.DeleteFunc(slices.Clone(expired), func(e erasure) bool { return e.index <= dedup.Place(series).Index() })
+func (expired rangeTombstones) of(series store.Series) rangeTombstones {
+	return slices.DeleteFunc(slices.Clone(expired), func(e rangeTombstone) bool { return e.index <= dedup.Position(series).Index() })
 }
 
 // MinGrace is how much of a grace period survives an outage or a clock jump ahead. The period may
@@ -194,14 +194,14 @@ const MinGrace = 24 * time.Hour
 
 // age applies the time that Age proposed.
 func (a *applier) age(d *decoder) (outcome, error) {
-	now, mode := hlc.Stamp(d.uint64()), d.byte()
+	now, mode := hlc.Timestamp(d.uint64()), d.byte()
 	if err := d.end(); err != nil {
 		return outcome{}, err
 	}
 	keep, retain := a.state.cfg.keep(a.at), a.state.cfg.retain(a.at)
 	h, gap := &a.at.horizon, now-min(now, a.at.aged)
-	if gap > hlc.Stamp(hlc.MaxJump) && h.graceEnd > a.at.aged { // a leader logs the time more often than that
-		h.graceEnd = max(h.graceEnd, now+min(h.graceEnd-a.at.aged, hlc.Stamp(MinGrace)))
+	if gap > hlc.Timestamp(hlc.MaxJump) && h.graceEnd > a.at.aged { // a leader logs the time more often than that
+		h.graceEnd = max(h.graceEnd, now+min(h.graceEnd-a.at.aged, hlc.Timestamp(MinGrace)))
 	}
 	if mode == ageJump {
 		// The operator may have confirmed a wrong clock. So the jump only hides rows. They are
@@ -210,19 +210,19 @@ func (a *applier) age(d *decoder) (outcome, error) {
 		h.graceEnd = max(h.graceEnd, now+gap/catchUpFactor)
 	} else if h.graceEnds(now, mode == ageDiskShort) {
 		retain = keep
-		a.state.store.Litter()
+		a.state.store.MarkGarbage()
 	}
 	a.moveHorizon(keep, retain, now)
 	return outcome{}, nil
 }
 
 // graceEnds reports whether a grace period is running and has to end.
-func (h horizon) graceEnds(now hlc.Stamp, diskShort bool) bool {
+func (h horizon) graceEnds(now hlc.Timestamp, diskShort bool) bool {
 	return h.retain > h.keep && (diskShort || now >= h.graceEnd)
 }
 
 // moveHorizon sets both retention periods and recomputes the bounds for the time now.
-func (a *applier) moveHorizon(keep, retain time.Duration, now hlc.Stamp) {
+func (a *applier) moveHorizon(keep, retain time.Duration, now hlc.Timestamp) {
 	h, floor := &a.at.horizon, a.at.retained().From
 	bound := func(age time.Duration) int64 {
 		if ts := a.state.cfg.Precision.Of(now.Time().Add(-age)); h.written && h.first < ts {
@@ -239,7 +239,9 @@ func (a *applier) moveHorizon(keep, retain time.Duration, now hlc.Stamp) {
 const lowDiskDelay = 5 * time.Second
 
 // rowsRefused reports whether the disk of this host or of another replica is full.
-func (v *Vnode) rowsRefused() bool { return v.cfg.RoomForRows != nil && v.cfg.RoomForRows() != nil }
+func (v *Vnode) rowsRefused() bool {
+	return v.cfg.CheckWriteSpace != nil && v.cfg.CheckWriteSpace() != nil
+}
 
 // Age advances the time by which rows expire. elapsed is the monotonic time since the last call.
 // The leader proposes a new time if the log's time is behind, a grace period is over, or a clock
@@ -253,12 +255,12 @@ func (v *Vnode) Age(ctx context.Context, elapsed time.Duration) error {
 	if c.term != term {
 		*c, elapsed = steadyClock{term: term}, 0
 	}
-	if c.short += elapsed; !v.cfg.Disk.Tight() && !v.rowsRefused() {
+	if c.short += elapsed; !v.cfg.Disk.LowSpace() && !v.rowsRefused() {
 		c.short = 0
 	}
 	wall, mode := hlc.At(v.trustedTime()), ageSteady
 	now := c.step(wall, at.aged, elapsed)
-	if now+hlc.Stamp(ageStep(at.horizon.keep)) < wall && v.cfg.ClockConfirmed != nil && v.cfg.ClockConfirmed() {
+	if now+hlc.Timestamp(ageStep(at.horizon.keep)) < wall && v.cfg.ClockConfirmed != nil && v.cfg.ClockConfirmed() {
 		now, mode = wall, ageJump
 	} else if c.short >= lowDiskDelay {
 		mode = ageDiskShort
@@ -281,7 +283,7 @@ const (
 	ageJump           // the operator has confirmed a time that is ahead of steadyClock
 )
 
-func appendAge(now hlc.Stamp, mode byte) []byte {
+func appendAge(now hlc.Timestamp, mode byte) []byte {
 	return append(binary.BigEndian.AppendUint64(nil, uint64(now)), mode)
 }
 
@@ -300,24 +302,24 @@ func ageStep(keep time.Duration) time.Duration {
 // guard also accepts two wrong clocks that agree.
 type steadyClock struct {
 	term     id.Term // the term in which this host leads
-	now      hlc.Stamp
+	now      hlc.Timestamp
 	aheadFor time.Duration
-	proposed hlc.Stamp     // the time of the last proposal; the log's time may be far ahead of it
+	proposed hlc.Timestamp // the time of the last proposal; the log's time may be far ahead of it
 	short    time.Duration // how long disk space has been low
 }
 
 // due returns when the time must be written to the log again.
-func (c *steadyClock) due(at position) hlc.Stamp {
-	return min(at.aged, c.proposed) + hlc.Stamp(ageStep(at.horizon.keep))
+func (c *steadyClock) due(at position) hlc.Timestamp {
+	return min(at.aged, c.proposed) + hlc.Timestamp(ageStep(at.horizon.keep))
 }
 
 // catchUpFactor is the ratio of a gap to the time that steadyClock waits before it closes the gap.
 const catchUpFactor = 10
 
 // step advances the clock by elapsed and returns the new time. logged is the log's time.
-func (c *steadyClock) step(wall, logged hlc.Stamp, elapsed time.Duration) hlc.Stamp {
-	c.now = max(c.now+hlc.Stamp(elapsed), logged)
-	if wall <= c.now+hlc.Stamp(c.aheadFor*catchUpFactor) {
+func (c *steadyClock) step(wall, logged hlc.Timestamp, elapsed time.Duration) hlc.Timestamp {
+	c.now = max(c.now+hlc.Timestamp(elapsed), logged)
+	if wall <= c.now+hlc.Timestamp(c.aheadFor*catchUpFactor) {
 		c.now, c.aheadFor = wall, 0
 	} else {
 		c.aheadFor += elapsed

@@ -195,10 +195,10 @@ func TestKeepGraceEnds(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			var full error
 			cfg := keptAnHour(t)
-			cfg.RoomForRows = func() error { return full }
+			cfg.CheckWriteSpace = func() error { return full }
 			a := newAging(t, cfg)
-			if a.cfg.Disk.SetTight(c.tight); c.full {
-				full = ErrNoRoom
+			if a.cfg.Disk.SetLowSpace(c.tight); c.full {
+				full = ErrDiskSpace
 			}
 			write(t, a.Vnode, SetKeep{Keep: 10 * time.Minute, Grace: 20 * time.Second})
 			a.pass(c.pass)
@@ -224,7 +224,7 @@ func TestLongerKeepAfterExpiry(t *testing.T) {
 	a := newAging(t, keptAnHour(t))
 	flushNow(t, a.Vnode) // the leader keeps the expired rows in its files
 	eager := openTest(t, keptAnHour(t), nil)
-	eager.cfg.Disk.SetTight(true)
+	eager.cfg.Disk.SetLowSpace(true)
 	run := func(ops ...Op) {
 		for _, op := range ops {
 			write(t, a.Vnode, op)
@@ -331,13 +331,13 @@ func TestKeepAfterCreationWithWrongClock(t *testing.T) {
 func TestNoRoomForRows(t *testing.T) {
 	var full error
 	cfg := testConfig(t.TempDir())
-	cfg.RoomForRows = func() error { return full }
+	cfg.CheckWriteSpace = func() error { return full }
 	v, _ := leader(t, cfg)
 	write(t, v, createSensor("x"))
 	for i, step := range []struct {
 		seq        uint64
 		full, want error
-	}{{1, nil, nil}, {1, ErrNoRoom, nil}, {2, ErrNoRoom, ErrNoRoom}} {
+	}{{1, nil, nil}, {1, ErrDiskSpace, nil}, {2, ErrDiskSpace, ErrDiskSpace}} {
 		full = step.full
 		if _, err := v.Write(t.Context(), Statement{ID: StatementID{Boot: 1, Seq: step.seq}, Op: insertInto("x", 0, 1, 1)}); !errors.Is(err, step.want) {
 			t.Errorf("step %d: got %v, want %v", i, err, step.want)

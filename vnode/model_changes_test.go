@@ -18,7 +18,7 @@ import (
 // modelDetails is what a table has beside its rows.
 type modelDetails struct {
 	tags   map[string]sql.Value
-	erased []erasure // every DELETE
+	erased []rangeTombstone // every DELETE
 }
 
 func (d *modelDetails) erasedAt(ts int64) (newest version) {
@@ -95,7 +95,7 @@ func (g *generator) delete() {
 		tables = slices.DeleteFunc(slices.Clone(tables), func(t string) bool { return g.details[t].tags[g.tags[name][0].Name] == spared })
 	}
 	counted, err := g.v.Count(g.t.Context(), op)
-	e := erasure{Range: op.Range, upTo: rows[at].v}
+	e := rangeTombstone{Range: op.Range, upTo: rows[at].v}
 	if g.rng.IntN(3) > 0 {
 		write(g.t, g.v, op)
 		e.upTo = version{g.v.position().stamp, testCluster}
@@ -111,14 +111,14 @@ func (g *generator) delete() {
 }
 
 // deliverErasure has a pipe bring an older DELETE of some tables.
-func (g *generator) deliverErasure(tables []string, e erasure) {
-	x := g.v.current.Load().newDispatch(Sink{Has: []id.Index{0}})
+func (g *generator) deliverErasure(tables []string, e rangeTombstone) {
+	x := g.v.current.Load().newDispatch(Sink{Applied: []id.Index{0}})
 	for _, name := range tables {
-		x.describe(0, asItIs(g.v.Table(name)), math.MaxUint64)
+		x.describe(0, withCurrentSchema(g.v.Table(name)), math.MaxUint64)
 	}
-	var p parcelWriter
-	for _, t := range new(newDecoder(x.room(0).append(nil))).parcel().tables {
-		t.erased = erasures{e}
+	var p pipeBatchWriter
+	for _, t := range new(newDecoder(x.writerFor(0).append(nil))).parcel().tables {
+		t.erased = rangeTombstones{e}
 		p.add(&t)
 	}
 	if _, err := g.v.propose(g.t.Context(), opUniteTables, p.append(appendGrace(nil, Grace{}))); err != nil {
@@ -127,7 +127,7 @@ func (g *generator) deliverErasure(tables []string, e erasure) {
 }
 
 // erase returns how many rows the range had.
-func (m *model) erase(table string, e erasure) (rows int64) {
+func (m *model) erase(table string, e rangeTombstone) (rows int64) {
 	m.details[table].erased = append(m.details[table].erased, e)
 	for ts, row := range m.tables[table] {
 		if ts < e.From || ts >= e.To {

@@ -197,7 +197,7 @@ func (g *generator) insert() {
 	}
 	details := g.details[in.Table]
 	if g.rng.IntN(5) == 0 {
-		in.Stamp, in.Origin = hlc.At(testNow)+hlc.Stamp(g.rng.Int64N(1<<32))-1<<31, testCluster+id.Cluster(g.rng.IntN(3))
+		in.Stamp, in.Origin = hlc.At(testNow)+hlc.Timestamp(g.rng.Int64N(1<<32))-1<<31, testCluster+id.Cluster(g.rng.IntN(3))
 	}
 	var op Insert
 	for range 1 + g.rng.IntN(4)/3 { // now and then twice, with other columns
@@ -249,12 +249,12 @@ func (g *generator) insertUsingOtherStable(in TableRows) {
 // restore restores rows, which fills the cells that the model lacks.
 func (g *generator) restore(in TableRows) {
 	sorted := placed{rows: in.Rows}
-	sorted.ascend()
+	sorted.sortByTime()
 	in.Rows = sorted.rows
 	var v version
 	interposed(g.v, func() { v = version{g.v.position().stamp, testCluster} })
 	restore(g.t, g.v, Insert{Tables: []TableRows{in}})
-	g.v.cfg.RoomForRows = nil
+	g.v.cfg.CheckWriteSpace = nil
 	table := g.tables[in.Table]
 	for i, ts := range in.Rows.Timestamps {
 		live, exists := table[ts]
@@ -548,6 +548,6 @@ func testKill(t *testing.T, g *generator, entries []consensus.Entry, want Digest
 func (g *generator) config() Config {
 	cfg, size := g.v.cfg, uint64(1)<<(18+g.rng.IntN(12))
 	cfg.Dir, cfg.Disk = g.t.TempDir(), store.NewDisk(func() (uint64, uint64) { return 1 << 40, size })
-	cfg.Disk.SetTight(g.rng.IntN(2) == 0)
+	cfg.Disk.SetLowSpace(g.rng.IntN(2) == 0)
 	return cfg
 }

@@ -19,7 +19,7 @@ import (
 // naming records when the columns and tags of a schema got their names. It is immutable.
 // See docs/format/pipe.md.
 type naming struct {
-	born    hlc.Stamp              // when the schema was created
+	created hlc.Timestamp          // when the schema was created
 	later   map[string]incarnation // columns and tags that were added or renamed since
 	retired retirements
 }
@@ -53,7 +53,7 @@ type retirement struct {
 }
 
 func (r retirement) covers(f field) bool {
-	return r.like(f) && lastDrop{of: r.since, at: r.next.since}.covers(f.incarnation)
+	return r.like(f) && tableTombstone{of: r.since, at: r.next.since}.covers(f.incarnation)
 }
 
 // retirements is a list sorted by time.
@@ -66,7 +66,7 @@ const maxRetirements = MaxColumns
 func (s *Schema) fields() []field {
 	list := make([]field, 0, len(s.all)+len(s.tags))
 	for i, c := range slices.Concat(s.all, s.tags) {
-		f := field{c, roleColumn, cmp.Or(s.naming.later[c.Name], incarnation{since: s.naming.born})}
+		f := field{c, roleColumn, cmp.Or(s.naming.later[c.Name], incarnation{since: s.naming.created})}
 		if i == 0 {
 			f.role = roleTime
 		} else if i >= len(s.all) {
@@ -78,8 +78,8 @@ func (s *Schema) fields() []field {
 }
 
 // newest returns the largest HLC timestamp in n.
-func (n naming) newest() hlc.Stamp {
-	newest := n.born
+func (n naming) newest() hlc.Timestamp {
+	newest := n.created
 	for _, i := range n.later {
 		newest = max(newest, i.since, i.generation)
 	}
@@ -91,7 +91,7 @@ func (n naming) newest() hlc.Stamp {
 
 // set records the incarnation of a field, in a naming that is still being built.
 func (n *naming) set(name string, i incarnation) {
-	if name == "" || i == (incarnation{since: n.born}) {
+	if name == "" || i == (incarnation{since: n.created}) {
 		return
 	}
 	if n.later == nil {
@@ -105,7 +105,7 @@ func (s *Schema) namingAfter(x sql.Alteration, when Date) naming {
 	if x.Action == sql.AlterModify {
 		return s.naming
 	}
-	n, newName := naming{born: s.naming.born, retired: s.naming.retired}, x.NewName
+	n, newName := naming{created: s.naming.created, retired: s.naming.retired}, x.NewName
 	if x.Action == sql.AlterAdd {
 		newName = x.Column.Name
 	}
@@ -221,9 +221,9 @@ func (r retirement) append(dst []byte) []byte {
 }
 
 func appendNaming(dst []byte, s *Schema) []byte {
-	dst = binary.AppendUvarint(dst, uint64(s.naming.born))
+	dst = binary.AppendUvarint(dst, uint64(s.naming.created))
 	for _, f := range s.fields() {
-		dst = binary.AppendVarint(binary.AppendUvarint(dst, uint64(f.generation)), int64(f.since-s.naming.born))
+		dst = binary.AppendVarint(binary.AppendUvarint(dst, uint64(f.generation)), int64(f.since-s.naming.created))
 	}
 	dst = binary.AppendUvarint(dst, uint64(len(s.naming.retired)))
 	for _, r := range s.naming.retired {
@@ -234,9 +234,9 @@ func appendNaming(dst []byte, s *Schema) []byte {
 
 // naming reads the naming of a schema whose columns and tags are complete.
 func (d *decoder) naming(s *Schema) {
-	n := naming{born: hlc.Stamp(d.uvarint())}
+	n := naming{created: hlc.Timestamp(d.uvarint())}
 	for _, f := range s.fields() {
-		n.set(f.Name, incarnation{generation: hlc.Stamp(d.uvarint()), since: n.born + hlc.Stamp(d.varint())})
+		n.set(f.Name, incarnation{generation: hlc.Timestamp(d.uvarint()), since: n.created + hlc.Timestamp(d.varint())})
 	}
 	count := d.countUpTo(maxRetirements, columnBytes+3)
 	n.retired = slices.Grow(n.retired, count)

@@ -27,14 +27,16 @@ type history struct {
 	incarnation
 	// seriesSince is when the table last started a new series, or zero. When it changes, a
 	// split ships the table again, without the former local range tombstones.
-	seriesSince hlc.Stamp
+	seriesSince hlc.Timestamp
 }
 
 func appendVersion(dst []byte, v version) []byte {
 	return binary.AppendUvarint(binary.AppendUvarint(dst, uint64(v.stamp)), uint64(v.origin))
 }
 
-func (d *decoder) version() version { return version{hlc.Stamp(d.uvarint()), id.Cluster(d.uvarint())} }
+func (d *decoder) version() version {
+	return version{hlc.Timestamp(d.uvarint()), id.Cluster(d.uvarint())}
+}
 
 func appendSchema(dst []byte, s *Schema) []byte {
 	dst = binary.AppendUvarint(dst, uint64(s.Version))
@@ -100,7 +102,7 @@ func appendTable(dst []byte, t *Table) []byte {
 // object is a decoded record of a table or super table.
 type object struct {
 	kind    byte
-	created hlc.Stamp
+	created hlc.Timestamp
 	name    string
 	serial  uint64    // super tables only
 	schema  *Schema   // nil for a child
@@ -116,9 +118,9 @@ func parseObject(src []byte) (object, error) {
 	if d.err() == nil && v != objectVersion {
 		d.stop(checkVersion("table record", v, trashedVersion))
 	}
-	o := object{kind: d.byte(), created: hlc.Stamp(d.uint64()), name: d.name()}
+	o := object{kind: d.byte(), created: hlc.Timestamp(d.uint64()), name: d.name()}
 	if o.kind != objectStable {
-		o.history = history{id.Cluster(d.uvarint()), d.incarnation(), hlc.Stamp(d.uvarint())}
+		o.history = history{id.Cluster(d.uvarint()), d.incarnation(), hlc.Timestamp(d.uvarint())}
 	}
 	switch o.kind {
 	case objectStable:
@@ -136,7 +138,7 @@ func parseObject(src []byte) (object, error) {
 		d.fail("unknown table kind")
 	}
 	if v == trashedVersion {
-		o.trashed = &Trashed{Name: o.name, place: objectID(d.uvarint()), Grace: d.grace(), shared: hlc.Stamp(d.uvarint())}
+		o.trashed = &Trashed{Name: o.name, place: objectID(d.uvarint()), Grace: d.grace(), shared: hlc.Timestamp(d.uvarint())}
 	}
 	return o, d.end()
 }
@@ -209,22 +211,22 @@ func loadCatalog(records store.Records) (*catalog, error) {
 // The key prefixes of the records. docs/format/vnode.md describes the keys and their values.
 // Numbers in keys are big-endian, so keys sort in numeric order.
 const (
-	keyApplied  = 'a' // the applied log position
-	keyObject   = 'c' // id: a table or super table
-	keyExecuted = 'e' // number: a numbered statement that was executed
-	keySeries   = 'j' // id, series: an additional series of a table
-	keySkips    = 'k' // the checksum of the skipped entries (see skip.go)
-	keyDedup    = 'r' // index: the statement ids of an entry (R46)
-	keySplit    = 's' // the seal and the last batch of a split (see seal.go)
-	keyErased   = 'z' // series: its range tombstones
+	keyApplied         = 'a' // the applied log position
+	keyObject          = 'c' // id: a table or super table
+	keyExecuted        = 'e' // number: a numbered statement that was executed
+	keySeries          = 'j' // id, series: an additional series of a table
+	keySkips           = 'k' // the checksum of the skipped entries (see skip.go)
+	keyDedup           = 'r' // index: the statement ids of an entry (R46)
+	keySplit           = 's' // the seal and the last batch of a split (see seal.go)
+	keyRangeTombstones = 'z' // series: its range tombstones
 
 	// Records of replication between clusters.
-	keyLastDrop     = 'h' // identity: its table tombstone
-	keyReceipt      = 'i' // stream: its checkpoint
-	keyPiping       = 'p' // the outgoing pipes of the database
-	keyHoldNote     = 'q' // pipe: the note of its retention pin
-	keyVoid         = 'v' // entry and statement: its rows were not stored
-	keySharedErased = 'y' // id: the shared range tombstones of a table
+	keyTableTombstone        = 'h' // identity: its table tombstone
+	keyStreamCheckpoint      = 'i' // stream: its checkpoint
+	keyPiping                = 'p' // the outgoing pipes of the database
+	keyHoldNote              = 'q' // pipe: the note of its retention pin
+	keyUnstored              = 'v' // entry and statement: its rows were not stored
+	keySharedRangeTombstones = 'y' // id: the shared range tombstones of a table
 )
 
 // objectKeyBytes is the length of a key with one number.
@@ -246,5 +248,5 @@ func walkObjects(records store.Records, prefix []byte, do func(of objectID, valu
 
 // hasAny reports whether any record has the given key prefix.
 func hasAny(records store.Records, prefix byte) bool {
-	return records.Walk([]byte{prefix}, func(_, _ []byte) error { return errEnough }) != nil
+	return records.Walk([]byte{prefix}, func(_, _ []byte) error { return errStop }) != nil
 }

@@ -94,9 +94,9 @@ func TestRowsOfOneWriterAreNotLookedUp(t *testing.T) {
 	a.run(pump(2, 2, 2), partial, insertInto("own", 2, 2, 2))
 	b.run(insertInto("own", 3, 3, 3))
 	to := a.sink(b)
-	batch, err := a.Extract(to.Has[0], a.log.entries[to.Has[0]:], to)
+	batch, err := a.Extract(to.Applied[0], a.log.entries[to.Applied[0]:], to)
 	a.must(err)
-	x := &translation{intake: &intake{state: b.current.Load(), parcel: new(newDecoder(batch.Parcels[0][0].Bytes)).parcel()}}
+	x := &translation{deliveryState: &deliveryState{state: b.current.Load(), pipeBatch: new(newDecoder(batch.Parcels[0][0].Bytes)).parcel()}}
 	view, err := x.findTables()
 	b.must(err)
 	defer view.Close()
@@ -113,11 +113,11 @@ func TestFullSinkKeepsNoLosersYet(t *testing.T) {
 	a.must(exchange(a, b))
 	a.run(pump(2, 5, 5))
 	b.run(pump(2, 6, 6))
-	b.cfg.RoomForRows = func() error { return ErrNoRoom }
-	if err := a.ship(b); !errors.Is(err, ErrNoRoom) {
+	b.cfg.CheckWriteSpace = func() error { return ErrDiskSpace }
+	if err := a.ship(b); !errors.Is(err, ErrDiskSpace) {
 		t.Fatalf("got %v, want a refusal", err)
 	}
-	b.cfg.RoomForRows = nil
+	b.cfg.CheckWriteSpace = nil
 	a.must(a.ship(b))
 	wantLines(t, b.lost(), "p 2 v=5 n=5")
 }
@@ -130,7 +130,7 @@ func TestParcelWithANameThatCannotBeQuoted(t *testing.T) {
 		a.run(CreateStable{Name: "super", Columns: tableColumns(intColumn("column"), intColumn("v")), Tags: createPumps.Tags}, createSensor("table"),
 			Alter{Name: "super", Stable: true, Alteration: sql.Alteration{Action: sql.AlterRename, Column: sql.Column{Name: "v"}, NewName: "renamed"}})
 		to := a.sink(b)
-		batch, err := a.Extract(to.Has[0], a.log.entries[to.Has[0]:], to)
+		batch, err := a.Extract(to.Applied[0], a.log.entries[to.Applied[0]:], to)
 		a.must(err)
 		parcel := &batch.Parcels[0][0].Bytes
 		(*parcel)[bytes.LastIndex(*parcel, []byte(name))] = '`'

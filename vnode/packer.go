@@ -17,7 +17,7 @@ type builder struct {
 	emit   func(*store.Block) error
 	block  store.Block
 	rows   *sql.Rows
-	stamps rowStamps
+	stamps rowVersions
 	enc    encoder
 	dec    blockDecoder // measures the blocks
 }
@@ -83,7 +83,7 @@ func (b *builder) flush() error {
 		b.enc.block = b.enc.appendBlock(b.enc.block[:0], b.rows, lo, hi, b.schema.Version, &own)
 		var err error
 		if hi-lo == 1 && len(b.enc.block) > maxBlockBytes {
-			err = b.emitApart(lo)
+			err = b.emitSplitRow(lo)
 		} else {
 			err = b.emitBlock(lo, hi, own.all, oldest)
 		}
@@ -95,7 +95,7 @@ func (b *builder) flush() error {
 }
 
 // emitBlock emits the most recently encoded block, which holds rows [lo, hi).
-func (b *builder) emitBlock(lo, hi int, newest version, oldest hlc.Stamp) error {
+func (b *builder) emitBlock(lo, hi int, newest version, oldest hlc.Timestamp) error {
 	b.block = store.Block{
 		Series: b.block.Series, First: b.rows.Timestamps[lo], Last: b.rows.Timestamps[hi-1], Rows: hi - lo,
 		Stamp: newest.stamp, Origin: newest.origin, Oldest: oldest, Size: len(b.enc.block), Data: b.enc.block,
@@ -104,9 +104,9 @@ func (b *builder) emitBlock(lo, hi int, newest version, oldest hlc.Stamp) error 
 	return b.emit(&b.block)
 }
 
-// emitApart emits a row that is too large for one block. It emits one block for the row itself
+// emitSplitRow emits a row that is too large for one block. It emits one block for the row itself
 // and one for each value.
-func (b *builder) emitApart(row int) error {
+func (b *builder) emitSplitRow(row int) error {
 	emit := func(columns []sql.Values, place int, v version) error {
 		p := placed{rows: &sql.Rows{Timestamps: b.rows.Timestamps, Columns: columns}, places: []int{place}}
 		b.enc.block = appendOneRow(b.enc.block[:0], &p, len(b.rows.Columns), row, b.schema.Version)
@@ -133,7 +133,7 @@ func (p *packer) pack(from seriesFeed, schema *Schema, span Range, emit func(*st
 	p.b.begin(from.of, schema, emit)
 	single, origin := from.source.SingleRows(from.of)
 	if n := len(single); n > 0 && single[0].Time >= span.From && single[n-1].Time < span.To &&
-		len(from.erased.within(single[0].Time, single[n-1].Time)) == 0 && p.b.addSingle(single, origin) {
+		len(from.erased.overlapping(single[0].Time, single[n-1].Time)) == 0 && p.b.addSingle(single, origin) {
 		return p.b.flush()
 	}
 	if err := p.r.readSeries(from, span, p.add); err != nil {
@@ -150,7 +150,7 @@ func (p *packer) add(r run) error {
 	switch err := p.r.load(c); {
 	case err != nil:
 		return err
-	case c.Long(): // already large; emit it unchanged
+	case c.Large(): // already large; emit it unchanged
 		if err := p.b.flush(); err != nil {
 			return err
 		}
@@ -171,14 +171,14 @@ type storeCatalog struct {
 	packer
 	records store.Records
 	kept    Range
-	expired erasures // see horizon
+	expired rangeTombstones // see horizon
 	owners  seriesOwners
 	stables map[objectID]*Schema // cache of super table schemas
 
 	// The current series:
 	of     store.Series
 	schema *Schema // nil if the table was dropped
-	erased erasures
+	erased rangeTombstones
 }
 
 func (c *Config) storeCatalog(records store.Records) (store.Catalog, error) {
@@ -192,11 +192,11 @@ func (c *Config) storeCatalog(records store.Records) (store.Catalog, error) {
 	return s, err
 }
 
-// Kept implements store.Catalog.
-func (s *storeCatalog) Kept() (oldest, window int64) { return s.kept.From, s.b.width }
+// Retention implements store.Catalog.
+func (s *storeCatalog) Retention() (oldest, window int64) { return s.kept.From, s.b.width }
 
-// turn sets the current series, and loads its schema and range tombstones.
-func (s *storeCatalog) turn(of store.Series) (err error) {
+// setSeries sets the current series, and loads its schema and range tombstones.
+func (s *storeCatalog) setSeries(of store.Series) (err error) {
 	if of != s.of {
 		if s.schema, err = s.schemaOf(s.owners.table(of)); err != nil {
 			return fmt.Errorf("read table %d: %w", of, err)
@@ -224,10 +224,10 @@ func (s *storeCatalog) schemaOf(of objectID) (*Schema, error) {
 
 // Garbage implements store.Catalog.
 func (s *storeCatalog) Garbage(b *store.Block, after id.Index) (bytes int, err error) {
-	if err := s.turn(b.Series); err != nil || s.schema == nil {
+	if err := s.setSeries(b.Series); err != nil || s.schema == nil {
 		return b.Size, err
 	}
-	for _, e := range s.erased.within(b.First, b.Last) {
+	for _, e := range s.erased.overlapping(b.First, b.Last) {
 		if e.index > after && e.upTo.stamp >= b.Oldest {
 			bytes += b.Share(store.Span(e.Range))
 		}
@@ -237,7 +237,7 @@ func (s *storeCatalog) Garbage(b *store.Block, after id.Index) (bytes int, err e
 
 // Pack implements store.Catalog.
 func (s *storeCatalog) Pack(r *store.Reader, of store.Series, emit func(*store.Block) error) error {
-	if err := s.turn(of); err != nil || s.schema == nil {
+	if err := s.setSeries(of); err != nil || s.schema == nil {
 		return err
 	}
 	return s.pack(seriesFeed{source: r, of: of, erased: s.erased}, s.schema, s.kept, emit)

@@ -11,35 +11,35 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// parcel is a batch of changes that a stream delivers to one vgroup of the sink. It refers to
+// pipeBatch is a batch of changes that a stream delivers to one vgroup of the sink. It refers to
 // tables and columns by name, so ids need not match between clusters. See docs/format/pipe.md.
 //
 // Rows are sent as they appear in the log. For definitions, tags, drops and range tombstones, a
 // batch carries the current state and not the statements. Applying a batch twice, late or out of
 // order is therefore harmless (P2).
-type parcel struct {
+type pipeBatch struct {
 	definitions []*definition
 	tables      []tableState
-	stretches   []stretchSum // checksums for the sink to compare
-	blocks      []byte       // see pipedBlock
+	checksums   []rangeChecksum // checksums for the sink to compare
+	blocks      []byte          // see pipedBlock
 	// oldest and newestRow bound the HLC timestamps of the values in the blocks.
-	oldest, newestRow hlc.Stamp
+	oldest, newestRow hlc.Timestamp
 	decodedBytes      int // decoded size of definitions and tables
 }
 
 const (
-	parcelVersion = 2
+	pipeBatchVersion = 2
 	// A batch is full once it has this many bytes, blocks, or items in one of its other lists.
-	fullParcelBytes = 1280 << 10
-	maxParcelBlocks = 1 << 16
-	maxParcelItems  = 1 << 13
+	fullPipeBatchBytes = 1280 << 10
+	maxPipeBatchBlocks = 1 << 16
+	maxPipeBatchItems  = 1 << 13
 )
 
 // definition describes a super table. If name is empty, it holds the schema of a plain table.
 type definition struct {
-	name     string
-	lastDrop         // the tombstone of the super table
-	schema   *Schema // nil if the table does not exist
+	name           string
+	tableTombstone         // the tombstone of the super table
+	schema         *Schema // nil if the table does not exist
 
 	// The sink caches sourcesOf.sources(schema) here, because all children need the same result.
 	sourcesOf *Schema
@@ -53,13 +53,13 @@ type tableState struct {
 	name string
 	def  *definition
 	incarnation
-	lastDrop
+	tableTombstone
 	// described is true if the following fields are set. They are omitted for a child that only
 	// receives rows.
 	described bool
 	created   version
-	tags      []tagState // in the order of the schema
-	erased    erasures   // a subset of the shared range tombstones
+	tags      []tagState      // in the order of the schema
+	erased    rangeTombstones // a subset of the shared range tombstones
 }
 
 func (t *tableState) identity() identity { return identity{name: t.name, under: t.def.name} }
@@ -75,15 +75,15 @@ func (t tagState) above(o tagState) bool {
 	return t.set.above(o.set) || t.set == o.set && t.Value != o.Value && bytes.Compare(appendValue(nil, t.Value), appendValue(nil, o.Value)) > 0
 }
 
-// stretchSum is the row checksum of a time range of a table.
-type stretchSum struct {
+// rangeChecksum is the row checksum of a time range of a table.
+type rangeChecksum struct {
 	table int
 	Range
 	rowSum
 }
 
 func (f *definition) append(dst []byte) []byte {
-	if dst = appendBool(f.lastDrop.append(appendBytes(dst, f.name)), f.schema != nil); f.schema == nil {
+	if dst = appendBool(f.tableTombstone.append(appendBytes(dst, f.name)), f.schema != nil); f.schema == nil {
 		return dst
 	}
 	schema := *f.schema
@@ -92,18 +92,18 @@ func (f *definition) append(dst []byte) []byte {
 }
 
 func (d *decoder) definition() *definition {
-	f := &definition{name: d.text(), lastDrop: d.lastDrop()}
+	f := &definition{name: d.text(), tableTombstone: d.lastDrop()}
 	if d.byte() != 0 {
 		f.schema = d.schema()
 	}
-	if d.err() == nil && (f.name != "" && checkName(f.name) != nil || f.schema != nil && (!f.schema.sound() || (f.name == "") != (len(f.schema.tags) == 0))) {
+	if d.err() == nil && (f.name != "" && checkName(f.name) != nil || f.schema != nil && (!f.schema.valid() || (f.name == "") != (len(f.schema.tags) == 0))) {
 		d.fail("invalid table definition")
 	}
 	return f
 }
 
-// sound reports whether CREATE and ALTER could have produced s. It validates received schemas.
-func (s *Schema) sound() bool {
+// valid reports whether CREATE and ALTER could have produced s. It validates received schemas.
+func (s *Schema) valid() bool {
 	for i, c := range s.Columns {
 		if int(c.ID) != i+1 || c.Added == 0 || max(c.Added, c.Dropped) > s.Version || checkColumn(c.Column) != nil {
 			return false
@@ -119,7 +119,7 @@ func (s *Schema) sound() bool {
 
 // append encodes the table without its definition.
 func (t *tableState) append(dst []byte) []byte {
-	if dst = appendBool(t.lastDrop.append(t.incarnation.append(appendBytes(dst, t.name))), t.described); !t.described {
+	if dst = appendBool(t.tableTombstone.append(t.incarnation.append(appendBytes(dst, t.name))), t.described); !t.described {
 		return dst
 	}
 	dst = appendVersion(dst, t.created)
@@ -130,7 +130,7 @@ func (t *tableState) append(dst []byte) []byte {
 }
 
 func (d *decoder) tableState(def *definition) tableState {
-	t := tableState{name: d.name(), def: def, incarnation: d.incarnation(), lastDrop: d.lastDrop(), described: d.byte() != 0}
+	t := tableState{name: d.name(), def: def, incarnation: d.incarnation(), tableTombstone: d.lastDrop(), described: d.byte() != 0}
 	if !t.described {
 		return t
 	}
@@ -150,10 +150,10 @@ func (d *decoder) tableState(def *definition) tableState {
 
 // parcel decodes a batch from the rest of the input. It validates everything except the contents
 // of the blocks.
-func (d *decoder) parcel() *parcel {
-	p := &parcel{}
+func (d *decoder) parcel() *pipeBatch {
+	p := &pipeBatch{}
 	if v := d.byte(); d.err() == nil {
-		d.stop(checkVersion("batch", v, parcelVersion))
+		d.stop(checkVersion("batch", v, pipeBatchVersion))
 	}
 	below := func(n uint64, limit int) int {
 		if n >= uint64(limit) {
@@ -173,18 +173,18 @@ func (d *decoder) parcel() *parcel {
 		p.decodedBytes += bytes
 		d.stop(checkDecoded(p.decodedBytes))
 	}
-	for n := below(d.uvarint(), 2*maxParcelItems); n > 0 && d.err() == nil; n-- {
+	for n := below(d.uvarint(), 2*maxPipeBatchItems); n > 0 && d.err() == nil; n-- {
 		p.definitions = append(p.definitions, d.definition())
 		count(p.definitions[len(p.definitions)-1].schema.decodedBytes())
 	}
-	for n := below(d.uvarint(), 2*maxParcelItems); n > 0 && d.err() == nil; n-- {
+	for n := below(d.uvarint(), 2*maxPipeBatchItems); n > 0 && d.err() == nil; n-- {
 		if def := below(d.uvarint(), len(p.definitions)); d.err() == nil {
 			p.tables = append(slices.Grow(p.tables, min(n, len(d.rest()))), d.tableState(p.definitions[def]))
 			count(p.tables[len(p.tables)-1].decodedBytes())
 		}
 	}
-	for n := below(d.uvarint(), 2*maxParcelItems); n > 0 && d.err() == nil; n-- {
-		p.stretches = append(p.stretches, stretchSum{withRows(d.uvarint()), Range{d.varint(), d.varint()}, rowSum{d.uvarint(), d.uint64()}})
+	for n := below(d.uvarint(), 2*maxPipeBatchItems); n > 0 && d.err() == nil; n-- {
+		p.checksums = append(p.checksums, rangeChecksum{withRows(d.uvarint()), Range{d.varint(), d.varint()}, rowSum{d.uvarint(), d.uint64()}})
 	}
 	p.blocks, p.oldest = d.rest(), math.MaxUint64
 	for b := (pipedBlock{}); d.pipedBytes(&b); {
@@ -196,16 +196,16 @@ func (d *decoder) parcel() *parcel {
 }
 
 // newest returns the largest HLC timestamp in the batch.
-func (p *parcel) newest() hlc.Stamp {
+func (p *pipeBatch) newest() hlc.Timestamp {
 	newest := p.newestRow
 	for _, f := range p.definitions {
-		if newest = max(newest, f.lastDrop.newest()); f.schema != nil {
+		if newest = max(newest, f.tableTombstone.newest()); f.schema != nil {
 			newest = max(newest, f.schema.naming.newest(), f.schema.incarnation.since, f.schema.incarnation.generation)
 		}
 	}
 	for i := range p.tables {
 		t := &p.tables[i]
-		newest = max(newest, t.lastDrop.newest(), t.since, t.generation, t.created.stamp, t.erased.newest().stamp)
+		newest = max(newest, t.tableTombstone.newest(), t.since, t.generation, t.created.stamp, t.erased.newest().stamp)
 		for _, tag := range t.tags {
 			newest = max(newest, tag.set.stamp)
 		}
@@ -218,7 +218,7 @@ func (p *parcel) newest() hlc.Stamp {
 func (s *state) stateLocked(t *Table, def *definition) tableState {
 	records := s.store.Records()
 	return tableState{
-		name: t.Name, def: def, incarnation: t.incarnation, described: true, lastDrop: s.lastDropLocked(t.identity()),
+		name: t.Name, def: def, incarnation: t.incarnation, described: true, tableTombstone: s.lastDropLocked(t.identity()),
 		created: s.creation(t), tags: s.tagStates(t, def.schema), erased: s.piping.sharedErasures(records, t.id),
 	}
 }
@@ -238,12 +238,12 @@ func (s *state) tagStates(t *Table, schema *Schema) (tags []tagState) {
 	return tags
 }
 
-// parcelWriter encodes a parcel. The zero value is an empty batch.
-type parcelWriter struct {
+// pipeBatchWriter encodes a parcel. The zero value is an empty batch.
+type pipeBatchWriter struct {
 	definitions, tables, stretches, blocks section
 
 	numbers      map[*definition]int
-	asked        []Stretch
+	asked        []RowRange
 	last         blockChain
 	decodedBytes int // as counted by the sink's validator
 
@@ -255,17 +255,17 @@ type parcelWriter struct {
 }
 
 // parcelWriters pools empty writers for their buffers.
-var parcelWriters = sync.Pool{New: func() any { return &parcelWriter{} }}
+var parcelWriters = sync.Pool{New: func() any { return &pipeBatchWriter{} }}
 
-func newParcelWriter(serial uint64) *parcelWriter {
-	p := parcelWriters.Get().(*parcelWriter)
+func newParcelWriter(serial uint64) *pipeBatchWriter {
+	p := parcelWriters.Get().(*pipeBatchWriter)
 	p.serial = serial
 	return p
 }
 
 // release returns p to the pool. The caller must not use p afterwards.
-func (p *parcelWriter) release() {
-	*p = parcelWriter{tables: section{bytes: p.tables.bytes[:0]}, blocks: section{bytes: p.blocks.bytes[:0]}}
+func (p *pipeBatchWriter) release() {
+	*p = pipeBatchWriter{tables: section{bytes: p.tables.bytes[:0]}, blocks: section{bytes: p.blocks.bytes[:0]}}
 	parcelWriters.Put(p)
 }
 
@@ -275,9 +275,9 @@ type section struct {
 	bytes []byte
 }
 
-// room returns s.bytes with spare capacity for at least more bytes. It doubles the buffer,
+// grow returns s.bytes with spare capacity for at least more bytes. It doubles the buffer,
 // because append would grow it in small steps.
-func (s *section) room(more int) []byte {
+func (s *section) grow(more int) []byte {
 	if cap(s.bytes)-len(s.bytes) < 2*more {
 		s.bytes = slices.Grow(s.bytes, len(s.bytes)+2*more)
 	}
@@ -291,17 +291,17 @@ func (s *section) added(bytes []byte) int {
 	return s.count - 1
 }
 
-func (p *parcelWriter) size() int {
+func (p *pipeBatchWriter) size() int {
 	return len(p.definitions.bytes) + len(p.tables.bytes) + len(p.stretches.bytes) + len(p.blocks.bytes)
 }
 
-func (p *parcelWriter) full() bool {
-	return p.size() >= fullParcelBytes || p.decodedBytes >= fullDecodedBytes || p.blocks.count >= maxParcelBlocks ||
-		max(p.definitions.count, p.tables.count, p.stretches.count) >= maxParcelItems
+func (p *pipeBatchWriter) full() bool {
+	return p.size() >= fullPipeBatchBytes || p.decodedBytes >= fullDecodedBytes || p.blocks.count >= maxPipeBatchBlocks ||
+		max(p.definitions.count, p.tables.count, p.stretches.count) >= maxPipeBatchItems
 }
 
 // define adds a definition if it is new, and returns its index.
-func (p *parcelWriter) define(f *definition) int {
+func (p *pipeBatchWriter) define(f *definition) int {
 	n, known := p.numbers[f]
 	if !known {
 		if p.numbers == nil {
@@ -315,30 +315,30 @@ func (p *parcelWriter) define(f *definition) int {
 }
 
 // add adds a table and returns its index.
-func (p *parcelWriter) add(t *tableState) int {
+func (p *pipeBatchWriter) add(t *tableState) int {
 	p.decodedBytes += t.decodedBytes()
-	return p.tables.added(t.append(binary.AppendUvarint(p.tables.room(len(t.name)), uint64(p.define(t.def)))))
+	return p.tables.added(t.append(binary.AppendUvarint(p.tables.grow(len(t.name)), uint64(p.define(t.def)))))
 }
 
 // addName is like add for a child table that is not described. See tableState.described.
-func (p *parcelWriter) addName(definition int, child *seat) int {
-	t := tableState{name: child.name, incarnation: child.incarnation, lastDrop: child.lastDrop}
-	return p.tables.added(t.append(binary.AppendUvarint(p.tables.room(len(t.name)), uint64(definition))))
+func (p *pipeBatchWriter) addName(definition int, child *cachedTable) int {
+	t := tableState{name: child.name, incarnation: child.incarnation, tableTombstone: child.lastDrop}
+	return p.tables.added(t.append(binary.AppendUvarint(p.tables.grow(len(t.name)), uint64(definition))))
 }
 
-func (p *parcelWriter) addStretch(table int, s Stretch, sum rowSum) {
+func (p *pipeBatchWriter) addChecksum(table int, s RowRange, sum rowSum) {
 	dst := binary.AppendVarint(binary.AppendVarint(binary.AppendUvarint(p.stretches.bytes, uint64(table)), s.From), s.To)
 	p.stretches.added(binary.BigEndian.AppendUint64(binary.AppendUvarint(dst, sum.rows), sum.sum))
 	p.asked = append(p.asked, s)
 }
 
-func (p *parcelWriter) addBlock(table int, b *pipedBlock) {
-	p.blocks.added(p.last.append(p.blocks.room(len(b.block)), objectID(table), b.newest, b.path, b.block))
+func (p *pipeBatchWriter) addBlock(table int, b *pipedBlock) {
+	p.blocks.added(p.last.append(p.blocks.grow(len(b.block)), objectID(table), b.newest, b.path, b.block))
 }
 
 // append appends the encoded batch to dst.
-func (p *parcelWriter) append(dst []byte) []byte {
-	dst = append(slices.Grow(dst, p.size()+3*binary.MaxVarintLen32), parcelVersion)
+func (p *pipeBatchWriter) append(dst []byte) []byte {
+	dst = append(slices.Grow(dst, p.size()+3*binary.MaxVarintLen32), pipeBatchVersion)
 	for _, s := range []section{p.definitions, p.tables, p.stretches} {
 		dst = append(binary.AppendUvarint(dst, uint64(s.count)), s.bytes...)
 	}

@@ -30,7 +30,7 @@ func benchmarkPipe(b *testing.B, both bool) {
 	write(from, 0)
 	from.must(exchange(from, to))
 	var source, sink time.Duration
-	var roster Roster
+	var roster TableCache
 	for b.Loop() {
 		after := len(from.log.entries)
 		for n := range statements {

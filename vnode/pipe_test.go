@@ -25,8 +25,8 @@ type site struct {
 	log   *testLog
 	clock *time.Time
 
-	overruled []Overruled // that it was given to keep
-	counted   int64       // as overruled
+	overruled []Conflict // that it was given to keep
+	counted   int64      // as overruled
 }
 
 // newSites makes clusters that have no pipes yet.
@@ -73,12 +73,12 @@ func ownsAll(string) bool { return true }
 
 func (s *site) take(d Delivery) (Delivered, error) {
 	grace := Grace{s.clock.UnixMilli(), s.clock.UnixMilli() + 1}
-	keep := func(rows []Overruled) error {
+	keep := func(rows []Conflict) error {
 		s.overruled = append(s.overruled, rows...)
 		return nil
 	}
-	done, err := s.Deliver(s.t.Context(), d, Reception{Grace: grace, Owns: ownsAll, Keep: keep, Define: func(ctx context.Context, _ string, definition []byte) error {
-		_, err := s.Write(ctx, Statement{Op: UniteStable{Definition: definition, Grace: grace}})
+	done, err := s.Deliver(s.t.Context(), d, DeliverOptions{Grace: grace, Owns: ownsAll, SaveConflicts: keep, Define: func(ctx context.Context, _ string, definition []byte) error {
+		_, err := s.Write(ctx, Statement{Op: MergeStable{Definition: definition, Grace: grace}})
 		return err
 	}})
 	s.counted += done.Overruled
@@ -87,13 +87,13 @@ func (s *site) take(d Delivery) (Delivered, error) {
 
 func (s *site) sink(to *site) Sink {
 	stream := StreamID{s.cfg.Cluster, to.cfg.Cluster, s.Group(), 1}
-	return Sink{Stream: stream, Has: []id.Index{to.Receipt(stream).Index}, Of: func(string) int { return 0 }, Oldest: math.MinInt64, Describe: true}
+	return Sink{Stream: stream, Applied: []id.Index{to.StreamCheckpoint(stream).Index}, VgroupOf: func(string) int { return 0 }, Oldest: math.MinInt64, Describe: true}
 }
 
-func (s *site) send(to *site, b *Batch, cut hlc.Stamp) (differ []Stretch, _ error) {
+func (s *site) send(to *site, b *Batch, cut hlc.Timestamp) (differ []RowRange, _ error) {
 	stream := s.sink(to).Stream
-	for _, p := range append(b.Parcels[0], Parcel{}) {
-		d := Delivery{Stream: stream, Receipt: to.Receipt(stream), Cut: cut, Parcel: p.Bytes}
+	for _, p := range append(b.Parcels[0], Payload{}) {
+		d := Delivery{Stream: stream, StreamCheckpoint: to.StreamCheckpoint(stream), Cut: cut, Parcel: p.Bytes}
 		if p.Bytes == nil {
 			d.Position = cmp.Or(b.Upto, d.Position)
 		}
@@ -110,19 +110,19 @@ func (s *site) send(to *site, b *Batch, cut hlc.Stamp) (differ []Stretch, _ erro
 
 // ship brings another site what it lacks: from the log, or else by a comparison.
 func (s *site) ship(to *site) error {
-	ctx, after := s.t.Context(), s.sink(to).Has[0]
+	ctx, after := s.t.Context(), s.sink(to).Applied[0]
 	b, err := s.Extract(after, s.log.entries[after:], s.sink(to))
 	if err == nil {
 		_, err = s.send(to, b, 0)
 		return err
 	}
-	hold, err := s.Anchor(ctx, 1, false)
+	hold, err := s.StartResync(ctx, 1, false)
 	s.must(err)
-	_, err = s.send(to, &Batch{Parcels: make([][]Parcel, 1), Upto: hold.At}, 0)
+	_, err = s.send(to, &Batch{Parcels: make([][]Payload, 1), Upto: hold.At}, 0)
 	for at := (Cursor{}); !at.End && err == nil; {
-		b, _, err = s.Survey(ctx, &at, hold.At, 1, s.sink(to))
+		b, _, err = s.ResyncStep(ctx, &at, hold.At, 1, s.sink(to))
 		s.must(err)
-		var differ []Stretch
+		var differ []RowRange
 		if differ, err = s.send(to, b, hold.At.Stamp); err == nil {
 			b, err = s.Fetch(ctx, differ, hold.At, s.sink(to))
 			s.must(err)
@@ -288,9 +288,9 @@ func firstDelivery(t testing.TB) (a, b *site, d Delivery) {
 	a.run(createPumps, pump(1, 1, 1, 2, 2, 2), renamePumps("v", "w"), Delete{Table: "p", Range: Range{0, testNow.UnixMilli() + 2}},
 		CreateTable{Name: "d", Columns: createPumps.Columns}, Trash{Name: "d"}, CreateTable{Name: "d", Columns: createPumps.Columns}, insertInto("d", 3, 3, 3))
 	to := a.sink(b)
-	batch, err := a.Extract(to.Has[0], a.log.entries[to.Has[0]:], to)
+	batch, err := a.Extract(to.Applied[0], a.log.entries[to.Applied[0]:], to)
 	a.must(err)
-	return a, b, Delivery{Stream: to.Stream, Receipt: Receipt{Count: b.Receipt(to.Stream).Count, Position: batch.Upto}, Parcel: batch.Parcels[0][0].Bytes}
+	return a, b, Delivery{Stream: to.Stream, StreamCheckpoint: StreamCheckpoint{Count: b.StreamCheckpoint(to.Stream).Count, Position: batch.Upto}, Parcel: batch.Parcels[0][0].Bytes}
 }
 
 func TestDeliveryHasEffectOnce(t *testing.T) {
@@ -440,7 +440,7 @@ func TestRemovalsFromBeforeAPipeStayLocal(t *testing.T) {
 }
 
 func TestCountOfNullsIsBounded(t *testing.T) {
-	h := blockHead{rows: 2, body: binary.AppendUvarint([]byte{1, codecInts | codecNulls, 0}, math.MaxUint64)}
+	h := blockHeader{rows: 2, body: binary.AppendUvarint([]byte{1, codecInts | codecNulls, 0}, math.MaxUint64)}
 	if err := new(directory).parse(&h, sensorColumns[1:]); !errors.Is(err, ErrCorrupt) {
 		t.Errorf("got %v", err)
 	}
@@ -453,14 +453,14 @@ func TestInventedStreams(t *testing.T) {
 	deliver := func() {
 		pipe++
 		stream := StreamID{testCluster, b.cfg.Cluster, 2, pipe}
-		_, err := b.take(Delivery{Stream: stream, Receipt: Receipt{Count: b.Receipt(stream).Count, Omitted: []id.Cluster{7}}})
+		_, err := b.take(Delivery{Stream: stream, StreamCheckpoint: StreamCheckpoint{Count: b.StreamCheckpoint(stream).Count, Omitted: []id.Cluster{7}}})
 		b.must(err)
 	}
 	first := testing.AllocsPerRun(100, deliver)
 	for range 4000 {
 		deliver()
 	}
-	if n := len(b.Receipts()); n == 0 || n > 4096 {
+	if n := len(b.StreamCheckpoints()); n == 0 || n > 4096 {
 		t.Errorf("got %d checkpoints, want 1 to 4096", n)
 	}
 	for range 1000 {
@@ -478,10 +478,10 @@ func TestRowsThatLoseAColumnAreCounted(t *testing.T) {
 	for _, c := range []struct {
 		name         string
 		source, sink []Op
-		want         Tally
+		want         RowCounts
 	}{
-		{"dropped at the sink", nil, drop, Tally{Stored: 3, Partial: 3}},
-		{"dropped at the source", drop, nil, Tally{Stored: 3}},
+		{"dropped at the sink", nil, drop, RowCounts{Stored: 3, Partial: 3}},
+		{"dropped at the source", drop, nil, RowCounts{Stored: 3}},
 	} {
 		a, b := newSites(t)
 		a.run(createPumps, pump(1, 1, 1))
@@ -490,11 +490,11 @@ func TestRowsThatLoseAColumnAreCounted(t *testing.T) {
 		a.run(c.source...)
 		b.run(c.sink...)
 		sink := a.sink(b)
-		batch, err := a.Extract(sink.Has[0], a.log.entries[sink.Has[0]:], sink)
+		batch, err := a.Extract(sink.Applied[0], a.log.entries[sink.Applied[0]:], sink)
 		a.must(err)
-		done, err := b.take(Delivery{Stream: sink.Stream, Receipt: b.Receipt(sink.Stream), Parcel: batch.Parcels[0][0].Bytes})
-		if err != nil || done.Tally != c.want {
-			t.Errorf("%s: got %+v, %v, want %+v", c.name, done.Tally, err, c.want)
+		done, err := b.take(Delivery{Stream: sink.Stream, StreamCheckpoint: b.StreamCheckpoint(sink.Stream), Parcel: batch.Parcels[0][0].Bytes})
+		if err != nil || done.RowCounts != c.want {
+			t.Errorf("%s: got %+v, %v, want %+v", c.name, done.RowCounts, err, c.want)
 		}
 	}
 }

@@ -28,52 +28,52 @@ const (
 	opNewSeries   opKind = 34
 )
 
-// piping is a replica's state of the outgoing pipes of its database.
+// pipeState is a replica's state of the outgoing pipes of its database.
 //
 // A DROP, RENAME or DELETE is shared if there was an outgoing pipe when it was applied, or if a
 // pipe delivered it. It is local otherwise, and becomes local when the first pipe is created or
 // the last one is removed. Pipes ship only shared removals, and a local removal never hides data
 // that a pipe delivers later. Joining two clusters therefore removes no data from either.
-type piping struct {
+type pipeState struct {
 	used  bool     // there has ever been an outgoing or incoming pipe, so the record is stored
 	on    bool     // there is an outgoing pipe now
 	since id.Index // the entry that last changed on
 
-	changed id.Index // the last entry that may have data for a pipe
-	gap     id.Index // streams behind this index need a full resync
-	voids   int      // number of keyVoid records
-	holds   []Hold   // retention pins, without their notes
+	changed      id.Index       // the last entry that may have data for a pipe
+	resyncBefore id.Index       // streams behind this index need a full resync
+	voids        int            // number of keyUnstored records
+	holds        []RetentionPin // retention pins, without their notes
 	// receiptsFrom is the initial delivery count of a new stream. Values are never reused.
 	receiptsFrom uint64
-	lost         hlc.Stamp // see Lost
+	lost         hlc.Timestamp // see Lost
 }
 
 // shares reports whether a removal that was shared at the given entry is still shared.
-func (p *piping) shares(entry id.Index) bool { return entry >= p.since }
+func (p *pipeState) shares(entry id.Index) bool { return entry >= p.since }
 
 const pipingVersion = 2
 
-func (p *piping) append(dst []byte) []byte {
+func (p *pipeState) append(dst []byte) []byte {
 	dst = appendBool(append(dst, pipingVersion), p.on)
-	for _, n := range [...]uint64{uint64(p.since), uint64(p.changed), uint64(p.gap), uint64(p.voids), p.receiptsFrom, uint64(p.lost)} {
+	for _, n := range [...]uint64{uint64(p.since), uint64(p.changed), uint64(p.resyncBefore), uint64(p.voids), p.receiptsFrom, uint64(p.lost)} {
 		dst = binary.AppendUvarint(dst, n)
 	}
 	for _, h := range p.holds {
-		dst = binary.AppendUvarint(h.At.append(h.Anchor.append(binary.AppendUvarint(dst, h.Pipe))), uint64(h.After))
+		dst = binary.AppendUvarint(h.At.append(h.ResyncStart.append(binary.AppendUvarint(dst, h.Pipe))), uint64(h.After))
 	}
 	return dst
 }
 
-func parsePiping(src []byte) (piping, error) {
+func parsePiping(src []byte) (pipeState, error) {
 	if len(src) == 0 {
-		return piping{}, nil
+		return pipeState{}, nil
 	}
 	d := newDecoder(src)
 	d.stop(checkVersion("pipe state record", d.byte(), pipingVersion))
-	p := piping{used: true, on: d.byte() != 0, since: id.Index(d.uvarint()), changed: id.Index(d.uvarint()), gap: id.Index(d.uvarint())}
-	p.voids, p.receiptsFrom, p.lost = int(d.uvarint()), d.uvarint(), hlc.Stamp(d.uvarint())
+	p := pipeState{used: true, on: d.byte() != 0, since: id.Index(d.uvarint()), changed: id.Index(d.uvarint()), resyncBefore: id.Index(d.uvarint())}
+	p.voids, p.receiptsFrom, p.lost = int(d.uvarint()), d.uvarint(), hlc.Timestamp(d.uvarint())
 	for len(d.rest()) > 0 {
-		p.holds = append(p.holds, Hold{Pipe: d.uvarint(), Anchor: d.position(), At: d.position(), After: id.Index(d.uvarint())})
+		p.holds = append(p.holds, RetentionPin{Pipe: d.uvarint(), ResyncStart: d.position(), At: d.position(), After: id.Index(d.uvarint())})
 	}
 	return p, d.end()
 }
@@ -88,7 +88,7 @@ func (s *state) loadPiping(records store.Records) (err error) {
 
 // pipingView is an immutable snapshot of piping, for readers that do not hold the store's lock.
 type pipingView struct {
-	piping
+	pipeState
 	outdated chan struct{} // closed when a newer snapshot is published
 }
 
@@ -158,7 +158,7 @@ func (a *applier) setPipes(d *decoder) (outcome, error) {
 	}
 	a.setPiped(what != pipesAre || len(pipes) > 0)
 	if what == pipesResync {
-		a.state.piping.gap = a.index()
+		a.state.piping.resyncBefore = a.index()
 	}
 	return outcome{}, nil
 }
@@ -172,7 +172,7 @@ func (a *applier) setPiped(on bool) {
 		return
 	}
 	p.on, p.since = on, a.index()
-	a.doubt()
+	a.forceResync()
 	for _, s := range c.stablesByID() {
 		if forgetRetirements(&s.schema) {
 			a.putChanged(s.id, appendStable(nil, s))
@@ -197,16 +197,16 @@ func forgetRetirements(of *atomic.Pointer[Schema]) bool {
 	return true
 }
 
-// doubt forces a full resync of all incoming and outgoing streams of this vgroup.
-func (a *applier) doubt() {
+// forceResync forces a full resync of all incoming and outgoing streams of this vgroup.
+func (a *applier) forceResync() {
 	if p := &a.state.piping; p.used {
-		p.gap = a.index()
+		p.resyncBefore = a.index()
 		a.resetReceipts(0)
 	}
 }
 
-// concernsPipes reports whether a statement may have data for a pipe.
-func concernsPipes(kind opKind, body []byte) bool {
+// hasPipeData reports whether a statement may have data for a pipe.
+func hasPipeData(kind opKind, body []byte) bool {
 	switch kind {
 	case opSetPipes, opHold, opAge, opSetKeep, opSeal, opPurge, opNewSeries:
 		return false
@@ -218,10 +218,10 @@ func concernsPipes(kind opKind, body []byte) bool {
 	return true
 }
 
-// passed is called after each entry. If the entry has nothing to ship, it advances the retention
+// advancePins is called after each entry. If the entry has nothing to ship, it advances the retention
 // pins of the pipes that have caught up, so that an idle group retains no log.
-func (p *piping) passed(index id.Index, concerned bool) {
-	if concerned = concerned || p.gap == index; !p.on {
+func (p *pipeState) advancePins(index id.Index, concerned bool) {
+	if concerned = concerned || p.resyncBefore == index; !p.on {
 		return
 	}
 	for i := range p.holds {
@@ -236,17 +236,17 @@ func (p *piping) passed(index id.Index, concerned bool) {
 	}
 }
 
-// maxVoids limits the keyVoid records to about 3 MB.
+// maxVoids limits the keyUnstored records to about 3 MB.
 const maxVoids = 1 << 16
 
 // voidKey returns the key for a statement, given its entry and its index in that entry.
 func voidKey(index id.Index, statement int) []byte {
-	return objectKey(keyVoid, objectID(index)<<positionBits|objectID(statement))
+	return objectKey(keyUnstored, objectID(index)<<positionBits|objectID(statement))
 }
 
-// void records that the rows of a statement in the current entry were not stored, because it was
+// markUnstored records that the rows of a statement in the current entry were not stored, because it was
 // rejected or a duplicate. The log does not show that, and pipes must not ship those rows.
-func (a *applier) void(kind opKind, statement int) {
+func (a *applier) markUnstored(kind opKind, statement int) {
 	p := &a.state.piping
 	if len(p.holds) == 0 || kind != opInsert && kind != opDeliver {
 		return
@@ -254,22 +254,22 @@ func (a *applier) void(kind opKind, statement int) {
 	a.state.store.Set(voidKey(a.index(), statement), []byte{1})
 	if p.voids++; p.voids > maxVoids {
 		a.forgetVoids(a.index())
-		p.gap = a.index()
+		p.resyncBefore = a.index()
 	}
 }
 
-// forgetVoids deletes the keyVoid records of the entries up to and including upTo.
+// forgetVoids deletes the keyUnstored records of the entries up to and including upTo.
 func (a *applier) forgetVoids(upTo id.Index) {
 	var gone []objectID
-	_ = walkObjects(a.state.store.Records(), []byte{keyVoid}, func(at objectID, _ []byte) error { // errEnough only stops the walk
-		if dedup.Place(at).Index() > upTo {
-			return errEnough
+	_ = walkObjects(a.state.store.Records(), []byte{keyUnstored}, func(at objectID, _ []byte) error { // errStop only stops the walk
+		if dedup.Position(at).Index() > upTo {
+			return errStop
 		}
 		gone = append(gone, at)
 		return nil
 	})
 	for _, at := range gone {
-		a.state.store.Delete(objectKey(keyVoid, at))
+		a.state.store.Delete(objectKey(keyUnstored, at))
 	}
 	a.state.piping.voids -= len(gone)
 }
@@ -278,7 +278,7 @@ func (a *applier) forgetVoids(upTo id.Index) {
 // had the same index before the log lost its tail. The zero Position identifies no entry.
 type Position struct {
 	Index id.Index
-	Stamp hlc.Stamp
+	Stamp hlc.Timestamp
 }
 
 // PositionOf returns the position of an entry, or zero if the entry has no statements.
@@ -294,35 +294,37 @@ func (p Position) append(dst []byte) []byte {
 	return binary.AppendUvarint(binary.AppendUvarint(dst, uint64(p.Index)), uint64(p.Stamp))
 }
 
-func (d *decoder) position() Position { return Position{id.Index(d.uvarint()), hlc.Stamp(d.uvarint())} }
-
-// Hold is a retention pin: it keeps the log entries that an outgoing pipe still needs. It is
-// replicated, so every replica retains the same entries and a new leader can resume from it.
-type Hold struct {
-	Pipe uint64
-	// Anchor is the entry at which log shipping starts. No earlier row has a larger HLC timestamp.
-	Anchor Position
-	At     Position // confirmed by every vgroup of the sink
-	After  id.Index // entries after this are retained; At, or later if there is nothing to ship
-	Note   []byte   // opaque state of the sender; empty until the first Advance
+func (d *decoder) position() Position {
+	return Position{id.Index(d.uvarint()), hlc.Timestamp(d.uvarint())}
 }
 
-// Held returns the retention pin of a pipe, or the zero Hold if it has none.
-func (v *Vnode) Held(pipe uint64) Hold {
+// RetentionPin is a retention pin: it keeps the log entries that an outgoing pipe still needs. It is
+// replicated, so every replica retains the same entries and a new leader can resume from it.
+type RetentionPin struct {
+	Pipe uint64
+	// ResyncStart is the entry at which log shipping starts. No earlier row has a larger HLC timestamp.
+	ResyncStart Position
+	At          Position // confirmed by every vgroup of the sink
+	After       id.Index // entries after this are retained; At, or later if there is nothing to ship
+	Note        []byte   // opaque state of the sender; empty until the first Advance
+}
+
+// RetentionPin returns the retention pin of a pipe, or the zero Hold if it has none.
+func (v *Vnode) RetentionPin(pipe uint64) RetentionPin {
 	s := v.current.Load()
 	s.store.Lock()
 	defer s.store.Unlock()
 	h := s.piping.holdOf(pipe)
 	if h == nil {
-		return Hold{}
+		return RetentionPin{}
 	}
 	held := *h
 	held.Note = s.store.Records().Get(objectKey(keyHoldNote, objectID(pipe)))
 	return held
 }
 
-func (p *piping) holdOf(pipe uint64) *Hold {
-	if i := slices.IndexFunc(p.holds, func(h Hold) bool { return h.Pipe == pipe }); i >= 0 {
+func (p *pipeState) holdOf(pipe uint64) *RetentionPin {
+	if i := slices.IndexFunc(p.holds, func(h RetentionPin) bool { return h.Pipe == pipe }); i >= 0 {
 		return &p.holds[i]
 	}
 	return nil
@@ -337,7 +339,7 @@ func (v *Vnode) Retained() (after id.Index, held bool) {
 	return p.retained(), len(p.holds) > 0
 }
 
-func (p *piping) retained() id.Index {
+func (p *pipeState) retained() id.Index {
 	after := id.Index(math.MaxUint64)
 	for _, h := range p.holds {
 		after = min(after, h.After)
@@ -345,16 +347,16 @@ func (p *piping) retained() id.Index {
 	return after
 }
 
-// Anchor proposes a new entry and pins the log for a pipe from that entry on. Set doubt if this
+// StartResync proposes a new entry and pins the log for a pipe from that entry on. Set doubt if this
 // vgroup may have lost entries; its incoming streams then resync too.
-func (v *Vnode) Anchor(ctx context.Context, pipe uint64, doubt bool) (Hold, error) {
+func (v *Vnode) StartResync(ctx context.Context, pipe uint64, doubt bool) (RetentionPin, error) {
 	_, err := v.propose(ctx, opHold, appendHold(pipe, Position{}, doubt, nil))
-	return v.Held(pipe), err
+	return v.RetentionPin(pipe), err
 }
 
 // Lost returns the HLC timestamp of the last Anchor with doubt set. Rows that were written in
 // this vgroup before that time may be missing from it.
-func (v *Vnode) Lost() hlc.Stamp { return v.current.Load().piped.Load().lost }
+func (v *Vnode) Lost() hlc.Timestamp { return v.current.Load().piped.Load().lost }
 
 // Advance moves the retention pin of a pipe forward and stores note with it. It has no effect if
 // the pipe has no pin or the pin is already past to.
@@ -376,12 +378,12 @@ func (a *applier) hold(d *decoder) (outcome, error) {
 	}
 	p := &a.state.piping
 	if at.Index == 0 {
-		at = Position{a.index(), a.me.stamp}
+		at = Position{a.index(), a.version.stamp}
 		if a.setPiped(true); doubt {
 			a.resetReceipts(0)
-			p.lost, p.receiptsFrom = a.me.stamp, uint64(a.me.stamp) // a stream without a checkpoint also repeats its handshake
+			p.lost, p.receiptsFrom = a.version.stamp, uint64(a.version.stamp) // a stream without a checkpoint also repeats its handshake
 		}
-		p.holds = append(slices.DeleteFunc(p.holds, func(h Hold) bool { return h.Pipe == pipe }), Hold{Pipe: pipe, Anchor: at})
+		p.holds = append(slices.DeleteFunc(p.holds, func(h RetentionPin) bool { return h.Pipe == pipe }), RetentionPin{Pipe: pipe, ResyncStart: at})
 	}
 	if h := p.holdOf(pipe); h != nil && at.Index >= h.At.Index {
 		h.At, h.After = at, max(h.After, at.Index)
@@ -394,7 +396,7 @@ func (a *applier) hold(d *decoder) (outcome, error) {
 // release removes the retention pins of all pipes that are not in but.
 func (a *applier) release(but []uint64) {
 	p := &a.state.piping
-	p.holds = slices.DeleteFunc(p.holds, func(h Hold) bool {
+	p.holds = slices.DeleteFunc(p.holds, func(h RetentionPin) bool {
 		gone := !slices.Contains(but, h.Pipe)
 		if gone {
 			a.state.store.Delete(objectKey(keyHoldNote, objectID(h.Pipe)))

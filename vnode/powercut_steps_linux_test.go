@@ -164,7 +164,7 @@ func TestPowerCutVolumeChangesAByte(t *testing.T) {
 	cached, err := unix.Mmap(int(f.Fd()), 0, 4096, unix.PROT_READ, unix.MAP_SHARED|unix.MAP_LOCKED) // so it stays there
 	must(t, errors.Join(err, f.Close()))
 	volume.Spoil(cached[2048:2100])
-	if must(t, v.Scrub(t.Context(), noRest)); v.Damage().What == "" {
+	if must(t, v.Scrub(t.Context(), noRest)); v.Damage().Problem == "" {
 		t.Error("the scrub has found nothing")
 	}
 	mergeAll(t, v)
@@ -184,7 +184,7 @@ func TestPowerCutUnderAReader(t *testing.T) {
 	flushNow(t, v)
 	volume.Cut(powercut.NoLogFlush)
 	v.Abandon()
-	if _, err := v.Count(t.Context(), Delete{Table: "d", Range: Range{}.whole()}); !errors.Is(err, ErrDiskFails) {
+	if _, err := v.Count(t.Context(), Delete{Table: "d", Range: Range{}.whole()}); !errors.Is(err, ErrDiskFailure) {
 		t.Errorf("got %v, want ErrDiskFails", err)
 	}
 }

@@ -30,7 +30,7 @@ const cutTables = 50
 // cutEntry is entry index of a log that is the same whenever it is made: DDL,
 // then large blocks and single rows, some of which overwrite others.
 func cutEntry(index id.Index) consensus.Entry {
-	h := entryHead{first: hlc.At(testNow) + hlc.Stamp(index)<<stampShift, origin: testCluster, count: 1}
+	h := entryHead{first: hlc.At(testNow) + hlc.Timestamp(index)<<stampShift, origin: testCluster, count: 1}
 	var data []byte
 	add := func(kind opKind, body []byte) {
 		data = appendStatement(data, kind, StatementID{Boot: 3, Seq: uint64(index)<<16 | uint64(len(data))}, body)

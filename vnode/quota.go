@@ -90,7 +90,7 @@ func AlterationBytes(x sql.Alteration) int64 {
 // record, so the sum over all records covers every way in which the catalog can grow.
 func recordMemory(key, value []byte) int64 {
 	switch key[0] {
-	case keyApplied, keyDedup, keyExecuted, keyHoldNote, keyPiping, keyReceipt, keySplit, keyVoid:
+	case keyApplied, keyDedup, keyExecuted, keyHoldNote, keyPiping, keyStreamCheckpoint, keySplit, keyUnstored:
 		return 0 // these have bounds of their own
 	case keyObject:
 		if o, err := parseObject(value); err == nil && o.schema != nil {
@@ -176,7 +176,7 @@ func (v *Vnode) tagGrowth(op SetTags) int64 {
 // answerAtLimit answers a statement whose reservation was refused. A duplicate gets its original
 // result, and a CREATE of an existing table gets the answer that Apply would give.
 func (v *Vnode) answerAtLimit(ctx context.Context, s Statement, refusal error) (outcome, error) {
-	if out, err := v.earlier(ctx, s.ID, refusal); !errors.Is(err, ErrCatalogFull) {
+	if out, err := v.dedupResult(ctx, s.ID, refusal); !errors.Is(err, ErrCatalogFull) {
 		return out, err
 	}
 	var name string
@@ -214,7 +214,7 @@ func (v *Vnode) CheckDelete(op Delete) error {
 	if release(); refusal == nil {
 		return nil
 	}
-	view, newest := s.view(), erasure{Range: op.Range, upTo: version{stamp: v.Newest() + 1}}
+	view, newest := s.view(), rangeTombstone{Range: op.Range, upTo: version{stamp: v.Newest() + 1}}
 	defer view.Close()
 	for _, t := range tables {
 		// The first series of a table has all of its tombstones.
@@ -230,7 +230,7 @@ func (v *Vnode) CheckDelete(op Delete) error {
 func (p tablePlan) growth(in *tableState, stable *Stable) (bytes int64) {
 	switch {
 	case p.step == stepNone: // the local table is up to date
-	case p.step == stepUnite:
+	case p.step == stepMerge:
 		if bytes = int64(len(p.erased)) * tombstoneBytes; p.next != nil {
 			bytes += max(0, p.next.bytes()-p.own.Schema().bytes())
 		}
@@ -261,7 +261,7 @@ func tagStateBytes(slots int, tags []tagState) int64 {
 // definition of a super table that a pipe has delivered, into the local one.
 func (p stablePlan) growth(in *definition) int64 {
 	switch {
-	case p.step == stepUnite:
+	case p.step == stepMerge:
 		return p.next.bytes() - p.own.Schema().bytes()
 	case in.schema != nil:
 		return tableBytes(in.name) + in.schema.bytes()

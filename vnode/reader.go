@@ -20,7 +20,7 @@ type reader struct {
 	selection
 	view    *store.View     // nil if only readSeries is used
 	plain   bool            // the view has no range tombstones and no table with several series
-	expired erasures        // see horizon
+	expired rangeTombstones // see horizon
 	sources []*store.Reader // readers of the view, one for each feed
 
 	// The current table:
@@ -49,7 +49,7 @@ type selection struct {
 type seriesFeed struct {
 	source *store.Reader
 	of     store.Series
-	erased erasures
+	erased rangeTombstones
 	next   *store.Block // nil at the end
 }
 
@@ -63,7 +63,7 @@ type run struct {
 
 func newReader(view *store.View) *reader {
 	at, _ := readPosition(view.Records) // state.load has read it, or Apply has written it
-	return &reader{view: view, expired: at.horizon.expired, plain: !hasAny(view.Records, keyErased) && !hasAny(view.Records, keySeries)}
+	return &reader{view: view, expired: at.horizon.expired, plain: !hasAny(view.Records, keyRangeTombstones) && !hasAny(view.Records, keySeries)}
 }
 
 func (r *reader) close() {
@@ -181,9 +181,9 @@ func (r *reader) advance() (err error) {
 		if f == nil {
 			return nil
 		}
-		if erased := f.erased.within(f.next.First, f.next.Last); !erased.cover(f.next) {
+		if erased := f.erased.overlapping(f.next.First, f.next.Last); !erased.cover(f.next) {
 			r.ahead = r.acquire()
-			if r.ahead.Block, r.ahead.source = *f.next, f.source; erased.touch(f.next) {
+			if r.ahead.Block, r.ahead.source = *f.next, f.source; erased.mayCover(f.next) {
 				r.ahead.erased = erased
 			}
 		}
@@ -195,7 +195,7 @@ func (r *reader) advance() (err error) {
 // next returns the next run. ok is false at the end. The run is valid until the next call.
 // Use decodeRun to read its rows.
 func (r *reader) next() (_ run, ok bool, err error) {
-	r.putBackTaken()
+	r.requeueTaken()
 	for r.ahead != nil && (len(r.active) == 0 || r.ahead.First <= r.active[0].time()) {
 		c := r.ahead
 		if err := r.advance(); err != nil {
@@ -235,11 +235,11 @@ func (r *reader) begin(c *cursor) error {
 	}
 	c.from = nil // a plan can be much larger than a narrow cursor
 	if c.erased != nil {
-		r.withoutErased(c)
+		r.applyTombstones(c)
 	}
 	c.at, _ = slices.BinarySearch(c.rows.Timestamps, r.span.From)
 	c.end, _ = slices.BinarySearch(c.rows.Timestamps, r.span.To)
-	if r.putBack(c); len(r.active) < foldBlocks {
+	if r.requeue(c); len(r.active) < foldBlocks {
 		r.credit = max(r.credit, foldValues)
 	} else if r.credit -= r.values(c); r.credit < 0 {
 		r.fold()
@@ -276,7 +276,7 @@ func (r *reader) fold() {
 			x := r.earliest(width)
 			all.rows.Append(x.block.rows, x.lo, x.hi)
 			all.stamps.append(&x.block.stamps, x.lo, x.hi)
-			r.putBackTaken()
+			r.requeueTaken()
 		}
 		all.at, all.end, r.credit = 0, all.rows.Len(), r.credit+r.values(all)
 		heap.Push(&folded, all)
@@ -284,15 +284,15 @@ func (r *reader) fold() {
 	r.active, r.ahead = folded, ahead
 }
 
-func (r *reader) putBackTaken() {
+func (r *reader) requeueTaken() {
 	for _, c := range r.taken {
-		r.putBack(c)
+		r.requeue(c)
 	}
 	r.taken = r.taken[:0]
 }
 
-// putBack returns a block to the active heap if it has rows left, and releases it otherwise.
-func (r *reader) putBack(c *cursor) {
+// requeue returns a block to the active heap if it has rows left, and releases it otherwise.
+func (r *reader) requeue(c *cursor) {
 	if c.at < c.end {
 		heap.Push(&r.active, c)
 	} else {
@@ -346,8 +346,8 @@ func (h *byTime) Pop() any {
 	return last
 }
 
-// reading is a query's snapshot of tables, columns and rows, as of one log entry.
-type reading struct {
+// querySnapshot is a query's snapshot of tables, columns and rows, as of one log entry.
+type querySnapshot struct {
 	view    *store.View // the query closes it
 	span    Range       // excludes expired timestamps
 	tables  []*Table
@@ -357,10 +357,10 @@ type reading struct {
 
 // read opens a table, or the children of a super table for which pick returns true. Nil columns
 // selects all columns. The caller closes the view.
-func (s *state) read(name string, shape Shape, pick func(*Table) bool, columns []string, span Range) (*reading, error) {
+func (s *state) read(name string, shape SchemaHash, pick func(*Table) bool, columns []string, span Range) (*querySnapshot, error) {
 	// pick may be slow, so it runs without the store's lock. If Apply changes the catalog in the
 	// meantime, all children are opened and pick runs again.
-	r, before := &reading{}, s.redefined.Load()
+	r, before := &querySnapshot{}, s.redefined.Load()
 	r.tables, r.schema = s.catalog.targets(name)
 	r.keep(pick)
 	s.store.Lock()
@@ -396,13 +396,13 @@ func (c *catalog) targets(name string) ([]*Table, *Schema) {
 	return nil, nil
 }
 
-func (r *reading) keep(pick func(*Table) bool) {
+func (r *querySnapshot) keep(pick func(*Table) bool) {
 	if pick != nil {
 		r.tables = slices.DeleteFunc(r.tables, func(t *Table) bool { return !pick(t) })
 	}
 }
 
-func (r *reading) choose(name string, shape Shape, columns []string) error {
+func (r *querySnapshot) choose(name string, shape SchemaHash, columns []string) error {
 	if r.schema == nil {
 		return fmt.Errorf("%w: %s", ErrNoTable, name)
 	}
@@ -422,7 +422,7 @@ func (r *reading) choose(name string, shape Shape, columns []string) error {
 	return nil
 }
 
-func (r *reading) reader() *reader {
+func (r *querySnapshot) reader() *reader {
 	rows := newReader(r.view)
 	rows.want(r.schema, r.columns)
 	return rows

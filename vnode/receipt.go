@@ -18,8 +18,8 @@ type StreamID struct {
 	Pipe         uint64
 }
 
-// Receipt is a vgroup's checkpoint of an incoming stream. It is stored atomically with the rows.
-type Receipt struct {
+// StreamCheckpoint is a vgroup's checkpoint of an incoming stream. It is stored atomically with the rows.
+type StreamCheckpoint struct {
 	// Count increases by one with each delivery. A delivery takes effect only if it is based on
 	// the current count (P3). That makes retries and deliveries from a former leader harmless,
 	// and detects a sink that was restored to an earlier state.
@@ -32,13 +32,13 @@ type Receipt struct {
 	// position before this vgroup requested a resync.
 	Horizon Position `json:",omitzero"`
 	// Omitted lists the origins whose rows the source left out because they have their own pipes.
-	Omitted []id.Cluster `json:",omitempty"`
-	Heard   hlc.Stamp    // time of the last delivery
+	Omitted []id.Cluster  `json:",omitempty"`
+	Heard   hlc.Timestamp // time of the last delivery
 }
 
 // Furthest returns the last entry of the source's log that the deliveries depend on. If the
 // source no longer has it, the source has lost the end of its log.
-func (r Receipt) Furthest() Position {
+func (r StreamCheckpoint) Furthest() Position {
 	if r.Horizon.Index > r.Index {
 		return r.Horizon
 	}
@@ -46,35 +46,35 @@ func (r Receipt) Furthest() Position {
 }
 
 const (
-	// maxReceipts limits the stream checkpoints of a vgroup. At the limit all are deleted, and
+	// maxStreamCheckpoints limits the stream checkpoints of a vgroup. At the limit all are deleted, and
 	// the streams that still exist resync. It allows four sources of 1,024 vgroups, the most that
 	// a database can have, and limits the checkpoints to 10 MB.
-	maxReceipts = 1 << 12
-	// MaxClusters limits the length of a block's path and of Receipt.Omitted.
+	maxStreamCheckpoints = 1 << 12
+	// MaxClusters limits the length of a block's path and of StreamCheckpoint.Omitted.
 	MaxClusters = 256
 )
 
 func (s StreamID) key() []byte {
-	key := []byte{keyReceipt}
+	key := []byte{keyStreamCheckpoint}
 	for _, n := range [...]uint64{uint64(s.Source), uint64(s.Sink), uint64(s.Group), s.Pipe} {
 		key = binary.AppendUvarint(key, n)
 	}
 	return key
 }
 
-func (r *Receipt) append(dst []byte) []byte {
+func (r *StreamCheckpoint) append(dst []byte) []byte {
 	return binary.AppendUvarint(appendClusters(r.Horizon.append(r.Position.append(binary.AppendUvarint(dst, r.Count))), r.Omitted), uint64(r.Heard))
 }
 
 // deliveryHead decodes a stream's key followed by its checkpoint. Both a stored record and the
 // start of opDeliver have this form.
-func (d *decoder) deliveryHead() (StreamID, Receipt) {
+func (d *decoder) deliveryHead() (StreamID, StreamCheckpoint) {
 	d.byte()
 	return StreamID{id.Cluster(d.uvarint()), id.Cluster(d.uvarint()), id.Group(d.uvarint()), d.uvarint()}, d.receipt()
 }
 
-func (d *decoder) receipt() Receipt {
-	return Receipt{d.uvarint(), d.position(), d.position(), d.clusters(), hlc.Stamp(d.uvarint())}
+func (d *decoder) receipt() StreamCheckpoint {
+	return StreamCheckpoint{d.uvarint(), d.position(), d.position(), d.clusters(), hlc.Timestamp(d.uvarint())}
 }
 
 func appendClusters(dst []byte, list []id.Cluster) []byte {
@@ -97,9 +97,9 @@ func (d *decoder) clusters() (list []id.Cluster) {
 	return list
 }
 
-func readReceipts(records store.Records) (map[StreamID]Receipt, error) {
-	all := map[StreamID]Receipt{}
-	return all, records.Walk([]byte{keyReceipt}, func(key, value []byte) error {
+func readReceipts(records store.Records) (map[StreamID]StreamCheckpoint, error) {
+	all := map[StreamID]StreamCheckpoint{}
+	return all, records.Walk([]byte{keyStreamCheckpoint}, func(key, value []byte) error {
 		d := newDecoder(slices.Concat(key, value))
 		stream, r := d.deliveryHead()
 		all[stream] = r
@@ -107,8 +107,8 @@ func readReceipts(records store.Records) (map[StreamID]Receipt, error) {
 	})
 }
 
-// Receipts returns the checkpoints of all incoming streams of this vgroup.
-func (v *Vnode) Receipts() map[StreamID]Receipt {
+// StreamCheckpoints returns the checkpoints of all incoming streams of this vgroup.
+func (v *Vnode) StreamCheckpoints() map[StreamID]StreamCheckpoint {
 	s := v.current.Load()
 	s.store.Lock()
 	defer s.store.Unlock()
@@ -116,40 +116,40 @@ func (v *Vnode) Receipts() map[StreamID]Receipt {
 	return all
 }
 
-// Receipt returns the checkpoint of a stream. Before its first delivery, only Count is set.
-func (v *Vnode) Receipt(of StreamID) Receipt {
+// StreamCheckpoint returns the checkpoint of a stream. Before its first delivery, only Count is set.
+func (v *Vnode) StreamCheckpoint(of StreamID) StreamCheckpoint {
 	s := v.current.Load()
 	s.store.Lock()
 	defer s.store.Unlock()
 	return s.receiptLocked(of)
 }
 
-func (s *state) receiptLocked(of StreamID) Receipt {
+func (s *state) receiptLocked(of StreamID) StreamCheckpoint {
 	if record := s.store.Records().Get(of.key()); record != nil {
 		d := newDecoder(record)
 		return d.receipt() // state.load has validated it
 	}
-	return Receipt{Count: s.piping.receiptsFrom}
+	return StreamCheckpoint{Count: s.piping.receiptsFrom}
 }
 
 // resetReceipts forces a full resync of the incoming streams of this vgroup, except those from the
 // cluster spared, which may be zero.
 func (a *applier) resetReceipts(spared id.Cluster) {
-	s, sparedPrefix := a.state.store, binary.AppendUvarint([]byte{keyReceipt}, uint64(spared))
+	s, sparedPrefix := a.state.store, binary.AppendUvarint([]byte{keyStreamCheckpoint}, uint64(spared))
 	var keys [][]byte
-	_ = s.Records().Walk([]byte{keyReceipt}, func(key, _ []byte) error { keys = append(keys, key); return nil }) // only the callback can fail
+	_ = s.Records().Walk([]byte{keyStreamCheckpoint}, func(key, _ []byte) error { keys = append(keys, key); return nil }) // only the callback can fail
 	for _, key := range keys {
 		switch {
-		case len(keys) >= maxReceipts:
+		case len(keys) >= maxStreamCheckpoints:
 			s.Delete(key)
 		case bytes.HasPrefix(key, sparedPrefix):
 			continue
 		default:
 			d := newDecoder(s.Records().Get(key)) // state.load has validated it
-			reset := Receipt{Count: uint64(a.me.stamp), Horizon: d.receipt().Furthest()}
+			reset := StreamCheckpoint{Count: uint64(a.version.stamp), Horizon: d.receipt().Furthest()}
 			s.Set(key, reset.append(nil))
 		}
-		a.state.piping.receiptsFrom = uint64(a.me.stamp)
+		a.state.piping.receiptsFrom = uint64(a.version.stamp)
 	}
 }
 
@@ -193,26 +193,26 @@ func (a *applier) putPiped(t *Table, b *pipedBlock) error {
 }
 
 // pipedBlock is a block that is sent between clusters. In a parcel, its table is an index into
-// parcel.tables.
+// pipeBatch.tables.
 type pipedBlock struct {
 	shippedBlock
 	// path lists the clusters that have the block, starting with the one where it was written.
-	// For a block that a resync sends, see foundAt.
+	// For a block that a resync sends, see resyncPathFlag.
 	path []id.Cluster
 }
 
 // earliest returns a lower bound of the HLC timestamps in the block. It does not need b.head.
-func (b *pipedBlock) earliest() hlc.Stamp {
-	flags, merged := b.block[0], b.path[0] >= foundAt
+func (b *pipedBlock) earliest() hlc.Timestamp {
+	flags, merged := b.block[0], b.path[0] >= resyncPathFlag
 	if flags&flagStamps != 0 || merged && flags&versionMask == partialVersion {
 		return 0
 	}
 	return b.newest.stamp
 }
 
-// foundAt is larger than every origin. The path of a block that a resync sends starts with foundAt
+// resyncPathFlag is larger than every origin. The path of a block that a resync sends starts with resyncPathFlag
 // combined with the HLC timestamp of that moment.
-const foundAt id.Cluster = 1 << 63
+const resyncPathFlag id.Cluster = 1 << 63
 
 // blockChain encodes a sequence of pipedBlocks. It omits the version and path if they equal those
 // of the previous block, and delta-encodes the table.

@@ -16,14 +16,14 @@ import (
 
 // Damage describes the unrepaired corruption in the files of a replica.
 type Damage struct {
-	What string // the first problem found; empty if there is none
+	Problem string // the first problem found; empty if there is none
 
 	// The other fields are set only if lost rows cannot be fetched.
-	Why    string
+	Reason string
 	First  LostRows
 	Ranges int // total number of damaged ranges
-	// CopyWanted is true if another replica needs a snapshot of this one, which the damage blocks.
-	CopyWanted bool
+	// SnapshotBlocked is true if another replica needs a snapshot of this one, which the damage blocks.
+	SnapshotBlocked bool
 }
 
 // LostRows is a time range of a table in which rows may be missing.
@@ -44,17 +44,17 @@ func (v *Vnode) Damage() (d Damage) {
 	why := s.repairs.stuck.Load()
 	for _, file := range slices.Backward(s.store.Damage()) {
 		if len(file.Gaps) > 0 && why != nil {
-			d = Damage{What: file.What, Why: *why, First: s.describe(file.Gaps[0]), Ranges: d.Ranges + len(file.Gaps)}
-			d.CopyWanted = s.repairs.copyWanted.Load()
+			d = Damage{Problem: file.Reason, Reason: *why, First: s.describe(file.Gaps[0]), Ranges: d.Ranges + len(file.Gaps)}
+			d.SnapshotBlocked = s.repairs.copyWanted.Load()
 		} else if d.Ranges == 0 {
-			d.What = file.What
+			d.Problem = file.Reason
 		}
 	}
 	return d
 }
 
 // describe converts a damaged range to the form that is shown to users.
-func (s *state) describe(g store.Gap) LostRows {
+func (s *state) describe(g store.DamagedRange) LostRows {
 	text := func(ts int64) string { return s.cfg.Precision.Time(ts).UTC().Format(time.RFC3339Nano) }
 	l := LostRows{First: text(g.From), Last: text(g.To - 1), Dropped: true}
 	owners, _ := readSeriesOwners(s.records()) // state.load has checked all records
@@ -81,7 +81,7 @@ func (s *state) complete() error {
 
 // assess converts the corruption that readers have found into damaged ranges, and drops the ranges
 // whose rows were deleted or have expired. It returns the files that still have damaged ranges.
-// The caller holds repairs.turn.
+// The caller holds repairs.sem.
 func (s *state) assess() (open []store.Damage, err error) {
 	damage := s.store.Damage()
 	if len(damage) == 0 {
@@ -98,12 +98,12 @@ func (s *state) assess() (open []store.Damage, err error) {
 	}
 	for _, d := range damage {
 		if d.More {
-			s.store.Admit(d, series, at.stamp)
+			s.store.RegisterDamage(d, series, at.stamp)
 			s.repairs.advanced = time.Now()
 		}
 	}
 	for _, d := range s.store.Damage() {
-		var left []store.Gap
+		var left []store.DamagedRange
 		for _, g := range d.Gaps {
 			if _, exists := slices.BinarySearch(series, g.Series); exists && g.To > at.retained().From {
 				left = erasuresOf(records, g.Series).union(at.horizon.expired.of(g.Series)).appendLeft(left, g)
@@ -134,8 +134,8 @@ func allSeries(records store.Records) (list []store.Series, err error) {
 
 // appendLeft appends the parts of the damaged range g that still need repair. It omits the parts
 // where a range tombstone covers every value that may be lost.
-func (list erasures) appendLeft(left []store.Gap, g store.Gap) []store.Gap {
-	for _, e := range list.within(g.From, g.To-1) {
+func (list rangeTombstones) appendLeft(left []store.DamagedRange, g store.DamagedRange) []store.DamagedRange {
+	for _, e := range list.overlapping(g.From, g.To-1) {
 		if e.upTo.stamp <= g.Stamp { // with equal HLC timestamps, a lost value may be newer than the tombstone
 			continue
 		}
@@ -160,20 +160,20 @@ func (list erasures) appendLeft(left []store.Gap, g store.Gap) []store.Gap {
 type Peer func(ctx context.Context, request []byte) ([]byte, error)
 
 const (
-	// repairPatience is how long a repair without progress is retried, with repairPause between
+	// repairTimeout is how long a repair without progress is retried, with repairPause between
 	// attempts. The other replica may lag briefly, or find damage of its own.
-	repairPatience = 3 * time.Second
-	repairPause    = 50 * time.Millisecond
-	// repairRest is the backoff after a repair has given up. Statements that need the lost rows
+	repairTimeout = 3 * time.Second
+	repairPause   = 50 * time.Millisecond
+	// repairBackoff is the backoff after a repair has given up. Statements that need the lost rows
 	// fail immediately during it.
-	repairRest = 2 * time.Second
+	repairBackoff = 2 * time.Second
 	// rereadEvery is the interval between attempts to reread data that no replica can supply. A
 	// bad sector can block the whole disk for seconds.
 	rereadEvery = time.Minute
-	// patchWithin is the timeout of one request.
-	patchWithin = 5 * time.Second
-	// gapsAtOnce is the maximum number of damaged ranges in a request.
-	gapsAtOnce = 1024
+	// repairRequestTimeout is the timeout of one request.
+	repairRequestTimeout = 5 * time.Second
+	// maxRangesPerRequest is the maximum number of damaged ranges in a request.
+	maxRangesPerRequest = 1024
 )
 
 var (
@@ -184,7 +184,7 @@ var (
 // repairs tracks the repair progress of a state.
 type repairs struct {
 	stuck atomic.Pointer[string] // why the repair gave up; nil if it has not
-	turn  chan struct{}          // semaphore; holds a token during a repair
+	sem   chan struct{}          // semaphore; holds a token during a repair
 
 	copyWanted atomic.Bool // a snapshot was refused because of the current damage
 
@@ -201,9 +201,9 @@ func (s *state) runRepairs(ctx context.Context) {
 	}
 }
 
-// despiteDamage calls read, and calls it again after each repair of damage that it encountered.
+// retryAfterRepair calls read, and calls it again after each repair of damage that it encountered.
 // read must open a new view on each call.
-func (s *state) despiteDamage(ctx context.Context, read func() error) error {
+func (s *state) retryAfterRepair(ctx context.Context, read func() error) error {
 	for {
 		if again, err := s.repaired(ctx, read()); !again {
 			return err
@@ -228,7 +228,7 @@ func (s *state) repaired(ctx context.Context, err error) (bool, error) {
 		what = s.describe(met.Gap).String()
 	}
 	if !s.store.Reachable() {
-		return false, ErrDiskFails
+		return false, ErrDiskFailure
 	}
 	return false, fmt.Errorf("cannot read %s: %w, and no other host can supply them; see SHOW ALARMS", what, ErrDamaged)
 }
@@ -237,14 +237,14 @@ func (s *state) repaired(ctx context.Context, err error) (bool, error) {
 func (s *state) repair(ctx context.Context) {
 	r := &s.repairs
 	select {
-	case r.turn <- struct{}{}:
-		defer func() { <-r.turn }()
+	case r.sem <- struct{}{}:
+		defer func() { <-r.sem }()
 	case <-ctx.Done():
 		return
 	}
 	for {
 		open, err := s.assess()
-		if len(open) > 0 && !r.advanced.After(r.gaveUp) && time.Since(r.gaveUp) < repairRest {
+		if len(open) > 0 && !r.advanced.After(r.gaveUp) && time.Since(r.gaveUp) < repairBackoff {
 			return
 		}
 		for _, d := range open {
@@ -260,7 +260,7 @@ func (s *state) repair(ctx context.Context) {
 			return
 		case ctx.Err() != nil:
 			return
-		case time.Since(r.advanced) >= repairPatience, errors.Is(err, errNoPeer):
+		case time.Since(r.advanced) >= repairTimeout, errors.Is(err, errNoPeer):
 			why := err.Error()
 			if r.gaveUp = time.Now(); r.stuck.Swap(&why) == nil {
 				s.log.Error("fetching damaged rows from another host failed: see SHOW ALARMS", "err", err)
@@ -289,7 +289,7 @@ func (s *state) fetch(ctx context.Context, d *store.Damage) error {
 	err := errNoPeer
 	for _, peer := range s.cfg.Peers() {
 		if err = s.fetchFrom(ctx, peer, d); err == nil {
-			s.log.Warn("damaged rows repaired from another host", "detail", d.What)
+			s.log.Warn("damaged rows repaired from another host", "detail", d.Reason)
 			break
 		}
 	}
@@ -297,9 +297,9 @@ func (s *state) fetch(ctx context.Context, d *store.Damage) error {
 }
 
 func (s *state) fetchFrom(ctx context.Context, peer Peer, d *store.Damage) error {
-	var lost []store.Gap
+	var lost []store.DamagedRange
 	for todo := d.Gaps; len(todo) > 0; {
-		p, err := s.askPatch(ctx, peer, store.Request{Applied: min(d.Holds, s.lastEntry()), Gaps: todo[:min(len(todo), gapsAtOnce)]})
+		p, err := s.requestRepairData(ctx, peer, store.Request{Applied: min(d.MinApplied, s.lastEntry()), Gaps: todo[:min(len(todo), maxRangesPerRequest)]})
 		if err != nil {
 			return err
 		}
@@ -316,9 +316,9 @@ func (s *state) fetchFrom(ctx context.Context, peer Peer, d *store.Damage) error
 	return nil
 }
 
-// askPatch requests repair data, and waits until this replica has caught up with the sender.
-func (s *state) askPatch(ctx context.Context, peer Peer, q store.Request) (*store.Patch, error) {
-	ctx, cancel := context.WithTimeout(ctx, patchWithin)
+// requestRepairData requests repair data, and waits until this replica has caught up with the sender.
+func (s *state) requestRepairData(ctx context.Context, peer Peer, q store.Request) (*store.RepairData, error) {
+	ctx, cancel := context.WithTimeout(ctx, repairRequestTimeout)
 	defer cancel()
 	answer, err := peer(ctx, q.Encode())
 	if err != nil {
@@ -371,7 +371,7 @@ func (v *Vnode) Patch(request []byte) ([]byte, error) {
 		return nil, err
 	}
 	if len(p.Lost) > 0 && !s.store.Reachable() {
-		return nil, ErrDiskFails
+		return nil, ErrDiskFailure
 	}
 	p.Applied = at.index
 	return p.Encode(), nil

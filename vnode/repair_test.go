@@ -55,7 +55,7 @@ func wantSound(t testing.TB, v, like *Vnode) {
 	mergeAll(t, v)
 	v.current.Load().repair(t.Context()) // what that has found
 	mergeAll(t, v)
-	if must(t, v.Scrub(t.Context(), noRest)); v.Damage().What != "" {
+	if must(t, v.Scrub(t.Context(), noRest)); v.Damage().Problem != "" {
 		t.Fatalf("still damaged: %+v", v.Damage())
 	}
 	wantSame(t, v, like)
@@ -146,7 +146,7 @@ func TestWhateverIsLostIsFetched(t *testing.T) {
 				write(p, p.a, Delete{Table: "st", Stable: true, Range: Range{From: 1, To: testNow.UnixMilli() + 2}})
 				p.spoil(what)
 				must(p, p.read("st", Range{}))
-				if catchUp(p, p.b, p.log); p.a.Damage().What == "" {
+				if catchUp(p, p.b, p.log); p.a.Damage().Problem == "" {
 					p.Error("no damage is told of")
 				}
 				wantSame(p, p.a, p.b)
@@ -206,7 +206,7 @@ func TestBothAreDamaged(t *testing.T) {
 		}
 		time.Sleep(5 * time.Second)
 		for _, v := range []*Vnode{p.a, p.b} {
-			if d := v.Damage(); d.What != "" || v.cfg.Disk.Repaired() != 1 || mustDigest(p, v) != want {
+			if d := v.Damage(); d.Problem != "" || v.cfg.Disk.Repaired() != 1 || mustDigest(p, v) != want {
 				p.Errorf("%d files were repaired; left: %+v", v.cfg.Disk.Repaired(), d)
 			}
 		}
@@ -235,15 +235,15 @@ func TestRepairMindsTheLog(t *testing.T) {
 		p.insert(1, 100, 10)
 		flushNow(p, p.a)
 		change(p, rowFiles(p, p.a)[1], flipAt(10))
-		if err := p.read("t1", Range{}); !errors.Is(err, ErrDamaged) || !strings.Contains(p.a.Damage().Why, "behind") {
+		if err := p.read("t1", Range{}); !errors.Is(err, ErrDamaged) || !strings.Contains(p.a.Damage().Reason, "behind") {
 			p.Errorf("from one that is behind: got %v, %+v", err, p.a.Damage())
 		}
 		change(p, rowFiles(p, p.b)[0], flipAt(100))
-		if _, err := p.b.Digest(p.Context()); !errors.Is(err, ErrDamaged) || !strings.Contains(p.b.Damage().Why, "has not yet applied") {
+		if _, err := p.b.Digest(p.Context()); !errors.Is(err, ErrDamaged) || !strings.Contains(p.b.Damage().Reason, "has not yet applied") {
 			p.Errorf("from one that is ahead: got %v, %+v", err, p.b.Damage())
 		}
 		catchUp(p, p.b, p.log)
-		time.Sleep(repairRest)
+		time.Sleep(repairBackoff)
 		wantSound(p, p.a, p.b)
 	})
 }
@@ -257,7 +257,7 @@ func TestFileStaysUntilItsRowsAreFlushed(t *testing.T) {
 			p.a.current.Load().repair(p.Context())
 			must(p, p.a.current.Load().store.Compact(p.Context()))
 		}
-		if p.kill(); p.a.Damage().What == "" {
+		if p.kill(); p.a.Damage().Problem == "" {
 			p.Error("the damage is forgotten")
 		}
 		wantSound(p, p.a, p.b)

@@ -56,7 +56,7 @@ func TestInsertBehindADrop(t *testing.T) {
 	}
 	for i, s := range statements {
 		index := id.Index(i + 1)
-		head := entryHead{first: hlc.At(testNow) + hlc.Stamp(index)<<stampShift, origin: testCluster, count: 1}
+		head := entryHead{first: hlc.At(testNow) + hlc.Timestamp(index)<<stampShift, origin: testCluster, count: 1}
 		data := appendStatement(appendEntryHead(nil, head), s.kind, StatementID{}, s.body)
 		results, err := v.Apply([]consensus.Entry{{Index: index, Term: 1, Data: data}})
 		if err != nil {

@@ -46,7 +46,7 @@ func (v *Vnode) fill(ctx context.Context, tables []TableRows, at version) error 
 		}
 		if n := rows.Len(); n > 0 {
 			// An expiry is not shipped, so a sink may have newer values of these cells.
-			if piped, _ := v.Piped(); piped && len(v.position().horizon.expired.within(rows.Timestamps[0], rows.Timestamps[n-1])) > 0 {
+			if piped, _ := v.Piped(); piped && len(v.position().horizon.expired.overlapping(rows.Timestamps[0], rows.Timestamps[n-1])) > 0 {
 				return fmt.Errorf("table %s: %w", t.Table, ErrExpiredHere)
 			}
 			op.Tables = append(op.Tables, TableRows{Table: t.Table, Rows: rows, Shape: shape, Stamp: at.stamp, Origin: at.origin, skipNulls: true})
@@ -61,7 +61,7 @@ func (v *Vnode) fill(ctx context.Context, tables []TableRows, at version) error 
 
 // absentCells returns rows with NULL in place of every cell that the table has, and without
 // the existing rows that would gain nothing. The result is valid for the returned shape.
-func (v *Vnode) absentCells(ctx context.Context, table string, rows *sql.Rows) (out *sql.Rows, shape Shape, err error) {
+func (v *Vnode) absentCells(ctx context.Context, table string, rows *sql.Rows) (out *sql.Rows, shape SchemaHash, err error) {
 	times := rows.Timestamps
 	if len(times) == 0 {
 		return rows, shape, nil
@@ -88,7 +88,7 @@ func (v *Vnode) absentCells(ctx context.Context, table string, rows *sql.Rows) (
 
 // subtractFrom returns rows without the cells that are already stored.
 // The reading must have the columns of rows.
-func (in *reading) subtractFrom(ctx context.Context, rows *sql.Rows) (*sql.Rows, error) {
+func (in *querySnapshot) subtractFrom(ctx context.Context, rows *sql.Rows) (*sql.Rows, error) {
 	if len(in.tables) != 1 {
 		return nil, ErrNoTable // a super table has taken the name
 	}

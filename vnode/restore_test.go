@@ -77,7 +77,7 @@ func TestRestoredNullKeepsUnshippedValue(t *testing.T) {
 // interposed runs a function once, before the second statement that the vnode prepares.
 func interposed(v *Vnode, do func()) {
 	calls := 0
-	v.cfg.RoomForRows = func() error {
+	v.cfg.CheckWriteSpace = func() error {
 		if calls++; calls == 2 {
 			do()
 		}

@@ -42,7 +42,7 @@ func TestCopyWrittenTwice(t *testing.T) {
 	applyCuts(t, from, 1, index)
 	v, n := openTest(t, testConfig(t.TempDir()), nil), mustSnapshot(t, from)
 	c := mustReceive(t, v, 1, index)
-	in := c.(*incoming)
+	in := c.(*snapshotReceiver)
 	pieces(t, n, c, 3)
 	must(t, in.sync())
 	pieces(t, n, c, 1)

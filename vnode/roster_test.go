@@ -16,7 +16,7 @@ func TestRosterChangesNoBatch(t *testing.T) {
 	a.run(createPumps, CreateTable{Name: "d", Columns: createPumps.Columns})
 	a.must(exchange(a, b))
 	random := rand.New(rand.NewPCG(1, 1))
-	var roster Roster
+	var roster TableCache
 	for round := range 200 {
 		after := id.Index(len(a.log.entries))
 		for range 3 {
@@ -38,8 +38,8 @@ func TestRosterChangesNoBatch(t *testing.T) {
 			}
 		}
 		to := a.sink(b)
-		to.Has, to.Describe = []id.Index{after + id.Index(random.IntN(2)), after, after}[:1+round/10%3], random.IntN(8) == 0
-		to.Of = func(name string) int { return int(name[len(name)-1]) % len(to.Has) }
+		to.Applied, to.Describe = []id.Index{after + id.Index(random.IntN(2)), after, after}[:1+round/10%3], random.IntN(8) == 0
+		to.VgroupOf = func(name string) int { return int(name[len(name)-1]) % len(to.Applied) }
 		long := to
 		to.Roster, long.Skips = &roster, func(string, id.Index) bool { return false }
 		got, err := a.Extract(after, a.log.entries[after:], to)
@@ -57,7 +57,7 @@ func FuzzSingleRow(f *testing.F) {
 		f.Add(append([]byte{plainRow, 1, 9, 7, 1, 5}, text...))
 	}
 	f.Fuzz(func(t *testing.T, block []byte) {
-		head := blockHead{stamped: true, timesBytes: 1} // of an earlier block
+		head := blockHeader{stamped: true, timesBytes: 1} // of an earlier block
 		want, wrong := parseHead(block)
 		if err := head.parse(block); (err == nil) != (wrong == nil) || !reflect.DeepEqual(head, want) {
 			t.Fatalf("got %+v, %v, want %+v, %v", head, err, want, wrong)

@@ -10,8 +10,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// errEnough stops a scan or walk early. It does not indicate a failure.
-var errEnough = errors.New("enough rows")
+// errStop stops a scan or walk early. It does not indicate a failure.
+var errStop = errors.New("enough rows")
 
 // Scan passes the requested rows to yield. It reads the state that this replica has applied; call
 // Read first for a linearizable read. Its memory use does not grow with the number of rows.
@@ -46,7 +46,7 @@ func (s *scan) run(ctx context.Context, on *state) error {
 		} else if err = s.r.readDecoded(ctx, t, s.span, s.add); err == nil {
 			err = s.flush()
 		}
-		if err != nil && !errors.Is(err, errEnough) {
+		if err != nil && !errors.Is(err, errStop) {
 			return err
 		}
 	}
@@ -90,7 +90,7 @@ func (s *scan) add(r run) error {
 	if r.whole && s.out.Len() == 0 && r.hi >= s.batch/8 && r.hi <= BatchRows && s.req.Filter == nil &&
 		(s.left == 0 || r.hi < s.left) {
 		// Yield a large block directly, without copying it.
-		return s.hand(r.block.rows)
+		return s.emit(r.block.rows)
 	}
 	for r.lo < r.hi {
 		n := min(r.hi-r.lo, s.batch-s.out.Len())
@@ -112,7 +112,7 @@ func (s *scan) flush() error {
 	}
 	defer s.out.Reset()
 	s.filter.apply(s.req.Filter, s.table, s.out)
-	return s.hand(s.out)
+	return s.emit(s.out)
 }
 
 // rowFilter applies the Filter of a request. It holds scratch memory only.
@@ -131,8 +131,8 @@ func (f *rowFilter) apply(filter func(*Table, *sql.Rows, []bool), t *Table, rows
 	keepRows(rows, f.keep)
 }
 
-// hand passes rows to yield, up to the limit. It returns errEnough once the limit is reached.
-func (s *scan) hand(rows *sql.Rows) error {
+// emit passes rows to yield, up to the limit. It returns errStop once the limit is reached.
+func (s *scan) emit(rows *sql.Rows) error {
 	if rows.Len() == 0 {
 		return nil
 	}
@@ -153,7 +153,7 @@ func (s *scan) hand(rows *sql.Rows) error {
 	if err := s.yield(s.table, rows); err != nil || s.left > 0 {
 		return err
 	}
-	return errEnough
+	return errStop
 }
 
 // manyBatches limits the rows in one window of a backward scan, in batches. A window with more
@@ -193,7 +193,7 @@ func (s *scan) backward(ctx context.Context, t *Table) error {
 		if s.window.Len() < s.batch/4 {
 			window = min(max(window, uint64(to)-uint64(from))*2, 1<<62)
 		}
-		if err := s.handReversed(&s.window); err != nil {
+		if err := s.emitReversed(&s.window); err != nil {
 			return err
 		}
 		to, shrunk = from, false
@@ -213,8 +213,8 @@ func (s *scan) readWindow(ctx context.Context, t *Table, span Range) error {
 	})
 }
 
-// handReversed filters rows and yields them in reverse order.
-func (s *scan) handReversed(rows *sql.Rows) error {
+// emitReversed filters rows and yields them in reverse order.
+func (s *scan) emitReversed(rows *sql.Rows) error {
 	s.filter.apply(s.req.Filter, s.table, rows)
 	for end := rows.Len(); end > 0; {
 		n := min(end, s.batch)
@@ -223,7 +223,7 @@ func (s *scan) handReversed(rows *sql.Rows) error {
 		}
 		copyReversed(s.out, rows, end-n, end)
 		end -= n
-		err := s.hand(s.out)
+		err := s.emit(s.out)
 		s.out.Reset()
 		if err != nil {
 			return err
@@ -303,7 +303,7 @@ type ScanRequest struct {
 	Table string
 	// Shape identifies the schema that the request was planned with. If the table has another
 	// schema, the request fails with ErrSchemaChanged.
-	Shape Shape
+	Shape SchemaHash
 	// Tables, if set, selects child tables of a super table.
 	Tables func(*Table) bool
 	Range  Range
@@ -330,7 +330,7 @@ const BatchRows = 4096
 // Tables and Range are as in ScanRequest.
 type AggregateRequest struct {
 	Table   string
-	Shape   Shape
+	Shape   SchemaHash
 	Tables  func(*Table) bool
 	Range   Range
 	Columns []string // the columns to aggregate; if nil, only rows are counted

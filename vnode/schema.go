@@ -59,19 +59,19 @@ type Schema struct {
 	revision uint64
 }
 
-// Shape identifies a version of a schema. It is a hash of the columns and tags, in
+// SchemaHash identifies a version of a schema. It is a hash of the columns and tags, in
 // order, and of the log position of the last change. The position alone is not
 // unique: one statement can alter several tables.
 //
 // A host that lays out rows by a cached or replicated schema sends its Shape along,
 // and the leader refuses the rows if the table has another. Zero matches any schema.
-type Shape uint64
+type SchemaHash uint64
 
 // Shape returns the shape of the newest version.
-func (s *Schema) Shape() Shape { return Shape(s.layout ^ uint64(s.changed)) }
+func (s *Schema) Shape() SchemaHash { return SchemaHash(s.layout ^ uint64(s.changed)) }
 
 // fits reports whether data that was laid out for shape h is valid for schema s.
-func (h Shape) fits(s *Schema) bool { return h == 0 || h == s.Shape() }
+func (h SchemaHash) fits(s *Schema) bool { return h == 0 || h == s.Shape() }
 
 // All returns the timestamp column followed by the columns of the newest version. The caller must
 // not modify the result.
@@ -116,8 +116,8 @@ func (s *Schema) liveIndex(name string) int {
 }
 
 // newSchema returns version 1 of a table's schema. columns starts with the timestamp.
-func newSchema(columns, tags []sql.Column, made objectID, born hlc.Stamp) *Schema {
-	s := &Schema{Version: 1, Time: columns[0], tags: tags, changed: made, naming: naming{born: born}}
+func newSchema(columns, tags []sql.Column, made objectID, born hlc.Timestamp) *Schema {
+	s := &Schema{Version: 1, Time: columns[0], tags: tags, changed: made, naming: naming{created: born}}
 	for i, c := range columns[1:] {
 		s.Columns = append(s.Columns, Column{Column: c, ID: uint16(i + 1), Added: 1})
 	}
@@ -158,11 +158,11 @@ type Table struct {
 	history
 	// written is an upper bound of the HLC timestamps of the table's rows and range tombstones,
 	// or zero if unknown. It is not persisted, and is guarded by the store's lock.
-	written hlc.Stamp
+	written hlc.Timestamp
 }
 
 // neverWritten is Table.written of a table without rows and range tombstones.
-const neverWritten hlc.Stamp = 1
+const neverWritten hlc.Timestamp = 1
 
 // clone returns a copy of a table for Apply to change. Readers may still use t.
 func (t *Table) clone() *Table {
@@ -284,8 +284,8 @@ func (a *applier) setTags(op SetTags) outcome {
 		if at < 0 || checkTag(s.tags[at], op.Tags[i]) != nil { // the super table was altered after prepare
 			return outcome{fault: faultNoTag}
 		}
-		if slot := s.slot(at); a.me.above(cmp.Or(next.versions[slot], a.state.creation(t))) {
-			next.values[slot], next.versions[slot] = op.Tags[i], a.me
+		if slot := s.slot(at); a.version.above(cmp.Or(next.versions[slot], a.state.creation(t))) {
+			next.values[slot], next.versions[slot] = op.Tags[i], a.version
 		}
 	}
 	t = t.clone() // a running query that selected the table by its tags keeps the old values

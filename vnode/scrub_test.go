@@ -106,7 +106,7 @@ func TestScrub(t *testing.T) {
 			change(p, path, func(b []byte) []byte { size += len(b); return b })
 		}
 		err := v.Scrub(p.Context(), func(_ context.Context, bytes int) error { read += bytes; return nil })
-		if err != nil || read != size || v.Damage().What != "" {
+		if err != nil || read != size || v.Damage().Problem != "" {
 			p.Fatalf("a sound store: %d of %d bytes read, %v, %+v", read, size, err, v.Damage())
 		}
 		for _, pattern := range []string{"*.rows", "*.records", "*.manifest"} {
@@ -177,7 +177,7 @@ func TestScrubBesideMerges(t *testing.T) {
 				return
 			default:
 			}
-			if err := v.Scrub(t.Context(), noRest); err != nil || v.Damage().What != "" || v.cfg.Disk.Repaired() > 0 {
+			if err := v.Scrub(t.Context(), noRest); err != nil || v.Damage().Problem != "" || v.cfg.Disk.Repaired() > 0 {
 				t.Errorf("scrub %d: %v, %+v", scrubs, err, v.Damage())
 				return
 			}

@@ -33,9 +33,9 @@ type splitState struct {
 	sealed bool
 
 	// As a successor:
-	last   ticket   // fencing token of the last catalog change
-	place  objectID // log position of that change
-	closed uint64   // batches of this and earlier rounds are rejected
+	last   fencingToken // fencing token of the last catalog change
+	place  objectID     // log position of that change
+	closed uint64       // batches of this and earlier rounds are rejected
 }
 
 const splitVersion = 1
@@ -112,7 +112,7 @@ func (v *Vnode) Leads() id.Term { return id.Term(v.leads.Load()) }
 // that the group has executed.
 func (v *Vnode) Read(ctx context.Context) error {
 	superseded := v.superseded.Load() // load first, so that the barrier covers the last seal
-	switch err := v.ReadOn(ctx); {
+	switch err := v.ReadIgnoringSeal(ctx); {
 	case err != nil:
 		return err
 	case superseded:
@@ -129,9 +129,9 @@ type changes map[objectID]*changed
 
 // changed describes a superset of the changed rows of one table.
 type changed struct {
-	spans  []Range   // sorted and disjoint
-	oldest hlc.Stamp // lower bound of the rows' HLC timestamps
-	erased bool      // the table has new range tombstones to ship
+	spans  []Range       // sorted and disjoint
+	oldest hlc.Timestamp // lower bound of the rows' HLC timestamps
+	erased bool          // the table has new range tombstones to ship
 }
 
 // maxSpans limits changed.spans. With a single span, one late row would make a pass read the
@@ -140,7 +140,7 @@ const maxSpans = 4
 
 // note records that rows in span were written with an HLC timestamp of at least stamp. If there
 // are too many spans, it merges the two closest.
-func (c changes) note(table objectID, span Range, stamp hlc.Stamp) {
+func (c changes) note(table objectID, span Range, stamp hlc.Timestamp) {
 	if c == nil {
 		return
 	}
@@ -191,7 +191,7 @@ func (x *changed) gap(i int) uint64 {
 
 // admits reports whether a batch with fencing token t is acceptable: its round is open, and no
 // later catalog change was applied.
-func (s *splitState) admits(t ticket) bool { return t.round > s.closed && !t.before(s.last) }
+func (s *splitState) admits(t fencingToken) bool { return t.round > s.closed && !t.before(s.last) }
 
 // adoptTables applies a tablesShipment. It is a barrier: the added objects take the ids that
 // follow its own log position, which it returns in the outcome.
@@ -202,9 +202,9 @@ func (a *applier) adoptTables(d *decoder) (outcome, error) {
 	}
 	s := *a.state.split.Load()
 	switch {
-	case in.ticket == s.last: // a duplicate
+	case in.fencingToken == s.last: // a duplicate
 		return outcome{place: s.place}, nil
-	case !s.admits(in.ticket):
+	case !s.admits(in.fencingToken):
 		return outcome{fault: faultLateShipment}, nil
 	}
 	for _, of := range in.remove {
@@ -222,12 +222,12 @@ func (a *applier) adoptTables(d *decoder) (outcome, error) {
 	a.at.stamp, a.at.aged = max(a.at.stamp, in.stamp), cmp.Or(in.aged, a.at.aged)
 	for i, e := range in.horizon.expired { // the sender's index means nothing in this log
 		in.horizon.expired[i].index = a.index()
-		if j := slices.IndexFunc(a.at.horizon.expired, func(known erasure) bool { return known.upTo == e.upTo }); j >= 0 {
+		if j := slices.IndexFunc(a.at.horizon.expired, func(known rangeTombstone) bool { return known.upTo == e.upTo }); j >= 0 {
 			in.horizon.expired[i].index = a.at.horizon.expired[j].index
 		}
 	}
 	a.at.horizon = in.horizon
-	if s.last, s.place = in.ticket, a.pos; in.closes {
+	if s.last, s.place = in.fencingToken, a.pos; in.closes {
 		s.closed = in.round
 	}
 	a.putSplit(s)

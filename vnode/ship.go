@@ -21,27 +21,27 @@ type successor struct {
 }
 
 // pass brings the successor up to date with its share of the snapshot m.
-func (s *successor) pass(ctx context.Context, m *moment, stables, tables []item) (err error) {
+func (s *successor) pass(ctx context.Context, m *splitSnapshot, stables, tables []item) (err error) {
 	rows := s.newCargo(m)
 	defer rows.from.close()
 	due, all := m.changes, slices.Concat(stables, tables)
 	var surplus []objectID
 	if s.has != nil {
 		surplus = s.forget(all)
-	} else if surplus, err = s.meet(ctx, m, all); err != nil {
+	} else if surplus, err = s.handshake(ctx, m, all); err != nil {
 		return err
 	} else if err = s.erase(ctx, m, tables); err != nil {
 		return err
-	} else if due, err = rows.survey(ctx, tables); err != nil {
+	} else if due, err = rows.findMissingRows(ctx, tables); err != nil {
 		return err
 	}
 	if m.retained().From < s.retained { // KEEP is longer now; the successor must not discard older rows
-		if _, err := s.change(ctx, m, tablesShipment{}); err != nil {
+		if _, err := s.change(ctx, m, catalogBatch{}); err != nil {
 			return err
 		}
 	}
-	for some := range slices.Chunk(surplus, shipmentItems) {
-		if _, err := s.change(ctx, m, tablesShipment{remove: some}); err != nil {
+	for some := range slices.Chunk(surplus, splitBatchItems) {
+		if _, err := s.change(ctx, m, catalogBatch{remove: some}); err != nil {
 			return err
 		}
 	}
@@ -67,7 +67,7 @@ func (s *successor) pass(ctx context.Context, m *moment, stables, tables []item)
 		s.done.Add(1)
 	}
 	if err = rows.send(ctx); err == nil && m.final {
-		_, err = s.change(ctx, m, tablesShipment{closes: true})
+		_, err = s.change(ctx, m, catalogBatch{closes: true})
 	}
 	return err
 }
@@ -86,10 +86,10 @@ func (s *successor) workOn(tables []item, due changes) map[item]*changed {
 	return work
 }
 
-// meet fences off former Shippers, and sets s.has to the items that the successor already has. It
+// handshake fences off former Shippers, and sets s.has to the items that the successor already has. It
 // returns the ids of the successor's other objects, which must be removed.
-func (s *successor) meet(ctx context.Context, m *moment, items []item) ([]objectID, error) {
-	if _, err := s.change(ctx, m, tablesShipment{}); err != nil {
+func (s *successor) handshake(ctx context.Context, m *splitSnapshot, items []item) ([]objectID, error) {
+	if _, err := s.change(ctx, m, catalogBatch{}); err != nil {
 		return nil, err
 	}
 	there := map[fingerprint]objectID{}
@@ -140,17 +140,17 @@ func (s *successor) forget(items []item) []objectID {
 }
 
 // add ships the items that the successor lacks, without their rows.
-func (s *successor) add(ctx context.Context, m *moment, items []item) error {
+func (s *successor) add(ctx context.Context, m *splitSnapshot, items []item) error {
 	items = slices.DeleteFunc(slices.Clone(items), func(it item) bool { return s.has[it] != 0 })
 	sortItems(items)
 	for len(items) > 0 {
 		var records [][]byte
-		for size := 0; len(records) < min(len(items), shipmentItems) && size < shipmentBytes; {
+		for size := 0; len(records) < min(len(items), splitBatchItems) && size < splitBatchBytes; {
 			it := items[len(records)]
 			record := it.record(s.has[it.parent()])
 			records, size = append(records, record), size+len(record)
 		}
-		place, err := s.change(ctx, m, tablesShipment{add: records})
+		place, err := s.change(ctx, m, catalogBatch{add: records})
 		if err != nil {
 			return err
 		}
@@ -163,8 +163,8 @@ func (s *successor) add(ctx context.Context, m *moment, items []item) error {
 }
 
 // change sends a batch of catalog changes, and returns its position in the successor's log.
-func (s *successor) change(ctx context.Context, m *moment, out tablesShipment) (objectID, error) {
-	out.ticket, out.stamp, out.aged, out.horizon = s.ticket(m), m.stamp, m.aged, m.horizon
+func (s *successor) change(ctx context.Context, m *splitSnapshot, out catalogBatch) (objectID, error) {
+	out.fencingToken, out.stamp, out.aged, out.horizon = s.ticket(m), m.stamp, m.aged, m.horizon
 	s.retained = m.retained().From
 	answer, err := s.route.Send(ctx, s.number, out.append([]byte{byte(opAdoptTables)}))
 	if err != nil {
@@ -175,14 +175,14 @@ func (s *successor) change(ctx context.Context, m *moment, out tablesShipment) (
 }
 
 // ticket returns a new fencing token.
-func (s *successor) ticket(m *moment) ticket {
-	return ticket{round: m.round, term: s.term, sequence: s.v.shipments.Add(1)}
+func (s *successor) ticket(m *splitSnapshot) fencingToken {
+	return fencingToken{round: m.round, term: s.term, sequence: s.v.shipments.Add(1)}
 }
 
-// cargo batches and sends the rows of one pass to one successor.
-type cargo struct {
+// rowSender batches and sends the rows of one pass to one successor.
+type rowSender struct {
 	to           *successor
-	moment       *moment
+	moment       *splitSnapshot
 	from         *Export
 	batch        builder
 	blocks       []byte // the encoded blocks of the next batch
@@ -192,33 +192,33 @@ type cargo struct {
 }
 
 const (
-	// pauseBytes is the work between two calls of Route.Pace. It takes about a millisecond.
+	// pauseBytes is the work between two calls of Route.Throttle. It takes about a millisecond.
 	pauseBytes = 32 << 10
 	// shippedCost is the cost of shipping a byte, relative to reading it. A shipped byte is
 	// encoded again and passes through a log.
 	shippedCost = 2
-	// stretchRows is the approximate number of rows per checksum. All of them are sent again if
+	// checksumRows is the approximate number of rows per checksum. All of them are sent again if
 	// one is missing.
-	stretchRows = blockRows
+	checksumRows = blockRows
 )
 
-func (s *successor) newCargo(m *moment) *cargo {
+func (s *successor) newCargo(m *splitSnapshot) *rowSender {
 	from := &Export{r: newReader(m.view), span: m.retained()}
-	return &cargo{to: s, moment: m, from: from, batch: builder{width: s.v.cfg.window(m.position)}}
+	return &rowSender{to: s, moment: m, from: from, batch: builder{width: s.v.cfg.window(m.position)}}
 }
 
-// pause counts bytes of work, and applies the rate limit after every pauseBytes so that client
+// throttle counts bytes of work, and applies the rate limit after every pauseBytes so that client
 // writes are not starved.
-func (c *cargo) pause(ctx context.Context, bytes int) error {
+func (c *rowSender) throttle(ctx context.Context, bytes int) error {
 	if c.work += bytes; c.work < pauseBytes {
 		return nil
 	}
 	bytes, c.work = c.work, 0
-	return c.to.route.Pace(ctx, bytes)
+	return c.to.route.Throttle(ctx, bytes)
 }
 
 // load ships the rows of a table that x covers.
-func (c *cargo) load(ctx context.Context, it item, x *changed) error {
+func (c *rowSender) load(ctx context.Context, it item, x *changed) error {
 	t := it.frozen()
 	c.batch.begin(store.Series(c.to.has[it]), it.schema, func(b *store.Block) error { return c.pack(ctx, b) })
 	for _, span := range x.spans {
@@ -230,7 +230,7 @@ func (c *cargo) load(ctx context.Context, it item, x *changed) error {
 			if err := c.batch.addIf(r, isChanged); err != nil {
 				return err
 			}
-			return c.pause(ctx, surveyCost(r))
+			return c.throttle(ctx, readCost(r))
 		})
 		if err != nil {
 			return fmt.Errorf("send rows: %w", err)
@@ -240,17 +240,17 @@ func (c *cargo) load(ctx context.Context, it item, x *changed) error {
 }
 
 // pack adds a block to the next batch, and sends the batch if it is full.
-func (c *cargo) pack(ctx context.Context, b *store.Block) error {
+func (c *rowSender) pack(ctx context.Context, b *store.Block) error {
 	shipped := shippedBlock{table: objectID(b.Series), newest: versionOf(b), block: b.Data}
 	c.blocks, c.count, c.decodedBytes = shipped.append(c.blocks), c.count+1, c.decodedBytes+b.Decoded.Bytes
-	if len(c.blocks) < shipmentBytes && c.count < shipmentItems && c.decodedBytes < fullDecodedBytes {
+	if len(c.blocks) < splitBatchBytes && c.count < splitBatchItems && c.decodedBytes < fullDecodedBytes {
 		return nil
 	}
 	return c.send(ctx)
 }
 
 // send ships the buffered blocks.
-func (c *cargo) send(ctx context.Context) error {
+func (c *rowSender) send(ctx context.Context) error {
 	if c.count == 0 {
 		return nil
 	}
@@ -260,7 +260,7 @@ func (c *cargo) send(ctx context.Context) error {
 		return err
 	}
 	c.to.bytes.Add(int64(len(request)))
-	return c.pause(ctx, shippedCost*len(request))
+	return c.throttle(ctx, shippedCost*len(request))
 }
 
 // comparison is the state of one call of survey.
@@ -275,10 +275,10 @@ type comparison struct {
 	rows   int
 }
 
-// survey compares checksums to find the rows that are missing from the successor's tables. The
+// findMissingRows compares checksums to find the rows that are missing from the successor's tables. The
 // successor cannot have extra rows: a table loses rows only through KEEP and range tombstones, and
 // both were already sent.
-func (c *cargo) survey(ctx context.Context, tables []item) (changes, error) {
+func (c *rowSender) findMissingRows(ctx context.Context, tables []item) (changes, error) {
 	x := &comparison{to: c.to, lacking: changes{}}
 	sortItems(tables) // the order in the store
 	for _, it := range tables {
@@ -287,7 +287,7 @@ func (c *cargo) survey(ctx context.Context, tables []item) (changes, error) {
 		}
 		s, span := newSummer(it.table.Name, it.schema, allVersions), Range{}
 		err := c.from.runs(ctx, it.frozen(), c.from.span, func(r run) error {
-			if s.rows >= stretchRows {
+			if s.rows >= checksumRows {
 				if err := x.add(ctx, it, span, s); err != nil {
 					return err
 				}
@@ -297,7 +297,7 @@ func (c *cargo) survey(ctx context.Context, tables []item) (changes, error) {
 			}
 			span.To = r.block.rows.Timestamps[r.hi-1] + 1
 			s.add(r)
-			return c.pause(ctx, surveyCost(r))
+			return c.throttle(ctx, readCost(r))
 		})
 		if err == nil && s.rows > 0 {
 			err = x.add(ctx, it, span, s)
@@ -310,11 +310,11 @@ func (c *cargo) survey(ctx context.Context, tables []item) (changes, error) {
 }
 
 // add appends the checksum of a range to the next request, and resets s.
-func (x *comparison) add(ctx context.Context, it item, span Range, s *summer) error {
+func (x *comparison) add(ctx context.Context, it item, span Range, s *rowHasher) error {
 	x.tables, x.spans, x.rows = append(x.tables, it.id()), append(x.spans, span), x.rows+int(s.rows)
 	x.body = binary.AppendVarint(binary.AppendVarint(binary.AppendUvarint(x.body, uint64(x.to.has[it])), span.From), span.To)
 	x.body, s.rowSum = s.rowSum.append(x.body), rowSum{}
-	if len(x.spans) < shipmentItems && x.rows < surveyRows {
+	if len(x.spans) < splitBatchItems && x.rows < surveyRows {
 		return nil
 	}
 	return x.ask(ctx)
@@ -341,10 +341,10 @@ func (x *comparison) ask(ctx context.Context) error {
 // Range tombstones only accumulate, and applying one is idempotent. So the first pass of a Shipper
 // sends all of them, and later passes send those of the tables that have changed.
 
-// erasuresShipment is a batch of range tombstones, the body of opAdoptErasures. See
+// tombstoneBatch is a batch of range tombstones, the body of opAdoptErasures. See
 // docs/format/split.md.
-type erasuresShipment struct {
-	ticket
+type tombstoneBatch struct {
+	fencingToken
 	erased []shippedErasure
 }
 
@@ -355,8 +355,8 @@ type shippedErasure struct {
 	shared bool
 }
 
-func (s *erasuresShipment) append(dst []byte) []byte {
-	dst = s.ticket.append(dst)
+func (s *tombstoneBatch) append(dst []byte) []byte {
+	dst = s.fencingToken.append(dst)
 	for _, e := range s.erased {
 		dst = binary.AppendVarint(binary.AppendVarint(binary.AppendUvarint(dst, uint64(e.table)), e.From), e.To)
 		dst = appendBool(appendVersion(dst, e.upTo), e.shared)
@@ -364,8 +364,8 @@ func (s *erasuresShipment) append(dst []byte) []byte {
 	return dst
 }
 
-func (d *decoder) erasuresShipment() erasuresShipment {
-	s := erasuresShipment{ticket: d.ticket()}
+func (d *decoder) erasuresShipment() tombstoneBatch {
+	s := tombstoneBatch{fencingToken: d.ticket()}
 	for len(d.rest()) > 0 {
 		s.erased = append(s.erased, shippedErasure{objectID(d.uvarint()), Range{d.varint(), d.varint()}, d.version(), d.byte() != 0})
 	}
@@ -374,7 +374,7 @@ func (d *decoder) erasuresShipment() erasuresShipment {
 
 // erase ships the range tombstones of those tables that the successor already has. The
 // successor keeps all rows of a table in one series, so it gets those of the newest series.
-func (s *successor) erase(ctx context.Context, m *moment, tables []item) error {
+func (s *successor) erase(ctx context.Context, m *splitSnapshot, tables []item) error {
 	var out []shippedErasure
 	for _, it := range tables {
 		if s.has[it] == 0 {
@@ -386,8 +386,8 @@ func (s *successor) erase(ctx context.Context, m *moment, tables []item) error {
 		for _, e := range m.piping.sharedErasures(m.view.Records, it.id()) {
 			out = append(out, shippedErasure{s.has[it], e.Range, e.upTo, true})
 		}
-		for ; len(out) >= shipmentItems; out = out[shipmentItems:] {
-			if err := s.sendErasures(ctx, m, erasuresShipment{erased: out[:shipmentItems]}); err != nil {
+		for ; len(out) >= splitBatchItems; out = out[splitBatchItems:] {
+			if err := s.sendErasures(ctx, m, tombstoneBatch{erased: out[:splitBatchItems]}); err != nil {
 				return err
 			}
 		}
@@ -395,11 +395,11 @@ func (s *successor) erase(ctx context.Context, m *moment, tables []item) error {
 	if len(out) == 0 {
 		return nil
 	}
-	return s.sendErasures(ctx, m, erasuresShipment{erased: out})
+	return s.sendErasures(ctx, m, tombstoneBatch{erased: out})
 }
 
-func (s *successor) sendErasures(ctx context.Context, m *moment, out erasuresShipment) error {
-	out.ticket = s.ticket(m)
+func (s *successor) sendErasures(ctx context.Context, m *splitSnapshot, out tombstoneBatch) error {
+	out.fencingToken = s.ticket(m)
 	_, err := s.route.Send(ctx, s.number, out.append([]byte{byte(opAdoptErasures)}))
 	return err
 }
@@ -409,7 +409,7 @@ func (a *applier) adoptErasures(d *decoder) (outcome, error) {
 	if err := d.end(); err != nil {
 		return outcome{}, err
 	}
-	if !a.state.split.Load().admits(in.ticket) {
+	if !a.state.split.Load().admits(in.fencingToken) {
 		return outcome{fault: faultLateShipment}, nil
 	}
 	for _, e := range in.erased {
@@ -418,7 +418,7 @@ func (a *applier) adoptErasures(d *decoder) (outcome, error) {
 			return outcome{fault: faultNoTable}, nil
 		}
 		if e.From < e.To {
-			a.erase(t, erasures{{Range: e.Range, upTo: e.upTo}}, e.shared)
+			a.erase(t, rangeTombstones{{Range: e.Range, upTo: e.upTo}}, e.shared)
 		}
 	}
 	return outcome{}, nil

@@ -23,8 +23,8 @@ type Route struct {
 	Of func(table string) int
 	// Send calls Adopt on the leader of a successor, and returns its response.
 	Send func(ctx context.Context, successor int, request []byte) ([]byte, error)
-	// Pace is the rate limiter. It blocks until the given number of bytes may be read.
-	Pace func(ctx context.Context, bytes int) error
+	// Throttle is the rate limiter. It blocks until the given number of bytes may be read.
+	Throttle func(ctx context.Context, bytes int) error
 }
 
 // Shipper copies a vgroup to its successors in repeated passes, during one term of its leader. The
@@ -65,23 +65,23 @@ func (s *Shipper) Progress() (done, tables, bytes int64) {
 	return s.done.Load(), s.tables.Load(), s.bytes.Load()
 }
 
-// moment is a snapshot of a replica between two entries.
-type moment struct {
+// splitSnapshot is a snapshot of a replica between two entries.
+type splitSnapshot struct {
 	position
 	view    *store.View
 	items   []item
 	changes changes // since the previous snapshot
-	piping  piping
+	piping  pipeState
 	round   uint64
 	final   bool // the group is sealed for round
 }
 
 // moment takes a snapshot and restarts the tracking of changes. The caller closes the view.
-func (s *state) moment(round uint64) *moment {
+func (s *state) moment(round uint64) *splitSnapshot {
 	s.store.Lock()
 	defer s.store.Unlock()
 	split := s.split.Load()
-	m := &moment{
+	m := &splitSnapshot{
 		position: s.position(), view: s.store.View(nil, store.Always), items: s.catalog.items(), changes: s.changes,
 		piping: s.piping, round: round, final: split.sealed && split.round == round,
 	}
@@ -89,27 +89,27 @@ func (s *state) moment(round uint64) *moment {
 	return m
 }
 
-// shippedAtOnce limits the successors that a pass sends to concurrently.
-const shippedAtOnce = 8
+// maxConcurrentSuccessors limits the successors that a pass sends to concurrently.
+const maxConcurrentSuccessors = 8
 
 // Pass ships every write that was acknowledged before the call. The pass is final if the group is
 // sealed for round. The successors then have all data, and reject further batches of that round.
 func (s *Shipper) Pass(ctx context.Context, round uint64) (final bool, err error) {
-	if err := s.v.ReadOn(ctx); err != nil {
+	if err := s.v.ReadIgnoringSeal(ctx); err != nil {
 		return false, err
 	}
 	if s.term == 0 || s.v.Leads() != s.term || !s.state.enter() {
 		return false, &consensus.NotLeaderError{Group: s.v.cfg.Group}
 	}
 	defer s.state.leave()
-	ctx, done := s.state.during(ctx)
+	ctx, done := s.state.withLifetime(ctx)
 	defer done()
 	m := s.state.moment(round)
 	defer m.view.Close()
-	stables, tables := s.deal(m.items)
+	stables, tables := s.partition(m.items)
 
 	all, passCtx := errgroup.WithContext(ctx)
-	all.SetLimit(shippedAtOnce)
+	all.SetLimit(maxConcurrentSuccessors)
 	for i := range s.successors {
 		all.Go(func() error { return s.successors[i].pass(passCtx, m, stables, tables[i]) })
 	}
@@ -118,9 +118,9 @@ func (s *Shipper) Pass(ctx context.Context, round uint64) (final bool, err error
 	return m.final && err == nil, err
 }
 
-// deal partitions items into the super tables and the tables of each successor, and resets the
+// partition partitions items into the super tables and the tables of each successor, and resets the
 // progress.
-func (s *Shipper) deal(items []item) (stables []item, tables [][]item) {
+func (s *Shipper) partition(items []item) (stables []item, tables [][]item) {
 	tables = make([][]item, len(s.successors))
 	for _, it := range items {
 		if it.table == nil {
@@ -254,7 +254,7 @@ func (v *Vnode) Adopt(ctx context.Context, request []byte) ([]byte, error) {
 }
 
 func (v *Vnode) answer(ctx context.Context, question opKind, d *decoder) ([]byte, error) {
-	if err := v.ReadOn(ctx); err != nil {
+	if err := v.ReadIgnoringSeal(ctx); err != nil {
 		return nil, err
 	}
 	s, err := v.enter()
@@ -316,43 +316,43 @@ const (
 
 // The limits of one request. It is full once it reaches any of them.
 const (
-	shipmentBytes = 128 << 10
-	shipmentItems = 2048    // tables, blocks, range tombstones or row ranges
-	surveyRows    = 1 << 18 // rows in all ranges
+	splitBatchBytes = 128 << 10
+	splitBatchItems = 2048    // tables, blocks, range tombstones or row ranges
+	surveyRows      = 1 << 18 // rows in all ranges
 )
 
-// ticket is a fencing token that orders the batches of all leaders of a group. A successor rejects
+// fencingToken is a fencing token that orders the batches of all leaders of a group. A successor rejects
 // batches with a stale token.
-type ticket struct {
+type fencingToken struct {
 	round    uint64
 	term     id.Term // the term of the sending leader
 	sequence uint64  // increases within a term
 }
 
-func (t ticket) before(o ticket) bool {
+func (t fencingToken) before(o fencingToken) bool {
 	return t.term < o.term || t.term == o.term && t.sequence < o.sequence
 }
 
-func (t ticket) append(dst []byte) []byte {
+func (t fencingToken) append(dst []byte) []byte {
 	return binary.AppendUvarint(binary.AppendUvarint(binary.AppendUvarint(dst, t.round), uint64(t.term)), t.sequence)
 }
 
-func (d *decoder) ticket() ticket {
-	return ticket{round: d.uvarint(), term: id.Term(d.uvarint()), sequence: d.uvarint()}
+func (d *decoder) ticket() fencingToken {
+	return fencingToken{round: d.uvarint(), term: id.Term(d.uvarint()), sequence: d.uvarint()}
 }
 
-// tablesShipment is a batch of changes to a successor's catalog. All ids in it are the successor's.
-type tablesShipment struct {
-	ticket
-	stamp, aged hlc.Stamp // from the sender's position
-	horizon     horizon   // from the sender's position
-	closes      bool      // this is the last batch of its round
+// catalogBatch is a batch of changes to a successor's catalog. All ids in it are the successor's.
+type catalogBatch struct {
+	fencingToken
+	stamp, aged hlc.Timestamp // from the sender's position
+	horizon     horizon       // from the sender's position
+	closes      bool          // this is the last batch of its round
 	remove      []objectID
 	add         [][]byte // encoded object records
 }
 
-func (s *tablesShipment) append(dst []byte) []byte {
-	dst = binary.BigEndian.AppendUint64(s.ticket.append(dst), uint64(s.stamp))
+func (s *catalogBatch) append(dst []byte) []byte {
+	dst = binary.BigEndian.AppendUint64(s.fencingToken.append(dst), uint64(s.stamp))
 	dst = appendBool(binary.BigEndian.AppendUint64(dst, uint64(s.aged)), s.closes)
 	dst = binary.AppendUvarint(dst, uint64(len(s.remove)))
 	for _, of := range s.remove {
@@ -366,8 +366,8 @@ func (s *tablesShipment) append(dst []byte) []byte {
 }
 
 // tablesShipment decodes a batch of catalog changes, and the objects that it adds.
-func (d *decoder) tablesShipment() (s tablesShipment, added []object) {
-	s = tablesShipment{ticket: d.ticket(), stamp: hlc.Stamp(d.uint64()), aged: hlc.Stamp(d.uint64()), closes: d.byte() != 0}
+func (d *decoder) tablesShipment() (s catalogBatch, added []object) {
+	s = catalogBatch{fencingToken: d.ticket(), stamp: hlc.Timestamp(d.uint64()), aged: hlc.Timestamp(d.uint64()), closes: d.byte() != 0}
 	for range d.count(1) {
 		s.remove = append(s.remove, objectID(d.uvarint()))
 	}
@@ -385,7 +385,7 @@ type shippedBlock struct {
 	table  objectID
 	newest version // newest version; applies to all rows unless they have their own
 	block  []byte
-	head   blockHead
+	head   blockHeader
 }
 
 func (b *shippedBlock) append(dst []byte) []byte {
@@ -393,9 +393,9 @@ func (b *shippedBlock) append(dst []byte) []byte {
 	return appendBytes(binary.BigEndian.AppendUint64(dst, uint64(b.newest.origin)), b.block)
 }
 
-func (d *decoder) rowsShipment() (t ticket, blocks []shippedBlock) {
+func (d *decoder) rowsShipment() (t fencingToken, blocks []shippedBlock) {
 	for t = d.ticket(); len(d.rest()) > 0 && d.err() == nil; {
-		b := shippedBlock{table: objectID(d.uvarint()), newest: version{hlc.Stamp(d.uint64()), id.Cluster(d.uint64())}, block: d.bytes()}
+		b := shippedBlock{table: objectID(d.uvarint()), newest: version{hlc.Timestamp(d.uint64()), id.Cluster(d.uint64())}, block: d.bytes()}
 		d.stop(b.head.parse(b.block))
 		blocks = append(blocks, b)
 	}
@@ -403,7 +403,7 @@ func (d *decoder) rowsShipment() (t ticket, blocks []shippedBlock) {
 }
 
 // oldest returns a lower bound of the HLC timestamps in the block.
-func (b *shippedBlock) oldest() hlc.Stamp {
+func (b *shippedBlock) oldest() hlc.Timestamp {
 	if b.head.stamped || b.head.partial {
 		return 0
 	}

@@ -42,7 +42,7 @@ func newSplitting(t testing.TB, successors int) *splitting {
 func (s *splitting) of(table string) int { return int(table[len(table)-1]) % len(s.next) }
 
 func (s *splitting) shipper() *Shipper {
-	return s.old.NewShipper(Route{Successors: len(s.next), Of: s.of, Send: s.send, Pace: func(context.Context, int) error { return nil }})
+	return s.old.NewShipper(Route{Successors: len(s.next), Of: s.of, Send: s.send, Throttle: func(context.Context, int) error { return nil }})
 }
 
 func (s *splitting) send(ctx context.Context, to int, request []byte) ([]byte, error) {
@@ -191,7 +191,7 @@ func TestShippingGoesOn(t *testing.T) {
 	}
 	write(t, s.old, insertInto("t", 0, 1, 2))
 	write(t, s.old, insertInto("t", 1e6, 1, 2))
-	second.route.Pace = func(context.Context, int) error { return errors.New("it reads old rows") }
+	second.route.Throttle = func(context.Context, int) error { return errors.New("it reads old rows") }
 	s.finish(t, second, 2)
 	if got, want := mustDigest(t, s.next[0]), mustDigest(t, s.old); got.Sum != want.Sum {
 		t.Errorf("got %+v, want %+v", got, want)
@@ -216,8 +216,8 @@ func TestSuccessorTakesOver(t *testing.T) {
 	writeEach(t, next, Trash{Name: "t"}, Undrop{Name: "t", Dropped: 1})
 	write(t, next, insertInto("t", 1, 5, 5))
 	s.old.LeaderChanged(2, id.UUID{1}, true)
-	if _, err := s.shipper().Pass(t.Context(), 1); !errors.Is(err, errLateShipment) {
-		t.Errorf("a master that has not heard of the switch: got %v, want %v", err, errLateShipment)
+	if _, err := s.shipper().Pass(t.Context(), 1); !errors.Is(err, errStaleBatch) {
+		t.Errorf("a master that has not heard of the switch: got %v, want %v", err, errStaleBatch)
 	}
 	wantLines(t, scanText(t, next, ScanRequest{Table: "t"}), "t 1 5 5", "t 2 2 2")
 }

@@ -18,7 +18,7 @@ func TestCopyOutlivesAShortage(t *testing.T) {
 	must(t, err)
 	c := mustReceive(t, to, 1, index)
 	pieces(t, n, c, -1)
-	must(t, c.(*incoming).sync())
+	must(t, c.(*snapshotReceiver).sync())
 	err = withDescriptors(t, 0, func() error { return c.Finish(t.Context(), digest) })
 	if err == nil {
 		t.Fatal("the copy is finished without descriptors")

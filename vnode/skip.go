@@ -93,9 +93,9 @@ func (a *applier) skip(index id.Index) {
 	a.at.index, a.at.skips = max(a.at.index, index), mix(a.at.skips+uint64(index))
 	s.store.Set([]byte{keySkips}, binary.BigEndian.AppendUint64(nil, a.at.skips))
 	if s.piping.used {
-		s.piping.gap = index
+		s.piping.resyncBefore = index
 	}
-	s.piping.passed(index, true)
+	s.piping.advancePins(index, true)
 }
 
 // readSkips returns the checksum of the skipped entries, or zero if there are none.

@@ -17,7 +17,7 @@ import (
 
 var (
 	_ consensus.Snapshotter = (*Vnode)(nil)
-	_ consensus.RoomHolder  = (*snapshot)(nil)
+	_ consensus.SpacePinner = (*snapshot)(nil)
 )
 
 // snapshot is a point-in-time view of the store. Apply, flushes and compactions run concurrently
@@ -28,7 +28,7 @@ type snapshot struct {
 	state *state
 	index id.Index
 	dump  *store.Dump
-	sum   summary
+	sum   runningDigest
 	size  uint64 // the store's size when the snapshot was opened
 }
 
@@ -43,7 +43,7 @@ func (v *Vnode) Snapshot() (consensus.Snapshot, error) {
 		s.repairs.copyWanted.Store(true)
 		return nil, err
 	}
-	n := &snapshot{state: s, index: s.position().index, size: s.store.Size(), dump: s.view().Dump(), sum: summary{hash: sha256.New()}}
+	n := &snapshot{state: s, index: s.position().index, size: s.store.Size(), dump: s.view().Dump(), sum: runningDigest{hash: sha256.New()}}
 	s.use.Lock()
 	defer s.use.Unlock()
 	s.use.snapshots[n] = struct{}{}
@@ -70,9 +70,9 @@ func (n *snapshot) Bytes() uint64 {
 	return n.dump.Bytes()
 }
 
-// HoldsRoom implements consensus.RoomHolder. It reports whether the store has shrunk, which means
+// PinsSpace implements consensus.SpacePinner. It reports whether the store has shrunk, which means
 // that the snapshot keeps obsolete files on disk.
-func (n *snapshot) HoldsRoom() bool {
+func (n *snapshot) PinsSpace() bool {
 	const trifle = 1 << 20
 	return n.state.store.Size()+trifle < n.size
 }
@@ -84,11 +84,11 @@ func (n *snapshot) Read(after []byte) (piece, next []byte, err error) {
 		return nil, nil, err
 	}
 	defer n.state.leave()
-	piece, next = make([]byte, 0, pieceBytes), bytes.Clone(after)
+	piece, next = make([]byte, 0, chunkBytes), bytes.Clone(after)
 	err = n.dump.Walk(n.state.life, after, func(key, value []byte) error {
 		at := len(piece)
-		if at > 0 && at+len(key)+len(value)+2*binary.MaxVarintLen32 > pieceBytes {
-			return errEnough
+		if at > 0 && at+len(key)+len(value)+2*binary.MaxVarintLen32 > chunkBytes {
+			return errStop
 		}
 		piece = appendRecord(piece, key, value)
 		n.sum.add(next, key, piece[at:])
@@ -96,7 +96,7 @@ func (n *snapshot) Read(after []byte) (piece, next []byte, err error) {
 		return nil
 	})
 	switch {
-	case err != nil && !errors.Is(err, errEnough):
+	case err != nil && !errors.Is(err, errStop):
 		return nil, nil, fmt.Errorf("read snapshot: %w", err)
 	case len(piece) == 0:
 		n.sum.whole = n.sum.whole || bytes.Equal(after, n.sum.after)
@@ -119,15 +119,15 @@ func (n *snapshot) Digest(ctx context.Context) ([]byte, error) {
 	return n.sum.hash.Sum(nil), nil
 }
 
-// summary is the running digest of the records that were read in order.
-type summary struct {
+// runningDigest is the running digest of the records that were read in order.
+type runningDigest struct {
 	hash  hash.Hash
 	after []byte // the key of the last hashed record
 	whole bool   // all records were hashed
 }
 
 // add hashes a record if it directly follows the last hashed one. after is the preceding key.
-func (s *summary) add(after, key, record []byte) {
+func (s *runningDigest) add(after, key, record []byte) {
 	if bytes.Equal(after, s.after) {
 		s.hash.Write(record)
 		s.after = append(s.after[:0], key...)
@@ -149,8 +149,8 @@ func (n *snapshot) Close() error {
 
 // A snapshot is a sequence of key-value pairs in key order (store.Dump), split into chunks.
 
-// pieceBytes limits the size of a snapshot chunk. A single larger pair exceeds it.
-const pieceBytes = 64 << 10
+// chunkBytes limits the size of a snapshot chunk. A single larger pair exceeds it.
+const chunkBytes = 64 << 10
 
 func appendRecord(dst, key, value []byte) []byte {
 	return appendBytes(appendBytes(dst, key), value)
@@ -204,9 +204,9 @@ func (v *Vnode) openInstalled(index id.Index) (*state, error) {
 	return v.openState(v.dirs.state(index), index)
 }
 
-// sweepStates closes replaced states and deletes discarded directories, until ctx ends. Any that
+// removeOldStates closes replaced states and deletes discarded directories, until ctx ends. Any that
 // remain are deleted after the next start.
-func (v *Vnode) sweepStates(ctx context.Context) {
+func (v *Vnode) removeOldStates(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():

@@ -53,7 +53,7 @@ func imageOf(index id.Index) consensus.Image {
 	return consensus.Image{Index: index, Term: 3, Record: []byte("members")}
 }
 
-func mustReceive(t testing.TB, v *Vnode, of byte, index id.Index) consensus.Copy {
+func mustReceive(t testing.TB, v *Vnode, of byte, index id.Index) consensus.IncomingSnapshot {
 	t.Helper()
 	c, err := v.Receive(consensus.SnapshotID{of}, imageOf(index))
 	if err != nil {
@@ -64,7 +64,7 @@ func mustReceive(t testing.TB, v *Vnode, of byte, index id.Index) consensus.Copy
 
 // pieces hands over up to n pieces, all if n is negative. It reports whether the
 // copy has everything.
-func pieces(t testing.TB, from consensus.Snapshot, to consensus.Copy, n int) (all bool) {
+func pieces(t testing.TB, from consensus.Snapshot, to consensus.IncomingSnapshot, n int) (all bool) {
 	t.Helper()
 	for ; n != 0; n-- {
 		piece, next, err := from.Read(to.After())
@@ -82,7 +82,7 @@ func pieces(t testing.TB, from consensus.Snapshot, to consensus.Copy, n int) (al
 }
 
 // finish completes a copy.
-func finish(t testing.TB, from consensus.Snapshot, to consensus.Copy) {
+func finish(t testing.TB, from consensus.Snapshot, to consensus.IncomingSnapshot) {
 	t.Helper()
 	pieces(t, from, to, -1)
 	digest, err := from.Digest(t.Context())
@@ -210,7 +210,7 @@ func TestSnapshotPieces(t *testing.T) {
 		if err != nil || len(next) == 0 || !bytes.Equal(piece, again) {
 			t.Fatalf("at %x: %d bytes, then %d, next %x, %v", after, len(piece), len(again), next, err)
 		}
-		if len(piece) > pieceBytes {
+		if len(piece) > chunkBytes {
 			t.Errorf("at %x: a piece of %d bytes", after, len(piece))
 		}
 		all, after = append(all, piece...), next
@@ -228,7 +228,7 @@ func TestSnapshotPieces(t *testing.T) {
 	if want := sum[:]; err != nil || !bytes.Equal(got, want) {
 		t.Errorf("digest %x, %v, want %x", got, err, want)
 	}
-	fresh := &snapshot{state: v.current.Load(), dump: n.(*snapshot).dump, sum: summary{hash: sha256.New()}} // read by nobody
+	fresh := &snapshot{state: v.current.Load(), dump: n.(*snapshot).dump, sum: runningDigest{hash: sha256.New()}} // read by nobody
 	if again, err := fresh.Digest(t.Context()); err != nil || !bytes.Equal(got, again) {
 		t.Errorf("digest %x, %v when nothing was read, want %x", again, err, got)
 	}
@@ -304,7 +304,7 @@ func TestFullDisk(t *testing.T) {
 	cfg := testConfig(t.TempDir())
 	full := errors.New("disk nearly full")
 	left := 2 // pieces
-	cfg.Room = func() error {
+	cfg.CheckSnapshotSpace = func() error {
 		if left--; left < 0 {
 			return full
 		}
@@ -372,7 +372,7 @@ func TestOvertaken(t *testing.T) {
 		t.Fatalf("got checkpoint %d, %v", at, err)
 	}
 	digest, _ := n.Digest(t.Context())
-	if err := late.Finish(t.Context(), digest); !errors.Is(err, errOvertaken) {
+	if err := late.Finish(t.Context(), digest); !errors.Is(err, errSnapshotObsolete) {
 		t.Errorf("a copy that comes too late: got %v", err)
 	}
 	_ = late.Close()

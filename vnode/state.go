@@ -37,7 +37,7 @@ type state struct {
 	split     atomic.Pointer[splitState] // written by Apply
 	applied   atomic.Pointer[position]   // written by Apply
 
-	piping piping // guarded by the store's lock
+	piping pipeState // guarded by the store's lock
 	owners seriesOwners
 	piped  atomic.Pointer[pipingView] // written by Apply
 
@@ -60,7 +60,7 @@ type state struct {
 // state was created from, or zero if it began empty.
 func (v *Vnode) openState(dir string, start id.Index) (_ *state, err error) {
 	s := &state{cfg: v.cfg, log: v.log, dir: dir, start: start, dedup: newDedupWindow(), idle: make(chan struct{})}
-	s.repairs.turn = make(chan struct{}, 1)
+	s.repairs.sem = make(chan struct{}, 1)
 	s.use.snapshots = make(map[*snapshot]struct{})
 	if s.store, err = store.Open(store.Config{Dir: dir, Disk: s.cfg.Disk, Catalog: s.cfg.storeCatalog, Log: s.log, RecordMemory: recordMemory}); err != nil {
 		return nil, err
@@ -107,8 +107,8 @@ func (s *state) load(records store.Records) error {
 	}
 	s.owners, err = readSeriesOwners(records)
 	return errors.Join(err, s.loadPiping(records),
-		walkObjects(records, []byte{keyErased}, checkErasures),
-		walkObjects(records, []byte{keySharedErased}, checkErasures),
+		walkObjects(records, []byte{keyRangeTombstones}, checkErasures),
+		walkObjects(records, []byte{keySharedRangeTombstones}, checkErasures),
 		walkObjects(records, []byte{keyDedup}, func(index objectID, record []byte) error {
 			return loadOutcomes(s.dedup, id.Index(index), record)
 		}))
@@ -136,7 +136,7 @@ func (v *Vnode) withState(ctx context.Context, use func(context.Context, *state)
 		return err
 	}
 	defer s.leave()
-	ctx, done := s.during(ctx)
+	ctx, done := s.withLifetime(ctx)
 	defer done()
 	return use(ctx, s)
 }
@@ -144,7 +144,7 @@ func (v *Vnode) withState(ctx context.Context, use func(context.Context, *state)
 // reading is like withState, but if read encounters damage, it repairs it and calls read again.
 func (v *Vnode) reading(ctx context.Context, read func(context.Context, *state) error) error {
 	return v.withState(ctx, func(ctx context.Context, s *state) error {
-		return s.despiteDamage(ctx, func() error { return read(ctx, s) })
+		return s.retryAfterRepair(ctx, func() error { return read(ctx, s) })
 	})
 }
 
@@ -163,7 +163,7 @@ func (s *state) leave() {
 	s.use.Lock()
 	defer s.use.Unlock()
 	s.use.users--
-	s.restLocked()
+	s.signalIdleLocked()
 }
 
 // end rejects new users, and cancels the contexts of the current users with the cause why.
@@ -172,19 +172,19 @@ func (s *state) end(why error) {
 	s.use.Lock()
 	defer s.use.Unlock()
 	s.use.ended = true
-	s.restLocked()
+	s.signalIdleLocked()
 }
 
-// restLocked closes s.idle if the state has ended and has no users.
-func (s *state) restLocked() {
+// signalIdleLocked closes s.idle if the state has ended and has no users.
+func (s *state) signalIdleLocked() {
 	if s.use.ended && s.use.users == 0 {
 		close(s.idle)
 	}
 }
 
-// during returns a child of ctx that is also cancelled when the state ends. The caller must call
+// withLifetime returns a child of ctx that is also cancelled when the state ends. The caller must call
 // done to release it.
-func (s *state) during(ctx context.Context) (during context.Context, done func()) {
+func (s *state) withLifetime(ctx context.Context) (during context.Context, done func()) {
 	during, cancel := context.WithCancelCause(ctx)
 	stop := context.AfterFunc(s.life, func() { cancel(context.Cause(s.life)) })
 	return during, func() {

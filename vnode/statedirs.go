@@ -34,16 +34,16 @@ const (
 // its index. The current state is removed only after another has become current.
 type stateDirs struct {
 	dir string
-	// turn is a semaphore that serializes changes to the set of states. It holds a token while it
+	// sem is a semaphore that serializes changes to the set of states. It holds a token while it
 	// is free. It is not a mutex because its holder waits for the disk.
-	turn      chan struct{}
+	sem       chan struct{}
 	discarded loop.Bell // signals that there may be directories to delete
 
 	// Guarded by turn:
-	reached  id.Index        // the highest checkpoint that the log may have
-	finished consensus.Image // the finished snapshot that is not known to be installed; zero if none
-	coming   id.Index        // index of the partial snapshot, open or not; zero if none
-	open     bool            // the partial snapshot is being written
+	reached      id.Index        // the highest checkpoint that the log may have
+	finished     consensus.Image // the finished snapshot that is not known to be installed; zero if none
+	partialIndex id.Index        // index of the partial snapshot, open or not; zero if none
+	open         bool            // the partial snapshot is being written
 }
 
 // openStateDirs creates dir if necessary, and selects the current state by the log's checkpoint. It
@@ -53,8 +53,8 @@ func openStateDirs(dir string, checkpointed id.Index) (d *stateDirs, current id.
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, 0, err
 	}
-	d = &stateDirs{dir: dir, turn: make(chan struct{}, 1), discarded: loop.NewBell(), reached: checkpointed}
-	d.turn <- struct{}{}
+	d = &stateDirs{dir: dir, sem: make(chan struct{}, 1), discarded: loop.NewBell(), reached: checkpointed}
+	d.sem <- struct{}{}
 	d.discarded.Ring() // delete the leftovers of the previous run
 	states, err := d.states()
 	if err != nil {
@@ -87,7 +87,7 @@ func openStateDirs(dir string, checkpointed id.Index) (d *stateDirs, current id.
 		}
 	}
 	if p, err := readProgress(d.copy()); err == nil {
-		d.coming = p.image.Index
+		d.partialIndex = p.image.Index
 	}
 	if err := d.discardStale(); err != nil {
 		return nil, 0, err
@@ -124,41 +124,41 @@ func (d *stateDirs) states() ([]id.Index, error) {
 	return list, nil
 }
 
-// take acquires d.turn, and returns the function that releases it.
-func (d *stateDirs) take() (give func()) {
-	<-d.turn
-	return func() { d.turn <- struct{}{} }
+// lock acquires d.turn, and returns the function that releases it.
+func (d *stateDirs) lock() (give func()) {
+	<-d.sem
+	return func() { d.sem <- struct{}{} }
 }
 
-// errOvertaken means that a snapshot is obsolete, because the checkpoint has reached its index.
-var errOvertaken = errors.New("snapshot is obsolete: the replica has already caught up from the log")
+// errSnapshotObsolete means that a snapshot is obsolete, because the checkpoint has reached its index.
+var errSnapshotObsolete = errors.New("snapshot is obsolete: the replica has already caught up from the log")
 
 // finishedCopy returns the image of the finished snapshot, and whether there is one.
 func (d *stateDirs) finishedCopy() (consensus.Image, bool) {
-	defer d.take()()
+	defer d.lock()()
 	return d.finished, d.finished.Index > 0
 }
 
 // receive starts or resumes receiving a snapshot. Only one can be open at a time. It discards any
 // finished snapshot, which the log will then never install.
 func (d *stateDirs) receive(index id.Index) error {
-	defer d.take()()
+	defer d.lock()()
 	switch {
 	case d.open:
 		return errors.New("another snapshot is being received")
 	case index <= d.reached:
-		return errOvertaken
+		return errSnapshotObsolete
 	}
 	if err := d.discardFinished(); err != nil {
 		return err
 	}
-	d.open, d.coming = true, index
+	d.open, d.partialIndex = true, index
 	return nil
 }
 
 // closeCopy marks the partial snapshot as closed, and discards it if it is obsolete.
 func (d *stateDirs) closeCopy() error {
-	defer d.take()()
+	defer d.lock()()
 	d.open = false
 	return d.discardStale()
 }
@@ -174,18 +174,18 @@ func (d *stateDirs) discardCopy() error {
 
 // discardStale discards the partial snapshot if it is closed and obsolete. The caller holds d.turn.
 func (d *stateDirs) discardStale() error {
-	if d.open || d.coming > d.reached {
+	if d.open || d.partialIndex > d.reached {
 		return nil
 	}
-	d.coming = 0
+	d.partialIndex = 0
 	return d.discardCopy()
 }
 
 // keep promotes the received snapshot, which must be complete and synced, to the finished one.
 func (d *stateDirs) keep(image consensus.Image) error {
-	defer d.take()()
+	defer d.lock()()
 	if image.Index <= d.reached {
-		return errOvertaken
+		return errSnapshotObsolete
 	}
 	if err := os.Rename(d.copy(), d.state(image.Index)); err != nil {
 		return err
@@ -193,14 +193,14 @@ func (d *stateDirs) keep(image consensus.Image) error {
 	if err := checkfile.SyncDir(d.dir); err != nil { // not durable, so the log must not install it
 		return errors.Join(err, os.Rename(d.state(image.Index), d.copy()))
 	}
-	d.coming, d.finished = 0, image
+	d.partialIndex, d.finished = 0, image
 	return nil
 }
 
-// overtake discards the snapshots that a checkpoint at index makes obsolete. The log may set its
+// discardObsolete discards the snapshots that a checkpoint at index makes obsolete. The log may set its
 // checkpoint to index only after overtake has succeeded.
-func (d *stateDirs) overtake(index id.Index) error {
-	defer d.take()()
+func (d *stateDirs) discardObsolete(index id.Index) error {
+	defer d.lock()()
 	d.reached = max(d.reached, index)
 	if d.finished.Index <= index {
 		if err := d.discardFinished(); err != nil {
@@ -213,7 +213,7 @@ func (d *stateDirs) overtake(index id.Index) error {
 // install is called once the log has recorded the snapshot at index. It checks that this is the
 // finished snapshot, and discards an obsolete partial one.
 func (d *stateDirs) install(index id.Index) error {
-	defer d.take()()
+	defer d.lock()()
 	if d.finished.Index != index {
 		return errors.New("snapshot not found")
 	}
@@ -248,7 +248,7 @@ func (d *stateDirs) find(index id.Index) error {
 		return err
 	}
 	p, err := readProgress(d.state(index))
-	if errors.Is(err, errNoCopy) || err == nil && p.image.Index != index {
+	if errors.Is(err, errNoPartialSnapshot) || err == nil && p.image.Index != index {
 		return d.discard(d.state(index))
 	}
 	d.finished = p.image
@@ -273,20 +273,20 @@ func (d *stateDirs) clear(ctx context.Context) error {
 	}
 	for _, name := range names {
 		if strings.HasPrefix(name.Name(), gonePrefix) {
-			err = errors.Join(err, removeGently(ctx, filepath.Join(d.dir, name.Name())))
+			err = errors.Join(err, removeThrottled(ctx, filepath.Join(d.dir, name.Name())))
 		}
 	}
 	return err
 }
 
-// removeRests limits deletion to 10% of the disk's time: after each unlink, removeGently sleeps
+// unlinkPauseFactor limits deletion to 10% of the disk's time: after each unlink, removeThrottled sleeps
 // nine times as long as the unlink took.
-const removeRests = 9
+const unlinkPauseFactor = 9
 
-// removeGently deletes dir one file at a time. Freeing a large file occupies a CPU and the file
+// removeThrottled deletes dir one file at a time. Freeing a large file occupies a CPU and the file
 // system's journal for milliseconds, so deleting a whole state at once would stall this host's
 // writes. It fails if ctx ends; dir may then be partly deleted.
-func removeGently(ctx context.Context, dir string) error {
+func removeThrottled(ctx context.Context, dir string) error {
 	err := filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
 		if err != nil || entry.IsDir() {
 			return err
@@ -295,7 +295,7 @@ func removeGently(ctx context.Context, dir string) error {
 		if err := os.Remove(path); err != nil {
 			return err
 		}
-		return loop.Pause(ctx, removeRests*time.Since(begun))
+		return loop.Pause(ctx, unlinkPauseFactor*time.Since(begun))
 	})
 	if err != nil {
 		return err

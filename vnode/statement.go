@@ -68,7 +68,7 @@ type (
 		Using       Using
 		IfNotExists bool
 		// Shape identifies the super table schema that the tags were parsed for. Zero matches any.
-		Shape Shape
+		Shape SchemaHash
 
 		under objectID // the id of the super table; set by prepare
 	}
@@ -126,10 +126,10 @@ type TableRows struct {
 	From, To int
 	// Shape identifies the schema that Rows and the tags were laid out for. If the table has
 	// another schema, the statement fails with ErrSchemaChanged.
-	Shape Shape
+	Shape SchemaHash
 	// Stamp and Origin are the version of the rows. Restore sets them to a version that it
 	// has reserved. Zero means the version of the statement.
-	Stamp  hlc.Stamp
+	Stamp  hlc.Timestamp
 	Origin id.Cluster
 
 	skipNulls bool // a NULL leaves its cell unchanged
@@ -213,7 +213,7 @@ const (
 
 // entryHead is the header of a log entry. It applies to all statements in the entry.
 type entryHead struct {
-	first     hlc.Stamp
+	first     hlc.Timestamp
 	origin    id.Cluster
 	dedupFrom id.Index
 	count     int
@@ -247,7 +247,7 @@ func (d *decoder) entryHead() entryHead {
 	} else if d.err() == nil {
 		d.stop(checkVersion("entry", v, entryVersion))
 	}
-	h := entryHead{skips: skips, first: hlc.Stamp(d.uint64()), origin: id.Cluster(d.uint64()), dedupFrom: id.Index(d.uvarint())}
+	h := entryHead{skips: skips, first: hlc.Timestamp(d.uint64()), origin: id.Cluster(d.uint64()), dedupFrom: id.Index(d.uvarint())}
 	h.count = d.count(2)
 	if d.err() == nil && (h.count == 0 || h.count > maxEntryStatements || h.first > math.MaxUint64-maxEntryStatements) {
 		d.fail("entry has no statements, or too many")
@@ -335,7 +335,7 @@ func (d *decoder) insertTable() insertTable {
 	}
 	if ref&refForeign != 0 {
 		t.foreign = true
-		t.own = version{stamp: hlc.Stamp(d.uint64()), origin: id.Cluster(d.uint64())}
+		t.own = version{stamp: hlc.Timestamp(d.uint64()), origin: id.Cluster(d.uint64())}
 	}
 	t.blocks = d.count(2)
 	return t

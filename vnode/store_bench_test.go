@@ -17,7 +17,7 @@ func wideEntry(index id.Index, tables []*Table, block []byte) []consensus.Entry 
 	for _, t := range tables {
 		body = appendBytes(appendInsertTable(body, &insertTable{id: t.id, blocks: 1}), block)
 	}
-	data := appendEntryHead(nil, entryHead{first: hlc.At(testNow) + hlc.Stamp(index)<<stampShift, origin: testCluster, count: 1})
+	data := appendEntryHead(nil, entryHead{first: hlc.At(testNow) + hlc.Timestamp(index)<<stampShift, origin: testCluster, count: 1})
 	return []consensus.Entry{{Index: index, Term: 1, Data: appendStatement(data, opInsert, StatementID{}, body)}}
 }
 

@@ -18,14 +18,14 @@ import (
 // validated, because one that Apply cannot read would stop all replicas. Most blocks are then
 // stored unchanged.
 type translation struct {
-	*intake
-	Tally
+	*deliveryState
+	RowCounts
 	statements [][]byte // the encoded blocks of each statement; never empty
 	differ     []int
 
-	targets []destination // indexed like parcel.tables
+	targets []destination // indexed like pipeBatch.tables
 	own     *Export       // local rows, for a resync or for conflict detection
-	losers  losers
+	losers  conflictBuffer
 	kept    Range
 	build   builder
 	last    blockChain
@@ -52,7 +52,7 @@ type destination struct {
 	// unaware is true if the source has not seen the last drop of the table or its super table.
 	unaware bool
 	// written is Table.written if local rows may conflict with rows of the batch, or else zero.
-	written hlc.Stamp
+	written hlc.Timestamp
 }
 
 // conversion decodes blocks of another cluster's schema into the columns of a local schema.
@@ -62,8 +62,8 @@ type conversion struct {
 	partial     bool    // own has dropped a column that theirs still has; set with reader
 }
 
-func (in *intake) translate(ctx context.Context) (*translation, error) {
-	x := &translation{intake: in, statements: [][]byte{make([]byte, 0, len(in.blocks)*5/4)}, kept: Range{in.v.Oldest(0), latest[in.v.cfg.Precision] + 1}}
+func (in *deliveryState) translate(ctx context.Context) (*translation, error) {
+	x := &translation{deliveryState: in, statements: [][]byte{make([]byte, 0, len(in.blocks)*5/4)}, kept: Range{in.v.Oldest(0), latest[in.v.cfg.Precision] + 1}}
 	x.build.width = in.v.cfg.window(in.v.position())
 	view, err := x.findTables()
 	if err != nil {
@@ -87,7 +87,7 @@ func (in *intake) translate(ctx context.Context) (*translation, error) {
 	if d.err() != nil {
 		return nil, d.err()
 	}
-	return x, x.keepLosers()
+	return x, x.flushConflicts()
 }
 
 // findTables fills x.targets. It returns a view of the tables whose local rows must be read, or
@@ -98,7 +98,7 @@ func (x *translation) findTables() (*store.View, error) {
 	defer s.store.Unlock()
 	x.targets = make([]destination, len(x.tables))
 	var found []*Table
-	anyDrops := hasAny(s.store.Records(), keyLastDrop)
+	anyDrops := hasAny(s.store.Records(), keyTableTombstone)
 	readers, unaware := map[*definition]*conversion{}, map[*definition]bool{}
 	for _, f := range x.definitions {
 		if f.name == "" {
@@ -109,7 +109,7 @@ func (x *translation) findTables() (*store.View, error) {
 		}
 		if s.hasStableLocked(f) {
 			readers[f] = &conversion{theirs: f.schema, own: s.catalog.stable(f.name).Schema()}
-			if f.lastDrop != s.lastDropLocked(f.identity()) {
+			if f.tableTombstone != s.lastDropLocked(f.identity()) {
 				unaware[f] = true
 			}
 		}
@@ -123,7 +123,7 @@ func (x *translation) findTables() (*store.View, error) {
 		if t == nil || t.identity() != in.identity() {
 			t = nil
 		}
-		var last lastDrop
+		var last tableTombstone
 		if anyDrops {
 			last = s.lastDropLocked(in.identity())
 		}
@@ -142,7 +142,7 @@ func (x *translation) findTables() (*store.View, error) {
 			from = &conversion{theirs: in.def.schema, own: t.Schema()}
 		}
 		to := &x.targets[i]
-		*to = destination{table: t, schema: t.Schema(), from: from, unaware: unaware[in.def] || last.merge(in.lastDrop) != in.lastDrop}
+		*to = destination{table: t, schema: t.Schema(), from: from, unaware: unaware[in.def] || last.merge(in.tableTombstone) != in.tableTombstone}
 		if written := cmp.Or(t.written, math.MaxUint64); written >= x.oldest && !x.Again {
 			to.written = written
 		}
@@ -187,7 +187,7 @@ func (d *destination) frozen() *Table { return tableAs{d.table, d.schema}.frozen
 
 // compare sets x.differ to the indexes of the row ranges whose local checksum differs.
 func (x *translation) compare(ctx context.Context) error {
-	for i, theirs := range x.stretches {
+	for i, theirs := range x.checksums {
 		to := &x.targets[theirs.table]
 		if to.table == nil {
 			continue
@@ -195,11 +195,11 @@ func (x *translation) compare(ctx context.Context) error {
 		own := newSummer(to.table.Name, to.schema, x.Cut)
 		err := x.own.runs(ctx, to.frozen(), theirs.Range, func(r run) error {
 			if own.add(r); own.rows > theirs.rows {
-				return errEnough
+				return errStop
 			}
 			return nil
 		})
-		if err != nil && !errors.Is(err, errEnough) {
+		if err != nil && !errors.Is(err, errStop) {
 			return err
 		}
 		if own.rowSum != theirs.rowSum {
@@ -280,12 +280,12 @@ func (x *translation) store(ctx context.Context, b *pipedBlock, c *cursor, path 
 		}
 	}
 	if contested {
-		if err := x.countLosers(ctx, c, to); err != nil {
+		if err := x.countConflicts(ctx, c, to); err != nil {
 			return err
 		}
 	}
 	if x.Cut != 0 {
-		if err := x.leaveKnown(ctx, c, to); err != nil {
+		if err := x.skipKnownRows(ctx, c, to); err != nil {
 			return err
 		}
 	}
@@ -335,12 +335,12 @@ func withSchema(block []byte, version uint32) []byte {
 	return append(binary.AppendUvarint([]byte{block[0]}, uint64(version)), block[end:]...)
 }
 
-// leaveKnown clears x.take for the rows that add nothing. A row is kept only if it has a version at
+// skipKnownRows clears x.take for the rows that add nothing. A row is kept only if it has a version at
 // or before the cut that wins over the local value and the local range tombstones.
-func (x *translation) leaveKnown(ctx context.Context, c *cursor, to *destination) error {
+func (x *translation) skipKnownRows(ctx context.Context, c *cursor, to *destination) error {
 	times, erased := c.rows.Timestamps, erasuresOf(x.own.r.view.Records, to.table.series)
 	judge := func(row int, own *cursor, at int) {
-		floor := erased.within(times[row], times[row]).newest()
+		floor := erased.overlapping(times[row], times[row]).newest()
 		lacks := func(v, here version) bool { return v.stamp <= x.Cut && v.above(here.max(floor)) }
 		news := lacks(c.version(row), own.version(at))
 		for j := range c.rows.Columns {
@@ -379,7 +379,7 @@ func (x *translation) rebuild(c *cursor, to *destination, path []id.Cluster) err
 // emit appends a block to the last statement, or starts a new statement if that one is full.
 func (x *translation) emit(to *destination, path []id.Cluster, newest version, block []byte, rows int) {
 	const heads = 16 << 10 // space for the statement and block headers, with their cluster lists
-	if len(x.statements[len(x.statements)-1])+len(block)+heads > MaxStatementBytes || x.count == maxParcelBlocks || x.lastDecodedBytes >= fullDecodedBytes {
+	if len(x.statements[len(x.statements)-1])+len(block)+heads > MaxStatementBytes || x.count == maxPipeBatchBlocks || x.lastDecodedBytes >= fullDecodedBytes {
 		x.statements, x.last, x.count, x.lastDecodedBytes = append(x.statements, nil), blockChain{}, 0, 0
 	}
 	last := &x.statements[len(x.statements)-1]

@@ -42,8 +42,8 @@ type Trashed struct {
 	Stable *Stable
 	Grace
 
-	place  objectID  // log position of the drop
-	shared hlc.Stamp // the time of the drop if it is shared; zero if it is local
+	place  objectID      // log position of the drop
+	shared hlc.Timestamp // the time of the drop if it is shared; zero if it is local
 }
 
 // Created returns when the table or super table was created.
@@ -201,19 +201,19 @@ func (v *Vnode) ReadTrashed(ctx context.Context, name string, dropped, from int6
 		return source.readDecoded(ctx, out.Table, in.span, func(r run) error {
 			out.Rows.Append(r.block.rows, r.lo, min(r.hi, r.lo+limit-out.Rows.Len()))
 			if out.More = out.Rows.Len() == limit; out.More {
-				return errEnough
+				return errStop
 			}
 			return nil
 		})
 	})
-	if errors.Is(err, errEnough) {
+	if errors.Is(err, errStop) {
 		err = nil
 	}
 	return out, err
 }
 
 // openTrashed is state.read for a table in the trash. The caller closes the view.
-func (s *state) openTrashed(name string, dropped int64, span Range) (*reading, error) {
+func (s *state) openTrashed(name string, dropped int64, span Range) (*querySnapshot, error) {
 	s.store.Lock()
 	defer s.store.Unlock()
 	t := s.catalog.findTrashed(name, dropped)
@@ -223,7 +223,7 @@ func (s *state) openTrashed(name string, dropped int64, span Range) (*reading, e
 	if of := t.Table.Stable; of != nil && s.catalog.stable(of.Name) != of {
 		return nil, ErrStableInTrash
 	}
-	r := &reading{tables: []*Table{t.Table}, schema: t.Table.Schema(), span: s.cfg.kept(s.position(), span)}
+	r := &querySnapshot{tables: []*Table{t.Table}, schema: t.Table.Schema(), span: s.cfg.kept(s.position(), span)}
 	r.columns = r.schema.liveColumns()
 	r.view = s.store.View(seriesOf(s.store.Records(), r.tables), store.Span(r.span))
 	return r, nil
@@ -243,7 +243,7 @@ func (v *Vnode) HidesNewerRows(t *Trashed, margin time.Duration) (bool, error) {
 	if t.shared == 0 {
 		return false, nil
 	}
-	limit := t.shared + hlc.Stamp(margin)
+	limit := t.shared + hlc.Timestamp(margin)
 	view, series := on.viewWrittenAfter(t, limit)
 	defer view.Close()
 	view.IgnoreGaps()
@@ -262,7 +262,7 @@ func (v *Vnode) HidesNewerRows(t *Trashed, margin time.Duration) (bool, error) {
 
 // viewWrittenAfter opens the series of t that may have an HLC timestamp above limit. The caller
 // closes the view.
-func (s *state) viewWrittenAfter(t *Trashed, limit hlc.Stamp) (*store.View, []store.Series) {
+func (s *state) viewWrittenAfter(t *Trashed, limit hlc.Timestamp) (*store.View, []store.Series) {
 	s.store.Lock()
 	defer s.store.Unlock()
 	tables := []*Table{t.Table}

@@ -45,14 +45,14 @@ type union struct {
 	resync bool
 }
 
-// unite merges another cluster's schema into s. It returns a *ConflictError if that is impossible.
+// merge merges another cluster's schema into s. It returns a *ConflictError if that is impossible.
 //
 // Invariant: the set of fields does not depend on the order in which schemas are merged. Only
 // their positions in the table do.
-func (s *Schema) unite(table string, theirs *Schema) (union, error) {
+func (s *Schema) merge(table string, theirs *Schema) (union, error) {
 	own, retired := s.fields(), s.naming.retired.with(theirs.naming.retired)
 	kept, brought := retired.resolve(own), retired.resolve(theirs.fields())
-	all, why := uniteFields(kept, brought)
+	all, why := mergeFields(kept, brought)
 	newlyRetired := len(retired) > len(s.naming.retired)
 	merged := s.incarnation.merge(theirs.incarnation)
 	if why == "" && slices.Equal(all, own) && !newlyRetired && merged == s.incarnation {
@@ -73,9 +73,9 @@ func (s *Schema) unite(table string, theirs *Schema) (union, error) {
 	return union{}, &ConflictError{Table: table, Why: why, Source: theirs.text(), Sink: s.text()}
 }
 
-// uniteFields returns the local fields, followed by the remote ones with new names. If the two
+// mergeFields returns the local fields, followed by the remote ones with new names. If the two
 // lists conflict, it returns own and the reason.
-func uniteFields(own, brought []field) (all []field, why string) {
+func mergeFields(own, brought []field) (all []field, why string) {
 	all, places := slices.Clone(own), placesOf(own)
 	for _, f := range brought {
 		switch i, known := places[f.Name]; {
@@ -161,22 +161,22 @@ const (
 	stepNone   mergeStep = iota
 	stepDrop             // record a table tombstone, and hide the table that it covers
 	stepCreate           // create the table, or restore it from the trash
-	stepUnite            // merge incarnations, columns, tags and range tombstones
+	stepMerge            // merge incarnations, columns, tags and range tombstones
 )
 
 // tablePlan is the next step for one table.
 type tablePlan struct {
 	step mergeStep
-	own  *Table   // the local table with the same identity, or nil
-	last lastDrop // the merged table tombstone
+	own  *Table         // the local table with the same identity, or nil
+	last tableTombstone // the merged table tombstone
 	// work estimates the cost of the step, as the decoded size of its inputs. A short definition
 	// can refer to a wide table, so the size of a delivery does not bound it.
 	work int
 
-	// For stepUnite:
+	// For stepMerge:
 	union
-	tags   []tagState // nil if they do not change
-	erased erasures   // the new range tombstones
+	tags   []tagState      // nil if they do not change
+	erased rangeTombstones // the new range tombstones
 }
 
 // hasStableLocked reports whether the super table of a definition is visible here. It
@@ -188,7 +188,7 @@ func (s *state) hasStableLocked(f *definition) bool {
 
 // liveLocked reports whether a delivered table should be visible here: it exists at the source,
 // last admits it, and its super table is visible. own is the local table, or nil.
-func (s *state) liveLocked(in *tableState, last lastDrop, own *Table) bool {
+func (s *state) liveLocked(in *tableState, last tableTombstone, own *Table) bool {
 	var here incarnation
 	if own != nil {
 		here = own.incarnation
@@ -200,7 +200,7 @@ func (s *state) liveLocked(in *tableState, last lastDrop, own *Table) bool {
 // belongs to another kind of table or the schemas conflict.
 func (s *state) planTableLocked(in *tableState, at position) (tablePlan, error) {
 	known, namesake := s.lastDropLocked(in.identity()), s.catalog.table(in.name)
-	p := tablePlan{last: known.merge(in.lastDrop), work: in.decodedBytes()}
+	p := tablePlan{last: known.merge(in.tableTombstone), work: in.decodedBytes()}
 	if namesake != nil && namesake.identity() == in.identity() {
 		p.own = namesake
 	}
@@ -227,7 +227,7 @@ func (s *state) planTableLocked(in *tableState, at position) (tablePlan, error) 
 
 func (s *state) planUnionLocked(p tablePlan, in *tableState, at position) (_ tablePlan, err error) {
 	if schema := p.own.Schema(); p.own.Stable == nil {
-		if p.union, err = schema.unite(in.name, in.def.schema); err != nil {
+		if p.union, err = schema.merge(in.name, in.def.schema); err != nil {
 			return p, err
 		}
 	} else if tags := s.tagStates(p.own, schema); in.setTags(schema, tags) {
@@ -235,7 +235,7 @@ func (s *state) planUnionLocked(p tablePlan, in *tableState, at position) (_ tab
 	}
 	erased := s.piping.sharedErasures(s.store.Records(), p.own.id)
 	for _, e := range in.erased {
-		if erased.lack(e, at.retained().From) {
+		if erased.missing(e, at.retained().From) {
 			p.erased = append(p.erased, e)
 		}
 	}
@@ -243,7 +243,7 @@ func (s *state) planUnionLocked(p tablePlan, in *tableState, at position) (_ tab
 		return p, fmt.Errorf("%w: table %s would have more than %d deleted ranges; DELETE one range that covers many of them", ErrTooLarge, in.name, maxDeliveredErasures)
 	}
 	if p.next != nil || p.tags != nil || p.erased != nil || p.own.incarnation.merge(in.incarnation) != p.own.incarnation {
-		p.step = stepUnite
+		p.step = stepMerge
 	}
 	return p, nil
 }
@@ -265,10 +265,10 @@ func (t *tableState) setTags(schema *Schema, tags []tagState) (changed bool) {
 	return changed
 }
 
-// uniteTables merges the table definitions of a delivery. It must be alone in its
+// mergeTables merges the table definitions of a delivery. It must be alone in its
 // log entry, because the tables that it creates use the object ids after its own.
 // It stops after maxMergeBytes of work; the leader proposes the rest again.
-func (a *applier) uniteTables(d *decoder) (outcome, error) {
+func (a *applier) mergeTables(d *decoder) (outcome, error) {
 	grace, in := d.grace(), d.parcel()
 	if err := d.end(); err != nil {
 		return outcome{}, err
@@ -285,7 +285,7 @@ func (a *applier) uniteTables(d *decoder) (outcome, error) {
 // uniteTable runs each merge step at most once, in order. It ignores conflicts: the leader detects
 // them, and any remaining work, when it plans again. It returns the work of the largest step.
 func (a *applier) uniteTable(in *tableState, grace Grace) (work int) {
-	for done := stepNone; done < stepUnite; {
+	for done := stepNone; done < stepMerge; {
 		p, err := a.state.planTableLocked(in, a.at)
 		if work = max(work, p.work); err != nil || p.step <= done {
 			break
@@ -309,7 +309,7 @@ func (a *applier) takeDrop(in *tableState, p tablePlan, grace Grace) {
 	case p.own == nil:
 		a.showUndroppedChild(in.identity(), p.last)
 	case !p.last.covers(p.own.incarnation):
-		a.doubt() // the table may have received rows that the other cluster has hidden since
+		a.forceResync() // the table may have received rows that the other cluster has hidden since
 	case a.state.liveLocked(in, p.last, p.own) && in.revives(p.own.incarnation):
 		a.showTable(p.own, in.incarnation) // DROP and UNDROP arrive together
 	default:
@@ -348,7 +348,7 @@ func (a *applier) storeTags(t *Table, tags []tagState) {
 	t.tags.Store(next)
 }
 
-// takeUnion applies a plan with stepUnite.
+// takeUnion applies a plan with stepMerge.
 func (a *applier) takeUnion(in *tableState, p tablePlan) {
 	t := p.own
 	if merged := t.incarnation.merge(in.incarnation); merged != t.incarnation || p.next != nil || p.tags != nil {
@@ -366,7 +366,7 @@ func (a *applier) takeUnion(in *tableState, p tablePlan) {
 		a.erase(t, p.erased, true)
 	}
 	if p.resync {
-		a.doubt()
+		a.forceResync()
 	}
 }
 
@@ -376,11 +376,11 @@ func (a *applier) takeUnion(in *tableState, p tablePlan) {
 
 // Date is the time at which the mnode accepted a statement about a super table.
 type Date struct {
-	Stamp hlc.Stamp
+	Stamp hlc.Timestamp
 	Piped bool // the database had an outgoing pipe then
 }
 
-// Dated is a CreateStable, Alter, Trash, Undrop, UniteStable or AlignStable with its date.
+// Dated is a CreateStable, Alter, Trash, Undrop, MergeStable or AlignStable with its date.
 type Dated struct {
 	Date
 	Op Op
@@ -393,7 +393,7 @@ func (op Dated) append(dst []byte) []byte {
 }
 
 func (d *decoder) dated() Dated {
-	op := Dated{Date: Date{hlc.Stamp(d.uvarint()), d.byte() != 0}}
+	op := Dated{Date: Date{hlc.Timestamp(d.uvarint()), d.byte() != 0}}
 	if kind := opKind(d.byte()); kind.datable() {
 		op.Op = d.op(kind)
 	} else {
@@ -414,7 +414,7 @@ func (d Date) On(op Op) Op {
 	return Dated{d, op}
 }
 
-// followDate updates piping.on if the date of the current statement disagrees with it. All vgroups
+// followDate updates pipeState.on if the date of the current statement disagrees with it. All vgroups
 // must make that change between the same two statements about a super table.
 func (a *applier) followDate() {
 	if a.date.Stamp != 0 && a.date.Piped != a.state.piping.on {
@@ -423,27 +423,27 @@ func (a *applier) followDate() {
 	}
 }
 
-// UniteStable merges another cluster's state of a super table into the local one.
-type UniteStable struct {
-	Definition []byte // as passed to Reception.Define
+// MergeStable merges another cluster's state of a super table into the local one.
+type MergeStable struct {
+	Definition []byte // as passed to DeliverOptions.Define
 	Grace             // applies if the merge drops the super table; zero purges it
 	Numbered
 }
 
-func (UniteStable) kind() opKind { return opUniteStable }
+func (MergeStable) kind() opKind { return opUniteStable }
 
-func (op UniteStable) append(dst []byte) []byte {
+func (op MergeStable) append(dst []byte) []byte {
 	return appendNumbered(appendGrace(appendBytes(dst, op.Definition), op.Grace), op.Numbered)
 }
 
-func (d *decoder) uniteStable() UniteStable {
-	op := UniteStable{d.bytes(), d.grace(), d.numbered()}
+func (d *decoder) uniteStable() MergeStable {
+	op := MergeStable{d.bytes(), d.grace(), d.numbered()}
 	_, err := op.definition()
 	d.stop(err)
 	return op
 }
 
-func (op UniteStable) definition() (*definition, error) {
+func (op MergeStable) definition() (*definition, error) {
 	d := newDecoder(op.Definition)
 	f := d.definition()
 	return f, cmp.Or(d.end(), checkName(f.name))
@@ -452,14 +452,14 @@ func (op UniteStable) definition() (*definition, error) {
 // stablePlan is the next step in merging another cluster's state of a super table.
 type stablePlan struct {
 	step  mergeStep
-	own   *Stable  // the local super table, or nil
-	last  lastDrop // the merged table tombstone
-	union          // for stepUnite
+	own   *Stable        // the local super table, or nil
+	last  tableTombstone // the merged table tombstone
+	union                // for stepMerge
 }
 
 // live reports whether a delivered super table should be visible here: it exists at the source,
 // and last admits it. own is the local super table, or nil.
-func (f *definition) live(last lastDrop, own *Stable) bool {
+func (f *definition) live(last tableTombstone, own *Stable) bool {
 	var here incarnation
 	if own != nil {
 		here = own.Schema().incarnation
@@ -471,7 +471,7 @@ func (f *definition) live(last lastDrop, own *Stable) bool {
 // belongs to a table or the schemas conflict.
 func (s *state) planStableLocked(in *definition) (p stablePlan, err error) {
 	known := s.lastDropLocked(in.identity())
-	p.own, p.last = s.catalog.stable(in.name), known.merge(in.lastDrop)
+	p.own, p.last = s.catalog.stable(in.name), known.merge(in.tableTombstone)
 	switch t := s.catalog.table(in.name); {
 	case t != nil && in.live(p.last, p.own): // check first: only one vgroup sees the table, and it must refuse all steps
 		err = kindConflict(in.identity(), t.identity().kind())
@@ -481,8 +481,8 @@ func (s *state) planStableLocked(in *definition) (p stablePlan, err error) {
 	case p.own == nil:
 		p.step = stepCreate
 	default:
-		if p.union, err = p.own.Schema().unite(in.name, in.schema); p.next != nil {
-			p.step = stepUnite
+		if p.union, err = p.own.Schema().merge(in.name, in.schema); p.next != nil {
+			p.step = stepMerge
 		}
 	}
 	return p, err
@@ -497,7 +497,7 @@ func kindConflict(source identity, sink string) error {
 
 // uniteStable runs each merge step at most once. The leader reports a conflict when the delivery
 // is repeated.
-func (a *applier) uniteStable(op UniteStable) outcome {
+func (a *applier) uniteStable(op MergeStable) outcome {
 	in, _ := op.definition() // the decoder has checked it
 	for done := stepNone; ; {
 		p, err := a.state.planStableLocked(in)
@@ -517,7 +517,7 @@ func (a *applier) uniteStable(op UniteStable) outcome {
 		default:
 			p.next.changed = a.pos
 			if a.putStable(p.own, p.next); p.resync {
-				a.doubt()
+				a.forceResync()
 			}
 		}
 	}
@@ -529,7 +529,7 @@ func (a *applier) takeStableDrop(in *definition, p stablePlan, grace Grace) {
 	switch {
 	case p.own == nil:
 	case !p.last.covers(p.own.Schema().incarnation):
-		a.doubt()
+		a.forceResync()
 	case in.live(p.last, p.own) && in.schema.incarnation.revives(p.own.Schema().incarnation):
 		a.setIncarnation(p.own, in.schema.incarnation)
 	default:

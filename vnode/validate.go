@@ -97,7 +97,7 @@ func checkDecoded(bytes int) error {
 }
 
 // addBlock counts an untrusted block against the limits.
-func (x *validator) addBlock(h *blockHead, s *Schema) error {
+func (x *validator) addBlock(h *blockHeader, s *Schema) error {
 	size, err := x.dec.measure(h, s)
 	return cmp.Or(err, x.add(size.Bytes))
 }
@@ -170,7 +170,7 @@ func (x *validator) delivery(d *decoder) {
 }
 
 // parcel decodes a batch from another cluster, and bounds its decoded size.
-func (x *validator) parcel(d *decoder) *parcel {
+func (x *validator) parcel(d *decoder) *pipeBatch {
 	p := d.parcel()
 	d.stop(x.add(p.decodedBytes))
 	blocks := newDecoder(p.blocks)
@@ -225,7 +225,7 @@ func (x *validator) shippedTables(d *decoder) {
 // checkObject checks the record of a table or super table. parent is the super table of a child.
 func checkObject(o *object, parent *Stable) error {
 	switch {
-	case o.kind != objectChild && !o.schema.sound():
+	case o.kind != objectChild && !o.schema.valid():
 		return corruptf("invalid definition of %s", o.name)
 	case o.kind == objectChild && parent != nil: // otherwise Apply refuses the statement
 		s := parent.Schema()
@@ -244,7 +244,7 @@ func checkObject(o *object, parent *Stable) error {
 func (x *validator) shippedRows(d *decoder) {
 	ticket, blocks := d.rowsShipment()
 	if !x.split.admits(ticket) {
-		d.stop(errLateShipment)
+		d.stop(errStaleBatch)
 	}
 	var r reader
 	for i := 0; i < len(blocks) && d.err() == nil; i++ {
@@ -331,7 +331,7 @@ func withDetail(refusal, cause error) error {
 }
 
 // checkOp checks the names and columns that a statement creates. The decoder has checked
-// those of Alter and UniteStable.
+// those of Alter and MergeStable.
 func checkOp(op Op) error {
 	switch op := op.(type) {
 	case CreateStable:

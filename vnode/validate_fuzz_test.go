@@ -52,7 +52,7 @@ func fuzzTarget(t testing.TB) *site {
 // restoreSeed returns the payload of a frame of a backup. It is not compressed, so that mutations reach the tables.
 func restoreSeed(t testing.TB) []byte {
 	table := func(name string, rows *sql.Rows) backup.Table {
-		return backup.Table{Name: name, Time: timeColumn, Rows: rows, Stamps: make([]hlc.Stamp, rows.Len()), Origins: make([]id.Cluster, rows.Len())}
+		return backup.Table{Name: name, Time: timeColumn, Rows: rows, Stamps: make([]hlc.Timestamp, rows.Len()), Origins: make([]id.Cluster, rows.Len())}
 	}
 	child := table("p", numbers(1, 1, 1, 2, 2, 2))
 	child.Stable, child.Tags, child.Values = "st", createPumps.Tags, ints(1, 2)

@@ -66,7 +66,7 @@ func blockOf(rows *sql.Rows, columns int) []byte {
 // craftedDelivery returns a delivery of plain tables that share their columns. The first gets the blocks.
 func craftedDelivery(columns []sql.Column, tables []string, blocks ...[]byte) Delivery {
 	written := version{hlc.At(testNow), testCluster + 5}
-	var p parcelWriter
+	var p pipeBatchWriter
 	def := &definition{schema: newSchema(columns, nil, 0, written.stamp)}
 	for _, name := range tables {
 		p.add(&tableState{name: name, def: def, incarnation: incarnation{since: written.stamp}, described: true, created: written})
@@ -79,7 +79,7 @@ func craftedDelivery(columns []sql.Column, tables []string, blocks ...[]byte) De
 
 // craftedShipment returns a request of a split with blocks for table t.
 func craftedShipment(v *Vnode, blocks ...[]byte) []byte {
-	request := ticket{round: 1}.append([]byte{byte(opAdoptRows)})
+	request := fencingToken{round: 1}.append([]byte{byte(opAdoptRows)})
 	for _, block := range blocks {
 		request = (&shippedBlock{table: v.Table("t").id, newest: version{hlc.At(testNow), testCluster}, block: block}).append(request)
 	}
@@ -184,7 +184,7 @@ func TestEverySourceRefusesTablesThatSQLRefuses(t *testing.T) {
 		wantRefused(t, s, name+": pipe", func() error { _, err := s.take(craftedDelivery(columns, []string{name})); return err })
 		wantRefused(t, s, name+": split", func() error {
 			record := appendTable(nil, newTable(1, &object{name: name, schema: newSchema(columns, nil, 0, 1)}, nil))
-			_, err := s.Adopt(t.Context(), (&tablesShipment{ticket: ticket{round: 1}, add: [][]byte{record}}).append([]byte{byte(opAdoptTables)}))
+			_, err := s.Adopt(t.Context(), (&catalogBatch{fencingToken: fencingToken{round: 1}, add: [][]byte{record}}).append([]byte{byte(opAdoptTables)}))
 			return err
 		})
 	}
@@ -318,14 +318,14 @@ func retiredSchema(columns []sql.Column, n int) *Schema {
 	s := newSchema(columns, nil, 0, hlc.At(testNow))
 	for i := range n {
 		gone := field{sql.Column{Name: fmt.Sprint("r", i), Type: sql.TypeInt, Length: 4}, roleColumn, incarnation{since: 1}}
-		s.naming.retired = append(s.naming.retired, retirement{field: gone, next: incarnation{since: hlc.Stamp(2 + i)}})
+		s.naming.retired = append(s.naming.retired, retirement{field: gone, next: incarnation{since: hlc.Timestamp(2 + i)}})
 	}
 	return s
 }
 
 // describedAs returns a batch that names the plain table t once for each schema.
 func describedAs(schemas ...*Schema) []byte {
-	var p parcelWriter
+	var p pipeBatchWriter
 	for _, s := range schemas {
 		p.add(&tableState{name: "t", def: &definition{schema: s}, incarnation: incarnation{since: hlc.At(testNow)}, described: true})
 	}
@@ -333,7 +333,7 @@ func describedAs(schemas ...*Schema) []byte {
 }
 
 func TestDefinitionsAreBoundedWhileDecoding(t *testing.T) {
-	var many parcelWriter
+	var many pipeBatchWriter
 	for range 200 {
 		many.define(&definition{schema: retiredSchema(widestColumns()[:2], maxRetirements)})
 	}
@@ -371,7 +371,7 @@ func TestMergeOfOneEntryIsBounded(t *testing.T) {
 	if merged := width() - before; err != nil || merged == 0 || merged > mentions/4 {
 		t.Errorf("one entry merged %d of %d definitions: %v", merged, mentions, err)
 	}
-	_, err = sink.take(Delivery{Receipt: Receipt{Count: 1}, Parcel: describedAs(narrow...)})
+	_, err = sink.take(Delivery{StreamCheckpoint: StreamCheckpoint{Count: 1}, Parcel: describedAs(narrow...)})
 	if merged := width() - before; err != nil || merged != mentions {
 		t.Errorf("the delivery merged %d of %d definitions: %v", merged, mentions, err)
 	}
@@ -379,17 +379,17 @@ func TestMergeOfOneEntryIsBounded(t *testing.T) {
 
 func TestDeliveredDeleteIsAudited(t *testing.T) {
 	_, sink := newSites(t)
-	var p parcelWriter
+	var p pipeBatchWriter
 	now := version{hlc.At(testNow), testCluster + 5}
 	p.add(&tableState{
 		name: "t", def: &definition{schema: retiredSchema(widestColumns()[:2], 0)}, incarnation: incarnation{since: now.stamp}, described: true,
-		erased: erasures{{Range: Range{From: 0, To: testNow.UnixMilli()}, upTo: now}},
+		erased: rangeTombstones{{Range: Range{From: 0, To: testNow.UnixMilli()}, upTo: now}},
 	})
 	var actions []string
 	audit := func(action string, tables []string) { actions = append(actions, fmt.Sprint(action, tables)) }
 	_, err := sink.take(craftedDelivery(widestColumns()[:2], []string{"t"}))
 	must(t, err)
-	_, err = sink.Deliver(t.Context(), Delivery{Receipt: Receipt{Count: 1}, Parcel: p.append(nil)}, Reception{Owns: ownsAll, Audit: audit})
+	_, err = sink.Deliver(t.Context(), Delivery{StreamCheckpoint: StreamCheckpoint{Count: 1}, Parcel: p.append(nil)}, DeliverOptions{Owns: ownsAll, Audit: audit})
 	if err != nil || !slices.Equal(actions, []string{"delete from[t]"}) {
 		t.Errorf("got %q, %v, want the DELETE", actions, err)
 	}
@@ -405,15 +405,15 @@ func TestDeliveredTombstonesOfATableAreBounded(t *testing.T) {
 	must(t, err)
 	var deliveries uint64
 	deliver := func(first, n int64) error { // every second millisecond, so that no two ranges merge
-		list := make(erasures, n)
+		list := make(rangeTombstones, n)
 		for i := range n {
 			from := testNow.UnixMilli() + 2*(first+i)
-			list[i] = erasure{Range: Range{From: from, To: from + 1}, upTo: now}
+			list[i] = rangeTombstone{Range: Range{From: from, To: from + 1}, upTo: now}
 		}
-		var p parcelWriter
+		var p pipeBatchWriter
 		p.add(&tableState{name: "t", def: &definition{schema: retiredSchema(columns, 0)}, incarnation: incarnation{since: now.stamp}, described: true, erased: list})
 		deliveries++
-		_, err := sink.take(Delivery{Receipt: Receipt{Count: deliveries}, Parcel: p.append(nil)})
+		_, err := sink.take(Delivery{StreamCheckpoint: StreamCheckpoint{Count: deliveries}, Parcel: p.append(nil)})
 		return err
 	}
 	const step = maxDeliveredErasures / 16
@@ -433,14 +433,14 @@ func TestDeliveredTombstonesOfATableAreBounded(t *testing.T) {
 // A crafted list can rename all fields through one name, which takes quadratic time to resolve.
 func TestWorkOfResolvingRenamesIsBounded(t *testing.T) {
 	named := func(name string, since int) field {
-		return field{sql.Column{Name: name, Type: sql.TypeInt, Length: 4}, roleColumn, incarnation{since: hlc.Stamp(since)}}
+		return field{sql.Column{Name: name, Type: sql.TypeInt, Length: 4}, roleColumn, incarnation{since: hlc.Timestamp(since)}}
 	}
 	for n, want := range map[int]string{8: "end0", maxRetirements / 2: "c0"} {
 		// Each field has a type of its own, and is renamed to "x" and then to its final name.
 		var list retirements
 		var fields []field
 		add := func(from field, to string) {
-			list = append(list, retirement{from, to, incarnation{since: hlc.Stamp(10 + len(list))}})
+			list = append(list, retirement{from, to, incarnation{since: hlc.Timestamp(10 + len(list))}})
 		}
 		for i := range n {
 			fields = append(fields, named(fmt.Sprint("c", i), 1))

@@ -15,7 +15,7 @@ import (
 // timestamp and column, the larger version wins. So a row does not depend on the order in which
 // its writes arrive or are merged.
 type version struct {
-	stamp  hlc.Stamp
+	stamp  hlc.Timestamp
 	origin id.Cluster
 }
 
@@ -38,30 +38,30 @@ func (v version) max(o version) version {
 // stores a version for each row.
 func versionOf(b *store.Block) version { return version{b.Stamp, b.Origin} }
 
-// rowStamps holds the versions of a batch of rows. A row has the version of its newest write.
-type rowStamps struct {
+// rowVersions holds the versions of a batch of rows. A row has the version of its newest write.
+type rowVersions struct {
 	all     version // the version of every row, if stamps is empty
-	stamps  []int64 // hlc.Stamp
+	stamps  []int64 // hlc.Timestamp
 	origins []int64 // id.Cluster
 	// cells[j] holds the version of each value of column j. It is empty or missing if every
 	// value of the column has the version of its row.
 	cells [][]version
 }
 
-func (s *rowStamps) reset() {
+func (s *rowVersions) reset() {
 	s.stamps, s.origins, s.cells = s.stamps[:0], s.origins[:0], s.cells[:0]
 }
 
 // at returns the version of a row.
-func (s *rowStamps) at(row int) version {
+func (s *rowVersions) at(row int) version {
 	if len(s.stamps) == 0 {
 		return s.all
 	}
-	return version{stamp: hlc.Stamp(s.stamps[row]), origin: id.Cluster(s.origins[row])}
+	return version{stamp: hlc.Timestamp(s.stamps[row]), origin: id.Cluster(s.origins[row])}
 }
 
 // column returns cells[j], or nil if it is missing.
-func (s *rowStamps) column(j int) []version {
+func (s *rowVersions) column(j int) []version {
 	if j < len(s.cells) {
 		return s.cells[j]
 	}
@@ -69,7 +69,7 @@ func (s *rowStamps) column(j int) []version {
 }
 
 // cell returns the version of a value.
-func (s *rowStamps) cell(j, row int) version {
+func (s *rowVersions) cell(j, row int) version {
 	if own := s.column(j); len(own) > 0 {
 		return own[row]
 	}
@@ -77,7 +77,7 @@ func (s *rowStamps) cell(j, row int) version {
 }
 
 // complete reports whether a row was last written as a whole.
-func (s *rowStamps) complete(row int) bool {
+func (s *rowVersions) complete(row int) bool {
 	for _, own := range s.cells {
 		if len(own) > 0 && own[row] != s.at(row) {
 			return false
@@ -88,7 +88,7 @@ func (s *rowStamps) complete(row int) bool {
 
 // own extends cells[j] to the given number of rows and returns it. Each new element gets the
 // version of its row.
-func (s *rowStamps) own(j, rows int) []version {
+func (s *rowVersions) own(j, rows int) []version {
 	for len(s.cells) <= j {
 		s.cells = slices.Grow(s.cells, 1)[:len(s.cells)+1]
 		s.cells[len(s.cells)-1] = s.cells[len(s.cells)-1][:0] // reuse its memory
@@ -100,7 +100,7 @@ func (s *rowStamps) own(j, rows int) []version {
 }
 
 // add appends a row that was written as a whole.
-func (s *rowStamps) add(v version) {
+func (s *rowVersions) add(v version) {
 	s.stamps, s.origins = append(s.stamps, int64(v.stamp)), append(s.origins, int64(v.origin))
 	for j, own := range s.cells {
 		if len(own) > 0 {
@@ -110,7 +110,7 @@ func (s *rowStamps) add(v version) {
 }
 
 // append appends rows [lo, hi) of src.
-func (s *rowStamps) append(src *rowStamps, lo, hi int) {
+func (s *rowVersions) append(src *rowVersions, lo, hi int) {
 	at := len(s.stamps)
 	if len(src.stamps) > 0 && len(s.cells) == 0 {
 		s.stamps, s.origins = append(s.stamps, src.stamps[lo:hi]...), append(s.origins, src.origins[lo:hi]...)
@@ -128,7 +128,7 @@ func (s *rowStamps) append(src *rowStamps, lo, hi int) {
 
 // slice returns the versions of rows [lo, hi) in their most compact form. part.all is the newest
 // of them, and oldest is a lower bound of the values' HLC timestamps.
-func (s *rowStamps) slice(lo, hi int) (part rowStamps, oldest hlc.Stamp) {
+func (s *rowVersions) slice(lo, hi int) (part rowVersions, oldest hlc.Timestamp) {
 	part.all, oldest = s.at(lo), s.at(lo).stamp
 	for row := lo + 1; row < hi; row++ {
 		if v := s.at(row); v != part.all {
@@ -154,7 +154,7 @@ func (s *rowStamps) slice(lo, hi int) (part rowStamps, oldest hlc.Stamp) {
 
 // appendCells encodes the version of each value of a column as a delta from the version of its
 // row. See docs/format/block.md.
-func (e *encoder) appendCells(dst []byte, s *rowStamps, j int) []byte {
+func (e *encoder) appendCells(dst []byte, s *rowVersions, j int) []byte {
 	own := s.column(j)
 	e.ints = resize(e.ints, 3*len(own))
 	clear(e.ints)
@@ -179,8 +179,8 @@ func (b *blockDecoder) cells(d *decoder, own []version) {
 	d.ints(origins)
 	for row, of := range own {
 		if own[row] = absent; ages[row] != 0 {
-			stamp := of.stamp - hlc.Stamp(ages[row]-1)<<stampShift
-			own[row] = version{stamp ^ hlc.Stamp(counts[row]), of.origin ^ id.Cluster(origins[row])}
+			stamp := of.stamp - hlc.Timestamp(ages[row]-1)<<stampShift
+			own[row] = version{stamp ^ hlc.Timestamp(counts[row]), of.origin ^ id.Cluster(origins[row])}
 		}
 	}
 }
@@ -216,7 +216,7 @@ func arrangeRows(s *Schema, rows *sql.Rows) (placed, error) {
 		}
 	}
 	for i := range p.rows.Columns {
-		if err := checkShape(want[p.place(i)], &p.rows.Columns[i], rows.Len()); err != nil {
+		if err := checkColumnValues(want[p.place(i)], &p.rows.Columns[i], rows.Len()); err != nil {
 			return p, err
 		}
 	}
@@ -316,11 +316,11 @@ func (p *placed) appendUnless(dst []byte, columns int, is func(*sql.Values) bool
 
 // stamps returns versions that mark the absent values of rows [from, to). It returns nil if
 // p.unnamed is nil.
-func (p *placed) stamps(from, to int) *rowStamps {
+func (p *placed) stamps(from, to int) *rowVersions {
 	if p.unnamed == nil {
 		return nil
 	}
-	s := &rowStamps{all: version{stamp: 1}} // arbitrary: a block stores only the differences from it
+	s := &rowVersions{all: version{stamp: 1}} // arbitrary: a block stores only the differences from it
 	for i := range p.unnamed {
 		for row := from; row < to; row++ {
 			if p.isAbsent(i, row) {
@@ -331,9 +331,9 @@ func (p *placed) stamps(from, to int) *rowStamps {
 	return s
 }
 
-// ascend sorts the rows into strictly ascending time order. It merges rows with equal timestamps:
+// sortByTime sorts the rows into strictly ascending time order. It merges rows with equal timestamps:
 // for each column, the last row that names it wins.
-func (p *placed) ascend() {
+func (p *placed) sortByTime() {
 	times, ordered := p.rows.Timestamps, true
 	for i := 1; i < len(times); i++ {
 		ordered = ordered && times[i-1] < times[i]

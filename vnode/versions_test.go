@@ -23,7 +23,7 @@ func eraseNow(t *testing.T, v *Vnode, table string, span Range, upTo version) {
 	s.store.Lock()
 	defer s.store.Unlock()
 	a := applier{state: s, at: s.position(), pos: objectID(v.Applied()) << positionBits}
-	a.erase(v.Table(table), erasures{{Range: span.whole(), upTo: upTo}}, false)
+	a.erase(v.Table(table), rangeTombstones{{Range: span.whole(), upTo: upTo}}, false)
 	a.commit(entryWeight)
 }
 
@@ -57,7 +57,7 @@ func randomChanges(rng *rand.Rand) (list []versionedChange, want []string) {
 	const times = 12
 	rows := map[int][2]string{}
 	for i := range 150 {
-		c := versionedChange{v: version{hlc.At(testNow) + hlc.Stamp(i/2)*700_000, testCluster + 1 + id.Cluster(i%2)}}
+		c := versionedChange{v: version{hlc.At(testNow) + hlc.Timestamp(i/2)*700_000, testCluster + 1 + id.Cluster(i%2)}}
 		from := rng.IntN(times)
 		to := from + 1 + rng.IntN(1+rng.IntN(times-from))
 		kind, triples := rng.IntN(8), []float64{}

@@ -44,12 +44,12 @@ type Config struct {
 	// QueueBytes limits the size of the statements that wait to be proposed. Further statements
 	// fail with consensus.ErrBusy. Default 64 MiB.
 	QueueBytes int
-	// Room returns an error if the disk has no space for more of an incoming snapshot. It is
+	// CheckSnapshotSpace returns an error if the disk has no space for more of an incoming snapshot. It is
 	// called for every chunk. Nil means no limit.
-	Room func() error
-	// RoomForRows returns an ErrNoRoom if the group must reject rows and new tables for lack of
+	CheckSnapshotSpace func() error
+	// CheckWriteSpace returns an ErrDiskSpace if the group must reject rows and new tables for lack of
 	// disk space. It is called for each such statement, and must not block. Nil means no limit.
-	RoomForRows func() error
+	CheckWriteSpace func() error
 	// ReserveCatalog reserves catalog memory on all replicas of this vgroup, or of all vgroups of
 	// its database, until release is called. It fails with an ErrCatalogFull, and must not block.
 	// Nil means no limit.
@@ -201,7 +201,7 @@ func (v *Vnode) Run(ctx context.Context) error {
 	var workers sync.WaitGroup
 	workers.Go(func() { v.batcher.run(ctx) })
 	workers.Go(func() { v.runStore(ctx) })
-	workers.Go(func() { v.sweepStates(ctx) })
+	workers.Go(func() { v.removeOldStates(ctx) })
 	workers.Wait()
 	return context.Cause(ctx)
 }
@@ -214,7 +214,7 @@ func (v *Vnode) runStore(ctx context.Context) {
 		if err != nil {
 			return
 		}
-		during, done := s.during(ctx)
+		during, done := s.withLifetime(ctx)
 		var beside sync.WaitGroup
 		beside.Go(func() { s.runRepairs(during) })
 		s.store.Run(during)
@@ -224,9 +224,9 @@ func (v *Vnode) runStore(ctx context.Context) {
 	}
 }
 
-// ReadOn is like Read, but also succeeds on a sealed or superseded group. It is for callers that
+// ReadIgnoringSeal is like Read, but also succeeds on a sealed or superseded group. It is for callers that
 // continue an operation that is already in progress.
-func (v *Vnode) ReadOn(ctx context.Context) error {
+func (v *Vnode) ReadIgnoringSeal(ctx context.Context) error {
 	if err := v.rep.Read(ctx, v.cfg.Group); err != nil {
 		return fmt.Errorf("read group %d: %w", v.cfg.Group, err)
 	}
@@ -258,7 +258,7 @@ func (v *Vnode) FlushIf(tooMuch func(after id.Index) bool) {
 // overtake discards the received snapshots that a checkpoint at index makes obsolete. Otherwise a
 // restart could mistake a finished one for the current state.
 func (v *Vnode) overtake(index id.Index) error {
-	err := v.dirs.overtake(index)
+	err := v.dirs.discardObsolete(index)
 	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
 		return fmt.Errorf("%w: %w", consensus.ErrDiskFull, err) // the next checkpoint tries again
 	}

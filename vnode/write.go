@@ -31,14 +31,14 @@ func (v *Vnode) write(ctx context.Context, s Statement) (out outcome, err error)
 		return out, err
 	}
 	if v.superseded.Load() {
-		return v.earlier(ctx, s.ID, ErrSuperseded)
+		return v.dedupResult(ctx, s.ID, ErrSuperseded)
 	}
 	if v.Sealed() != 0 {
 		return out, ErrSealed
 	}
 	body, err := v.pickAndPrepare(ctx, s.Op)
-	if errors.Is(err, ErrSchemaChanged) || errors.Is(err, ErrOtherStable) || errors.Is(err, ErrNoRoom) {
-		return v.earlier(ctx, s.ID, err)
+	if errors.Is(err, ErrSchemaChanged) || errors.Is(err, ErrOtherStable) || errors.Is(err, ErrDiskSpace) {
+		return v.dedupResult(ctx, s.ID, err)
 	}
 	if err != nil {
 		return out, err
@@ -67,25 +67,25 @@ func (v *Vnode) submit(ctx context.Context, kind opKind, id StatementID, body []
 	return out, out.fault.err()
 }
 
-// roomFor rejects statements that add rows or tables if the disk is full.
-func (v *Vnode) roomFor(op Op) error {
+// checkSpace rejects statements that add rows or tables if the disk is full.
+func (v *Vnode) checkSpace(op Op) error {
 	switch op.(type) {
 	case Insert, CreateTable, CreateChild:
-		if v.cfg.RoomForRows != nil {
-			return v.cfg.RoomForRows()
+		if v.cfg.CheckWriteSpace != nil {
+			return v.cfg.CheckWriteSpace()
 		}
 	}
 	return nil
 }
 
-// earlier returns the original result if a rejected statement is a duplicate, and err otherwise.
+// dedupResult returns the original result if a rejected statement is a duplicate, and err otherwise.
 // Since the first attempt, the table may have been altered, the disk may have filled up, or the
 // group may have been superseded.
-func (v *Vnode) earlier(ctx context.Context, who StatementID, err error) (outcome, error) {
+func (v *Vnode) dedupResult(ctx context.Context, who StatementID, err error) (outcome, error) {
 	if who.IsZero() {
 		return outcome{}, err
 	}
-	if behind := v.ReadOn(ctx); behind != nil {
+	if behind := v.ReadIgnoringSeal(ctx); behind != nil {
 		return outcome{}, behind
 	}
 	if first, ok := v.Outcome(who); ok {
@@ -107,7 +107,7 @@ func (v *Vnode) pickAndPrepare(ctx context.Context, op Op) (body []byte, err err
 // prepare checks an Op against this replica's state, and encodes its body. Apply checks again
 // whether the tables exist.
 func (v *Vnode) prepare(op Op) ([]byte, error) {
-	if err := v.roomFor(op); err != nil {
+	if err := v.checkSpace(op); err != nil {
 		return nil, err
 	}
 	switch op := op.(type) {
@@ -130,7 +130,7 @@ func (v *Vnode) prepare(op Op) ([]byte, error) {
 	case Dated:
 		_, err := v.prepare(op.Op)
 		return appendOp(nil, op), err
-	case UniteStable:
+	case MergeStable:
 		_, err := op.definition()
 		return appendOp(nil, op), err
 	case SetTags:
@@ -164,7 +164,7 @@ func (v *Vnode) prepareTags(op SetTags) ([]byte, error) {
 
 // findParent fills in the super table, the schema and the tag values of a child table that is
 // to be created. shape is that of the super table for which the tags were parsed.
-func (v *Vnode) findParent(child *target, using *Using, shape Shape) (err error) {
+func (v *Vnode) findParent(child *target, using *Using, shape SchemaHash) (err error) {
 	stable := v.Stable(using.Stable)
 	if stable == nil {
 		return fmt.Errorf("%w: %s", ErrNoStable, using.Stable)
@@ -177,8 +177,8 @@ func (v *Vnode) findParent(child *target, using *Using, shape Shape) (err error)
 	return err
 }
 
-// checkShape checks that c has the type of want and one value for each row.
-func checkShape(want sql.Column, c *sql.Values, rows int) error {
+// checkColumnValues checks that c has the type of want and one value for each row.
+func checkColumnValues(want sql.Column, c *sql.Values, rows int) error {
 	if c.Type != want.Type {
 		return fmt.Errorf("column %s is %s, not %s: %w", want.Name, want.Type, c.Type, ErrWrongType)
 	}

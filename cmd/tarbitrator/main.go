@@ -48,7 +48,7 @@ func run(ctx context.Context, args []string) int {
 		return 0
 	}
 	if err.Error() != "" { // an empty message reports only the exit code
-		logqueue.Say(os.Stderr, fmt.Sprintf("tarbitrator: %v", err)) // a full pipe must not block the exit
+		logqueue.WriteFinal(os.Stderr, fmt.Sprintf("tarbitrator: %v", err)) // a full pipe must not block the exit
 	}
 	if code, ok := errors.AsType[cli.ExitCoder](err); ok {
 		return code.ExitCode()
@@ -123,14 +123,14 @@ type config struct {
 	listen   string
 	dataDir  string
 	http     string
-	httpGive bool // --http was set, so a failure to listen on it is fatal
+	httpSet  bool // --http was set, so a failure to listen on it is fatal
 	enrolKey peer.Secret
 }
 
 // parse reads the flags, given before or after a subcommand's name.
 func parse(c *cli.Context) (config, error) {
 	for _, outer := range c.Lineage() {
-		if namesPlace(outer) {
+		if selectsInstance(outer) {
 			c = outer
 			break
 		}
@@ -141,14 +141,14 @@ func parse(c *cli.Context) (config, error) {
 	}
 	conf := config{
 		listen:  net.JoinHostPort(c.String("bind"), strconv.FormatUint(uint64(port), 10)),
-		dataDir: c.String("data-dir"), http: c.String("http"), httpGive: c.IsSet("http"),
+		dataDir: c.String("data-dir"), http: c.String("http"), httpSet: c.IsSet("http"),
 	}
 	if bind := c.String("bind"); bind != "" && net.ParseIP(bind) == nil {
 		if _, err := net.LookupHost(bind); err != nil {
 			return config{}, usageError("bind %q: %w", bind, err)
 		}
 	}
-	if !conf.httpGive {
+	if !conf.httpSet {
 		conf.http = net.JoinHostPort("127.0.0.1", strconv.FormatUint(uint64(port)+1, 10))
 	} else if _, _, err := net.SplitHostPort(conf.http); err != nil {
 		return config{}, usageError("http %q: want host:port: %w", conf.http, err)

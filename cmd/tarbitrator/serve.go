@@ -125,7 +125,7 @@ func openStore(dir string) (*arbitrator.Store, error) {
 // error, because voting matters more than metrics.
 func listenHTTP(flags config, main net.Listener, log *slog.Logger) (net.Listener, error) {
 	addr := flags.http
-	if tcp, ok := main.Addr().(*net.TCPAddr); ok && !flags.httpGive {
+	if tcp, ok := main.Addr().(*net.TCPAddr); ok && !flags.httpSet {
 		addr = fmt.Sprintf("127.0.0.1:%d", tcp.Port+1) // the kernel may have chosen the port
 	}
 	l, err := net.Listen("tcp", addr)
@@ -133,7 +133,7 @@ func listenHTTP(flags config, main net.Listener, log *slog.Logger) (net.Listener
 		return l, nil
 	}
 	err = conf.ListenError(err, "--http", "--http")
-	if flags.httpGive {
+	if flags.httpSet {
 		return nil, err
 	}
 	log.Warn("cannot listen on the HTTP address; metrics and status are unavailable", "addr", addr, "err", err)
@@ -154,9 +154,9 @@ func serveHTTP(ctx context.Context, l net.Listener, h http.Handler, log *slog.Lo
 
 // ---- systemd ----
 
-// pulseEvery is the interval between notifications to systemd. The watchdog timeout is several
+// notifyInterval is the interval between notifications to systemd. The watchdog timeout is several
 // times as long.
-const pulseEvery = 3 * time.Second
+const notifyInterval = 3 * time.Second
 
 // watch sends readiness and watchdog notifications to systemd, if systemd started this process.
 // It notifies the watchdog only while the server's event loop responds. It sends the stopping
@@ -173,18 +173,18 @@ func watch(ctx, life context.Context, server *arbitrator.Server, log *slog.Logge
 		}
 	}()
 	state := daemon.SdNotifyReady
-	for range loop.NowAndEvery(ctx, pulseEvery) {
+	for range loop.NowAndEvery(ctx, notifyInterval) {
 		s, err := server.Status(ctx)
 		if err != nil {
 			return
 		}
-		notify(state + "\nSTATUS=" + activity(s))
+		notify(state + "\nSTATUS=" + statusLine(s))
 		state = daemon.SdNotifyWatchdog
 	}
 }
 
-// activity returns the one-line status that systemd displays.
-func activity(s arbitrator.Status) string {
+// statusLine returns the one-line status that systemd displays.
+func statusLine(s arbitrator.Status) string {
 	line := fmt.Sprintf("votes for %d clusters", len(s.Clusters))
 	if len(s.Clusters) == 1 {
 		line = "votes for 1 cluster"
@@ -217,12 +217,12 @@ func listen(addr string) (net.Listener, error) {
 // serviceFile has the flags of the service, as environment variables.
 const serviceFile = "/etc/default/tarbitrator"
 
-// placeFlags are the flags that distinguish arbitrators on the same machine.
-var placeFlags = []string{"port", "http", "bind", "data-dir"}
+// instanceFlags are the flags that distinguish arbitrators on the same machine.
+var instanceFlags = []string{"port", "http", "bind", "data-dir"}
 
-// namesPlace reports whether c sets any of placeFlags.
-func namesPlace(c *cli.Context) bool {
-	return slices.ContainsFunc(c.LocalFlagNames(), func(name string) bool { return slices.Contains(placeFlags, name) })
+// selectsInstance reports whether c sets any of instanceFlags.
+func selectsInstance(c *cli.Context) bool {
+	return slices.ContainsFunc(c.LocalFlagNames(), func(name string) bool { return slices.Contains(instanceFlags, name) })
 }
 
 // withTarget returns the action of a command that takes no arguments and examines an arbitrator.
@@ -240,10 +240,10 @@ func withTarget(action func(*cli.Context, config) error) cli.ActionFunc {
 }
 
 // target returns the configuration of the arbitrator to examine. It uses the settings of the
-// service unless one of placeFlags is set.
+// service unless one of instanceFlags is set.
 func target(c *cli.Context) (config, error) {
 	text, err := os.ReadFile(serviceFile)
-	if err != nil || slices.ContainsFunc(c.Lineage(), namesPlace) {
+	if err != nil || slices.ContainsFunc(c.Lineage(), selectsInstance) {
 		return parse(c)
 	}
 	for line := range strings.Lines(string(text)) {

@@ -77,7 +77,7 @@ func statusScreen(st arbitrator.Status, now time.Time, paint screen.Paint) strin
 	if len(st.Clusters) == 0 {
 		p.Printf("\nNo cluster has enrolled yet: set 'arbitrator HOST:PORT' in the hosts'\nconfiguration.\n")
 	}
-	slices.SortStableFunc(st.Clusters, func(a, b arbitrator.ClusterStatus) int { return wrong(b) - wrong(a) })
+	slices.SortStableFunc(st.Clusters, func(a, b arbitrator.ClusterStatus) int { return problemCount(b) - problemCount(a) })
 	for _, c := range st.Clusters[:min(len(st.Clusters), shownClusters)] {
 		printCluster(p, c, now)
 	}
@@ -88,8 +88,8 @@ func statusScreen(st arbitrator.Status, now time.Time, paint screen.Paint) strin
 	return p.String()
 }
 
-// wrong returns the number of problems of a cluster.
-func wrong(c arbitrator.ClusterStatus) int {
+// problemCount returns the number of problems of a cluster.
+func problemCount(c arbitrator.ClusterStatus) int {
 	alone := arbitrator.Status{Disk: arbitrator.Disk{State: arbitrator.DiskOK}, Clusters: []arbitrator.ClusterStatus{c}}
 	return len(alone.Findings()) + c.Data.Async + c.Data.Leaderless
 }
@@ -133,7 +133,7 @@ func printCluster(p *screen.Page, c arbitrator.ClusterStatus, now time.Time) {
 		return
 	}
 	p.Wrapped("  data     ", dataText(c))
-	p.Wrapped("  details  ", "tnode status -h "+informant(c.Hosts))
+	p.Wrapped("  details  ", "tnode status -h "+bestHost(c.Hosts))
 }
 
 // dataText describes the replication state of a cluster whose groups are not all in sync.
@@ -163,9 +163,9 @@ func dataText(c arbitrator.ClusterStatus) string {
 	return strings.Join(parts, "; ")
 }
 
-// informant returns the name of the best host to query for details. It prefers hosts that are
+// bestHost returns the name of the best host to query for details. It prefers hosts that are
 // connected and lead more groups.
-func informant(hosts []arbitrator.HostStatus) string {
+func bestHost(hosts []arbitrator.HostStatus) string {
 	if len(hosts) == 0 {
 		return "HOST"
 	}
@@ -201,11 +201,11 @@ func printFindings(p *screen.Page, found []alarm.Finding) {
 	}
 }
 
-// leastRoom is the free disk space, in bytes, needed for the votes of many clusters.
-const leastRoom = 64 << 20
+// minFreeBytes is the free disk space, in bytes, needed for the votes of many clusters.
+const minFreeBytes = 64 << 20
 
-// resolveWithin is the total timeout for the DNS lookups of all hosts.
-const resolveWithin = 5 * time.Second
+// resolveTimeout is the total timeout for the DNS lookups of all hosts.
+const resolveTimeout = 5 * time.Second
 
 // doctorCommand returns the command that checks this machine, whether or not an arbitrator runs.
 func doctorCommand(onUsageError cli.OnUsageErrorFunc, flags ...cli.Flag) *cli.Command {
@@ -233,19 +233,19 @@ func examine(ctx context.Context, w io.Writer, conf config, json bool) (int, err
 	case err != nil: // not running, or another program has the port
 		list = append(list, doctor.Listen(conf.listen, "--port or --bind"), doctor.Finding{Check: "service", Level: doctor.Warning, What: "tarbitrator is not running on this machine", Next: "systemctl enable --now tarbitratord"})
 	default:
-		list = append(list, doctor.Finding{Check: "service", What: activity(st)})
+		list = append(list, doctor.Finding{Check: "service", What: statusLine(st)})
 		if st.Open {
 			list = append(list, doctor.Finding{Check: "enrolment", Level: doctor.Warning, What: "any client that can reach " + conf.listen + " can enrol a cluster", Next: "run tarbitrator key and follow its instructions"})
 		}
-		list = append(list, troubles(ctx, st)...)
+		list = append(list, clusterFindings(ctx, st)...)
 	}
-	list = append(list, doctor.Disk(conf.dataDir, leastRoom)...)
+	list = append(list, doctor.Disk(conf.dataDir, minFreeBytes)...)
 	return int(doctor.Worst(list)), doctor.Print(w, list, json)
 }
 
-// troubles returns a finding for each alarm of a running arbitrator, and for each connected data
+// clusterFindings returns a finding for each alarm of a running arbitrator, and for each connected data
 // host that shares its machine.
-func troubles(ctx context.Context, st arbitrator.Status) (list []doctor.Finding) {
+func clusterFindings(ctx context.Context, st arbitrator.Status) (list []doctor.Finding) {
 	for _, f := range st.Findings() {
 		level := doctor.Warning
 		if f.Code.Level() == alarm.Critical {
@@ -253,7 +253,7 @@ func troubles(ctx context.Context, st arbitrator.Status) (list []doctor.Finding)
 		}
 		list = append(list, doctor.Finding{Check: "clusters", Level: level, What: fmt.Sprintf("%s %s: %s", f.Code, f.Object, f.What), Next: f.Next})
 	}
-	ctx, cancel := context.WithTimeout(ctx, resolveWithin)
+	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
 	defer cancel()
 	for _, c := range st.Clusters {
 		for _, h := range c.Hosts {

@@ -70,11 +70,11 @@ func takeBackup(c *cli.Context) error {
 	tool, databases := backups.New(cluster, os.Stderr), c.StringSlice("database")
 	switch {
 	case to == "-":
-		return reached(tool.Stream(c.Context, databases, os.Stdout))
+		return withExitCode(tool.Stream(c.Context, databases, os.Stdout))
 	case c.IsSet("keep"):
-		return reached(tool.SaveNext(c.Context, databases, to, c.Int("keep")))
+		return withExitCode(tool.SaveNext(c.Context, databases, to, c.Int("keep")))
 	}
-	return reached(tool.Save(c.Context, databases, to, c.String("base")))
+	return withExitCode(tool.Save(c.Context, databases, to, c.String("base")))
 }
 
 func restoreCommand() *cli.Command {
@@ -116,9 +116,9 @@ func restoreCommand() *cli.Command {
 			defer cluster.Close()
 			tool := backups.New(cluster, os.Stderr)
 			if c.Bool("users") {
-				return reached(tool.LoadUsers(c.Context, from))
+				return withExitCode(tool.LoadUsers(c.Context, from))
 			}
-			return reached(tool.Load(c.Context, from, backups.Choice{
+			return withExitCode(tool.Load(c.Context, from, backups.Selection{
 				Databases: c.StringSlice("database"), Tables: c.StringSlice("table"), As: c.String("as"), Replica: c.Int("replica"),
 				Merge: c.Bool("merge"), Overwrite: c.Bool("overwrite"), From: start, To: end,
 			}))
@@ -151,8 +151,8 @@ func onlyArgument(c *cli.Context) (string, error) {
 	return c.Args().First(), nil
 }
 
-// patience is how long a running backup or restore waits for an unreachable host.
-const patience = time.Minute
+// retryTimeout is how long a running backup or restore waits for an unreachable host.
+const retryTimeout = time.Minute
 
 // dial returns a client configured by hostFlags. It first checks that a host responds, so that a
 // wrong address fails quickly.
@@ -167,8 +167,8 @@ func dial(c *cli.Context) (*client.Client, error) {
 	}
 	defer first.Close()
 	if _, err := first.Query(c.Context, "SELECT SERVER_VERSION()"); err != nil {
-		return nil, reached(err)
+		return nil, withExitCode(err)
 	}
-	config.Unreachable, config.Timeout = patience, patience
+	config.Unreachable, config.Timeout = retryTimeout, retryTimeout
 	return client.New(config)
 }

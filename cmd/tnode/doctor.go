@@ -32,14 +32,14 @@ func doctorCommand() *cli.Command {
 			if err != nil {
 				return &exitError{exitUsage, err}
 			}
-			pid, err := running(c.Context, config.DataDir)
+			pid, err := servingPID(c.Context, config.DataDir)
 			if err != nil {
 				return err
 			}
 			who, err := host.ReadIdentity(config.DataDir)
 			list := doctor.Host{
 				Config: config, Cluster: who.Cluster, PID: pid,
-				Status: func(ctx context.Context) (*client.Status, error) { return ownStatus(ctx, config) },
+				Status: func(ctx context.Context) (*client.Status, error) { return localStatus(ctx, config) },
 			}.Examine(c.Context)
 			if err != nil && !errors.Is(err, fs.ErrNotExist) {
 				list = append(list, doctor.Finding{Check: "disk", Level: doctor.Critical, What: err.Error(), Next: "run tnode start for instructions"})
@@ -55,8 +55,8 @@ func doctorCommand() *cli.Command {
 	}
 }
 
-// running returns the PID of the process that serves dataDir, or 0 if there is none.
-func running(ctx context.Context, dataDir string) (pid int, err error) {
+// servingPID returns the PID of the process that serves dataDir, or 0 if there is none.
+func servingPID(ctx context.Context, dataDir string) (pid int, err error) {
 	conn, err := api.DialSocket(ctx, dataDir)
 	if errors.Is(err, unix.EACCES) {
 		return 0, fmt.Errorf("%w: run this command as root or as the user that runs tnode; try sudo", err)
@@ -82,8 +82,8 @@ func running(ctx context.Context, dataDir string) (pid int, err error) {
 	return int(peer.Pid), nil
 }
 
-// ownStatus requests the status of the local host over its Unix socket, which needs no password.
-func ownStatus(ctx context.Context, own conf.Config) (*client.Status, error) {
+// localStatus requests the status of the local host over its Unix socket, which needs no password.
+func localStatus(ctx context.Context, own conf.Config) (*client.Status, error) {
 	config := client.DefaultConfig()
 	config.User, config.EndPoints = "", []string{own.EndPoint()}
 	config.Dial = func(ctx context.Context, _ string) (net.Conn, error) { return api.DialSocket(ctx, own.DataDir) }

@@ -74,7 +74,7 @@ func initCommand() *cli.Command {
 				named = named || strings.EqualFold(key, "fqdn")
 			}
 			if !named {
-				own, err := ownName(c.Context, hosts)
+				own, err := localHostName(c.Context, hosts)
 				if err != nil {
 					return err
 				}
@@ -105,13 +105,13 @@ func askHosts(c *cli.Context) (hosts []string, arbitrator string, err error) {
 	return hosts, arbitrator, err
 }
 
-// resolveWithin is the total timeout for DNS lookups.
-const resolveWithin = 5 * time.Second
+// resolveTimeout is the total timeout for DNS lookups.
+const resolveTimeout = 5 * time.Second
 
-// ownName returns the name of the one element of hosts that matches this machine's host name or
+// localHostName returns the name of the one element of hosts that matches this machine's host name or
 // addresses.
-func ownName(ctx context.Context, hosts []string) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, resolveWithin)
+func localHostName(ctx context.Context, hosts []string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
 	defer cancel()
 	machine, err := os.Hostname()
 	if err != nil {
@@ -126,7 +126,7 @@ func ownName(ctx context.Context, hosts []string) (string, error) {
 		if name, _, err := net.SplitHostPort(host); err == nil {
 			host = name
 		}
-		if strings.EqualFold(host, machine) || leadsTo(ctx, host, addresses) {
+		if strings.EqualFold(host, machine) || resolvesTo(ctx, host, addresses) {
 			own = append(own, host)
 		}
 	}
@@ -137,8 +137,8 @@ func ownName(ctx context.Context, hosts []string) (string, error) {
 	return own[0], nil
 }
 
-// leadsTo reports whether host resolves to one of addresses.
-func leadsTo(ctx context.Context, host string, addresses []net.Addr) bool {
+// resolvesTo reports whether host resolves to one of addresses.
+func resolvesTo(ctx context.Context, host string, addresses []net.Addr) bool {
 	found, err := net.DefaultResolver.LookupIPAddr(ctx, host)
 	if err != nil {
 		return false
@@ -251,7 +251,7 @@ func passwordCommand() *cli.Command {
 			if err != nil {
 				return &exitError{exitUsage, err}
 			}
-			if err := ownAnswers(c.Context, config.DataDir); err != nil {
+			if err := checkLocalSocket(c.Context, config.DataDir); err != nil {
 				return err
 			}
 			name := c.String("user")
@@ -291,13 +291,13 @@ func newPassword(ctx context.Context, name string) (string, error) {
 	return first, nil
 }
 
-// passwordWithin is the timeout of a password change. If there is no master, the host returns an
+// passwordTimeout is the timeout of a password change. If there is no master, the host returns an
 // error with the cause after maxRetryWaitTime.
-const passwordWithin = time.Minute
+const passwordTimeout = time.Minute
 
-// ownAnswers checks that the local host accepts connections on the Unix socket in its data
+// checkLocalSocket checks that the local host accepts connections on the Unix socket in its data
 // directory. A caller that can open this socket needs no password.
-func ownAnswers(ctx context.Context, dataDir string) error {
+func checkLocalSocket(ctx context.Context, dataDir string) error {
 	conn, err := api.DialSocket(ctx, dataDir)
 	switch {
 	case errors.Is(err, fs.ErrPermission):
@@ -310,7 +310,7 @@ func ownAnswers(ctx context.Context, dataDir string) error {
 
 // setPassword changes a user's password. It sends one request, because the host itself retries.
 func setPassword(ctx context.Context, dataDir, name, password string) error {
-	ctx, cancel := context.WithTimeout(ctx, passwordWithin)
+	ctx, cancel := context.WithTimeout(ctx, passwordTimeout)
 	defer cancel()
 	quote := strings.NewReplacer(`\`, `\\`, `'`, `\'`)
 	statement := "ALTER USER `" + strings.ReplaceAll(name, "`", "``") + "` PASS '" + quote.Replace(password) + "'"

@@ -52,7 +52,7 @@ func run(ctx context.Context, args []string) int {
 		coded = &exitError{exitFailed, err}
 	}
 	if coded.err != nil {
-		logqueue.Say(os.Stderr, fmt.Sprintf("tnode: %v", coded.err)) // a full pipe must not block the exit
+		logqueue.WriteFinal(os.Stderr, fmt.Sprintf("tnode: %v", coded.err)) // a full pipe must not block the exit
 	}
 	return coded.code
 }
@@ -81,14 +81,14 @@ func app() *cli.App {
 		if command.OnUsageError == nil {
 			command.OnUsageError = usage
 		}
-		plain(command.Flags)
+		hideBoolDefaults(command.Flags)
 	}
-	plain([]cli.Flag{cli.HelpFlag, cli.VersionFlag})
+	hideBoolDefaults([]cli.Flag{cli.HelpFlag, cli.VersionFlag})
 	return app
 }
 
-// plain omits the redundant "(default: false)" from the help text of boolean flags.
-func plain(flags []cli.Flag) {
+// hideBoolDefaults omits the redundant "(default: false)" from the help text of boolean flags.
+func hideBoolDefaults(flags []cli.Flag) {
 	for _, flag := range flags {
 		if b, ok := flag.(*cli.BoolFlag); ok {
 			b.DisableDefaultText = true

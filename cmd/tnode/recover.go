@@ -55,9 +55,9 @@ func recoverCommand() *cli.Command {
 			ctx, cancel := context.WithCancel(c.Context)
 			done, err := r.Connect(ctx)
 			if err == nil {
-				err = recoverHost(ctx, r, accepted{
+				err = recoverHost(ctx, r, confirmations{
 					loss: c.Bool("yes-i-accept-the-loss"), in: bufio.NewReader(os.Stdin),
-					vouched: recovery.Vouched{ArbitratorLost: c.Bool("arbitrator-is-lost")}, otherSurvivor: c.Bool("other-survivor-is-lost"),
+					vouched: recovery.Overrides{ArbitratorLost: c.Bool("arbitrator-is-lost")}, otherSurvivor: c.Bool("other-survivor-is-lost"),
 				}, printable.NewWriter(os.Stdout))
 			}
 			cancel()
@@ -69,16 +69,16 @@ func recoverCommand() *cli.Command {
 	}
 }
 
-// accepted holds the confirmations given as flags, and the reader for interactive ones.
-type accepted struct {
+// confirmations holds the confirmations given as flags, and the reader for interactive ones.
+type confirmations struct {
 	loss          bool
-	vouched       recovery.Vouched
+	vouched       recovery.Overrides
 	otherSurvivor bool // any other survivor is confirmed lost
 	in            *bufio.Reader
 }
 
 // confirm requires the operator to type phrase, unless a.loss is set. Ctrl-C declines.
-func (a accepted) confirm(ctx context.Context, phrase string, out io.Writer) error {
+func (a confirmations) confirm(ctx context.Context, phrase string, out io.Writer) error {
 	if a.loss {
 		return nil
 	}
@@ -99,7 +99,7 @@ func (a accepted) confirm(ctx context.Context, phrase string, out io.Writer) err
 	return errors.New("not confirmed: nothing was changed")
 }
 
-func recoverHost(ctx context.Context, r *recovery.StoppedHost, a accepted, out io.Writer) error {
+func recoverHost(ctx context.Context, r *recovery.StoppedHost, a confirmations, out io.Writer) error {
 	var names []string
 	for _, d := range r.Lost() {
 		names = append(names, fmt.Sprintf("dnode %d", d.ID))
@@ -138,10 +138,10 @@ The arbitrator rejoins automatically once there are two data hosts.
 
 // fence obtains the arbitrator's permission to serve alone. If another host has continued without
 // this one, the operator must explicitly confirm that it is lost too.
-func fence(ctx context.Context, r *recovery.StoppedHost, a accepted, lost string, out io.Writer) error {
+func fence(ctx context.Context, r *recovery.StoppedHost, a confirmations, lost string, out io.Writer) error {
 	fmt.Fprintln(out, "\nRequesting the arbitrator's permission to continue alone. It checks for other hosts for a few seconds.")
 	err := r.Fence(ctx, a.vouched)
-	switch outlived := errors.Is(err, recovery.ErrOutlived); {
+	switch outlived := errors.Is(err, recovery.ErrSuperseded); {
 	case outlived && !a.otherSurvivor:
 		return fmt.Errorf("nothing was changed on this host: %w. To prevent two masters, this host stays down: move the contents of its dataDir aside, start tnode, and run RESTORE DNODE %d on the surviving cluster. Only if that is also permanently lost, add --other-survivor-is-lost", err, r.Dnode())
 	case outlived:

@@ -14,7 +14,7 @@ func TestConfirm(t *testing.T) {
 		typed string
 		want  bool
 	}{{"abandon dnode 2\n", true}, {"yes\n", false}, {"", false}} {
-		a := accepted{in: bufio.NewReader(strings.NewReader(c.typed))}
+		a := confirmations{in: bufio.NewReader(strings.NewReader(c.typed))}
 		if err := a.confirm(t.Context(), "abandon dnode 2", io.Discard); (err == nil) != c.want {
 			t.Errorf("typed %q: %v", c.typed, err)
 		}
@@ -22,7 +22,7 @@ func TestConfirm(t *testing.T) {
 	nobody, _ := io.Pipe()
 	interrupted, stop := context.WithCancel(t.Context())
 	stop()
-	if err := (accepted{in: bufio.NewReader(nobody)}).confirm(interrupted, "abandon dnode 2", io.Discard); err == nil {
+	if err := (confirmations{in: bufio.NewReader(nobody)}).confirm(interrupted, "abandon dnode 2", io.Discard); err == nil {
 		t.Error("an interrupted question counts as consent")
 	}
 	nobody.Close()

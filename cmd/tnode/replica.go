@@ -77,7 +77,7 @@ func replicaVerb(act replicaAction, command *cli.Command) *cli.Command {
 	from := &cli.StringFlag{Name: "from", Aliases: []string{"f"}, Usage: "comma-separated `HOSTS` of the source: a:6030, a:6041 or https://a:6041"}
 	asJSON := &cli.BoolFlag{Name: "json", Usage: "print the output as JSON"}
 	command.Flags = slices.Concat([]cli.Flag{from}, command.Flags, []cli.Flag{asJSON}, hostFlags())
-	plain(command.Flags)
+	hideBoolDefaults(command.Flags)
 	command.OnUsageError, command.HideHelpCommand = hostUsage, true
 	command.Action = func(c *cli.Context) error {
 		args, err := argumentsAmongFlags(c)
@@ -120,7 +120,7 @@ func startReplica(c *cli.Context, t *replica.Tool, databases []string) error {
 	case t.Both && len(t.Sink.Hosts) > 0 && len(t.Source.Hosts) == 0:
 		return usage(c, errors.New("--both requires -f: the address at which the other cluster reaches this one"), false)
 	}
-	return t.Start(c.Context, replica.Wish{ID: c.String("id"), Databases: databases, All: c.Bool("all"), Users: c.Bool("users"), Wait: !c.Bool("no-wait")})
+	return t.Start(c.Context, replica.StartOptions{ID: c.String("id"), Databases: databases, All: c.Bool("all"), Users: c.Bool("users"), Wait: !c.Bool("no-wait")})
 }
 
 func checkReplica(c *cli.Context, t *replica.Tool, args []string) error {
@@ -179,17 +179,17 @@ func sourceAccess(c *cli.Context) (a replica.Access, err error) {
 	if a.Config, err = connection(c); err != nil {
 		return a, err
 	}
-	a.CA, err = authorities(c.String("ca"))
+	a.CA, err = readCAFile(c.String("ca"))
 	return a, err
 }
 
 func sinkAccess(c *cli.Context, source client.Config) (a replica.Access, err error) {
 	a = replica.Access{Hosts: hostList(c.String("to")), Config: source}
-	a.Chosen = c.IsSet("sink-user")
+	a.ExplicitUser = c.IsSet("sink-user")
 	a.Config.User, a.Config.TLS = cmp.Or(c.String("sink-user"), c.String("user")), nil
 	if ca := cmp.Or(c.String("sink-ca"), c.String("ca")); ca != "" || c.Bool("tls") || c.IsSet("cert") {
 		if a.Config.TLS, err = client.TLS(ca, c.String("cert"), c.String("key")); err == nil {
-			a.CA, err = authorities(ca)
+			a.CA, err = readCAFile(ca)
 		}
 		if err != nil {
 			return a, &exitError{exitUsage, err}
@@ -211,8 +211,8 @@ func sinkAccess(c *cli.Context, source client.Config) (a replica.Access, err err
 	return a, err
 }
 
-// authorities returns the contents of a CA certificate file, or "" if file is empty.
-func authorities(file string) (string, error) {
+// readCAFile returns the contents of a CA certificate file, or "" if file is empty.
+func readCAFile(file string) (string, error) {
 	if file == "" {
 		return "", nil
 	}

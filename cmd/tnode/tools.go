@@ -80,9 +80,9 @@ func sqlCommand() *cli.Command {
 				return usage(c, err, false)
 			}
 			if c.IsSet("statement") {
-				return reached(s.Execute(c.Context, c.String("statement")))
+				return withExitCode(s.Execute(c.Context, c.String("statement")))
 			}
-			return reached(s.Interact(c.Context))
+			return withExitCode(s.Interact(c.Context))
 		},
 	}
 }
@@ -104,12 +104,12 @@ func statusCommand() *cli.Command {
 			&cli.BoolFlag{Name: "check", Usage: "print a summary line and the alarms, for monitoring"},
 		),
 		OnUsageError: func(c *cli.Context, err error, sub bool) error {
-			return checked(slices.Contains(os.Args, "--check"), hostUsage(c, err, sub))
+			return withCheckCode(slices.Contains(os.Args, "--check"), hostUsage(c, err, sub))
 		},
 		Action: func(c *cli.Context) error {
 			config, err := clientConfig(c)
 			if err != nil {
-				return checked(c.Bool("check"), err)
+				return withCheckCode(c.Bool("check"), err)
 			}
 			if c.Bool("check") {
 				return &exitError{int(status.Check(c.Context, config, os.Stdout)), nil}
@@ -122,13 +122,13 @@ func statusCommand() *cli.Command {
 			if errors.Is(err, context.DeadlineExceeded) {
 				return &exitError{exitUnreachable, fmt.Errorf("no response within %v: %w", config.TryTimeout, err)}
 			}
-			return reached(err)
+			return withExitCode(err)
 		},
 	}
 }
 
-// checked gives err the monitoring exit code status.Unknown if asked is true.
-func checked(asked bool, err error) error {
+// withCheckCode gives err the monitoring exit code status.Unknown if asked is true.
+func withCheckCode(asked bool, err error) error {
 	if asked {
 		return &exitError{int(status.Unknown), err}
 	}
@@ -182,7 +182,7 @@ func connection(c *cli.Context) (client.Config, error) {
 	}
 	config.User = c.String("user")
 	if !c.IsSet("host") && !c.IsSet("port") {
-		if err := askSocket(c, &config); err != nil {
+		if err := useLocalHost(c, &config); err != nil {
 			return config, err
 		}
 	} else if c.IsSet("config") {
@@ -214,9 +214,9 @@ func passwordOf(c *cli.Context, name, prompt, otherwise string) (string, error) 
 	return otherwise, nil
 }
 
-// askSocket points config at the local host, if one is configured. It uses the Unix socket in the
+// useLocalHost points config at the local host, if one is configured. It uses the Unix socket in the
 // data directory if the caller can open it, and the HTTP port otherwise.
-func askSocket(c *cli.Context, config *client.Config) error {
+func useLocalHost(c *cli.Context, config *client.Config) error {
 	own, _, err := readConfig(c.String("config"))
 	if err != nil {
 		if c.IsSet("config") {
@@ -245,9 +245,9 @@ func askSocket(c *cli.Context, config *client.Config) error {
 	return nil
 }
 
-// reached adds an exit code and a hint to a client error. An error response or an unknown outcome
+// withExitCode adds an exit code and a hint to a client error. An error response or an unknown outcome
 // exits with exitFailed. No response exits with exitUnreachable.
-func reached(err error) error {
+func withExitCode(err error) error {
 	var refused *client.Error
 	var unreachable *net.OpError
 	switch {
@@ -328,6 +328,6 @@ func onMachine(act func(*cli.Context, maintenance.Tool) error) cli.ActionFunc {
 		case errors.As(err, &refused) && refused.Code == client.CodeNoMachine:
 			return &exitError{exitUsage, errors.New(refused.Text)}
 		}
-		return reached(err)
+		return withExitCode(err)
 	}
 }

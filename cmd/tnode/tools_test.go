@@ -31,7 +31,7 @@ func TestExitCodes(t *testing.T) {
 	} {
 		got := exitFailed
 		var coded *exitError
-		if err := reached(c.err); errors.As(err, &coded) {
+		if err := withExitCode(c.err); errors.As(err, &coded) {
 			got = coded.code
 		}
 		if got != c.want {

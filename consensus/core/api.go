@@ -83,10 +83,10 @@ type FeedState uint8
 
 // The feed states, in order of increasing involvement of the arbitrator.
 const (
-	FeedNone    FeedState = iota // no arbitrator, or another host leads
-	FeedShut                     // idle: no uncommitted positions are sent
-	FeedClosing                  // releasing: nothing new is sent while data replicas catch up
-	FeedOpen                     // engaged: all positions are sent
+	FeedNone            FeedState = iota // no arbitrator, or another host leads
+	ArbitratorIdle                       // idle: no uncommitted positions are sent
+	ArbitratorReleasing                  // releasing: nothing new is sent while data replicas catch up
+	ArbitratorEngaged                    // engaged: all positions are sent
 )
 
 var feedStates = [...]string{"", "shut", "closing", "open"}

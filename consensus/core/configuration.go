@@ -232,11 +232,11 @@ func (m *Machine) applyConf(g *group, e *raftpb.Entry) {
 			}
 		}
 		had := len(g.feeders) > 0
-		if m.equipFeeders(g); !had {
+		if m.syncFeeders(g); !had {
 			g.feed = newFeed(m.conf, m.now)
 		}
-		if g.feed.doubt(m.now) {
-			m.out.reports = append(m.out.reports, FeedChange{Group: g.id, From: FeedShut, To: FeedClosing, Index: index})
+		if g.feed.recheck(m.now) {
+			m.out.reports = append(m.out.reports, FeedChange{Group: g.id, From: ArbitratorIdle, To: ArbitratorReleasing, Index: index})
 		}
 	}
 	m.out.report(g.id, false, "members changed", "index", index,

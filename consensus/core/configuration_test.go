@@ -50,7 +50,7 @@ func TestBothHalvesOfAChangeAreAsked(t *testing.T) {
 			if got := g.conf.quorum(func(mem Member) bool { return !mem.Witness && m.responsive(g, mem.Replica) }); got != answering {
 				t.Errorf("quorum is %t, answering is %t", got, answering)
 			}
-			m.equipFeeders(g)
+			m.syncFeeders(g)
 			if len(g.feeders) != 2 {
 				t.Errorf("%d arbitrators are told, want both", len(g.feeders))
 			}

@@ -157,9 +157,9 @@ func (m *Machine) DiskHung() time.Duration {
 	return m.now - m.disk.writes[0].since
 }
 
-// sayHung asks other replicas to take over this host's groups while its disk hangs (R43(2)). The
+// reportHung asks other replicas to take over this host's groups while its disk hangs (R43(2)). The
 // host remains the leader until one of them is elected.
-func (m *Machine) sayHung() {
+func (m *Machine) reportHung() {
 	if !m.disk.hung || m.now-m.disk.saidHung < sayHungEvery {
 		return
 	}
@@ -169,7 +169,7 @@ func (m *Machine) sayHung() {
 			continue
 		}
 		for _, p := range g.conf.dataVoters() {
-			if p != g.self && m.responsive(g, p) && g.match(p) >= g.told() {
+			if p != g.self && m.responsive(g, p) && g.match(p) >= g.maxFeedSent() {
 				to := g.conf.members[p]
 				m.out.send(to.UUID, peer.Beats, peer.Message{
 					Kind: peer.KindHung, Group: g.id, From: g.self, To: p, Term: g.term,

@@ -12,45 +12,45 @@ import (
 // nearby arbitrator causes no slowdown. A follower's clock is never slowed, so it detects a failed
 // leader as quickly as usual.
 
-// distance holds the round-trip times of the last few pings to an arbitrator. The pings are at
+// rttSamples holds the round-trip times of the last few pings to an arbitrator. The pings are at
 // least a second apart and involve no disk I/O. The minimum is used, because the other samples may
 // include a process pause or a network partition.
-type distance struct {
+type rttSamples struct {
 	last [3]time.Duration
 	n    int // number of samples so far
 }
 
-func (d *distance) measured(took time.Duration) {
+func (d *rttSamples) measured(took time.Duration) {
 	d.last[d.n%len(d.last)] = took
 	d.n++
 }
 
-func (d *distance) known() bool { return d.n >= len(d.last) }
+func (d *rttSamples) known() bool { return d.n >= len(d.last) }
 
 // near reports whether there are enough samples and all are shorter than a tick.
-func (d *distance) near(tick time.Duration) bool { return d.known() && slices.Max(d.last[:]) < tick }
+func (d *rttSamples) near(tick time.Duration) bool { return d.known() && slices.Max(d.last[:]) < tick }
 
-// usual returns the minimum round-trip time, or zero until there are enough samples.
-func (d *distance) usual() time.Duration {
+// min returns the minimum round-trip time, or zero until there are enough samples.
+func (d *rttSamples) min() time.Duration {
 	if !d.known() {
 		return 0
 	}
 	return slices.Min(d.last[:])
 }
 
-// farthest is the longest round-trip time at which an arbitrator is still useful: one second, plus
+// maxWitnessRTT is the longest round-trip time at which an arbitrator is still useful: one second, plus
 // half a second of margin. Timeouts are not extended for longer round trips.
-const farthest = 1500 * time.Millisecond
+const maxWitnessRTT = 1500 * time.Millisecond
 
-// wayToWitness returns the round-trip time of g's slowest arbitrator, capped at farthest.
-func (m *Machine) wayToWitness(g *group) time.Duration {
+// witnessRTT returns the round-trip time of g's slowest arbitrator, capped at farthest.
+func (m *Machine) witnessRTT(g *group) time.Duration {
 	way := time.Duration(0)
 	for _, mem := range g.conf.members {
 		if mem.Witness {
-			way = max(way, m.peer(mem.UUID).distance.usual())
+			way = max(way, m.peer(mem.UUID).distance.min())
 		}
 	}
-	return min(way, farthest)
+	return min(way, maxWitnessRTT)
 }
 
 // WitnessTooFar reports whether an arbitrator of one of this host's groups responds too slowly to
@@ -58,7 +58,7 @@ func (m *Machine) wayToWitness(g *group) time.Duration {
 func (m *Machine) WitnessTooFar() bool {
 	for _, g := range m.groups {
 		for _, mem := range g.conf.members {
-			if mem.Witness && m.peer(mem.UUID).distance.usual() > farthest {
+			if mem.Witness && m.peer(mem.UUID).distance.min() > maxWitnessRTT {
 				return true
 			}
 		}

@@ -16,9 +16,9 @@
 // quorum by themselves. Raft cannot distinguish this from a slow network, so Raft's safety
 // argument holds unchanged. For each group, the arbitrator is in one of three states:
 //
-//	idle (FeedShut)          It receives votes, and the commit index every 5 s (a pulse).
-//	engaged (FeedOpen)       It receives all log positions and counts towards commits.
-//	releasing (FeedClosing)  It receives no new positions while the data replicas catch up.
+//	idle (ArbitratorIdle)          It receives votes, and the commit index every 5 s (a pulse).
+//	engaged (ArbitratorEngaged)       It receives all log positions and counts towards commits.
+//	releasing (ArbitratorReleasing)  It receives no new positions while the data replicas catch up.
 //
 // The leader engages the arbitrator when the data quorum stops responding or committing (R16). It
 // returns to idle only when the data quorum has every entry that was sent to the arbitrator (R17).

@@ -70,11 +70,11 @@ func (g *group) campaignAfterCopy() {
 	}
 }
 
-// gone handles a host whose process is known to have exited, without waiting for a timeout. In each
+// peerExited handles a host whose process is known to have exited, without waiting for a timeout. In each
 // group that it led, the remaining data voter with the lowest replica id campaigns immediately. The
 // others forget their leader, so that they can vote (R32). A host's campaigns share frames and one
 // sync, so they need no limit.
-func (m *Machine) gone(u id.UUID, cause Cause) {
+func (m *Machine) peerExited(u id.UUID, cause Cause) {
 	l := m.peer(u)
 	l.refused, l.goodbye = true, l.goodbye || cause == CauseStopped
 	m.recordCause(u, cause)
@@ -130,7 +130,7 @@ func (m *Machine) tied(g *group, r *raftpb.Message) {
 
 // breakTie retries a split election, unless a slow arbitrator has decided it in the meantime.
 func (m *Machine) breakTie(g *group) {
-	if g.election.tie.term == 0 || m.now-g.election.tie.at < m.conf.SilentAfter+2*m.wayToWitness(g) {
+	if g.election.tie.term == 0 || m.now-g.election.tie.at < m.conf.SilentAfter+2*m.witnessRTT(g) {
 		return
 	}
 	if own := g.node.BasicStatus(); own.RaftState == raft.StateCandidate && id.Term(own.GetTerm()) == g.election.tie.term {
@@ -154,14 +154,14 @@ func (m *Machine) peerHangs(g *group, msg *peer.Message) {
 	l := m.peer(from.UUID)
 	l.hung, l.hungAt = true, m.now
 	if g.canLead() {
-		g.election.takeover = takeover{from: msg.From, until: m.now + m.conf.Tick + 2*m.wayToWitness(g)}
+		g.election.takeover = takeover{from: msg.From, until: m.now + m.conf.Tick + 2*m.witnessRTT(g)}
 		g.campaign()
 	}
 }
 
-// wellAgain clears the hung flag of a leader that still sends heartbeats and has not reported a
+// clearHung clears the hung flag of a leader that still sends heartbeats and has not reported a
 // hung disk recently. A follower must instead acknowledge an append (see answeredInTerm).
-func (m *Machine) wellAgain(u id.UUID) {
+func (m *Machine) clearHung(u id.UUID) {
 	if l := m.peer(u); l.hung && m.now-l.hungAt > 3*sayHungEvery {
 		l.hung = false
 	}
@@ -176,11 +176,11 @@ func (g *group) ignores(from id.Replica, now time.Duration) bool {
 	return try.from == from && now < try.until && g.node.BasicStatus().RaftState == raft.StatePreCandidate
 }
 
-// patience returns the extension of g's election timeout and quorum check for a distant arbitrator.
+// electionExtension returns the extension of g's election timeout and quorum check for a distant arbitrator.
 // The extended timeout covers detecting a silent replica and then querying the arbitrator, even at
 // twice its usual round-trip time.
-func (m *Machine) patience(g *group) time.Duration {
-	if way := m.wayToWitness(g); way > 0 {
+func (m *Machine) electionExtension(g *group) time.Duration {
+	if way := m.witnessRTT(g); way > 0 {
 		return max(0, m.conf.SilentAfter+2*m.conf.Tick+2*way-m.conf.election())
 	}
 	return 0
@@ -191,7 +191,7 @@ func (m *Machine) patience(g *group) time.Duration {
 func (m *Machine) tickRaft(g *group) {
 	if g.role != raft.StateFollower {
 		election := m.conf.election()
-		whole := election + m.patience(g)
+		whole := election + m.electionExtension(g)
 		if g.election.partOfTick += election; g.election.partOfTick < whole {
 			m.beat(g)
 			return

@@ -133,9 +133,9 @@ type (
 	// than two, leadership does not follow the mnode's leader (R44).
 	DataHosts struct{ Count int }
 
-	// AskCopy requests, for directory For, a snapshot of the group that is newer than entry
+	// RequestSnapshot requests, for directory For, a snapshot of the group that is newer than entry
 	// Above. The ticket gets exactly one Capture or Refused.
-	AskCopy struct {
+	RequestSnapshot struct {
 		Group  id.Group
 		For    id.UUID
 		Above  id.Index
@@ -162,7 +162,7 @@ type (
 	Fetched struct {
 		Group   id.Group
 		Attempt uint64
-		Image   Image
+		Image   SnapshotMeta
 		Err     error
 	}
 
@@ -182,34 +182,34 @@ type (
 	Leaving struct{}
 )
 
-func (Tick) event()          {}
-func (Received) event()      {}
-func (Link) event()          {}
-func (Written) event()       {}
-func (Applied) event()       {}
-func (Checkpointed) event()  {}
-func (Retain) event()        {}
-func (RetainAtMost) event()  {}
-func (Propose) event()       {}
-func (Read) event()          {}
-func (Create) event()        {}
-func (Attach) event()        {}
-func (Form) event()          {}
-func (Drop) event()          {}
-func (ChangeMembers) event() {}
-func (Transfer) event()      {}
-func (EnrollWitness) event() {}
-func (Forget) event()        {}
-func (DiskSpace) event()     {}
-func (DiskTight) event()     {}
-func (DataHosts) event()     {}
-func (AskCopy) event()       {}
-func (Release) event()       {}
-func (Opened) event()        {}
-func (Fetched) event()       {}
-func (Failed) event()        {}
-func (Stopping) event()      {}
-func (Leaving) event()       {}
+func (Tick) event()            {}
+func (Received) event()        {}
+func (Link) event()            {}
+func (Written) event()         {}
+func (Applied) event()         {}
+func (Checkpointed) event()    {}
+func (Retain) event()          {}
+func (RetainAtMost) event()    {}
+func (Propose) event()         {}
+func (Read) event()            {}
+func (Create) event()          {}
+func (Attach) event()          {}
+func (Form) event()            {}
+func (Drop) event()            {}
+func (ChangeMembers) event()   {}
+func (Transfer) event()        {}
+func (EnrollWitness) event()   {}
+func (Forget) event()          {}
+func (DiskSpace) event()       {}
+func (DiskTight) event()       {}
+func (DataHosts) event()       {}
+func (RequestSnapshot) event() {}
+func (Release) event()         {}
+func (Opened) event()          {}
+func (Fetched) event()         {}
+func (Failed) event()          {}
+func (Stopping) event()        {}
+func (Leaving) event()         {}
 
 // An Effect is an action that the shell must perform. Step returns effects in the order in which
 // they must be started: writes, sends, applies, responses, reports.
@@ -247,7 +247,7 @@ type (
 		Group  id.Group
 		Ticket uint64
 		For    id.UUID
-		Image  Image
+		Image  SnapshotMeta
 	}
 
 	// Dismiss closes the snapshot at Index that For reads. A nil Err means that For replicates
@@ -278,9 +278,9 @@ type (
 		Above, Begins id.Index
 	}
 
-	// GiveUp aborts the Fetch of Group, because the leader's log no longer continues from the
+	// AbortFetch aborts the Fetch of Group, because the leader's log no longer continues from the
 	// snapshot. The shell responds with Fetched and ErrCompacted.
-	GiveUp struct{ Group id.Group }
+	AbortFetch struct{ Group id.Group }
 
 	// Halt reports that the group has stopped permanently (R5). Requests that wait for its
 	// state machine will never complete.
@@ -316,10 +316,10 @@ type (
 
 	// Report is an event to be logged for operators.
 	Report struct {
-		Group id.Group
-		What  string // a constant message, for the log
-		Args  []any  // slog pairs
-		Bad   bool   // an operator must intervene
+		Group   id.Group
+		Message string // a constant message, for the log
+		Args    []any  // slog pairs
+		Bad     bool   // an operator must intervene
 	}
 
 	// FeedChange reports that this leader has changed the arbitrator's state in Group.
@@ -343,7 +343,7 @@ func (Send) effect()         {}
 func (Apply) effect()        {}
 func (Capture) effect()      {}
 func (Dismiss) effect()      {}
-func (GiveUp) effect()       {}
+func (AbortFetch) effect()   {}
 func (Install) effect()      {}
 func (Fetch) effect()        {}
 func (Halt) effect()         {}

@@ -106,11 +106,11 @@ type change struct {
 
 // changes holds the state for reporting leader changes and their causes.
 type changes struct {
-	young     []*change // not yet reported, or waiting for the first write
+	recent    []*change // not yet reported, or waiting for the first write
 	lost      *Deposition
 	lostAt    time.Duration
 	tickedAt  time.Duration
-	stood     time.Duration // length of the last process pause
+	lastPause time.Duration // length of the last process pause
 	stoodTill time.Duration
 }
 
@@ -163,7 +163,7 @@ func (g *group) recordHandOver(r *raftpb.Message) {
 
 // recordCause replaces CauseSilent with cause in recent changes away from host u.
 func (m *Machine) recordCause(u id.UUID, cause Cause) {
-	for _, c := range m.changes.young {
+	for _, c := range m.changes.recent {
 		if c.From == u && c.Cause == CauseSilent {
 			c.Cause, c.news = cause, true
 		}
@@ -192,7 +192,7 @@ func (m *Machine) recordElection(g *group) {
 			heardAt:   p.heardAt,
 			electedAt: m.now, campaignAt: p.campaignAt,
 		}
-		m.changes.young = append(m.changes.young, c)
+		m.changes.recent = append(m.changes.recent, c)
 	}
 	if c.Cause == CauseSilent {
 		c.Cause = p.cause
@@ -212,7 +212,7 @@ func (m *Machine) gathered() time.Duration { return max(gatherFor, 2*m.conf.elec
 
 // gathering returns the change away from the given host that still accepts groups, or nil.
 func (m *Machine) gathering(from id.UUID) *change {
-	for _, c := range m.changes.young {
+	for _, c := range m.changes.recent {
 		if c.From == from && m.now-c.electedAt < m.gathered() {
 			return c
 		}
@@ -272,27 +272,27 @@ func (m *Machine) whyLost(g *group) (why Cause, stood time.Duration) {
 	if still := m.now - all.tickedAt; still >= enough { // just resumed, no tick yet
 		return CauseFrozen, still
 	}
-	if all.stood >= enough && m.now-all.stoodTill <= 2*election {
-		return CauseFrozen, all.stood
+	if all.lastPause >= enough && m.now-all.stoodTill <= 2*election {
+		return CauseFrozen, all.lastPause
 	}
 	return CauseCut, 0
 }
 
 // ---- both ----
 
-// tellChanges runs every tick. It detects process pauses from gaps between ticks and emits the
+// reportLeaderChanges runs every tick. It detects process pauses from gaps between ticks and emits the
 // FailedOver and Deposed effects that are due.
-func (m *Machine) tellChanges() {
+func (m *Machine) reportLeaderChanges() {
 	all := &m.changes
 	if gap := m.now - all.tickedAt; gap > 2*m.conf.Tick && all.tickedAt > 0 {
-		all.stood, all.stoodTill = gap, m.now
+		all.lastPause, all.stoodTill = gap, m.now
 	}
 	all.tickedAt = m.now
 	if all.lost != nil && m.now-all.lostAt >= m.gathered() {
 		m.out.reports = append(m.out.reports, Deposed{*all.lost})
 		all.lost = nil
 	}
-	all.young = slices.DeleteFunc(all.young, func(c *change) bool {
+	all.recent = slices.DeleteFunc(all.recent, func(c *change) bool {
 		age := m.now - c.electedAt
 		if age < gatherFor {
 			return false

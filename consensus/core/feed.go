@@ -21,8 +21,8 @@ import (
 //	                             │
 //	     quorum has all          ▼       healthy for H
 //	     that was sent       releasing   and caught up
-//	idle ◀──────────────── (FeedClosing) ◀────────────────── engaged
-//	(FeedShut) ──────────▶               ──────────────────▶ (FeedOpen)
+//	idle ◀──────────────── (ArbitratorReleasing) ◀────────────────── engaged
+//	(ArbitratorIdle) ──────────▶               ──────────────────▶ (ArbitratorEngaged)
 //	  │    membership change             quorum lost, stalled,  ▲
 //	  │                                  or after 150 ms        │
 //	  └─────────────────────────────────────────────────────────┘
@@ -51,8 +51,8 @@ const (
 	maxHold      = 30 * time.Second // R18
 )
 
-// sight is the input of feed.step: the leader's current view of its data replicas.
-type sight struct {
+// quorumView is the input of feed.step: the leader's current view of its data replicas.
+type quorumView struct {
 	now time.Duration
 	// answering is true if the responsive data voters form a quorum in each half of the
 	// configuration (R15, R16a).
@@ -71,23 +71,23 @@ type sight struct {
 	drained bool
 }
 
-// doubt moves an idle arbitrator to releasing, and reports whether it was idle. It is called after
+// recheck moves an idle arbitrator to releasing, and reports whether it was idle. It is called after
 // a membership change, because a new data voter may lack entries that were sent to the arbitrator.
-func (f *feed) doubt(now time.Duration) bool {
-	if f.state != FeedShut {
+func (f *feed) recheck(now time.Duration) bool {
+	if f.state != ArbitratorIdle {
 		return false
 	}
-	f.state, f.since = FeedClosing, now
+	f.state, f.since = ArbitratorReleasing, now
 	return true
 }
 
 // newFeed returns the feed of a leader elected at now.
 func newFeed(conf Config, now time.Duration) feed {
-	return feed{state: FeedClosing, since: now, healthyFrom: -1, hold: conf.HealthyFor, openedAt: -1}
+	return feed{state: ArbitratorReleasing, since: now, healthyFrom: -1, hold: conf.HealthyFor, openedAt: -1}
 }
 
 // step updates the state from s and returns the new state.
-func (f *feed) step(conf Config, s sight) FeedState {
+func (f *feed) step(conf Config, s quorumView) FeedState {
 	switch {
 	case !s.keepsUp || s.stalled:
 		f.healthyFrom = -1
@@ -97,21 +97,21 @@ func (f *feed) step(conf Config, s sight) FeedState {
 	next := f.state
 	switch {
 	case !s.answering || s.stalled:
-		next = FeedOpen
-	case f.state == FeedOpen:
+		next = ArbitratorEngaged
+	case f.state == ArbitratorEngaged:
 		healthy := f.healthyFrom >= 0 && s.now-f.healthyFrom >= f.hold
 		if healthy && s.caughtUp && s.now-f.since >= conf.OpenAtLeast {
-			next = FeedClosing
+			next = ArbitratorReleasing
 		}
-	case f.state == FeedClosing && s.drained:
-		next = FeedShut
-	case f.state == FeedClosing && s.now-f.since >= conf.CloseWithin:
-		next = FeedOpen
+	case f.state == ArbitratorReleasing && s.drained:
+		next = ArbitratorIdle
+	case f.state == ArbitratorReleasing && s.now-f.since >= conf.CloseWithin:
+		next = ArbitratorEngaged
 	}
 	if next == f.state {
 		return next
 	}
-	if f.state == FeedShut { // a failed release does not count as a new engagement
+	if f.state == ArbitratorIdle { // a failed release does not count as a new engagement
 		if f.openedAt >= 0 && s.now-f.openedAt < reopenWindow {
 			f.hold = min(2*f.hold, maxHold)
 		} else {
@@ -184,17 +184,17 @@ func (f *feeder) measured(seq uint64, now time.Duration) {
 	}
 }
 
-// equipFeeders creates a feeder for each arbitrator in the configuration that lacks one. Positions
+// syncFeeders creates a feeder for each arbitrator in the configuration that lacks one. Positions
 // sent by earlier leaders cannot exceed this leader's log: they were durable on the sender, and
 // every later leader had them when it was elected (R10).
-func (m *Machine) equipFeeders(g *group) {
+func (m *Machine) syncFeeders(g *group) {
 	var fresh []*feeder
 	for _, half := range g.conf.voters {
 		for _, r := range half {
 			if mem := g.conf.members[r]; mem.Witness && find(fresh, r) == nil {
 				f := find(g.feeders, r)
 				if f == nil {
-					f = &feeder{to: mem, sent: g.lastIndex, answer: m.peer(mem.UUID).distance.usual()}
+					f = &feeder{to: mem, sent: g.lastIndex, answer: m.peer(mem.UUID).distance.min()}
 				}
 				fresh = append(fresh, f)
 			}
@@ -212,8 +212,8 @@ func find(fs []*feeder, r id.Replica) *feeder {
 	return nil
 }
 
-// told returns the highest index that any arbitrator may have received.
-func (g *group) told() id.Index {
+// maxFeedSent returns the highest index that any arbitrator may have received.
+func (g *group) maxFeedSent() id.Index {
 	var t id.Index
 	for _, f := range g.feeders {
 		t = max(t, f.sent)
@@ -240,7 +240,7 @@ func (g *group) feedLimit() id.Index {
 
 // feedWitnesses sends the feeds that are due, if the arbitrator is engaged.
 func (m *Machine) feedWitnesses(g *group) {
-	if g.feed.state != FeedOpen {
+	if g.feed.state != ArbitratorEngaged {
 		return
 	}
 	limit := g.feedLimit()
@@ -354,7 +354,7 @@ func (m *Machine) toWitness(g *group, to Member, msg *raftpb.Message) {
 			msg.Context = peer.LeaderGone(u)
 		}
 	case raftpb.MsgHeartbeat:
-		if !g.leading() || g.feed.state == FeedShut {
+		if !g.leading() || g.feed.state == ArbitratorIdle {
 			return
 		}
 	default:
@@ -374,7 +374,7 @@ func (m *Machine) pulse() {
 	}
 	m.pulseAt = m.now + m.conf.PulseEvery
 	for _, g := range m.sorted() {
-		if g.fault != nil || !g.leading() || g.feed.state != FeedShut {
+		if g.fault != nil || !g.leading() || g.feed.state != ArbitratorIdle {
 			continue
 		}
 		commit := g.commit()

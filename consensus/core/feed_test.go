@@ -14,7 +14,7 @@ import (
 func TestFeed(t *testing.T) {
 	conf := DefaultConfig()
 	datadriven.Walk(t, "testdata/feed", func(t *testing.T, path string) {
-		s := sight{now: time.Minute}
+		s := quorumView{now: time.Minute}
 		f := newFeed(conf, s.now)
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 			if d.Cmd != "see" {
@@ -54,16 +54,16 @@ func FuzzFeed(f *testing.F) {
 		conf := DefaultConfig()
 		fd := newFeed(conf, 0)
 		for i, b := range script {
-			s := sight{now: time.Duration(i) * conf.Tick, answering: b&1 != 0, keepsUp: b&17 == 17 || b&3 == 3, caughtUp: b&3 == 3, drained: b&7 == 7, stalled: b&8 != 0}
+			s := quorumView{now: time.Duration(i) * conf.Tick, answering: b&1 != 0, keepsUp: b&17 == 17 || b&3 == 3, caughtUp: b&3 == 3, drained: b&7 == 7, stalled: b&8 != 0}
 			was := fd.state
 			now := fd.step(conf, s)
-			if now == FeedShut && (!s.answering || s.stalled) {
+			if now == ArbitratorIdle && (!s.answering || s.stalled) {
 				t.Fatalf("step %d: shut, answering %v, stalled %v", i, s.answering, s.stalled)
 			}
-			if now == FeedShut && was != FeedShut && !s.drained {
+			if now == ArbitratorIdle && was != ArbitratorIdle && !s.drained {
 				t.Fatalf("step %d: shuts before it is drained", i)
 			}
-			if was == FeedOpen && now == FeedShut {
+			if was == ArbitratorEngaged && now == ArbitratorIdle {
 				t.Fatalf("step %d: shuts without closing first", i)
 			}
 		}
@@ -77,7 +77,7 @@ func FuzzFeedState(f *testing.F) {
 		f.Add(word)
 	}
 	f.Fuzz(func(t *testing.T, word string) {
-		s := FeedClosing
+		s := ArbitratorReleasing
 		if err := s.UnmarshalText([]byte(word)); err != nil {
 			t.Fatal(err)
 		}

@@ -135,7 +135,7 @@ func (m *Machine) attach(e Attach) {
 		m.fail(g, fmt.Errorf("read the record of group %d: %w", gid, err))
 		return
 	}
-	g.retention = retention{checkpoint: max(s.Checkpoint, s.Start.Index), allowed: s.Start.Index, hold: hold{after: e.Retained}}
+	g.retention = retention{checkpoint: max(s.Checkpoint, s.Start.Index), allowed: s.Start.Index, hold: retentionPin{after: e.Retained}}
 	g.applying = applying{applied: g.retention.checkpoint, replayTo: e.Applied}
 	// The stored commit index may be too low, because it is written lazily. Applied entries and
 	// the last configuration change are known to be committed (R4). It may also be too high: it

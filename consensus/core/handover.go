@@ -53,9 +53,9 @@ func (m *Machine) collocate(g *group) {
 	m.transfer(g, to, CauseMoved)
 }
 
-// heir returns the data voter of the incoming configuration that can take over soonest, or zero if
+// transferTarget returns the data voter of the incoming configuration that can take over soonest, or zero if
 // none is available.
-func (m *Machine) heir(g *group) id.Replica {
+func (m *Machine) transferTarget(g *group) id.Replica {
 	var best id.Replica
 	for _, r := range g.conf.voters[0] {
 		if r == g.self || g.conf.members[r].Witness || !m.responsive(g, r) || g.progress[r].State == tracker.StateSnapshot || m.refusedLately(g, r) {
@@ -86,7 +86,7 @@ const yieldEvery = 30 * time.Second
 // yield transfers the groups that a full host leads to responsive replicas. It skips groups that
 // could not commit without this host, because a full host accepts no entries as a follower.
 func (m *Machine) yield() {
-	if !m.stopping && m.now >= m.yieldAt && m.handOver(m.othersCommit, CauseDiskFull) {
+	if !m.stopping && m.now >= m.yieldAt && m.transferAll(m.othersCommit, CauseDiskFull) {
 		m.yieldAt = m.now + yieldEvery
 	}
 }
@@ -103,18 +103,18 @@ func (m *Machine) othersCommit(g *group) bool {
 	})
 }
 
-// anyGroup is a filter for handOver that accepts every group.
+// anyGroup is a filter for transferAll that accepts every group.
 func anyGroup(*group) bool { return true }
 
-// handOver starts a leader transfer for every group that this host leads and that may accepts
+// transferAll starts a leader transfer for every group that this host leads and that may accepts
 // (R33). It reports whether it started any.
-func (m *Machine) handOver(may func(*group) bool, why Cause) (moved bool) {
+func (m *Machine) transferAll(may func(*group) bool, why Cause) (moved bool) {
 	for _, g := range m.sorted() {
-		if g.fault != nil || !g.leading() || g.handsOver() || !may(g) {
+		if g.fault != nil || !g.leading() || g.transferring() || !may(g) {
 			continue
 		}
 		m.guard(g, func() {
-			if to := m.heir(g); to != 0 {
+			if to := m.transferTarget(g); to != 0 {
 				m.transfer(g, to, why)
 				moved = true
 			}
@@ -130,19 +130,19 @@ func (m *Machine) transfer(g *group, to id.Replica, why Cause) {
 	m.touch(g)
 }
 
-// handOverFor is the timeout for a leader transfer. The library refuses proposals during a
+// transferTimeout is the timeout for a leader transfer. The library refuses proposals during a
 // transfer, and would otherwise wait for a full election timeout.
-const handOverFor = 500 * time.Millisecond
+const transferTimeout = 500 * time.Millisecond
 
-// recall cancels a leader transfer that has timed out.
-func (m *Machine) recall(g *group) {
-	if g.leading() && g.transfer.why != CauseUnknown && m.now-g.transfer.at >= handOverFor && g.handsOver() {
+// expireTransfer cancels a leader transfer that has timed out.
+func (m *Machine) expireTransfer(g *group) {
+	if g.leading() && g.transfer.why != CauseUnknown && m.now-g.transfer.at >= transferTimeout && g.transferring() {
 		g.node.TransferLeader(uint64(g.self))
 	}
 }
 
-// handsOver reports whether a leader transfer is in progress.
-func (g *group) handsOver() bool { return g.node.BasicStatus().LeadTransferee != raft.None }
+// transferring reports whether a leader transfer is in progress.
+func (g *group) transferring() bool { return g.node.BasicStatus().LeadTransferee != raft.None }
 
 // maxBehind is the number of committed entries that a replica may still have to apply when it
 // accepts a leader transfer. That takes a few milliseconds; R33 allows less than 100 ms in total.
@@ -150,11 +150,11 @@ const maxBehind = 1024
 
 // servesSoon reports whether this replica could serve at once if it led.
 func (g *group) servesSoon() bool {
-	return !g.takesCopy() && g.commit() <= g.applied+maxBehind
+	return !g.installingSnapshot() && g.commit() <= g.applied+maxBehind
 }
 
-// askAgain is the delay before retrying a transfer to a replica that was not ready.
-const askAgain = 200 * time.Millisecond
+// transferRetryDelay is the delay before retrying a transfer to a replica that was not ready.
+const transferRetryDelay = 200 * time.Millisecond
 
 // unready cancels a leader transfer whose target has responded that it could not serve at once.
 // The library then accepts proposals again.
@@ -165,7 +165,7 @@ func (m *Machine) unready(g *group, msg *peer.Message) {
 	g.node.TransferLeader(uint64(g.self)) // a transfer to the leader itself cancels the pending one
 	g.notReady[msg.From] = m.now
 	if g.transfer.why == CauseDiskFull {
-		m.yieldAt = m.now + askAgain
+		m.yieldAt = m.now + transferRetryDelay
 	}
 	g.transfer = transfer{}
 	m.out.report(g.id, false, "leader transfer refused: the target replica is not ready", "to", g.conf.members[msg.From].UUID.Short())
@@ -173,5 +173,5 @@ func (m *Machine) unready(g *group, msg *peer.Message) {
 
 func (m *Machine) refusedLately(g *group, r id.Replica) bool {
 	at, refused := g.notReady[r]
-	return refused && m.now-at < askAgain
+	return refused && m.now-at < transferRetryDelay
 }

@@ -36,8 +36,8 @@ import (
 // that Write is durable (R3, R4). Vote and term are preserved.
 type inbound struct {
 	state    inboundState
-	attempt  uint64 // of the Fetch
-	image    Image  // while fetching, at most Index is set; complete once fetched
+	attempt  uint64       // of the Fetch
+	image    SnapshotMeta // while fetching, at most Index is set; complete once fetched
 	conf     configuration
 	offer    *raftpb.Message // the newest offer, or nil
 	offerBy  id.UUID
@@ -67,9 +67,9 @@ const (
 	retryFetchMost = 30 * time.Second // shorter than the time that the sender keeps a snapshot open
 )
 
-// An Image identifies a snapshot: a log position and the configuration in force there. Images
+// A SnapshotMeta identifies a snapshot: a log position and the configuration in force there. Images
 // originate in Capture effects. A state machine must store a received Image unchanged.
-type Image struct {
+type SnapshotMeta struct {
 	Index id.Index // of the last entry that was handed to the state machine
 	Term  id.Term  // of that entry
 	// Record is the encoded configuration. It is opaque outside this package.
@@ -77,7 +77,7 @@ type Image struct {
 }
 
 // Check validates an Image received from another host.
-func (i Image) Check() error {
+func (i SnapshotMeta) Check() error {
 	if _, err := decodeConf(i.Record); err != nil {
 		return err
 	}
@@ -87,10 +87,10 @@ func (i Image) Check() error {
 	return nil
 }
 
-// whereLogBegins returns the wire form of a snapshot offer: the library's message, with the start
+// withLogStart returns the wire form of a snapshot offer: the library's message, with the start
 // of the sender's log in the otherwise unused Index and LogTerm fields. A follower that has that
 // entry needs no snapshot.
-func (g *group) whereLogBegins(msg *raftpb.Message) *raftpb.Message {
+func (g *group) withLogStart(msg *raftpb.Message) *raftpb.Message {
 	index, term := uint64(g.log.start.Index), uint64(g.log.start.Term)
 	return &raftpb.Message{
 		Type: msg.Type, From: msg.From, To: msg.To, Term: msg.Term, Snapshot: msg.Snapshot,
@@ -101,19 +101,19 @@ func (g *group) whereLogBegins(msg *raftpb.Message) *raftpb.Message {
 // image describes the state machine's state once all entries passed to it are applied. It returns
 // false during a snapshot installation, and while replay has not yet reached the configuration's
 // index or the state machine's index at startup.
-func (g *group) image() (Image, bool) {
+func (g *group) image() (SnapshotMeta, bool) {
 	handed := g.applied
 	if n := len(g.batches); n > 0 {
 		handed = g.batches[n-1].last
 	}
-	if handed < max(g.conf.index, g.replayTo) || g.takesCopy() {
-		return Image{}, false
+	if handed < max(g.conf.index, g.replayTo) || g.installingSnapshot() {
+		return SnapshotMeta{}, false
 	}
 	term, err := g.log.term(handed)
 	if err != nil {
-		return Image{}, false
+		return SnapshotMeta{}, false
 	}
-	return Image{Index: handed, Term: term, Record: g.conf.encode(nil)}, true
+	return SnapshotMeta{Index: handed, Term: term, Record: g.conf.encode(nil)}, true
 }
 
 // snapshotMetadata implements raft.Storage.Snapshot. It returns a position and a configuration,
@@ -164,10 +164,10 @@ func (m *Machine) outdated(g *group, offer *raftpb.Message, begins wal.Position)
 	}
 	switch in.state {
 	case inboundFetching:
-		m.out.answers = append(m.out.answers, GiveUp{Group: g.id})
+		m.out.answers = append(m.out.answers, AbortFetch{Group: g.id})
 	case inboundFetched:
 		m.out.report(g.id, false, "snapshot discarded", "index", in.image.Index, "err", ErrCompacted)
-		m.later(in)
+		m.abortWithBackoff(in)
 	default:
 		return false
 	}
@@ -233,7 +233,7 @@ func (m *Machine) fetched(g *group, e Fetched) {
 		return
 	}
 	if e.Err != nil { // the shell has logged the error
-		m.later(in)
+		m.abortWithBackoff(in)
 		return
 	}
 	conf, err := decodeConf(e.Image.Record)
@@ -253,17 +253,17 @@ func (m *Machine) fetched(g *group, e Fetched) {
 	}
 }
 
-// later aborts the inbound snapshot. The first offer after a backoff starts another.
-func (m *Machine) later(in *inbound) {
+// abortWithBackoff aborts the inbound snapshot. The first offer after a backoff starts another.
+func (m *Machine) abortWithBackoff(in *inbound) {
 	wait := min(retryFetch<<min(in.failures, 6), retryFetchMost)
 	*in = inbound{unfit: in.unfit, failures: in.failures + 1, retryAt: m.now + wait}
 }
 
 // unfit aborts an unusable snapshot and makes the next Fetch request a newer one.
-func (m *Machine) unfit(g *group, image Image, err error) {
+func (m *Machine) unfit(g *group, image SnapshotMeta, err error) {
 	m.out.report(g.id, true, "snapshot rejected", "err", err)
 	g.inbound.unfit = image.Index
-	m.later(&g.inbound)
+	m.abortWithBackoff(&g.inbound)
 }
 
 // takeImage passes the fetched snapshot to the library in place of the one that the leader offered.
@@ -278,8 +278,8 @@ func (m *Machine) takeImage(g *group, msg *raftpb.Message) {
 
 var errUnfit = errors.New("the snapshot does not match this replica's WAL")
 
-// name restarts the log after the fetched snapshot, in one Write.
-func (m *Machine) name(g *group, hard wal.HardState, s *raftpb.Snapshot) {
+// restartLogAtSnapshot restarts the log after the fetched snapshot, in one Write.
+func (m *Machine) restartLogAtSnapshot(g *group, hard wal.HardState, s *raftpb.Snapshot) {
 	in := &g.inbound
 	at := wal.Position{Index: id.Index(s.GetMetadata().GetIndex()), Term: id.Term(s.GetMetadata().GetTerm())}
 	if in.state != inboundFetched || at.Index != in.image.Index || at.Index <= g.applied {
@@ -306,9 +306,9 @@ func (m *Machine) install(g *group) {
 	m.out.applies = append(m.out.applies, Install{Group: g.id, Index: in.image.Index})
 }
 
-// takesCopy reports whether a snapshot is being installed. The replica cannot serve during that
+// installingSnapshot reports whether a snapshot is being installed. The replica cannot serve during that
 // time, so it does not request votes.
-func (g *group) takesCopy() bool { return g.inbound.state >= inboundNamed }
+func (g *group) installingSnapshot() bool { return g.inbound.state >= inboundNamed }
 
 // installed finishes the installation once the state machine has reached the snapshot's index.
 func (m *Machine) installed(g *group, i id.Index) {

@@ -71,10 +71,10 @@ func (l *lagging) beat(g id.Group) Event {
 	return Received{From: l.leader, Messages: []peer.Message{{Kind: peer.KindRaft, Group: g, From: 1, To: 2, Raft: r}}}
 }
 
-func (l *lagging) image(members []Member) Image {
+func (l *lagging) image(members []Member) SnapshotMeta {
 	c := newConfiguration(7, members...)
 	c.state = confOf(1, 2)
-	return Image{Index: 110, Term: 5, Record: c.encode(nil)}
+	return SnapshotMeta{Index: 110, Term: 5, Record: c.encode(nil)}
 }
 
 func only[E Effect](effects []Effect) (list []E) {
@@ -237,10 +237,10 @@ func TestCopyBehindACutLogIsGivenUp(t *testing.T) {
 	l := newLagging(t, 1)
 	l.step(l.beat(1), l.offer(1))
 	l.step(Opened{Group: 1, Attempt: 1, Index: 110})
-	if got := only[GiveUp](l.step(from(110, l.offer(1)))); got != nil {
+	if got := only[AbortFetch](l.step(from(110, l.offer(1)))); got != nil {
 		t.Errorf("got %+v for a copy that the log follows", got)
 	}
-	if got := only[GiveUp](l.step(from(111, l.offer(1)))); len(got) != 1 {
+	if got := only[AbortFetch](l.step(from(111, l.offer(1)))); len(got) != 1 {
 		t.Fatal("a copy goes on that the log does not follow")
 	}
 	l.step(Fetched{Group: 1, Attempt: 1, Err: ErrCompacted})
@@ -314,7 +314,7 @@ func TestCopiesGivenAreBounded(t *testing.T) {
 	s.run(time.Second)
 	a, b := s.host("a"), s.host("b")
 	ask := func() []Effect {
-		return a.m.Step(s.now, []Event{AskCopy{Group: 2, For: b.uuid, Ticket: 1}})
+		return a.m.Step(s.now, []Event{RequestSnapshot{Group: 2, For: b.uuid, Ticket: 1}})
 	}
 	for i := range maxPins {
 		a.m.pins = append(a.m.pins, pin{group: &group{}, by: id.UUID{byte(i)}})
@@ -355,11 +355,11 @@ func TestNoHeirInTheMiddleOfACopy(t *testing.T) {
 	}
 	g.conf = newConfiguration(1, Member{Replica: 1, UUID: id.UUID{'a'}}, Member{Replica: 2, UUID: id.UUID{'b'}})
 	g.conf.set(confOf(1, 2))
-	if got := m.heir(g); got != 2 {
+	if got := m.transferTarget(g); got != 2 {
 		t.Errorf("heir %d, want 2", got)
 	}
 	g.progress[2] = tracker.Progress{State: tracker.StateSnapshot}
-	if got := m.heir(g); got != 0 {
+	if got := m.transferTarget(g); got != 0 {
 		t.Errorf("heir %d, want none", got)
 	}
 }

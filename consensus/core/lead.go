@@ -27,7 +27,7 @@ type leadership struct {
 	leaveAt   id.Index                     // the proposed end of a joint change; zero: none
 	transfer  transfer                     // the last leader transfer
 	notReady  map[id.Replica]time.Duration // when each replica last refused a transfer
-	returning map[id.Replica]returning     // members that were offered a snapshot
+	returning map[id.Replica]catchUp       // members that were offered a snapshot
 	change    *change                      // the failover that elected this leader, until its first write
 }
 
@@ -59,7 +59,7 @@ func (m *Machine) lead(g *group) {
 	g.waiting = g.waiting[n:]
 	if len(g.feeders) > 0 {
 		was := g.feed.state
-		if now := g.feed.step(m.conf, m.look(g, commit)); now != was {
+		if now := g.feed.step(m.conf, m.quorumView(g, commit)); now != was {
 			m.out.reports = append(m.out.reports, FeedChange{Group: g.id, From: was, To: now, Index: commit})
 		}
 		m.feedWitnesses(g)
@@ -67,12 +67,12 @@ func (m *Machine) lead(g *group) {
 	m.endJoint(g)
 }
 
-// look computes the input for feed.step.
-func (m *Machine) look(g *group, commit id.Index) sight {
-	told := g.told()
+// quorumView computes the input for feed.step.
+func (m *Machine) quorumView(g *group, commit id.Index) quorumView {
+	told := g.maxFeedSent()
 	held, answering := m.heldByQuorum(g)
 	caughtUp := answering && held >= commit
-	return sight{
+	return quorumView{
 		now:       m.now,
 		answering: answering,
 		stalled:   len(g.waiting) > 0 && m.now-g.waiting[0].since >= m.conf.StallAfter-m.conf.Tick,
@@ -122,7 +122,7 @@ func (m *Machine) responsive(g *group, r id.Replica) bool {
 // sync reports whether every acknowledged write of g is on all data voters.
 func (m *Machine) sync(g *group) bool {
 	if len(g.feeders) > 0 {
-		return g.feed.state == FeedShut
+		return g.feed.state == ArbitratorIdle
 	}
 	commit := g.commit()
 	for _, r := range g.conf.dataVoters() {
@@ -159,7 +159,7 @@ func (m *Machine) linkChanged(e Link) {
 		l.refused, l.goodbye, l.greeted = false, false, false
 		m.resumeEnrolments(e.Peer)
 	case peer.LinkRefused:
-		m.gone(e.Peer, CauseKilled)
+		m.peerExited(e.Peer, CauseKilled)
 	}
 }
 
@@ -173,7 +173,7 @@ func (m *Machine) sample(g *group) {
 	g.commitSeen = g.commit()
 	m.offerAgain(g)
 	m.unpinDone(g)
-	spare := m.spare(g)
+	spare := m.compactLimit(g)
 	if spare <= g.retention.allowed {
 		return
 	}
@@ -195,7 +195,7 @@ func (m *Machine) endJoint(g *group) {
 		return
 	}
 	if !in(g.conf.voters[0], g.self) {
-		if to := m.heir(g); to != 0 && !g.handsOver() {
+		if to := m.transferTarget(g); to != 0 && !g.transferring() {
 			m.transfer(g, to, CauseMembers)
 		}
 		return

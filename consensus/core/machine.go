@@ -58,9 +58,9 @@ type link struct {
 	hungAt    time.Duration
 	pingedAt  time.Duration
 	isWitness bool
-	greeted   bool     // it has answered a ping since it was connected
-	distance  distance // round-trip time; arbitrators only
-	goodbye   bool     // it sent a goodbye and has not reconnected since
+	greeted   bool       // it has answered a ping since it was connected
+	distance  rttSamples // round-trip time; arbitrators only
+	goodbye   bool       // it sent a goodbye and has not reconnected since
 }
 
 // NewMachine returns a machine without groups; Attach and Create add them.
@@ -75,10 +75,10 @@ func NewMachine(conf Config, self id.UUID, reader LogReader) *Machine {
 	return m
 }
 
-// slept excludes a pause of this process from the measured latencies of the disk and the
+// discountPause excludes a pause of this process from the measured latencies of the disk and the
 // arbitrators, which may have responded during the pause. The machine is stepped every tick, so
 // Step treats any interval beyond two ticks as a pause.
-func (m *Machine) slept(still time.Duration) {
+func (m *Machine) discountPause(still time.Duration) {
 	if still <= 0 {
 		return
 	}
@@ -93,7 +93,7 @@ func (m *Machine) slept(still time.Duration) {
 // Step processes events in order and returns the resulting effects. now is a monotonic time. The
 // returned slice is valid only until the next call.
 func (m *Machine) Step(now time.Duration, events []Event) []Effect {
-	m.slept(now - m.now - 2*m.conf.Tick)
+	m.discountPause(now - m.now - 2*m.conf.Tick)
 	m.now = now
 	for _, e := range events {
 		m.take(e)
@@ -158,7 +158,7 @@ func (m *Machine) take(e Event) {
 		m.with(e.Group, func(g *group) { m.transfer(g, e.To, CauseAsked) })
 	case EnrollWitness:
 		m.enrol(e)
-	case RollCall:
+	case HealthCheck:
 		m.beginRollCall(e.Ticket)
 	case Forget:
 		m.forget(e.Ticket)
@@ -168,7 +168,7 @@ func (m *Machine) take(e Event) {
 		m.tight = e
 	case DataHosts:
 		m.spread = e.Count > 2
-	case AskCopy:
+	case RequestSnapshot:
 		m.askCopy(e)
 	case Release:
 		m.with(e.Group, func(g *group) { m.released(g, e) })
@@ -182,7 +182,7 @@ func (m *Machine) take(e Event) {
 		}
 	case Stopping:
 		m.stopping = true
-		m.handOver(anyGroup, CauseStopped)
+		m.transferAll(anyGroup, CauseStopped)
 	case Leaving:
 		m.goodbye()
 	default:
@@ -230,7 +230,7 @@ func (m *Machine) fail(g *group, err error) {
 func (m *Machine) tick() {
 	m.watchDisk()
 	if m.stopping { // retry: a replica that refused the transfer may be ready now
-		m.handOver(anyGroup, CauseStopped)
+		m.transferAll(anyGroup, CauseStopped)
 	}
 	for _, g := range m.sorted() {
 		if g.fault != nil || !g.formed {
@@ -240,14 +240,14 @@ func (m *Machine) tick() {
 			m.touch(g)
 			m.tickRaft(g)
 			m.breakTie(g)
-			m.recall(g)
+			m.expireTransfer(g)
 			m.drain(g)
 			m.lead(g)
 		})
 	}
-	m.sayHung()
+	m.reportHung()
 	m.pulse()
-	m.tellChanges()
+	m.reportLeaderChanges()
 	if m.now >= m.secondAt {
 		m.secondAt = m.now + time.Second
 		m.everySecond()

@@ -26,20 +26,20 @@ type pin struct {
 var (
 	// ErrNotMember means that the requesting directory has no data replica of the group.
 	ErrNotMember = errors.New("not a member of the group")
-	// ErrNoCopy means that no suitable snapshot is available at the moment.
-	ErrNoCopy = errors.New("no snapshot is available now")
+	// ErrNoSnapshot means that no suitable snapshot is available at the moment.
+	ErrNoSnapshot = errors.New("no snapshot is available now")
 	// ErrCompacted means that the log no longer continues from the snapshot, so a newer
 	// snapshot is needed.
 	ErrCompacted = errors.New("the WAL entries after the snapshot were compacted")
 )
 
 // askCopy handles a snapshot request: it pins the log and emits Capture, or refuses.
-func (m *Machine) askCopy(e AskCopy) {
+func (m *Machine) askCopy(e RequestSnapshot) {
 	g := m.groups[e.Group]
-	var image Image
-	err := ErrNoGroup // also the result if mayCopy panics
+	var image SnapshotMeta
+	err := ErrNoGroup // also the result if checkSnapshotRequest panics
 	if g != nil {
-		m.guard(g, func() { image, err = m.mayCopy(g, e) })
+		m.guard(g, func() { image, err = m.checkSnapshotRequest(g, e) })
 	}
 	if err != nil {
 		m.out.refuse(e.Ticket, err)
@@ -50,22 +50,22 @@ func (m *Machine) askCopy(e AskCopy) {
 	m.out.applies = append(m.out.applies, Capture{Group: g.id, Ticket: e.Ticket, For: e.For, Image: image})
 }
 
-// mayCopy returns the snapshot that e.For may read. The leader need not have committed an entry in
+// checkSnapshotRequest returns the snapshot that e.For may read. The leader need not have committed an entry in
 // its term, because it may be unable to until the requesting replica has caught up.
-func (m *Machine) mayCopy(g *group, e AskCopy) (Image, error) {
+func (m *Machine) checkSnapshotRequest(g *group, e RequestSnapshot) (SnapshotMeta, error) {
 	switch {
 	case g.fault != nil:
-		return Image{}, fmt.Errorf("%w: %w", ErrStopped, g.fault)
+		return SnapshotMeta{}, fmt.Errorf("%w: %w", ErrStopped, g.fault)
 	case !g.leading():
-		return Image{}, g.notLeader()
+		return SnapshotMeta{}, g.notLeader()
 	case !g.replicaAt(e.For):
-		return Image{}, ErrNotMember
+		return SnapshotMeta{}, ErrNotMember
 	}
 	m.touch(g)
 	m.drain(g)
 	image, ok := g.image()
 	if !ok || image.Index <= e.Above {
-		return Image{}, ErrNoCopy
+		return SnapshotMeta{}, ErrNoSnapshot
 	}
 	others := 0
 	for _, p := range m.pins {
@@ -74,7 +74,7 @@ func (m *Machine) mayCopy(g *group, e AskCopy) (Image, error) {
 		}
 	}
 	if others >= maxPins {
-		return Image{}, fmt.Errorf("%w: %d other snapshots are in progress", ErrNoCopy, others)
+		return SnapshotMeta{}, fmt.Errorf("%w: %d other snapshots are in progress", ErrNoSnapshot, others)
 	}
 	return image, nil
 }
@@ -122,7 +122,7 @@ func (m *Machine) unpinCompacted(g *group) {
 // pinned lowers the compaction index to to the oldest snapshot pin of g. When disk space is low,
 // pins are ignored, and their readers must start again.
 func (m *Machine) pinned(g *group, to id.Index) id.Index {
-	if m.needsRoom() {
+	if m.lowOnDisk() {
 		return to
 	}
 	for _, p := range m.pins {
@@ -184,7 +184,7 @@ func (o *effects) refuse(ticket uint64, err error) {
 }
 
 func (o *effects) report(g id.Group, bad bool, what string, args ...any) {
-	o.reports = append(o.reports, Report{Group: g, What: what, Args: args, Bad: bad})
+	o.reports = append(o.reports, Report{Group: g, Message: what, Args: args, Bad: bad})
 }
 
 // flush finishes this Step's Write and returns all effects in order.
@@ -220,7 +220,7 @@ func (m *Machine) route(g *group, msg *raftpb.Message) {
 		}
 		to = Member{Replica: id.Replica(msg.GetTo()), UUID: u}
 	}
-	if msg.GetType() == raftpb.MsgPreVote && g.takesCopy() {
+	if msg.GetType() == raftpb.MsgPreVote && g.installingSnapshot() {
 		return // it could not serve yet; installed campaigns later
 	}
 	if to.Witness {
@@ -234,7 +234,7 @@ func (m *Machine) route(g *group, msg *raftpb.Message) {
 		return
 	}
 	if msg.GetType() == raftpb.MsgSnap {
-		msg = g.whereLogBegins(msg)
+		msg = g.withLogStart(msg)
 		g.awaits(to.Replica)
 	}
 	if msg.GetType() == raftpb.MsgTimeoutNow {

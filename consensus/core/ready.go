@@ -62,7 +62,7 @@ func (m *Machine) append(g *group, msg *raftpb.Message) {
 		}
 	}
 	if s := msg.GetSnapshot(); !raft.IsEmptySnap(s) {
-		m.name(g, hard, s)
+		m.restartLogAtSnapshot(g, hard, s)
 		g.log.hard = hard
 	}
 	voted := hard.Term != g.log.hard.Term || hard.Vote != g.log.hard.Vote
@@ -191,7 +191,7 @@ func (m *Machine) elected(g *group) {
 	g.leadership = leadership{
 		feed: newFeed(m.conf, m.now), lastIndex: g.log.last.Index,
 		heard: map[id.Replica]time.Duration{}, notReady: map[id.Replica]time.Duration{}, progress: map[id.Replica]tracker.Progress{},
-		returning: map[id.Replica]returning{},
+		returning: map[id.Replica]catchUp{},
 	}
 	for r, mem := range g.conf.members {
 		if l := m.peer(mem.UUID); l.heard && m.now-l.heardAt <= m.conf.SilentAfter {
@@ -200,7 +200,7 @@ func (m *Machine) elected(g *group) {
 			g.heard[r] = m.now - 2*m.conf.SilentAfter
 		}
 	}
-	m.equipFeeders(g)
+	m.syncFeeders(g)
 	m.recordElection(g)
 	m.out.report(g.id, false, "became leader", "term", g.term)
 }

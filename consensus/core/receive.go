@@ -23,10 +23,10 @@ func (m *Machine) receive(e Received) {
 			if msg.Group == 0 {
 				m.pong(l, msg.Ping)
 			} else {
-				m.present(e.From, msg)
+				m.recordPong(e.From, msg)
 			}
 		case peer.KindGoodbye:
-			m.gone(e.From, CauseStopped)
+			m.peerExited(e.From, CauseStopped)
 		case peer.KindEnrolled, peer.KindRetired:
 			m.enrolled(e.From, msg)
 		case peer.KindRefusal:
@@ -54,7 +54,7 @@ func (m *Machine) receiveForGroup(from id.UUID, msg *peer.Message) {
 		return
 	}
 	if !known {
-		g.meet(msg.From, from)
+		g.noteUnknownSender(msg.From, from)
 	}
 	m.guard(g, func() {
 		m.touch(g)
@@ -83,10 +83,10 @@ func (m *Machine) receiveForGroup(from id.UUID, msg *peer.Message) {
 // maxUnknown limits the non-member senders that a replica tracks.
 const maxUnknown = 16
 
-// meet records the directory of a sender that is not in the configuration. This replica may lag far
+// noteUnknownSender records the directory of a sender that is not in the configuration. This replica may lag far
 // behind, and its leader may have joined later. Responses go to u until the configuration includes
 // r.
-func (g *group) meet(r id.Replica, u id.UUID) {
+func (g *group) noteUnknownSender(r id.Replica, u id.UUID) {
 	if _, met := g.conf.unknown[r]; !met && len(g.conf.unknown) >= maxUnknown {
 		clear(g.conf.unknown)
 	}
@@ -124,7 +124,7 @@ func (m *Machine) receiveRaft(g *group, from id.UUID, msg *peer.Message) {
 	case raftpb.MsgHeartbeat:
 		g.commitSeen = max(g.commitSeen, id.Index(r.GetCommit()))
 		if g.leader == msg.From && g.term == id.Term(r.GetTerm()) {
-			m.wellAgain(from)
+			m.clearHung(from)
 		}
 	case raftpb.MsgSnap:
 		g.commitSeen = max(g.commitSeen, id.Index(r.GetSnapshot().GetMetadata().GetIndex()))

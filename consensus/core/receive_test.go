@@ -74,7 +74,7 @@ func TestDeposedLeaderDoesNotBeat(t *testing.T) {
 	s.far = 800 * time.Millisecond
 	s.run(time.Minute)
 	g := a.m.groups[2]
-	if !g.leading() || a.m.patience(g) == 0 {
+	if !g.leading() || a.m.electionExtension(g) == 0 {
 		t.Fatal("a is to lead, and to know that its arbitrator is far")
 	}
 	g.election.partOfTick = 0 // the next tick is not the library's

@@ -34,8 +34,8 @@ func ReadStored(log LogReader) ([]Stored, error) {
 	return list, nil
 }
 
-// Remains describes one group in the WAL of a stopped host, for forced recovery (R35).
-type Remains struct {
+// RecoveryState describes one group in the WAL of a stopped host, for forced recovery (R35).
+type RecoveryState struct {
 	Group      id.Group
 	Replica    id.Replica
 	Members    []Member // ordered by replica
@@ -49,14 +49,14 @@ type Remains struct {
 }
 
 // ReadRemains lists the groups that a log holds, ordered by group.
-func ReadRemains(log LogReader) ([]Remains, error) {
-	var list []Remains
+func ReadRemains(log LogReader) ([]RecoveryState, error) {
+	var list []RecoveryState
 	for _, s := range log.Groups() {
 		rec, err := decodeRecord(s.Meta)
 		if err != nil {
 			return nil, fmt.Errorf("read the record of group %d: %w", s.Group, err)
 		}
-		r := Remains{
+		r := RecoveryState{
 			Group: s.Group, Replica: rec.self, Members: rec.conf.list(), Formed: rec.formed,
 			Checkpoint: max(s.Checkpoint, s.Start.Index), Last: s.Last, Term: s.Hard.Term,
 		}
@@ -109,7 +109,7 @@ func confAt(log LogReader, g id.Group, rec record, from, last id.Index) (cs *raf
 // Two logs that share an entry's index and term are identical up to that entry. If record is in
 // this log's last term, the difference is therefore exact. If it is in a later term, only the
 // committed entries are known to be common.
-func (r Remains) Missing(record wal.Position) (least, most id.Index) {
+func (r RecoveryState) Missing(record wal.Position) (least, most id.Index) {
 	switch {
 	case record.Term < r.Last.Term, record.Index <= r.Commit:
 		return 0, 0
@@ -120,14 +120,14 @@ func (r Remains) Missing(record wal.Position) (least, most id.Index) {
 	return record.Index - min(record.Index-1, r.Last.Index), record.Index - r.Commit
 }
 
-// Only returns the WAL operation that makes this replica the only member of its group, under the
+// ForceSingleMember returns the WAL operation that makes this replica the only member of its group, under the
 // new replica id as. The replica keeps its whole log and no longer receives messages for the old
 // id. The change is also appended as log entries, so that members that join later replay it. Each
 // element of data is appended after it as a normal entry.
 //
 // The caller must use an id that was never assigned, and must make the operation durable before
 // the host sends any message.
-func (r Remains) Only(as id.Replica, directory id.UUID, data ...[]byte) wal.Op {
+func (r RecoveryState) ForceSingleMember(as id.Replica, directory id.UUID, data ...[]byte) wal.Op {
 	term := r.Term + 1 // a term in which the new id has never been seen
 	op := wal.Op{Group: r.Group}
 	last := r.Last.Index
@@ -153,7 +153,7 @@ func (r Remains) Only(as id.Replica, directory id.UUID, data ...[]byte) wal.Op {
 }
 
 // change encodes a joint change that replaces all current members with to.
-func (r Remains) change(to Member) []byte {
+func (r RecoveryState) change(to Member) []byte {
 	cc := &raftpb.ConfChangeV2{
 		Transition: raftpb.ConfChangeTransitionJointExplicit.Enum(), Context: encodeMembers(nil, []Member{to}),
 		Changes: []*raftpb.ConfChangeSingle{{Type: raftpb.ConfChangeAddNode.Enum(), NodeId: proto.Uint64(uint64(to.Replica))}},

@@ -14,7 +14,7 @@ import (
 
 func TestMissing(t *testing.T) {
 	// The log ends at 100 in term 5, and 90 are known to be committed.
-	log := Remains{Commit: 90, Last: wal.Position{Index: 100, Term: 5}}
+	log := RecoveryState{Commit: 90, Last: wal.Position{Index: 100, Term: 5}}
 	for name, c := range map[string]struct {
 		index       id.Index
 		term        id.Term
@@ -75,7 +75,7 @@ func TestOnlyEndsEveryChange(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			log.Do([]wal.Op{all[0].Only(1000, id.UUID{9}, []byte("x"))})
+			log.Do([]wal.Op{all[0].ForceSingleMember(1000, id.UUID{9}, []byte("x"))})
 
 			replayed, err := confAt(log, 7, founders, 1, log.Groups()[0].Last.Index)
 			if err != nil {

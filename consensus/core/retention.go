@@ -17,7 +17,7 @@ import (
 type retention struct {
 	checkpoint id.Index // the state is durable up to this index; may be ahead of a replay
 	allowed    id.Index // the leader allows compaction up to this index (KindCompact)
-	hold       hold
+	hold       retentionPin
 }
 
 // checkpointed records that the state machine is durable up to i. The index is written immediately,
@@ -40,7 +40,7 @@ func (m *Machine) checkpointed(g *group, i id.Index) {
 func (m *Machine) compact(g *group) { m.compactTo(g, g.retention.allowed) }
 
 func (m *Machine) compactTo(g *group, allowed id.Index) {
-	to := m.unheld(g, m.pinned(g, min(g.retention.checkpoint, g.applied, allowed)))
+	to := m.pinLimit(g, m.pinned(g, min(g.retention.checkpoint, g.applied, allowed)))
 	if to <= g.log.start.Index {
 		return
 	}
@@ -50,30 +50,30 @@ func (m *Machine) compactTo(g *group, allowed id.Index) {
 	m.writeLazily(g)
 }
 
-// needsRoom reports whether freeing disk space takes priority over lagging readers.
-func (m *Machine) needsRoom() bool { return m.full || m.tight.KeepBytes > 0 }
+// lowOnDisk reports whether freeing disk space takes priority over lagging readers.
+func (m *Machine) lowOnDisk() bool { return m.full || m.tight.KeepBytes > 0 }
 
 // shed compacts the log to DiskTight.KeepBytes when disk space is low, on leaders and followers
 // alike. A replica that needed the dropped entries receives a snapshot.
 func (m *Machine) shed(g *group) {
 	if m.tight.KeepBytes > 0 {
-		m.compactTo(g, m.reader.Spare(g.id, m.tight.KeepBytes))
+		m.compactTo(g, m.reader.CompactableIndex(g.id, m.tight.KeepBytes))
 	}
 }
 
-// spare returns the index up to which a leader allows compaction: the entries that every data
+// compactLimit returns the index up to which a leader allows compaction: the entries that every data
 // member has, and any others beyond KeepForReplicaBytes, unless a snapshot's receiver needs them.
-func (m *Machine) spare(g *group) id.Index {
+func (m *Machine) compactLimit(g *group) id.Index {
 	to := g.commitSeen
 	for _, r := range g.conf.dataMembers() {
 		to = min(to, g.match(r))
 	}
-	spare := m.reader.Spare(g.id, m.conf.KeepForReplicaBytes)
-	return m.pinned(g, min(max(to, spare), g.commitSeen, m.awaited(g, spare)))
+	spare := m.reader.CompactableIndex(g.id, m.conf.KeepForReplicaBytes)
+	return m.pinned(g, min(max(to, spare), g.commitSeen, m.catchUpLimit(g, spare)))
 }
 
-// returning tracks a member that catches up after a snapshot.
-type returning struct {
+// catchUp tracks a member that catches up after a snapshot.
+type catchUp struct {
 	lacks id.Index      // its smallest lag so far, in entries
 	since time.Duration // when it reached that lag
 }
@@ -81,32 +81,32 @@ type returning struct {
 // awaits records that r was offered a snapshot.
 func (g *group) awaits(r id.Replica) {
 	if _, known := g.returning[r]; g.leading() && !known {
-		g.returning[r] = returning{lacks: math.MaxUint64}
+		g.returning[r] = catchUp{lacks: math.MaxUint64}
 	}
 }
 
-// awaited returns the highest compaction index that lets members catch up after a snapshot. spare
+// catchUpLimit returns the highest compaction index that lets members catch up after a snapshot. spare
 // is the limit for an absent replica. More than that may be written during a snapshot transfer, and
 // without these entries the member would need one snapshot after another.
 //
 // A new leader has no record of snapshots served by its predecessor. At first it therefore retains
 // all entries that such a snapshot may need.
-func (m *Machine) awaited(g *group, spare id.Index) id.Index {
+func (m *Machine) catchUpLimit(g *group, spare id.Index) id.Index {
 	to := g.commitSeen
 	for _, r := range g.conf.dataMembers() {
 		b, known := g.returning[r]
 		match := min(g.match(r), g.commitSeen)
-		if match == 0 && !m.needsRoom() && m.now-g.leaderSince < m.conf.ReturnWithin { // no acknowledgement yet
+		if match == 0 && !m.lowOnDisk() && m.now-g.leaderSince < m.conf.ReturnWithin { // no acknowledgement yet
 			to = min(to, g.log.start.Index)
 		}
 		if !known || match < g.log.start.Index { // a snapshot served by this host has a pin
 			continue
 		}
 		if lacks := g.commitSeen - match; lacks < b.lacks {
-			b = returning{lacks: lacks, since: m.now}
+			b = catchUp{lacks: lacks, since: m.now}
 			g.returning[r] = b
 		}
-		if match >= max(spare, g.commitBefore) || m.needsRoom() || m.now-b.since >= m.conf.ReturnWithin {
+		if match >= max(spare, g.commitBefore) || m.lowOnDisk() || m.now-b.since >= m.conf.ReturnWithin {
 			delete(g.returning, r)
 			continue
 		}
@@ -115,25 +115,25 @@ func (m *Machine) awaited(g *group, spare id.Index) id.Index {
 	return to
 }
 
-// hold is a retention pin for readers outside the group. Every replica maintains its own,
+// retentionPin is a retention pin for readers outside the group. Every replica maintains its own,
 // regardless of leadership.
 //
 // Invariant (P6): an entry above after is dropped only if retaining it would exceed the budget, if
 // disk space is low, or if a snapshot replaces the whole log.
-type hold struct {
+type retentionPin struct {
 	after       id.Index // zero: nothing is pinned
 	budgetBytes uint64   // zero: there is no bound
 }
 
-// unheld lowers the compaction index to as far as the retention pin of g requires.
-func (m *Machine) unheld(g *group, to id.Index) id.Index {
+// pinLimit lowers the compaction index to as far as the retention pin of g requires.
+func (m *Machine) pinLimit(g *group, to id.Index) id.Index {
 	h := g.retention.hold
 	from := max(h.after, g.log.start.Index)
 	if h.after == 0 || to <= from {
 		return to
 	}
-	if m.needsRoom() {
-		from = min(to, max(from, m.reader.Spare(g.id, m.tight.KeepBytes)))
+	if m.lowOnDisk() {
+		from = min(to, max(from, m.reader.CompactableIndex(g.id, m.tight.KeepBytes)))
 	}
 	fits := func(n int) bool { return m.reader.Pinned(g.id, from+id.Index(n)) <= h.budgetBytes }
 	if h.budgetBytes > 0 && !fits(0) { // drop only the excess: faster readers may use the rest
@@ -141,7 +141,7 @@ func (m *Machine) unheld(g *group, to id.Index) id.Index {
 	}
 	if g.log.start.Index <= h.after && h.after < from {
 		m.out.report(g.id, false, "WAL retained for pipes was truncated: pipes that still need it will resync",
-			"retained_after", h.after, "budget_bytes", h.budgetBytes, "low_disk_space", m.needsRoom())
+			"retained_after", h.after, "budget_bytes", h.budgetBytes, "low_disk_space", m.lowOnDisk())
 	}
 	return from
 }

@@ -8,9 +8,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// Rolls holds the results of one round of health checks, started together, for each data host that
+// HealthReports holds the results of one round of health checks, started together, for each data host that
 // responded.
-type Rolls map[id.UUID]Roll
+type HealthReports map[id.UUID]HealthReport
 
 // SafeRounds is the number of consecutive Rolls that must find no obstacle. A fault that ends
 // during the first round may leave a replica lagging after its leader has already responded.
@@ -26,7 +26,7 @@ const (
 	ObstacleOnlyCopy          // it has no other voter
 	ObstacleMinority          // its other voters are no majority
 	ObstacleSilent            // Who did not respond
-	ObstacleUnfit             // Who is unhealthy; see Roll.Unfit
+	ObstacleUnfit             // Who is unhealthy; see HealthReport.Unfit
 	ObstacleStopped           // the replica on Who is not running
 	ObstacleBehind            // Who has to catch up
 	ObstacleCut               // Who got no response from Whom
@@ -36,16 +36,16 @@ const (
 
 // A Verdict predicts the effect on one group if a machine loses power now.
 type Verdict struct {
-	Obstacle  Obstacle
-	Who, Whom id.UUID
-	Leads     bool          // the machine leads the group
-	Stall     time.Duration // with ObstacleNone, the longest write delay; zero if the machine has no vote
+	Obstacle   Obstacle
+	Host, Peer id.UUID
+	Leads      bool          // the machine leads the group
+	Stall      time.Duration // with ObstacleNone, the longest write delay; zero if the machine has no vote
 }
 
 // Without returns the verdict for group g if machine is lost (R48). The group tolerates the loss if
 // all its other voters together form a majority, are healthy, have all acknowledged entries and
 // reach each other. Five voters could tolerate two losses, but that margin is reserved for faults.
-func (rolls Rolls) Without(machine id.UUID, g id.Group) Verdict {
+func (rolls HealthReports) Without(machine id.UUID, g id.Group) Verdict {
 	lead, led := rolls.leader(g)
 	if !led {
 		return Verdict{Obstacle: ObstacleNoLeader}
@@ -62,7 +62,7 @@ func (rolls Rolls) Without(machine id.UUID, g id.Group) Verdict {
 	case len(rest) <= len(voters)/2:
 		v.Obstacle = ObstacleMinority
 	default:
-		v = rolls.carriedBy(rest, lead, lead.Leader == machine)
+		v = rolls.checkRemaining(rest, lead, lead.Leader == machine)
 	}
 	v.Leads = lead.Leader == machine
 	return v
@@ -70,7 +70,7 @@ func (rolls Rolls) Without(machine id.UUID, g id.Group) Verdict {
 
 // leader returns the leader of g. led is false if there is none, or if a host has seen a later
 // term.
-func (rolls Rolls) leader(g id.Group) (lead GroupRoll, led bool) {
+func (rolls HealthReports) leader(g id.Group) (lead GroupHealth, led bool) {
 	var newest id.Term
 	for _, r := range rolls {
 		own := r.Groups[g]
@@ -82,17 +82,17 @@ func (rolls Rolls) leader(g id.Group) (lead GroupRoll, led bool) {
 	return lead, lead.Role == RoleMaster && lead.Term == newest
 }
 
-// carriedBy checks the remaining voters, rest. elect is true if they must elect a new leader.
-func (rolls Rolls) carriedBy(rest []MemberStatus, lead GroupRoll, elect bool) Verdict {
+// checkRemaining checks the remaining voters, rest. elect is true if they must elect a new leader.
+func (rolls HealthReports) checkRemaining(rest []MemberStatus, lead GroupHealth, elect bool) Verdict {
 	data := slices.DeleteFunc(slices.Clone(rest), func(m MemberStatus) bool { return m.Witness })
 	arbitrated := len(data) < len(rest)
 	// Unless the arbitrator is idle, acknowledged entries are only guaranteed to be on the
 	// majority formed by the leader and the arbitrator (I5, I7).
-	lacking := lead.Feed > FeedShut && (elect || !arbitrated)
+	lacking := lead.Feed > ArbitratorIdle && (elect || !arbitrated)
 	t := timing{resend: lead.Resend}
 	for _, m := range data {
 		if o := rolls.obstacle(m, lead, lacking); o != ObstacleNone {
-			return Verdict{Obstacle: o, Who: m.UUID}
+			return Verdict{Obstacle: o, Host: m.UUID}
 		}
 		t.election, t.silence = max(t.election, rolls[m.UUID].Election), max(t.silence, rolls[m.UUID].Silence)
 	}
@@ -107,10 +107,10 @@ func (rolls Rolls) carriedBy(rest []MemberStatus, lead GroupRoll, elect bool) Ve
 			}
 			took, answered := own.Answers[other.Replica]
 			if !answered {
-				return Verdict{Obstacle: ObstacleCut, Who: m.UUID, Whom: other.UUID}
+				return Verdict{Obstacle: ObstacleCut, Host: m.UUID, Peer: other.UUID}
 			}
 			if roll.Silence+took > roll.Election+own.Patience {
-				return Verdict{Obstacle: ObstacleSlow, Who: m.UUID, Whom: other.UUID}
+				return Verdict{Obstacle: ObstacleSlow, Host: m.UUID, Peer: other.UUID}
 			}
 			t.exchange = max(t.exchange, took)
 		}
@@ -119,7 +119,7 @@ func (rolls Rolls) carriedBy(rest []MemberStatus, lead GroupRoll, elect bool) Ve
 }
 
 // obstacle returns the reason why data voter m, as reported by its leader, cannot be relied on.
-func (rolls Rolls) obstacle(m MemberStatus, lead GroupRoll, lacking bool) Obstacle {
+func (rolls HealthReports) obstacle(m MemberStatus, lead GroupHealth, lacking bool) Obstacle {
 	roll, answered := rolls[m.UUID]
 	own := roll.Groups[lead.Group]
 	switch {
@@ -171,44 +171,44 @@ func (t timing) stall(elect, arbitrated bool, data int) time.Duration {
 	return wait
 }
 
-// A health check (RollCall) determines which voters a host can rely on now (R48). Regular traffic
+// A health check (HealthCheck) determines which voters a host can rely on now (R48). Regular traffic
 // is not enough for this, because a follower may not contact the arbitrator for many seconds.
 //
-//	RollCall ── own disk has synced ──▶ a ping to each voter of each group ── pongs ──▶ RollCalled
+//	HealthCheck ── own disk has synced ──▶ a ping to each voter of each group ── pongs ──▶ HealthChecked
 //
 // The arbitrator responds only for a record that can vote, and only after syncing its own disk. A
 // response therefore exercises the same path as a vote.
 
 // RollCallWithin is the timeout of a health check. Any arbitrator that is near enough to be useful
 // responds within it.
-const RollCallWithin = farthest
+const RollCallWithin = maxWitnessRTT
 
 type (
-	// RollCall starts a health check. The ticket gets RollCalled.
-	RollCall struct{ Ticket uint64 }
+	// HealthCheck starts a health check. The ticket gets HealthChecked.
+	HealthCheck struct{ Ticket uint64 }
 
-	// RollCalled reports the result of a health check.
-	RollCalled struct {
+	// HealthChecked reports the result of a health check.
+	HealthChecked struct {
 		Ticket uint64
-		Roll   Roll
+		Roll   HealthReport
 	}
 )
 
-func (RollCall) event()    {}
-func (RollCalled) effect() {}
+func (HealthCheck) event()    {}
+func (HealthChecked) effect() {}
 
-// A Roll is the result of one host's health check. Hosts exchange it as JSON.
-type Roll struct {
+// A HealthReport is the result of one host's health check. Hosts exchange it as JSON.
+type HealthReport struct {
 	// Unfit is the reason why this host cannot be relied on, phrased to follow the host's
 	// name. It is empty if the host is healthy.
 	Unfit string `json:",omitempty"`
 	// Election and Silence are the host's timeouts for a silent leader and a silent replica.
 	Election, Silence time.Duration
-	Groups            map[id.Group]GroupRoll // running groups only
+	Groups            map[id.Group]GroupHealth // running groups only
 }
 
-// A GroupRoll is the result of a health check for one replica.
-type GroupRoll struct {
+// A GroupHealth is the result of a health check for one replica.
+type GroupHealth struct {
 	Status
 	// Answers maps each other voter that responded to the time from the start of the check.
 	Answers  map[id.Replica]time.Duration
@@ -252,7 +252,7 @@ func (m *Machine) stepRollCalls() {
 		}
 		over := c.synced && len(c.awaited) == 0 || m.now-c.began >= RollCallWithin
 		if over {
-			m.out.answers = append(m.out.answers, RollCalled{Ticket: c.ticket, Roll: m.roll(c)})
+			m.out.answers = append(m.out.answers, HealthChecked{Ticket: c.ticket, Roll: m.roll(c)})
 		}
 		return over
 	})
@@ -282,8 +282,8 @@ func (m *Machine) answerRollCall(g *group, to id.UUID, ping *peer.Message) {
 	m.out.send(to, peer.Beats, peer.Message{Kind: peer.KindPong, Group: g.id, From: g.self, To: ping.From, Ping: ping.Ping})
 }
 
-// present records a pong. It ignores pongs that belong to an earlier health check.
-func (m *Machine) present(from id.UUID, pong *peer.Message) {
+// recordPong records a pong. It ignores pongs that belong to an earlier health check.
+func (m *Machine) recordPong(from id.UUID, pong *peer.Message) {
 	who := voter{pong.Group, pong.From}
 	for _, c := range m.rollCalls {
 		if u, awaited := c.awaited[who]; awaited && u == from && pong.Ping.At == c.pingedAt {
@@ -293,8 +293,8 @@ func (m *Machine) present(from id.UUID, pong *peer.Message) {
 	}
 }
 
-func (m *Machine) roll(c *rollCall) Roll {
-	r := Roll{Election: m.conf.election(), Silence: m.conf.SilentAfter, Groups: map[id.Group]GroupRoll{}}
+func (m *Machine) roll(c *rollCall) HealthReport {
+	r := HealthReport{Election: m.conf.election(), Silence: m.conf.SilentAfter, Groups: map[id.Group]GroupHealth{}}
 	switch {
 	case !c.synced || m.disk.hung:
 		r.Unfit = "has a hung disk"
@@ -305,9 +305,9 @@ func (m *Machine) roll(c *rollCall) Roll {
 	}
 	for _, g := range m.sorted() {
 		if g.fault == nil && g.formed {
-			r.Groups[g.id] = GroupRoll{
-				Status: m.status(g), Answers: c.answers[g.id], Behind: !g.servesSoon(), Patience: m.patience(g), Resend: m.untilResend(g),
-				Changing: g.conf.joint() || g.leading() && (g.conf.proposed > g.applied || g.handsOver()),
+			r.Groups[g.id] = GroupHealth{
+				Status: m.status(g), Answers: c.answers[g.id], Behind: !g.servesSoon(), Patience: m.electionExtension(g), Resend: m.untilResend(g),
+				Changing: g.conf.joint() || g.leading() && (g.conf.proposed > g.applied || g.transferring()),
 			}
 		}
 	}

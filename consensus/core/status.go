@@ -63,7 +63,7 @@ func (m *Machine) status(g *group) Status {
 		s.Mode = m.mode(g)
 		for _, f := range g.feeders { // two while one replaces another
 			s.Refusal = max(s.Refusal, f.refusal)
-			s.Unanswered = max(s.Unanswered, f.unanswered(m.now)-m.peer(f.to.UUID).distance.usual())
+			s.Unanswered = max(s.Unanswered, f.unanswered(m.now)-m.peer(f.to.UUID).distance.min())
 		}
 	}
 	s.Members = make([]MemberStatus, 0, len(g.conf.members))
@@ -104,7 +104,7 @@ func (g *group) roleOf(m *Machine, r id.Replica) Role {
 		}
 		return RoleOffline
 	case r == g.self:
-		if g.role != raft.StateFollower || g.leader == 0 || mem.Learner || g.log.durable < g.commitBefore || g.takesCopy() {
+		if g.role != raft.StateFollower || g.leader == 0 || mem.Learner || g.log.durable < g.commitBefore || g.installingSnapshot() {
 			return RoleUnsynced
 		}
 		return RoleSlave

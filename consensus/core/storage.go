@@ -20,9 +20,9 @@ type LogReader interface {
 	Entries(g id.Group, lo, hi id.Index, maxBytes uint64) ([]wal.Entry, error)
 	// Term returns the term of entry i of a group.
 	Term(g id.Group, i id.Index) (id.Term, error)
-	// Spare returns the last index of a group that may be compacted while retaining
+	// CompactableIndex returns the last index of a group that may be compacted while retaining
 	// keepBytes of its log, or zero if there is none. It does no I/O.
-	Spare(g id.Group, keepBytes uint64) id.Index
+	CompactableIndex(g id.Group, keepBytes uint64) id.Index
 	// Pinned returns the disk space, in bytes, that is needed to retain the entries of a group
 	// above after. It does no I/O.
 	Pinned(g id.Group, after id.Index) uint64

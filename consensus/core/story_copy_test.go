@@ -94,7 +94,7 @@ func (cl *cluster) copying(a *host, e Effect) {
 		cl.next++
 		from := cl.host(cl.nameOf(e.From))
 		cl.asked[cl.next] = asker{a, a.m, from, e}
-		from.inbox = append(from.inbox, AskCopy{Group: e.Group, For: a.uuid, Above: e.Above, Ticket: cl.next})
+		from.inbox = append(from.inbox, RequestSnapshot{Group: e.Group, For: a.uuid, Above: e.Above, Ticket: cl.next})
 	case Capture:
 		q, known := cl.asked[e.Ticket]
 		if !known { // of the command
@@ -244,7 +244,7 @@ func (cl *cluster) copyCommand(t *testing.T, d *datadriven.TestData) {
 	case "ask": // the first for a copy, as the second, above an entry
 		cl.next++
 		a := cl.host(name())
-		a.inbox = append(a.inbox, AskCopy{Group: 2, For: id.UUID{d.CmdArgs[1].Key[0]}, Above: id.Index(number(2)), Ticket: cl.next})
+		a.inbox = append(a.inbox, RequestSnapshot{Group: 2, For: id.UUID{d.CmdArgs[1].Key[0]}, Above: id.Index(number(2)), Ticket: cl.next})
 		cl.settle()
 	case "replace": // a leader; the replica of one host by replica 9 on another
 		a, n := cl.host(name()), cl.host(d.CmdArgs[2].Key)

@@ -188,7 +188,7 @@ func (cl *cluster) act(a *host, effects []Effect) {
 			fmt.Fprintf(&cl.log, "%s: feed changed from=%v to=%v\n", a.name, e.From, e.To)
 		case Report:
 			if e.Bad {
-				fmt.Fprintf(&cl.log, "%s: %s %s\n", a.name, e.What, args(e.Args))
+				fmt.Fprintf(&cl.log, "%s: %s %s\n", a.name, e.Message, args(e.Args))
 			}
 		}
 	}
@@ -313,7 +313,7 @@ func (cl *cluster) recover(a *host, group id.Group) {
 				cl.toArb(a, []peer.Message{{Kind: peer.KindRetire, Group: group, To: mem.Replica, Enroll: &peer.Enroll{Witness: arbUUID}}})
 			}
 		}
-		op := r.Only(r.Replica+1000, a.uuid, []byte("recovered"))
+		op := r.ForceSingleMember(r.Replica+1000, a.uuid, []byte("recovered"))
 		a.log.Do([]wal.Op{op})
 		fmt.Fprintf(&cl.log, "%s had %d entries, and goes on as replica %d\n", a.name, r.Last.Index, r.Replica+1000)
 	}
@@ -481,7 +481,7 @@ func (cl *cluster) command(t *testing.T, d *datadriven.TestData) {
 	case "distance": // of the arbitrator, as the hosts see it, and how long it has owed them an answer
 		for _, n := range cl.names() {
 			m := cl.hosts[n].m
-			fmt.Fprintf(&cl.log, "%s: %v, too far: %t, late: %v\n", n, m.peer(arbUUID).distance.usual(), m.WitnessTooFar(), m.Status()[0].Unanswered)
+			fmt.Fprintf(&cl.log, "%s: %v, too far: %t, late: %v\n", n, m.peer(arbUUID).distance.min(), m.WitnessTooFar(), m.Status()[0].Unanswered)
 		}
 	case "said": // how much the arbitrator was told since the last time
 		keys := slices.Collect(maps.Keys(cl.said))

@@ -33,7 +33,7 @@ func (m *memory) config(lineage Lineage) func(*Config) {
 			m.seen[u] = seen
 			return err
 		}
-		c.OnRefusedAsCopy = func(by Remote, why string) {
+		c.OnRejectedAsStale = func(by Remote, why string) {
 			m.mu.Lock()
 			defer m.mu.Unlock()
 			if text := fmt.Sprintf("%d: %s", by.UUID[0], why); !slices.Contains(m.refused, text) {
@@ -91,14 +91,14 @@ func oldCopyStaysOutside(t *testing.T, copyDials bool) {
 	}
 	first := Lineage{Start: Start{1, 21, 10}}
 	b, m := join(first)
-	b.TellSequence(20)
+	b.AnnounceSequence(20)
 	synctest.Wait()
 	if got, back := ofA.of(uuidOf(2)), m.of(uuidOf(1)); got != (LastSeen{first.Start, 20}) || back.Nonce != 11 {
 		t.Errorf("host 1 remembers %+v, host 2 %+v", got, back)
 	}
 	b.stop()
 	late := n.join(t, 3, self, nil)
-	late.TellSequence(7)
+	late.AnnounceSequence(7)
 	a.SetPeers([]Peer{{UUID: uuidOf(3), Addrs: []string{late.addr}}})
 	time.Sleep(time.Second)
 	if got := ofA.of(uuidOf(3)).Highest; got != 7 {
@@ -158,7 +158,7 @@ func TestMarkOldCopy(t *testing.T) {
 		b.SetPeers([]Peer{{UUID: uuidOf(1), Addrs: []string{a.addr}}})
 		time.Sleep(time.Second)
 		wantTold(t, a, "2 up")
-		b.MarkOldCopy()
+		b.MarkStale()
 		time.Sleep(time.Minute)
 		wantTold(t, a, "2 down")
 		if got := ofB.told(); len(got) != 1 || !strings.Contains(got[0], "already marked as stale") {
@@ -186,11 +186,11 @@ func TestLineageGolden(t *testing.T) {
 // An arbitrator that introduces itself has proved nothing: its word stops nobody.
 func TestRefusalWithoutProof(t *testing.T) {
 	told := 0
-	n := NewNet(Config{Key: keyOf(1), OnRefusedAsCopy: func(Remote, string) { told++ }}, Identity{}, quiet())
+	n := NewNet(Config{Key: keyOf(1), OnRejectedAsStale: func(Remote, string) { told++ }}, Identity{}, quiet())
 	for _, introduced := range []bool{true, false} {
-		n.refused(fmt.Errorf("shake hands: %w", &copyError{by: Remote{Introduced: introduced}, us: true, why: "old"}))
+		n.refused(fmt.Errorf("shake hands: %w", &staleError{by: Remote{Introduced: introduced}, us: true, why: "old"}))
 	}
-	n.refused(&copyError{them: errors.New("old")})
+	n.refused(&staleError{them: errors.New("old")})
 	n.refused(errSecret)
 	if told != 1 {
 		t.Errorf("told %d times, want once", told)

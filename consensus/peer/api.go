@@ -47,10 +47,10 @@ type Config struct {
 	// error rejects the connection, and its text is sent to the peer. Verify is called
 	// concurrently by handshakes and must not wait for a disk. Nil accepts every lineage.
 	Verify func(c id.Cluster, u id.UUID, l Lineage) error
-	// OnRefusedAsCopy is called when a peer rejects this data directory as stale. It is called on
+	// OnRejectedAsStale is called when a peer rejects this data directory as stale. It is called on
 	// every connection attempt, possibly concurrently, and must not block.
-	OnRefusedAsCopy func(by Remote, why string)
-	// OnSequence receives the WAL sequence number that a peer announced with TellSequence. It is
+	OnRejectedAsStale func(by Remote, why string)
+	// OnSequence receives the WAL sequence number that a peer announced with AnnounceSequence. It is
 	// called in the same way as OnFrame.
 	OnSequence func(from Remote, sequence uint64)
 	// OnFrame receives the messages of one frame. It is called by each connection's reader, so

@@ -43,8 +43,8 @@ const (
 
 // Flags of a body chunk.
 const (
-	pieceFirst = 1
-	pieceLast  = 2
+	chunkFirst = 1
+	chunkLast  = 2
 )
 
 // outgoing is a request or response body that is being sent. Once queued, it is owned by the
@@ -192,10 +192,10 @@ func (c *conn) appendChunk(buf []byte, o *outgoing) []byte {
 	piece := o.body[o.sent:min(len(o.body), o.sent+chunkBytes)]
 	flags := byte(0)
 	if !o.begun {
-		flags |= pieceFirst
+		flags |= chunkFirst
 	}
 	if o.sent+len(piece) == len(o.body) {
-		flags |= pieceLast
+		flags |= chunkLast
 	}
 	buf = append(buf, flags)
 	if !o.begun {
@@ -239,7 +239,7 @@ func (c *conn) callFrame(kind frameType, payload []byte) error {
 	if kind == frameReply {
 		bodies = c.calls.replies
 	}
-	a, last, err := c.piece(&d, kind, bodies, number)
+	a, last, err := c.addChunk(&d, kind, bodies, number)
 	if err != nil || !last {
 		return err
 	}
@@ -253,11 +253,11 @@ func (c *conn) callFrame(kind frameType, payload []byte) error {
 	return nil
 }
 
-// piece adds a received chunk to its body, and reports whether it was the last one.
-func (c *conn) piece(d *unpack.Reader, kind frameType, bodies map[uint64]*arriving, number uint64) (a *arriving, last bool, err error) {
+// addChunk adds a received chunk to its body, and reports whether it was the last one.
+func (c *conn) addChunk(d *unpack.Reader, kind frameType, bodies map[uint64]*arriving, number uint64) (a *arriving, last bool, err error) {
 	flags := d.Flags(2)
 	a = bodies[number]
-	if (flags&pieceFirst != 0) != (a == nil) {
+	if (flags&chunkFirst != 0) != (a == nil) {
 		return nil, false, fmt.Errorf("chunk of call %d is out of order", number)
 	}
 	if a == nil {
@@ -281,7 +281,7 @@ func (c *conn) piece(d *unpack.Reader, kind frameType, bodies map[uint64]*arrivi
 	if d.Err() != nil {
 		return nil, false, d.Err()
 	}
-	last = flags&pieceLast != 0
+	last = flags&chunkLast != 0
 	if n := len(a.body) + len(d.Rest()); n > a.want || last != (n == a.want) {
 		return nil, false, fmt.Errorf("body of call %d has %d bytes of %d", number, n, a.want)
 	}
@@ -305,14 +305,14 @@ type bounds struct {
 }
 
 func (c *conn) bounds() bounds {
-	if c.guest() {
+	if c.unauthenticated() {
 		return bounds{maxGuestBody, maxGuestArriving, maxGuestRunning, maxGuestUnread}
 	}
 	return bounds{MaxBody, maxArriving, maxPending, maxUnread}
 }
 
-// guest reports whether c was accepted from an unauthenticated peer.
-func (c *conn) guest() bool { return c.remote.Cluster == 0 && c.addr == "" }
+// unauthenticated reports whether c was accepted from an unauthenticated peer.
+func (c *conn) unauthenticated() bool { return c.remote.Cluster == 0 && c.addr == "" }
 
 // settle delivers a response to its caller, if the caller is still waiting.
 func (c *conn) settle(number uint64, a *arriving) {

@@ -88,7 +88,7 @@ func samples() (names []string, msgs []Message) {
 	add("survive", Message{Kind: KindSurvive, Survive: &Survive{
 		Witness: id.UUID{1, 2, 3}, Dnode: 2, At: 1_800_000_000, OthersLost: true, Seats: []Seat{{1, 3}, {300, 4}},
 	}})
-	add("survivor", Message{Kind: KindSurvivor, Survivor: &Survivor{Permission: OtherWentOn, Directory: id.UUID{0xa}, Dnode: 1, At: 1_800_000_000}})
+	add("survivor", Message{Kind: KindSurvivor, Survivor: &Survivor{Permission: OtherContinued, Directory: id.UUID{0xa}, Dnode: 1, At: 1_800_000_000}})
 	return names, msgs
 }
 

@@ -21,18 +21,18 @@ import (
 // Size limits for writes. Frames are split well below the receiver's limits. Frames that are
 // queued during a write are sent together in the next one.
 const (
-	cutMessages  = 8 << 10   // messages in a frame
-	cutBeats     = 8 << 10   // bytes after which a Beats frame is closed
-	cutBulk      = 256 << 10 // the same for a Bulk frame
-	chunkBytes   = 64 << 10  // body bytes per frame, so that calls interleave
-	batchBytes   = 256 << 10 // approximate bytes encoded per batch
-	pieceBytes   = 64 << 10  // bytes that the peer must accept within one write deadline
-	keepBuffer   = 1 << 20   // a larger write buffer is released
-	keepSmall    = 16 << 10  // the same between an arbitrator and a host
-	queueBeats   = 1 << 20   // bytes that may be queued for writing
-	queueBulk    = 64 << 20
-	queueAnswers = 2 << 20 // total for an arbitrator, plus one frame per connection
-	silentRounds = 4       // keep-alive intervals without input until a connection is closed
+	cutMessages     = 8 << 10   // messages in a frame
+	cutBeats        = 8 << 10   // bytes after which a Beats frame is closed
+	cutBulk         = 256 << 10 // the same for a Bulk frame
+	chunkBytes      = 64 << 10  // body bytes per frame, so that calls interleave
+	batchBytes      = 256 << 10 // approximate bytes encoded per batch
+	writeSliceBytes = 64 << 10  // bytes that the peer must accept within one write deadline
+	keepBuffer      = 1 << 20   // a larger write buffer is released
+	keepSmall       = 16 << 10  // the same between an arbitrator and a host
+	queueBeats      = 1 << 20   // bytes that may be queued for writing
+	queueBulk       = 64 << 20
+	queueAnswers    = 2 << 20 // total for an arbitrator, plus one frame per connection
+	silentRounds    = 4       // keep-alive intervals without input until a connection is closed
 )
 
 // Keep-alive intervals for idle connections. The arbitrator's is longer because it has thousands
@@ -42,10 +42,10 @@ const (
 	keepAliveArbitrator = 5 * time.Second
 )
 
-// unheardWithin is how long sent data may remain unacknowledged by the peer's kernel. It is shorter
+// tcpUserTimeout is how long sent data may remain unacknowledged by the peer's kernel. It is shorter
 // than the arbitrator's keep-alive timeout: a host that needs the arbitrator after the other host
 // has failed must not wait that long on a dead connection.
-const unheardWithin = silentRounds * keepAlive
+const tcpUserTimeout = silentRounds * keepAlive
 
 var (
 	errSilent   = errors.New("timed out waiting for data from the peer")
@@ -225,7 +225,7 @@ func estimate(msgs []Message) int {
 // read dispatches incoming frames until the connection ends.
 func (c *conn) read() error {
 	limit := frameLimit(c.class)
-	if c.guest() {
+	if c.unauthenticated() {
 		limit = maxGuestFrame
 	}
 	for {
@@ -337,8 +337,8 @@ func (c *conn) write() error {
 			buf, _ = begin(buf, frameNop)
 			buf = c.seal.end(buf, 0)
 		}
-		for piece := range slices.Chunk(buf, pieceBytes) {
-			if err := c.writePiece(piece); err != nil {
+		for piece := range slices.Chunk(buf, writeSliceBytes) {
+			if err := c.writeWithDeadline(piece); err != nil {
 				return fmt.Errorf("write: %w", err)
 			}
 		}
@@ -348,10 +348,10 @@ func (c *conn) write() error {
 	}
 }
 
-// writePiece writes up to pieceBytes with a deadline, so that a peer that stops reading is dropped
+// writeWithDeadline writes up to writeSliceBytes with a deadline, so that a peer that stops reading is dropped
 // like one that stops writing. The deadline does not cover a whole frame, which may take much
 // longer on a slow link.
-func (c *conn) writePiece(piece []byte) error {
+func (c *conn) writeWithDeadline(piece []byte) error {
 	// Setting a deadline has a cost, so it is done once per keep-alive interval.
 	if now := time.Now(); c.deadline.Sub(now) < (silentRounds-1)*c.round {
 		c.deadline = now.Add(silentRounds * c.round)
@@ -442,7 +442,7 @@ func (c *conn) appendControl(buf []byte, s control) []byte {
 	buf, start := begin(buf, s.kind)
 	buf = binary.AppendUvarint(buf, s.id)
 	if s.kind == frameReply {
-		buf = append(buf, pieceFirst|pieceLast, byte(s.fail))
+		buf = append(buf, chunkFirst|chunkLast, byte(s.fail))
 		buf = binary.AppendUvarint(buf, 0)
 	}
 	return c.seal.end(buf, start)

@@ -2,14 +2,14 @@ package peer
 
 import "strings"
 
-// CopyCause is the reason why a data directory is rejected as stale. A verdict encodes it as the
+// StaleCause is the reason why a data directory is rejected as stale. A verdict encodes it as the
 // prefix of its text (docs/format/wire.md), so the rest of the text may vary between versions.
-type CopyCause uint8
+type StaleCause uint8
 
 const (
-	Outdated  CopyCause = iota // a peer has seen a later state of the directory
-	Abandoned                  // other hosts continued without it (R35); tnode recover can resume it once they are lost
-	Cloned                     // the directory runs on two machines
+	Outdated  StaleCause = iota // a peer has seen a later state of the directory
+	Abandoned                   // other hosts continued without it (R35); tnode recover can resume it once they are lost
+	Cloned                      // the directory runs on two machines
 )
 
 // Prefixes of the rejection texts for Abandoned and Cloned.
@@ -19,7 +19,7 @@ const (
 )
 
 // CauseOf returns the cause in a rejection text, which may be preceded by the name of its sender.
-func CauseOf(why string) CopyCause {
+func CauseOf(why string) StaleCause {
 	switch {
 	case strings.Contains(why, GivenUp):
 		return Abandoned

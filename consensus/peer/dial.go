@@ -95,7 +95,7 @@ func (n *Net) accept(ctx context.Context, l net.Listener) error {
 		if err == nil {
 			// Register before starting the goroutine, because eviction depends on arrival order.
 			if slot := n.enter(nc); slot != nil {
-				n.wg.Go(func() { n.welcome(nc, slot) })
+				n.wg.Go(func() { n.handleConn(nc, slot) })
 			} else {
 				nc.Close()
 			}
@@ -105,38 +105,38 @@ func (n *Net) accept(ctx context.Context, l net.Listener) error {
 			return fmt.Errorf("accept connection: %w", err)
 		}
 		// The process is probably out of file descriptors. Retry when some have been closed.
-		n.noise("cannot accept connections", "err", err)
+		n.warnLimited("cannot accept connections", "err", err)
 		_ = loop.Pause(ctx, 100*time.Millisecond) // the next iteration notices that ctx has ended
 	}
 }
 
-// welcome performs the handshake on an accepted connection and then serves it.
-func (n *Net) welcome(nc net.Conn, slot *connlimit.Slot) {
+// handleConn performs the handshake on an accepted connection and then serves it.
+func (n *Net) handleConn(nc net.Conn, slot *connlimit.Slot) {
 	c, err := n.prove(nc, slot)
 	n.releaseSlot(nc, slot)
 	if err != nil {
 		nc.Close()
 		var refused *refusedError
-		var copied *copyError
+		var copied *staleError
 		var clone *cloneError
 		switch {
 		case errors.As(err, &clone):
 			n.refused(err)
-			n.noise("cloned data directory refused: the original is running", "copy_at", nc.RemoteAddr().String(), "runs_at", clone.first,
+			n.warnLimited("cloned data directory refused: the original is running", "copy_at", nc.RemoteAddr().String(), "runs_at", clone.first,
 				"action", "stop tnode on the machine with the copy")
 		case errors.Is(err, io.EOF): // a probe of whether the port is open
 		case errors.Is(err, ErrSelf): // the dialler logs it
-		case errors.As(err, &copied): // reported through Verify or OnRefusedAsCopy
+		case errors.As(err, &copied): // reported through Verify or OnRejectedAsStale
 			n.refused(err)
 		case errors.As(err, &refused):
-			n.noise("connection refused", "remote", nc.RemoteAddr().String(), "reason", refused.Error())
+			n.warnLimited("connection refused", "remote", nc.RemoteAddr().String(), "reason", refused.Error())
 		default:
-			n.noise("handshake failed", "remote", nc.RemoteAddr().String(), "err", err)
+			n.warnLimited("handshake failed", "remote", nc.RemoteAddr().String(), "err", err)
 		}
 		return
 	}
 	if c.remote.Cluster == 0 {
-		n.serveBriefly(c)
+		n.serveUnauthenticated(c)
 		return
 	}
 	n.serve(c)
@@ -191,7 +191,7 @@ func (n *Net) decide(h *hello, self Identity) ruling {
 	case n.full(h):
 		return refuse(verdictFull)
 	case h.cluster == 0 && h.class == classCalls:
-		return n.admit(h, ruling{verdict: verdictGuest})
+		return n.admit(h, ruling{verdict: verdictUnauthenticated})
 	case h.cluster == 0:
 		return refuse(verdictNoCluster)
 	case n.cfg.Keys != nil:
@@ -203,7 +203,7 @@ func (n *Net) decide(h *hello, self Identity) ruling {
 	}
 	number := min(h.number, self.Number)
 	n.mu.Lock()
-	opens := n.opensLocked(&self, number, h.uuid())
+	opens := n.secretAdmitsLocked(&self, number, h.uuid())
 	n.mu.Unlock()
 	if !opens {
 		return refuse(verdictOldSecret)
@@ -243,7 +243,7 @@ func (n *Net) admit(h *hello, r ruling) ruling {
 
 // full reports whether a connection limit prevents admitting the sender of h.
 func (n *Net) full(h *hello) bool {
-	if n.stranger(h.cluster) && n.strangers() >= n.cfg.MaxConns/strangersPart {
+	if n.unknownCluster(h.cluster) && n.strangers() >= n.cfg.MaxConns/strangersPart {
 		return true
 	}
 	n.mu.Lock()
@@ -263,9 +263,9 @@ func (n *Net) full(h *hello) bool {
 	return hosts >= maxHosts || hosts >= sureHosts && n.mu.accepted >= n.cfg.MaxConns
 }
 
-// stranger reports whether this is an arbitrator that does not know cluster c. Any client can make
+// unknownCluster reports whether this is an arbitrator that does not know cluster c. Any client can make
 // up such a cluster.
-func (n *Net) stranger(c id.Cluster) bool {
+func (n *Net) unknownCluster(c id.Cluster) bool {
 	if n.cfg.Keys == nil || c == 0 {
 		return false
 	}
@@ -282,7 +282,7 @@ func (n *Net) strangers() (count int) {
 	}
 	n.mu.Unlock()
 	for c, k := range conns {
-		if n.stranger(c) {
+		if n.unknownCluster(c) {
 			count += k
 		}
 	}
@@ -325,9 +325,9 @@ func (n *Net) serve(c *conn) {
 	n.unregister(c, err)
 }
 
-// serveBriefly serves the calls of an unauthenticated peer for at most guestLife. It creates no
+// serveUnauthenticated serves the calls of an unauthenticated peer for at most guestLife. It creates no
 // link.
-func (n *Net) serveBriefly(c *conn) {
+func (n *Net) serveUnauthenticated(c *conn) {
 	slot, evicted := n.guests.Admit(c)
 	defer slot.Release()
 	if evicted != nil {
@@ -349,11 +349,11 @@ func (n *Net) serveBriefly(c *conn) {
 	n.mu.Unlock()
 }
 
-// opensLocked reports whether the secret with the given version admits directory u. The previous
+// secretAdmitsLocked reports whether the secret with the given version admits directory u. The previous
 // secret admits only current peers, because a dropped host also knows it and must not learn the
 // newest one. A host that has the newest secret also knows every peer that may have missed it,
 // because both are stored in one record.
-func (n *Net) opensLocked(self *Identity, number uint32, u id.UUID) bool {
+func (n *Net) secretAdmitsLocked(self *Identity, number uint32, u id.UUID) bool {
 	_, valid := self.secret(number)
 	return valid && (number == self.Number || slices.ContainsFunc(n.mu.peers, func(p Peer) bool { return p.UUID == u }))
 }
@@ -361,7 +361,7 @@ func (n *Net) opensLocked(self *Identity, number uint32, u id.UUID) bool {
 // provedLocked reports whether c belongs to the cluster of self and its credentials are still
 // valid.
 func (n *Net) provedLocked(self *Identity, c *conn) bool {
-	return self.Cluster == c.remote.Cluster && (c.arbitrator || n.opensLocked(self, c.number, c.remote.UUID))
+	return self.Cluster == c.remote.Cluster && (c.arbitrator || n.secretAdmitsLocked(self, c.number, c.remote.UUID))
 }
 
 // register makes c the link's connection for its class, and reports whether c was accepted. It
@@ -428,16 +428,16 @@ func (n *Net) unregister(c *conn, err error) {
 	l.notice.Ring()
 }
 
-// noise logs a warning that unauthenticated peers can cause, at most once per noiseEvery.
-func (n *Net) noise(what string, args ...any) {
+// warnLimited logs a warning that unauthenticated peers can cause, at most once per noiseEvery.
+func (n *Net) warnLimited(what string, args ...any) {
 	n.mu.Lock()
 	now := time.Now()
-	quiet := now.Sub(n.mu.noise.last) < noiseEvery
-	skipped := n.mu.noise.skipped
+	quiet := now.Sub(n.mu.warnLimited.last) < noiseEvery
+	skipped := n.mu.warnLimited.skipped
 	if quiet {
-		n.mu.noise.skipped++
+		n.mu.warnLimited.skipped++
 	} else {
-		n.mu.noise.last, n.mu.noise.skipped = now, 0
+		n.mu.warnLimited.last, n.mu.warnLimited.skipped = now, 0
 	}
 	n.mu.Unlock()
 	if !quiet {

@@ -139,7 +139,7 @@ func (c *caller) shared(own, theirs *hello) (secret Secret, further []pair, err 
 		return secret, nil, refuse
 	case own.meant != (id.UUID{}) && theirs.uuid() != own.meant:
 		return secret, nil, &refusedError{verdictOtherUUID, theirs.uuid()}
-	case v == verdictGuest && own.cluster == 0:
+	case v == verdictUnauthenticated && own.cluster == 0:
 	case v == verdictMember && own.cluster != 0 && !toArbitrator:
 		secret, known := c.self.secret(theirs.number)
 		if !known {
@@ -211,7 +211,7 @@ func dialHandshake(rw io.ReadWriter, own hello, c caller, a admission) (s sessio
 		Cluster: own.cluster, UUID: h.uuid(), Host: h.host, Addr: h.addr, Level: h.level,
 		Introduced: h.verdict == verdictIntroduce, Keyed: own.keyed && h.keyed,
 	}
-	if h.verdict == verdictGuest {
+	if h.verdict == verdictUnauthenticated {
 		_, err := rw.Write(k.diallerProof)
 		return s, err
 	}
@@ -263,7 +263,7 @@ func acceptHandshake(rw io.ReadWriter, own hello, directory *ecdh.PrivateKey, de
 	if s.seal, s.open, err = k.session(false); err != nil {
 		return s, err
 	}
-	guest := r.verdict == verdictGuest
+	guest := r.verdict == verdictUnauthenticated
 	answer = append(answer, k.acceptorProof...)
 	if !guest {
 		answer = a.appendLineage(answer, s.seal)
@@ -307,9 +307,9 @@ const (
 type verdict uint8
 
 const (
-	verdictMember    verdict = 1 // the dialler must prove the secret
-	verdictGuest     verdict = 2
-	verdictIntroduce verdict = 3 // the arbitrator does not know the cluster
+	verdictMember          verdict = 1 // the dialler must prove the secret
+	verdictUnauthenticated verdict = 2
+	verdictIntroduce       verdict = 3 // the arbitrator does not know the cluster
 	// The remaining verdicts are rejections.
 	verdictVersion      verdict = 16
 	verdictOtherCluster verdict = 17
@@ -326,7 +326,7 @@ func (v verdict) String() string {
 	switch v {
 	case verdictMember:
 		return "member"
-	case verdictGuest:
+	case verdictUnauthenticated:
 		return "unauthenticated peer"
 	case verdictIntroduce:
 		return "cluster is not enrolled at the arbitrator"

@@ -37,7 +37,7 @@ func shake(t *testing.T, own hello, c caller, r ruling) (d, a session, dialErr, 
 		defer y.Close()
 		a, acceptErr = acceptHandshake(y, helloOf(2, hello{}), keyOf(2).private(), func(*hello) ruling { return r }, offered(22))
 	}()
-	own.class, own.cluster, own.host, own.addr, own.level = Bulk, c.self.Cluster, c.self.Host, "a:1", level.Most
+	own.class, own.cluster, own.host, own.addr, own.level = Bulk, c.self.Cluster, c.self.Host, "a:1", level.Max
 	d, dialErr = dialHandshake(x, helloOf(1, own), c, offered(11))
 	x.Close()
 	<-done
@@ -61,7 +61,7 @@ func offered(nonce uint64) admission {
 
 func TestHandshake(t *testing.T) {
 	d, a := shaken(t)
-	if want := (Remote{Cluster: testCluster, UUID: uuidOf(1), Host: 1, Addr: "a:1", Level: level.Most, Start: Start{Boot: 1, Nonce: 11}}); a.remote != want || a.class != Bulk {
+	if want := (Remote{Cluster: testCluster, UUID: uuidOf(1), Host: 1, Addr: "a:1", Level: level.Max, Start: Start{Boot: 1, Nonce: 11}}); a.remote != want || a.class != Bulk {
 		t.Errorf("the acceptor sees %+v, want %+v", a.remote, want)
 	}
 	if d.remote.UUID != uuidOf(2) || d.remote.Start.Nonce != 22 {
@@ -108,12 +108,12 @@ func TestHandshakeProves(t *testing.T) {
 		"an arbitrator that knows us, keyed": {hello{votes: keys}, keyed, ruling{verdict: verdictMember, votes: keys.Newest}, nil},
 		"a host that asks to be introduced":  {hello{}, callerOf(1, host1), ruling{verdict: verdictIntroduce}, errRefused},
 
-		"a member as a guest":             {hello{}, callerOf(1, host1), ruling{verdict: verdictGuest}, errRefused},
-		"a guest":                         {hello{}, guest, ruling{verdict: verdictGuest}, nil},
-		"a guest with a key":              {hello{}, keyedGuest, ruling{verdict: verdictGuest, secret: Secret{5}, keyed: true}, nil},
-		"a guest with another key":        {hello{}, keyedGuest, ruling{verdict: verdictGuest, secret: Secret{6}, keyed: true}, errOtherAdmission},
-		"a guest at a host without a key": {hello{}, keyedGuest, ruling{verdict: verdictGuest}, errNoAdmission},
-		"a guest that is to have a key":   {hello{}, guest, ruling{verdict: verdictGuest, secret: Secret{5}, keyed: true}, errSecret},
+		"a member as a guest":             {hello{}, callerOf(1, host1), ruling{verdict: verdictUnauthenticated}, errRefused},
+		"a guest":                         {hello{}, guest, ruling{verdict: verdictUnauthenticated}, nil},
+		"a guest with a key":              {hello{}, keyedGuest, ruling{verdict: verdictUnauthenticated, secret: Secret{5}, keyed: true}, nil},
+		"a guest with another key":        {hello{}, keyedGuest, ruling{verdict: verdictUnauthenticated, secret: Secret{6}, keyed: true}, errOtherAdmission},
+		"a guest at a host without a key": {hello{}, keyedGuest, ruling{verdict: verdictUnauthenticated}, errNoAdmission},
+		"a guest that is to have a key":   {hello{}, guest, ruling{verdict: verdictUnauthenticated, secret: Secret{5}, keyed: true}, errSecret},
 	} {
 		d, a, err, acceptErr := shake(t, c.own, c.caller, c.ruling)
 		if errors.As(err, new(*refusedError)) {
@@ -201,8 +201,8 @@ func FuzzReadFrame(f *testing.F) {
 // FuzzCallFrame: no piece of a call makes a connection panic or hold more than
 // its bound.
 func FuzzCallFrame(f *testing.F) {
-	f.Add(byte(frameRequest), []byte{1, pieceFirst | pieceLast, 4, 'e', 'c', 'h', 'o', 2, 'h', 'i'}, []byte{})
-	f.Add(byte(frameReply), []byte{1, pieceFirst, 0, 4, 'h', 'i'}, []byte{1, pieceLast, 'h', 'o'})
+	f.Add(byte(frameRequest), []byte{1, chunkFirst | chunkLast, 4, 'e', 'c', 'h', 'o', 2, 'h', 'i'}, []byte{})
+	f.Add(byte(frameReply), []byte{1, chunkFirst, 0, 4, 'h', 'i'}, []byte{1, chunkLast, 'h', 'o'})
 	f.Add(byte(frameCancel), []byte{1}, []byte{})
 	f.Fuzz(func(t *testing.T, kind byte, first, second []byte) {
 		n := NewNet(Config{Key: keyOf(1)}, Identity{}, quiet())

@@ -74,15 +74,15 @@ type LastSeen struct {
 	Highest uint64 // WAL sequence number
 }
 
-// An OldCopyError reports a stale data directory: its lineage contradicts earlier observations, so
+// A StaleDirError reports a stale data directory: its lineage contradicts earlier observations, so
 // it was restored from an old copy or cloned.
-type OldCopyError struct {
+type StaleDirError struct {
 	Seen    LastSeen
 	Offered Start // the start that contradicts Seen
 	Known   bool  // the directory declared itself stale; Offered need not contradict Seen
 }
 
-func (e *OldCopyError) Error() string {
+func (e *StaleDirError) Error() string {
 	if e.Known {
 		return "stale data directory: already marked as stale"
 	}
@@ -97,7 +97,7 @@ func (e *OldCopyError) Error() string {
 }
 
 // Verify checks the lineage of a directory against s. It returns the updated record, or an
-// *OldCopyError (R42).
+// *StaleDirError (R42).
 //
 // Comparing (Boot, Sequence) as an ordered pair is not enough: a copy of start 5 starts as 6,
 // which looks newer. It is detected because the start that follows the last one seen
@@ -110,13 +110,13 @@ func (e *OldCopyError) Error() string {
 // and is accepted.
 func (s LastSeen) Verify(l Lineage) (LastSeen, error) {
 	if l.OldCopy {
-		return s, &OldCopyError{Seen: s, Offered: l.Start, Known: true}
+		return s, &StaleDirError{Seen: s, Offered: l.Start, Known: true}
 	}
 	if s.Boot == 0 {
 		return LastSeen{Start: l.Start, Highest: l.Sequence}, nil
 	}
 	if l.Boot < s.Boot {
-		return s, &OldCopyError{Seen: s, Offered: l.Start}
+		return s, &StaleDirError{Seen: s, Offered: l.Start}
 	}
 	for _, x := range l.History {
 		if err := s.contradicts(x); err != nil {
@@ -132,10 +132,10 @@ func (s LastSeen) Verify(l Lineage) (LastSeen, error) {
 	return LastSeen{Start: l.Start, Highest: max(s.Highest, l.Sequence)}, nil
 }
 
-// contradicts returns an *OldCopyError if x is inconsistent with s.
+// contradicts returns an *StaleDirError if x is inconsistent with s.
 func (s LastSeen) contradicts(x Start) error {
 	if x.Boot == s.Boot && x.Nonce != s.Nonce || x.Boot > s.Boot && x.Sequence < s.Highest {
-		return &OldCopyError{Seen: s, Offered: x}
+		return &StaleDirError{Seen: s, Offered: x}
 	}
 	return nil
 }
@@ -227,14 +227,14 @@ func (n *Net) verifyLineage(r Remote, l Lineage) error {
 	if n.cfg.Verify == nil {
 		return nil
 	}
-	if err := n.beside(r); err != nil {
+	if err := n.checkClone(r); err != nil {
 		return err
 	}
 	return n.cfg.Verify(r.Cluster, r.UUID, l)
 }
 
-// beside returns a *cloneError if another start of r's directory is connected and still responds.
-func (n *Net) beside(r Remote) error {
+// checkClone returns a *cloneError if another start of r's directory is connected and still responds.
+func (n *Net) checkClone(r Remote) error {
 	n.mu.Lock()
 	first := n.connLocked(linkKey{r.Cluster, r.UUID}, Beats)
 	n.mu.Unlock()

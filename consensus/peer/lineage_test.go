@@ -52,7 +52,7 @@ func (p *peerOf) hears(l *life) { p.seen.Heard(l.lineage.Start, l.sequence) }
 func (p *peerOf) refuses(o Lineage, why string) {
 	p.t.Helper()
 	seen, err := p.seen.Verify(o)
-	var old *OldCopyError
+	var old *StaleDirError
 	if !errors.As(err, &old) || !strings.Contains(err.Error(), why) {
 		p.t.Fatalf("start %d at %d: %v, want %q", o.Boot, o.Sequence, err, why)
 	}

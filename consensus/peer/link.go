@@ -121,20 +121,20 @@ func (l *link) view() view {
 // dialler is the state of a link's goroutine.
 type dialler struct {
 	*link
-	told     Remote            // the peer as last passed to OnLink
-	ever     bool              // the link has been up
-	due      time.Time         // time of the next attempt
-	backoff  time.Duration     // delay after a round in which no address answered
-	next     int               // index of the next address to try
-	complain map[string]string // the logged errors, by address
-	lostAt   string            // peer address of the last lost connection
-	doubt    time.Time         // until when to probe whether the process has exited
-	lookAt   time.Time         // time of the next probe
+	told         Remote            // the peer as last passed to OnLink
+	ever         bool              // the link has been up
+	due          time.Time         // time of the next attempt
+	backoff      time.Duration     // delay after a round in which no address answered
+	next         int               // index of the next address to try
+	loggedErrors map[string]string // the logged errors, by address
+	lostAt       string            // peer address of the last lost connection
+	doubt        time.Time         // until when to probe whether the process has exited
+	lookAt       time.Time         // time of the next probe
 }
 
 // run maintains the link's connections until ctx ends or the link is no longer needed.
 func (l *link) run(ctx context.Context) {
-	d := dialler{link: l, complain: map[string]string{}}
+	d := dialler{link: l, loggedErrors: map[string]string{}}
 	v := l.view()
 	d.yield(v)
 	for ; ctx.Err() == nil; v = l.view() {
@@ -146,7 +146,7 @@ func (l *link) run(ctx context.Context) {
 			d.succeed(v)
 		}
 		if v.hint {
-			d.hurry(v)
+			d.resetBackoff(v)
 		}
 		var timer <-chan time.Time
 		if act, at := d.plan(v); act != nil {
@@ -171,7 +171,7 @@ func (d *dialler) plan(v view) (act func(context.Context, view), at time.Time) {
 		act, at = d.attempt, d.due
 	}
 	if d.doubts(v) && (act == nil || d.lookAt.Before(at)) {
-		act, at = d.look, d.lookAt
+		act, at = d.probeExit, d.lookAt
 	}
 	return act, at
 }
@@ -199,7 +199,7 @@ func (d *dialler) follow(ctx context.Context, v view) {
 			state = LinkRefused
 			d.drain()
 		}
-		d.tell(d.told, state)
+		d.setState(d.told, state)
 		d.yield(v)
 		d.doubt, d.lookAt = time.Now().Add(otherSide), time.Now().Add(lookEvery)
 	}
@@ -207,11 +207,11 @@ func (d *dialler) follow(ctx context.Context, v view) {
 		return
 	}
 	if d.state == LinkUp && d.told.Start != v.remote.Start {
-		d.tell(d.told, LinkDown) // the peer restarted between two views
+		d.setState(d.told, LinkDown) // the peer restarted between two views
 	}
 	if d.state != LinkUp {
 		d.ever, d.told = true, v.remote
-		d.tell(v.remote, LinkUp)
+		d.setState(v.remote, LinkUp)
 		addr := v.remote.Addr
 		if d.net.cfg.Keys != nil { // an arbitrator's clients can advertise any endpoint
 			addr = v.remote.Source.String()
@@ -229,9 +229,9 @@ func (d *dialler) yield(v view) {
 	}
 }
 
-// hurry resets the backoff after a hint that the directory is reachable. The side with the larger
+// resetBackoff resets the backoff after a hint that the directory is reachable. The side with the larger
 // UUID still yields to the other.
-func (d *dialler) hurry(v view) {
+func (d *dialler) resetBackoff(v view) {
 	d.backoff, d.next = 0, 0
 	if now := time.Now(); d.due.After(now) {
 		was := d.due
@@ -243,8 +243,8 @@ func (d *dialler) hurry(v view) {
 	}
 }
 
-// tell sets the link state, and calls OnLink if it changed.
-func (d *dialler) tell(r Remote, s LinkState) {
+// setState sets the link state, and calls OnLink if it changed.
+func (d *dialler) setState(r Remote, s LinkState) {
 	n := d.net
 	n.mu.Lock()
 	changed := d.state != s
@@ -273,12 +273,12 @@ func (d *dialler) doubts(v view) bool {
 	return !v.up && d.state == LinkDown && time.Now().Before(d.doubt)
 }
 
-// look repeats the probe. The kernel closes the sockets of a dead process one by one, and the
+// probeExit repeats the probe. The kernel closes the sockets of a dead process one by one, and the
 // listening socket may be the last.
-func (d *dialler) look(ctx context.Context, _ view) {
+func (d *dialler) probeExit(ctx context.Context, _ view) {
 	if d.gone(ctx, lookWithin) {
 		d.drain()
-		d.tell(d.told, LinkRefused)
+		d.setState(d.told, LinkRefused)
 	}
 	d.lookAt = time.Now().Add(lookEvery)
 }
@@ -330,10 +330,10 @@ func (d *dialler) attempt(ctx context.Context, v view) {
 		return
 	}
 	if d.ever && d.state == LinkDown && addr == d.told.Addr && errors.Is(err, syscall.ECONNREFUSED) {
-		d.tell(d.told, LinkRefused)
+		d.setState(d.told, LinkRefused)
 	}
 	d.failed(addr, err)
-	if errors.As(err, new(*copyError)) {
+	if errors.As(err, new(*staleError)) {
 		d.due = time.Now().Add(redialCopy)
 		return
 	}
@@ -358,7 +358,7 @@ func (v *view) addrs() []string {
 func (d *dialler) failed(addr string, err error) {
 	kind := "not reachable"
 	var refused *refusedError
-	var copied *copyError
+	var copied *staleError
 	switch {
 	case errors.As(err, &copied):
 		kind = copied.kind()
@@ -377,11 +377,11 @@ func (d *dialler) failed(addr string, err error) {
 		d.answered = refused.uuid
 	}
 	n.mu.Unlock()
-	if d.complain[addr] != kind {
-		if len(d.complain) > maxComplaints {
-			clear(d.complain) // the peer has changed its address often
+	if d.loggedErrors[addr] != kind {
+		if len(d.loggedErrors) > maxComplaints {
+			clear(d.loggedErrors) // the peer has changed its address often
 		}
-		d.complain[addr] = kind
+		d.loggedErrors[addr] = kind
 		n.log.Warn("peer not connected", "peer", d.key.uuid.Short(), "addr", addr, "reason", kind, "err", err)
 	}
 }
@@ -389,9 +389,9 @@ func (d *dialler) failed(addr string, err error) {
 // succeed resets the backoff and clears the recorded errors.
 func (d *dialler) succeed(v view) {
 	d.backoff = 0
-	if len(d.complain) > 0 {
+	if len(d.loggedErrors) > 0 {
 		d.net.log.Info("peer connected again", "peer", d.key.uuid.Short(), "addr", v.remote.Addr)
-		clear(d.complain)
+		clear(d.loggedErrors)
 	}
 	d.net.mu.Lock()
 	d.fault, d.answered = nil, id.UUID{}

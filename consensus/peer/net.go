@@ -34,7 +34,7 @@ const (
 	maxHosts        = 64                     // connected directories per cluster
 	sureHosts       = 4                      // directories per cluster that are admitted even beyond MaxConns
 	noiseEvery      = 10 * time.Second       // minimum interval between log lines about failed incoming connections
-	lastWordsWithin = 100 * time.Millisecond // time to flush queued messages, such as KindGoodbye, at shutdown
+	flushTimeout    = 100 * time.Millisecond // time to flush queued messages, such as KindGoodbye, at shutdown
 )
 
 // classCalls is the class of the connection for calls. It is internal to the transport and carries
@@ -64,16 +64,16 @@ type Net struct {
 	// Never call a callback or do I/O with mu held.
 	mu struct {
 		sync.Mutex
-		self     Identity
-		lineage  Lineage
-		sequence uint64 // from the last TellSequence, or zero
-		peers    []Peer // from the last SetPeers
-		links    map[linkKey]*link
-		unproved map[net.Conn]struct{}
-		accepted int
-		guests   map[*conn]struct{}
-		stopped  bool
-		noise    struct {
+		self        Identity
+		lineage     Lineage
+		sequence    uint64 // from the last AnnounceSequence, or zero
+		peers       []Peer // from the last SetPeers
+		links       map[linkKey]*link
+		unproved    map[net.Conn]struct{}
+		accepted    int
+		guests      map[*conn]struct{}
+		stopped     bool
+		warnLimited struct {
 			last    time.Time
 			skipped int
 		}
@@ -134,7 +134,7 @@ func (n *Net) Run(ctx context.Context, l net.Listener) error {
 }
 
 // stop rejects new connections and closes the existing ones, once their queues are written or
-// lastWordsWithin has passed.
+// flushTimeout has passed.
 func (n *Net) stop() {
 	n.mu.Lock()
 	n.mu.stopped = true
@@ -148,7 +148,7 @@ func (n *Net) stop() {
 	for _, nc := range unproved {
 		nc.Close()
 	}
-	lastWords := time.NewTimer(lastWordsWithin)
+	lastWords := time.NewTimer(flushTimeout)
 	defer lastWords.Stop()
 	for _, c := range serving {
 		c.finish()
@@ -293,9 +293,9 @@ func (n *Net) connLocked(key linkKey, class Class) *conn {
 	return nil
 }
 
-// MarkOldCopy marks this directory as stale in future handshakes, so that all peers reject it, and
+// MarkStale marks this directory as stale in future handshakes, so that all peers reject it, and
 // closes the existing connections.
-func (n *Net) MarkOldCopy() {
+func (n *Net) MarkStale() {
 	n.mu.Lock()
 	n.mu.lineage.OldCopy = true
 	var closing []*conn
@@ -315,9 +315,9 @@ func (n *Net) admission() admission {
 	return admission{n.mu.lineage, n.verifyLineage}
 }
 
-// TellSequence announces the durable WAL sequence number to every connected directory, and to each
+// AnnounceSequence announces the durable WAL sequence number to every connected directory, and to each
 // one that connects later (R42).
-func (n *Net) TellSequence(sequence uint64) {
+func (n *Net) AnnounceSequence(sequence uint64) {
 	n.mu.Lock()
 	n.mu.sequence = sequence
 	var beats []*conn
@@ -416,15 +416,15 @@ const (
 	maxWhy     = 512
 )
 
-// copyError reports that a handshake failed because at least one side has a stale data directory.
-type copyError struct {
+// staleError reports that a handshake failed because at least one side has a stale data directory.
+type staleError struct {
 	by   Remote // the peer
 	us   bool   // the peer rejected this side
 	why  string // the peer's reason; empty unless us is set
 	them error  // why this side rejected the peer, or nil
 }
 
-func (e *copyError) Error() string {
+func (e *staleError) Error() string {
 	switch {
 	case e.them == nil:
 		return fmt.Sprintf("%s refuses this data directory: %s", e.by.UUID.Short(), e.why)
@@ -434,10 +434,10 @@ func (e *copyError) Error() string {
 	return e.them.Error()
 }
 
-func (e *copyError) Unwrap() error { return e.them }
+func (e *staleError) Unwrap() error { return e.them }
 
 // kind returns a description of e that is stable across attempts.
-func (e *copyError) kind() string {
+func (e *staleError) kind() string {
 	var clone *cloneError
 	switch {
 	case e.them == nil:
@@ -533,13 +533,13 @@ func refused(s *session, them error, verdict string) error {
 	if them == nil && verdict == "" {
 		return nil
 	}
-	return &copyError{by: s.remote, us: verdict != "", why: verdict, them: them}
+	return &staleError{by: s.remote, us: verdict != "", why: verdict, them: them}
 }
 
-// refused calls OnRefusedAsCopy if err shows that the peer rejected this directory as stale. It
+// refused calls OnRejectedAsStale if err shows that the peer rejected this directory as stale. It
 // ignores a peer that has not proved the secret, as is the case in an introduction.
 func (n *Net) refused(err error) {
-	if copied, ok := errors.AsType[*copyError](err); ok && copied.us && !copied.by.Introduced && n.cfg.OnRefusedAsCopy != nil {
-		n.cfg.OnRefusedAsCopy(copied.by, copied.why)
+	if copied, ok := errors.AsType[*staleError](err); ok && copied.us && !copied.by.Introduced && n.cfg.OnRejectedAsStale != nil {
+		n.cfg.OnRejectedAsStale(copied.by, copied.why)
 	}
 }

@@ -31,8 +31,8 @@ type line struct {
 	pause time.Duration
 }
 
-// Told is an alarm that has been notified. It is passed from one master to the next.
-type Told struct {
+// Notified is an alarm that has been notified. It is passed from one master to the next.
+type Notified struct {
 	Code   Code
 	Object string
 	Since  time.Time
@@ -44,9 +44,9 @@ const (
 	longPause  = 5 * time.Minute
 )
 
-// calm returns how long an alarm must stay cleared before that is notified. It is longer than a
+// clearDelay returns how long an alarm must stay cleared before that is notified. It is longer than a
 // new Board needs to raise the alarm again.
-func (l *Ledger) calm() time.Duration { return 2*lasting + l.Election }
+func (l *Ledger) clearDelay() time.Duration { return 2*lasting + l.Election }
 
 // Next returns the changes for the next notification, or none if nothing is due. Changes with the
 // same code and texts are returned together. raised holds the active alarms that need attention,
@@ -55,7 +55,7 @@ func (l *Ledger) Next(now time.Time, raised []Alarm) []Change {
 	l.see(now, raised)
 	var list []Change
 	for _, x := range l.lines {
-		if x.told == x.gone.IsZero() || x.told && now.Sub(x.gone) < l.calm() || now.Before(x.due) {
+		if x.told == x.gone.IsZero() || x.told && now.Sub(x.gone) < l.clearDelay() || now.Before(x.due) {
 			continue
 		}
 		list = append(list, Change{x.Alarm, !x.told})
@@ -66,10 +66,10 @@ func (l *Ledger) Next(now time.Time, raised []Alarm) []Change {
 		}
 		return compare(a.Alarm, b.Alarm)
 	})
-	return slices.DeleteFunc(list, func(c Change) bool { return !sameWords(c, list[0]) })
+	return slices.DeleteFunc(list, func(c Change) bool { return !sameText(c, list[0]) })
 }
 
-func sameWords(a, b Change) bool {
+func sameText(a, b Change) bool {
 	return a.Raised == b.Raised && a.Code == b.Code && a.What == b.What && a.Next == b.Next
 }
 
@@ -128,8 +128,8 @@ func (l *Ledger) Failed(now time.Time, changes []Change) {
 	}
 }
 
-// Owes reports whether a failed notification is waiting for a retry.
-func (l *Ledger) Owes() bool {
+// RetryPending reports whether a failed notification is waiting for a retry.
+func (l *Ledger) RetryPending() bool {
 	for _, x := range l.lines {
 		if x.pause > 0 {
 			return true
@@ -138,19 +138,19 @@ func (l *Ledger) Owes() bool {
 	return false
 }
 
-// Told returns the notified alarms, for the next master. The result is never nil.
-func (l *Ledger) Told() []Told {
-	list := []Told{}
+// Notified returns the notified alarms, for the next master. The result is never nil.
+func (l *Ledger) Notified() []Notified {
+	list := []Notified{}
 	for _, x := range l.lines {
 		if x.told {
-			list = append(list, Told{x.Code, x.Object, x.Since})
+			list = append(list, Notified{x.Code, x.Object, x.Since})
 		}
 	}
 	return list
 }
 
 // Adopt replaces the state of l with the alarms that another master has notified.
-func (l *Ledger) Adopt(told []Told) {
+func (l *Ledger) Adopt(told []Notified) {
 	l.lines = make(map[name]*line, len(told))
 	for _, t := range told {
 		a := Alarm{Finding{Code: t.Code, Object: t.Object}, t.Code.kind().level, t.Since}

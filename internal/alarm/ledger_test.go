@@ -77,7 +77,7 @@ func TestFailedTelling(t *testing.T) {
 	p := teller{now: time.Unix(1000, 0), fails: true}
 	want(t, p.look(0, off), "true HOST_OFFLINE dnode 2")
 	want(t, p.look(9, off), "")
-	if !p.Owes() {
+	if !p.RetryPending() {
 		t.Error("it owes nothing")
 	}
 	want(t, p.look(0, full, off), "true DISK_FULL dnode 1")
@@ -94,7 +94,7 @@ func TestFailedTelling(t *testing.T) {
 		t.Errorf("%d tries in an hour, want one in five minutes and a few at first", tries)
 	}
 	want(t, p.look(1), "") // gone before anybody was told
-	if p.Owes() {
+	if p.RetryPending() {
 		t.Error("it owes a telling of what has gone")
 	}
 }
@@ -110,7 +110,7 @@ func TestBackBeforeItsEndWasTold(t *testing.T) {
 	want(t, p.look(20), "false HOST_OFFLINE dnode 2")
 	p.fails = false
 	want(t, p.look(1, off), "")
-	if p.Owes() {
+	if p.RetryPending() {
 		t.Error("it owes a telling of what people know: ALERT_FAILS would stay for as long")
 	}
 }
@@ -120,7 +120,7 @@ func TestNextMaster(t *testing.T) {
 	off, full := raisedAlarm(HostOffline, "dnode 2", "x"), raisedAlarm(DiskFull, "dnode 1", "y")
 	a, b := teller{now: time.Unix(1000, 0)}, teller{now: time.Unix(1000, 0)}
 	a.look(0, full, off)
-	b.Adopt(a.Told())
+	b.Adopt(a.Notified())
 	want(t, b.look(1, full, off), "")
 	want(t, b.look(1, off), "")
 	want(t, b.look(20, off), "false DISK_FULL dnode 1")

@@ -58,7 +58,7 @@ type Config struct {
 	ScrubInterval      time.Duration // interval between scrubs of all stored data, 0 to disable; default 1 day
 	MaxRetryWaitTime   time.Duration // how long a statement waits for a master; default 20 s
 
-	OverruledFile string // receives replicated rows that lose a conflict to newer ones; default none
+	ConflictFile string // receives replicated rows that lose a conflict to newer ones; default none
 
 	BackupMaxAge time.Duration // raises an alarm if a database's last backup is older; default 0, no alarm
 
@@ -82,7 +82,7 @@ type Config struct {
 func Default() Config {
 	var c Config
 	for _, k := range keysOf(&c) {
-		if err := k.set(k.preset); err != nil {
+		if err := k.set(k.defaultValue); err != nil {
 			panic(fmt.Sprintf("conf: default of %s: %v", k.name, err))
 		}
 	}
@@ -90,15 +90,15 @@ func Default() Config {
 }
 
 const (
-	// replicaSilence is the default WaitReplicaTimeout, unless half of ElectionTimeout is less.
-	replicaSilence = 250 * time.Millisecond
-	// leastSilence is the minimum WaitReplicaTimeout. A shorter timeout needs more frequent
+	// defaultWaitReplicaTimeout is the default WaitReplicaTimeout, unless half of ElectionTimeout is less.
+	defaultWaitReplicaTimeout = 250 * time.Millisecond
+	// minWaitReplicaTimeout is the minimum WaitReplicaTimeout. A shorter timeout needs more frequent
 	// heartbeats; this one needs 100 per second.
-	leastSilence = 50 * time.Millisecond
-	// electionParts reserves 1/electionParts of ElectionTimeout for the arbitrator to respond once
+	minWaitReplicaTimeout = 50 * time.Millisecond
+	// arbitratorMarginDivisor reserves 1/arbitratorMarginDivisor of ElectionTimeout for the arbitrator to respond once
 	// it is engaged. In simulation, no leader of an idle group stepped down with this margin, but
 	// some did with a smaller one.
-	electionParts = 10
+	arbitratorMarginDivisor = 10
 )
 
 // Check returns an error that joins all problems in c: values out of range and conflicting values.
@@ -110,7 +110,7 @@ func (c Config) Check() error {
 			all = append(all, fmt.Errorf("%s: %w", k.name, err))
 		}
 	}
-	all = append(all, c.checkSilence())
+	all = append(all, c.checkWaitReplicaTimeout())
 	ports := map[uint16]string{}
 	for _, p := range []struct {
 		port uint16
@@ -133,14 +133,14 @@ func (c Config) Check() error {
 	return errors.Join(all...)
 }
 
-// checkSilence returns an error if WaitReplicaTimeout is too short for heartbeats, or too close to
+// checkWaitReplicaTimeout returns an error if WaitReplicaTimeout is too short for heartbeats, or too close to
 // ElectionTimeout for the arbitrator to respond.
-func (c Config) checkSilence() error {
-	silence, below := c.waitReplica(), c.ElectionTimeout-c.ElectionTimeout/electionParts
+func (c Config) checkWaitReplicaTimeout() error {
+	silence, below := c.waitReplica(), c.ElectionTimeout-c.ElectionTimeout/arbitratorMarginDivisor
 	switch {
-	case silence < leastSilence:
+	case silence < minWaitReplicaTimeout:
 		return fmt.Errorf("waitReplicaTimeout %s: a healthy host would appear unresponsive; the minimum is %s, and 0 derives it from electionTimeout",
-			formatDuration(silence), formatDuration(leastSilence))
+			formatDuration(silence), formatDuration(minWaitReplicaTimeout))
 	case silence >= below:
 		return fmt.Errorf("waitReplicaTimeout %s and electionTimeout %s: a leader would step down before the arbitrator could respond; set waitReplicaTimeout below %s, or omit it",
 			formatDuration(silence), formatDuration(c.ElectionTimeout), formatDuration(below))
@@ -150,7 +150,7 @@ func (c Config) checkSilence() error {
 
 // waitReplica returns WaitReplicaTimeout, or its default if it is zero.
 func (c Config) waitReplica() time.Duration {
-	return cmp.Or(c.WaitReplicaTimeout, min(replicaSilence, c.ElectionTimeout/2))
+	return cmp.Or(c.WaitReplicaTimeout, min(defaultWaitReplicaTimeout, c.ElectionTimeout/2))
 }
 
 func (c Config) gossipPort() uint16 {

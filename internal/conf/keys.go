@@ -10,17 +10,17 @@ import (
 // key describes one configuration key. The table of keys drives the parser, SHOW VARIABLES,
 // tnode start -C and the manual.
 type key struct {
-	name   string
-	field  any           // points into a Config; its type selects the syntax of the value
-	preset string        // the default, in file syntax
-	kind   kind          // the syntax of a string field
-	unit   time.Duration // for durations, the unit of a bare number
-	min    int64         // min and max bound the value, in multiples of unit for durations
-	max    int64
-	port   int    // default port of an endpoint
-	scope  string // "both" if clients read the key too; empty means "server"
-	shared bool   // must be equal on all hosts
-	doc    string
+	name         string
+	field        any           // points into a Config; its type selects the syntax of the value
+	defaultValue string        // the default, in file syntax
+	kind         kind          // the syntax of a string field
+	unit         time.Duration // for durations, the unit of a bare number
+	min          int64         // min and max bound the value, in multiples of unit for durations
+	max          int64
+	port         int    // default port of an endpoint
+	scope        string // "both" if clients read the key too; empty means "server"
+	shared       bool   // must be equal on all hosts
+	doc          string
 }
 
 // Upper limits for durations, in the unit of their keys.
@@ -40,15 +40,15 @@ func keysOf(c *Config) []key {
 			doc: "name or address at which other hosts reach this host; the machine's host name if empty"},
 		{name: "bind", field: &c.Bind, kind: kindHost,
 			doc: "address to listen on; all if empty"},
-		{name: "serverPort", field: &c.ServerPort, preset: strconv.Itoa(DefaultPort), min: 1, max: 65535, scope: "both",
+		{name: "serverPort", field: &c.ServerPort, defaultValue: strconv.Itoa(DefaultPort), min: 1, max: 65535, scope: "both",
 			doc: "port for connections from other hosts"},
-		{name: "gossipPort", field: &c.GossipPort, preset: "0", max: 65535,
+		{name: "gossipPort", field: &c.GossipPort, defaultValue: "0", max: 65535,
 			doc: "port for gossip, TCP and UDP; 0 means serverPort + 1"},
 		{name: "gossipKey", field: &c.GossipKey, kind: kindKey,
 			doc: "key that encrypts gossip, the same on all hosts (openssl rand -base64 32); derived from the cluster secret if empty"},
 		{name: "joinKey", field: &c.JoinKey, kind: kindPath,
 			doc: "key file (see tarbitrator key); hosts with the same key are admitted without PROOF"},
-		{name: "httpPort", field: &c.HTTPPort, preset: strconv.Itoa(DefaultHTTPPort), min: 1, max: 65535,
+		{name: "httpPort", field: &c.HTTPPort, defaultValue: strconv.Itoa(DefaultHTTPPort), min: 1, max: 65535,
 			doc: "port for clients"},
 		{name: "tlsCert", field: &c.TLSCert, kind: kindPath,
 			doc: "certificate file that enables TLS on httpPort; reloaded when it changes"},
@@ -60,63 +60,63 @@ func keysOf(c *Config) []key {
 			doc: "endpoint of the arbitrator, which votes in groups with an even number of replicas"},
 		{name: "enrolKey", field: &c.EnrolKey, kind: kindPath,
 			doc: "file with the enrolment key, if the arbitrator requires one (see tarbitrator key)"},
-		{name: "dataDir", field: &c.DataDir, preset: DefaultDataDir, kind: kindPath,
+		{name: "dataDir", field: &c.DataDir, defaultValue: DefaultDataDir, kind: kindPath,
 			doc: "data directory; it identifies the host"},
-		{name: "logDir", field: &c.LogDir, preset: DefaultLogDir, kind: kindPath, scope: "both",
+		{name: "logDir", field: &c.LogDir, defaultValue: DefaultLogDir, kind: kindPath, scope: "both",
 			doc: "directory for log files"},
-		{name: "replica", field: &c.Replica, preset: "1", min: 1, max: 4,
+		{name: "replica", field: &c.Replica, defaultValue: "1", min: 1, max: 4,
 			doc: "number of replicas for a database created on this host without REPLICA"},
-		{name: "keep", field: &c.KeepDays, preset: "3650", min: 1, max: 365_000, shared: true,
+		{name: "keep", field: &c.KeepDays, defaultValue: "3650", min: 1, max: 365_000, shared: true,
 			doc: "retention in days for a database created without KEEP"},
-		{name: "numOfMnodes", field: &c.NumOfMnodes, preset: "3", min: 1, max: 3, shared: true,
+		{name: "numOfMnodes", field: &c.NumOfMnodes, defaultValue: "3", min: 1, max: 3, shared: true,
 			doc: "maximum number of metadata replicas; limited by the number of hosts"},
-		{name: "offlineThreshold", field: &c.OfflineThreshold, preset: "864000", unit: time.Second, min: 5, max: maxOffline, shared: true,
+		{name: "offlineThreshold", field: &c.OfflineThreshold, defaultValue: "864000", unit: time.Second, min: 5, max: maxOffline, shared: true,
 			doc: "a host that is offline for longer is dropped and its replicas are rebuilt on other hosts"},
-		{name: "balance", field: &c.Balance, preset: "1", max: 1,
+		{name: "balance", field: &c.Balance, defaultValue: "1", max: 1,
 			doc: "1: with three or more data hosts, replicas and masters are balanced automatically; 0 on any host disables this; ALTER CLUSTER BALANCE overrides both"},
-		{name: "balanceInterval", field: &c.BalanceInterval, preset: "300", unit: time.Second, min: 1, max: 30_000,
+		{name: "balanceInterval", field: &c.BalanceInterval, defaultValue: "300", unit: time.Second, min: 1, max: 30_000,
 			doc: "base interval for balancing: it starts after 2 intervals of imbalance, averages writes over 6, and leaves a moved replica in place for 12"},
-		{name: "statusInterval", field: &c.StatusInterval, preset: "1", unit: time.Second, min: 1, max: 30, shared: true,
+		{name: "statusInterval", field: &c.StatusInterval, defaultValue: "1", unit: time.Second, min: 1, max: 30, shared: true,
 			doc: "how often a host reports to the mnode"},
-		{name: "waitReplicaTimeout", field: &c.WaitReplicaTimeout, preset: "0", unit: time.Millisecond, max: 60_000,
+		{name: "waitReplicaTimeout", field: &c.WaitReplicaTimeout, defaultValue: "0", unit: time.Millisecond, max: 60_000,
 			doc: "how long a replica may be unresponsive before the arbitrator is engaged, from 50 ms to below 9/10 of electionTimeout; 0 means 250 ms, or half of electionTimeout if that is less"},
-		{name: "electionTimeout", field: &c.ElectionTimeout, preset: "500", unit: time.Millisecond, min: 100, max: 60_000, shared: true,
+		{name: "electionTimeout", field: &c.ElectionTimeout, defaultValue: "500", unit: time.Millisecond, min: 100, max: 60_000, shared: true,
 			doc: "how long a master may be unresponsive before a new one is elected"},
-		{name: "walKeepForReplica", field: &c.WALKeepForReplica, preset: "1GiB", min: 64 << 10, max: 1 << 40,
+		{name: "walKeepForReplica", field: &c.WALKeepForReplica, defaultValue: "1GiB", min: 64 << 10, max: 1 << 40,
 			doc: "WAL retained per vgroup for an offline replica; a replica that falls further behind receives a snapshot"},
-		{name: "dropGrace", field: &c.DropGrace, preset: "1d", unit: time.Hour, max: 24 * 365,
+		{name: "dropGrace", field: &c.DropGrace, defaultValue: "1d", unit: time.Hour, max: 24 * 365,
 			doc: "how long DROP and a shorter KEEP can be undone, unless disk space is low; 0 disables undo"},
-		{name: "maxFutureTime", field: &c.MaxFutureTime, preset: "0", unit: time.Hour, max: 24 * 365 * 100, shared: true,
+		{name: "maxFutureTime", field: &c.MaxFutureTime, defaultValue: "0", unit: time.Hour, max: 24 * 365 * 100, shared: true,
 			doc: "how far ahead of the server's clock the timestamp of an inserted row may be; 0 means no limit"},
-		{name: "conflictFile", field: &c.OverruledFile, kind: kindPath,
+		{name: "conflictFile", field: &c.ConflictFile, kind: kindPath,
 			doc: "file that records, as INSERT statements, rows from a pipe that lose a conflict to a newer write here; if empty, they are only counted"},
-		{name: "scrubInterval", field: &c.ScrubInterval, preset: "1d", unit: time.Hour, max: 24 * 365,
+		{name: "scrubInterval", field: &c.ScrubInterval, defaultValue: "1d", unit: time.Hour, max: 24 * 365,
 			doc: "how often all stored rows are read and verified, at 4 MiB/s; 0 means never"},
-		{name: "maxRetryWaitTime", field: &c.MaxRetryWaitTime, preset: "20000", unit: time.Millisecond, max: oneDay, scope: "both",
+		{name: "maxRetryWaitTime", field: &c.MaxRetryWaitTime, defaultValue: "20000", unit: time.Millisecond, max: oneDay, scope: "both",
 			doc: "how long a statement waits for a master before it fails"},
 		{name: "alertCommand", field: &c.AlertCommand, kind: kindPath,
 			doc: "program that sends alert notifications; it runs when an alarm is raised and when it is cleared, without a shell or arguments; set it on all hosts"},
-		{name: "backupMaxAge", field: &c.BackupMaxAge, preset: "0", unit: time.Hour, max: 24 * 365,
+		{name: "backupMaxAge", field: &c.BackupMaxAge, defaultValue: "0", unit: time.Hour, max: 24 * 365,
 			doc: "raise BACKUP_OVERDUE if a database has had no complete backup for this long; 0 means never; set it on all hosts"},
-		{name: "statementMemory", field: &c.StatementMemory, preset: "0MiB", max: 1 << 50,
+		{name: "statementMemory", field: &c.StatementMemory, defaultValue: "0MiB", max: 1 << 50,
 			doc: "memory limit for all queries on a host, at least 64 MiB; INSERTs and parsing get an additional 50%; 0 means a quarter of the memory available to the process"},
-		{name: "catalogMemory", field: &c.CatalogMemory, preset: "0MiB", max: 1 << 50,
+		{name: "catalogMemory", field: &c.CatalogMemory, defaultValue: "0MiB", max: 1 << 50,
 			doc: "memory limit for the tables, columns and tags of a host; at the limit, new ones are rejected; 0 means an eighth of the memory available to the process"},
-		{name: "supportVnodes", field: &c.SupportVnodes, preset: "0", max: 65536,
+		{name: "supportVnodes", field: &c.SupportVnodes, defaultValue: "0", max: 65536,
 			doc: "maximum vgroup replicas on a host; at the limit, new databases are rejected; 0 means one per 8 MiB of memory available to the process, from 64 to 4096"},
-		{name: "restfulRowLimit", field: &c.RestfulRowLimit, preset: "-1", min: -1, max: 1<<31 - 1,
+		{name: "restfulRowLimit", field: &c.RestfulRowLimit, defaultValue: "-1", min: -1, max: 1<<31 - 1,
 			doc: "maximum number of rows in one HTTP response; -1 means no limit"},
-		{name: "httpCodeServerError", field: &c.HTTPCodeServerError, preset: "0", max: 1,
+		{name: "httpCodeServerError", field: &c.HTTPCodeServerError, defaultValue: "0", max: 1,
 			doc: "1: SQL errors return a specific HTTP status code instead of 200"},
 		{name: "timezone", field: &c.Timezone, kind: kindZone, scope: "both", shared: true,
 			doc: "time zone for timestamps that specify none, such as Europe/Berlin; the machine's time zone if empty"},
-		{name: "debugFlag", field: &c.DebugFlag, preset: "131", max: 255, scope: "both",
+		{name: "debugFlag", field: &c.DebugFlag, defaultValue: "131", max: 255, scope: "both",
 			doc: "log level: 131 for normal operation, 135 or 143 for debugging"},
 	}
 }
 
-// later lists this project's keys for features that this version does not support.
-var later = words(`smlAutoCreateDB`)
+// unsupportedKeys lists this project's keys for features that this version does not support.
+var unsupportedKeys = words(`smlAutoCreateDB`)
 
 // restricted lists the keys of TDengine that change what is stored, by their
 // lower-case name. Ignoring them would store other data than the file asks for,
@@ -132,9 +132,9 @@ var restricted = map[string]struct {
 	"encryptscope":      {nil, "files are not encrypted; use an encrypted file system"},
 }
 
-// known lists the keys of TDengine 2.x and 3.x that have no effect here. They are accepted so that
+// ignoredKeys lists the keys of TDengine 2.x and 3.x that have no effect here. They are accepted so that
 // an existing file works unchanged.
-var known = words(`
+var ignoredKeys = words(`
 	role mnodeEqualVnodeNum quorum walLevel fsync days comp cache
 	blocks minRows maxRows maxVgroupsPerDb maxTablesPerVnode minTablesPerVnode tableIncStepPerVnode vnodeBak
 	locale charset http maxSQLLength minimalDataDirGB minimalLogDirGB minimalTmpDirGB minimalTempDirGB monitor

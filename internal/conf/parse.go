@@ -39,12 +39,12 @@ func Parse(name string, r io.Reader) (config Config, warnings []string, err erro
 	case limited.N == 0:
 		p.fail("the file is larger than %d bytes", maxBytes)
 	}
-	if len(p.wrong) == 0 {
+	if len(p.errs) == 0 {
 		if err := p.config.Check(); err != nil {
-			p.wrong = append(p.wrong, fmt.Errorf("%s: %w", name, err))
+			p.errs = append(p.errs, fmt.Errorf("%s: %w", name, err))
 		}
 	}
-	return p.config, p.warnings, errors.Join(p.wrong...)
+	return p.config, p.warnings, errors.Join(p.errs...)
 }
 
 type parser struct {
@@ -53,11 +53,11 @@ type parser struct {
 	line     int
 	lines    map[string]int // line number of each key seen so far, by lower-case name
 	warnings []string
-	wrong    []error
+	errs     []error
 }
 
 func (p *parser) fail(format string, args ...any) {
-	p.wrong = append(p.wrong, fmt.Errorf("%s:%d: %w", p.name, p.line, fmt.Errorf(format, args...)))
+	p.errs = append(p.errs, fmt.Errorf("%s:%d: %w", p.name, p.line, fmt.Errorf(format, args...)))
 }
 
 // read parses one line and applies it to p.config.
@@ -77,14 +77,14 @@ func (p *parser) read(line string) {
 		p.fail("%s %q is not supported: %s; remove the line", fields[0], clip(value), r.reason)
 		return
 	}
-	if name, ok := known[folded]; ok {
+	if name, ok := ignoredKeys[folded]; ok {
 		if p.lines[folded] == 0 {
 			p.warnings = append(p.warnings, fmt.Sprintf("line %d: %s is a TDengine key and has no effect", p.line, name))
 		}
 		p.lines[folded] = p.line
 		return
 	}
-	if name, ok := later[folded]; ok {
+	if name, ok := unsupportedKeys[folded]; ok {
 		p.fail("%s is not supported in this version", name)
 		return
 	}

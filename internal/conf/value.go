@@ -111,7 +111,7 @@ func (k *key) get() string {
 // text validates and normalizes the value of a key whose field is a string.
 func (k *key) text(value string) (string, error) {
 	if value == "" {
-		if k.kind == kindPath && k.preset != "" {
+		if k.kind == kindPath && k.defaultValue != "" {
 			return "", errors.New("a path is required")
 		}
 		return "", nil

@@ -12,27 +12,27 @@ import (
 	"time"
 )
 
-// A Stamp is an HLC timestamp in nanoseconds since the Unix epoch. Timestamps compare as numbers.
+// A Timestamp is an HLC timestamp in nanoseconds since the Unix epoch. Timestamps compare as numbers.
 // Zero precedes every timestamp that a Clock issues.
 //
 // There is no separate logical counter. Nanoseconds allow a billion timestamps per second, far
 // more than a log accepts entries, so a second timestamp in one nanosecond uses the next
 // nanosecond. The range ends in the year 2554.
-type Stamp uint64
+type Timestamp uint64
 
 // At returns the timestamp for t, or zero if t is before 1970.
-func At(t time.Time) Stamp { return Stamp(max(t.UnixNano(), 0)) }
+func At(t time.Time) Timestamp { return Timestamp(max(t.UnixNano(), 0)) }
 
 // Time returns s as a time in UTC.
-func (s Stamp) Time() time.Time {
+func (s Timestamp) Time() time.Time {
 	return time.Unix(int64(s/1e9), int64(s%1e9)).UTC()
 }
 
 // Ahead returns how far s is ahead of the wall clock, or a negative duration if it is behind. A
 // remote timestamp that is too far ahead must be rejected before it is passed to Clock.Next,
 // because the clock never goes back.
-func (s Stamp) Ahead(wallNanos int64) time.Duration {
-	wall := Stamp(max(wallNanos, 0))
+func (s Timestamp) Ahead(wallNanos int64) time.Duration {
+	wall := Timestamp(max(wallNanos, 0))
 	if s >= wall {
 		return time.Duration(min(s-wall, math.MaxInt64))
 	}
@@ -40,7 +40,7 @@ func (s Stamp) Ahead(wallNanos int64) time.Duration {
 }
 
 // String formats s with all nine decimals, so that equal strings mean equal timestamps.
-func (s Stamp) String() string {
+func (s Timestamp) String() string {
 	return s.Time().Format("2006-01-02T15:04:05.000000000Z")
 }
 
@@ -49,42 +49,42 @@ func (s Stamp) String() string {
 //
 // Invariant: every timestamp is greater than all earlier ones and than every floor passed to Next.
 type Clock struct {
-	last Stamp
+	last Timestamp
 }
 
 // Next returns the timestamp for the next entry. That is wallNanos, the wall clock in Unix
 // nanoseconds, raised if necessary to exceed both floor and the previous result. floor is the
 // timestamp of the newest entry in the log, which a host with a different clock may have written,
 // or zero if there is none.
-func (c *Clock) Next(wallNanos int64, floor Stamp) Stamp {
+func (c *Clock) Next(wallNanos int64, floor Timestamp) Timestamp {
 	least := max(c.last, floor)
 	if least == math.MaxUint64 {
 		panic(fmt.Sprintf("hlc: timestamp overflow after %d (last %d, floor %d)", least, c.last, floor))
 	}
-	c.last = max(Stamp(max(wallNanos, 0)), least+1)
+	c.last = max(Timestamp(max(wallNanos, 0)), least+1)
 	return c.last
 }
 
-// A Setting is the offset of a wall clock: its time since the Unix epoch minus this process's
+// An Offset is the offset of a wall clock: its time since the Unix epoch minus this process's
 // monotonic clock. It is constant unless the wall clock jumps.
-type Setting = time.Duration
+type Offset = time.Duration
 
 const (
 	// tolerance is the largest difference at which two clocks agree.
 	tolerance = time.Second
-	// insistFor is how long a forward clock jump is distrusted while no other clock is reachable.
-	insistFor = time.Minute
+	// distrustJumpFor is how long a forward clock jump is distrusted while no other clock is reachable.
+	distrustJumpFor = time.Minute
 )
 
 // A Reading bounds the Setting of a remote clock, as measured by one round trip.
-type Reading struct{ Least, Most Setting }
+type Reading struct{ Least, Most Offset }
 
 // nearest returns the value in r that is closest to own, so that a slow response is not mistaken
 // for clock skew.
-func (r Reading) nearest(own Setting) Setting { return min(max(own, r.Least), r.Most) }
+func (r Reading) nearest(own Offset) Offset { return min(max(own, r.Least), r.Most) }
 
 // Confirmed reports whether at least half of the other clocks, and at least one, agree with own.
-func Confirmed(own Setting, others []Reading) bool {
+func Confirmed(own Offset, others []Reading) bool {
 	agree := 0
 	for _, r := range others {
 		if (r.nearest(own) - own).Abs() <= tolerance {
@@ -98,14 +98,14 @@ func Confirmed(own Setting, others []Reading) bool {
 // the local one, unless it shows that the local one has jumped. The zero value has no samples.
 type Median struct {
 	known    bool
-	setting  Setting
+	setting  Offset
 	insisted time.Duration
 }
 
 // Step returns m updated with the readings of all reachable clocks. elapsed is the time since the
 // previous Step.
-func (m Median) Step(own Setting, others []Reading, elapsed time.Duration) Median {
-	if len(others) == 0 && m.known && own > m.setting+tolerance && m.insisted < insistFor {
+func (m Median) Step(own Offset, others []Reading, elapsed time.Duration) Median {
+	if len(others) == 0 && m.known && own > m.setting+tolerance && m.insisted < distrustJumpFor {
 		m.insisted += elapsed
 		return m
 	}
@@ -118,7 +118,7 @@ func (m Median) Step(own Setting, others []Reading, elapsed time.Duration) Media
 		}
 		return Median{known: true, setting: own}
 	}
-	votes := []Setting{own}
+	votes := []Offset{own}
 	for _, r := range others {
 		votes = append(votes, r.nearest(own))
 	}
@@ -131,7 +131,7 @@ func (m Median) Step(own Setting, others []Reading, elapsed time.Duration) Media
 
 // Correction returns the duration to add to the local clock, whose current setting is own. It is
 // zero while that clock agrees with the median. It also cancels a clock jump since the last Step.
-func (m Median) Correction(own Setting) time.Duration {
+func (m Median) Correction(own Offset) time.Duration {
 	if !m.known || (m.setting-own).Abs() <= tolerance {
 		return 0
 	}
@@ -154,19 +154,19 @@ const (
 // The zero Guard trusts the first setting that it sees.
 type Guard struct {
 	known   bool
-	trusted Setting
+	trusted Offset
 }
 
 // Trusting returns a Guard that trusts the given setting.
-func Trusting(s Setting) Guard { return Guard{known: true, trusted: s} }
+func Trusting(s Offset) Guard { return Guard{known: true, trusted: s} }
 
 // Trusted returns the trusted setting. It is valid after the first Step.
-func (g Guard) Trusted() Setting { return g.trusted }
+func (g Guard) Trusted() Offset { return g.trusted }
 
 // Step returns the Guard after it has seen the current setting and the readings
 // of other clocks. An unconfirmed setting in the past does not lower the trusted
 // one, so the later correction of that clock is no jump.
-func (g Guard) Step(now Setting, others []Reading) Guard {
+func (g Guard) Step(now Offset, others []Reading) Guard {
 	confirms := func(r Reading) bool { return (r.nearest(now) - now).Abs() <= confirmWithin }
 	if !g.known || slices.ContainsFunc(others, confirms) || now > g.trusted && g.Excess(now) == 0 {
 		return Trusting(now)
@@ -176,7 +176,7 @@ func (g Guard) Step(now Setting, others []Reading) Guard {
 
 // Excess returns the size of the unconfirmed jump in a setting, which the caller
 // subtracts from the time. It is zero for jumps of at most MaxJump.
-func (g Guard) Excess(now Setting) time.Duration {
+func (g Guard) Excess(now Offset) time.Duration {
 	if g.known && now > g.trusted && now-g.trusted > MaxJump { // a sum could overflow
 		return now - g.trusted
 	}

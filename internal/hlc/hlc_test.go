@@ -9,10 +9,10 @@ import (
 func TestNext(t *testing.T) {
 	tests := []struct {
 		name  string
-		last  Stamp
+		last  Timestamp
 		wall  int64
-		floor Stamp
-		want  Stamp
+		floor Timestamp
+		want  Timestamp
 	}{
 		{"wall ahead of all", 100, 500, 200, 500},
 		{"wall stands still", 500, 500, 0, 501},
@@ -66,13 +66,13 @@ func TestStampIsItsInstant(t *testing.T) {
 func TestAhead(t *testing.T) {
 	const wall = int64(1_700_000_000_000_000_000)
 	tests := []struct {
-		s    Stamp
+		s    Timestamp
 		wall int64
 		want time.Duration
 	}{
-		{Stamp(wall) + Stamp(time.Hour), wall, time.Hour},
-		{Stamp(wall) - Stamp(time.Hour), wall, -time.Hour},
-		{Stamp(wall), wall, 0},
+		{Timestamp(wall) + Timestamp(time.Hour), wall, time.Hour},
+		{Timestamp(wall) - Timestamp(time.Hour), wall, -time.Hour},
+		{Timestamp(wall), wall, 0},
 		{math.MaxUint64, 0, math.MaxInt64},
 		{7, -9, 7},
 	}
@@ -92,9 +92,9 @@ func FuzzNext(f *testing.F) {
 			return // the end of time
 		}
 		var c Clock
-		a := c.Next(wall1, Stamp(floor1))
-		b := c.Next(wall2, Stamp(floor2))
-		if a <= Stamp(floor1) || b <= Stamp(floor2) || b <= a {
+		a := c.Next(wall1, Timestamp(floor1))
+		b := c.Next(wall2, Timestamp(floor2))
+		if a <= Timestamp(floor1) || b <= Timestamp(floor2) || b <= a {
 			t.Errorf("stamps %d, %d over floors %d, %d", a, b, floor1, floor2)
 		}
 	})

@@ -9,24 +9,24 @@ import (
 func TestMedian(t *testing.T) {
 	const year, ms = 365 * 24 * time.Hour, time.Millisecond
 	for name, c := range map[string]struct {
-		looks     [][]Setting
-		own, want Setting
+		looks     [][]Offset
+		own, want Offset
 	}{
-		"a clock that agrees is left alone":   {[][]Setting{{300 * ms, 0, 0}}, 300 * ms, 300 * ms},
-		"a leap between two looks":            {[][]Setting{{0, 0}}, year, 0},
-		"ahead at start":                      {[][]Setting{{year, 0, 0}}, year, 0},
-		"behind at start":                     {[][]Setting{{-year, 0, 0}}, -year, 0},
-		"the other host is wrong":             {[][]Setting{{0, -year, 0}}, 0, 0},
-		"of two at start the own":             {[][]Setting{{0, -year}, {0, -year}}, 0, 0},
-		"a third one ends the tie":            {[][]Setting{{year, 0}, {year, 0, 0}, {year, 0}}, year, 0},
-		"set right beside a wrong one":        {[][]Setting{{-2 * year, -year}, {0, -year}}, 0, 0},
-		"of two the one that has not leapt":   {[][]Setting{{0, 0}, {0, -year}}, 0, 0},
-		"insisting does not outvote another":  {[][]Setting{{0, 0}, {year, 0}, {year, 0}, {year, 0}, {year, 0}}, year, 0},
-		"all are set right":                   {[][]Setting{{-year, -year}, {0, 0}}, 0, 0},
-		"alone, a leap is doubted":            {[][]Setting{{0}, {year}, {year}}, year, 0},
-		"alone, short leaps do not add up":    {[][]Setting{{0}, {year}, {year}, {0}, {year}}, year, 0},
-		"alone, believed after a minute":      {[][]Setting{{-year}, {0}, {0}, {0}}, 0, 0},
-		"alone, set back is believed at once": {[][]Setting{{year}, {0}}, 0, 0},
+		"a clock that agrees is left alone":   {[][]Offset{{300 * ms, 0, 0}}, 300 * ms, 300 * ms},
+		"a leap between two looks":            {[][]Offset{{0, 0}}, year, 0},
+		"ahead at start":                      {[][]Offset{{year, 0, 0}}, year, 0},
+		"behind at start":                     {[][]Offset{{-year, 0, 0}}, -year, 0},
+		"the other host is wrong":             {[][]Offset{{0, -year, 0}}, 0, 0},
+		"of two at start the own":             {[][]Offset{{0, -year}, {0, -year}}, 0, 0},
+		"a third one ends the tie":            {[][]Offset{{year, 0}, {year, 0, 0}, {year, 0}}, year, 0},
+		"set right beside a wrong one":        {[][]Offset{{-2 * year, -year}, {0, -year}}, 0, 0},
+		"of two the one that has not leapt":   {[][]Offset{{0, 0}, {0, -year}}, 0, 0},
+		"insisting does not outvote another":  {[][]Offset{{0, 0}, {year, 0}, {year, 0}, {year, 0}, {year, 0}}, year, 0},
+		"all are set right":                   {[][]Offset{{-year, -year}, {0, 0}}, 0, 0},
+		"alone, a leap is doubted":            {[][]Offset{{0}, {year}, {year}}, year, 0},
+		"alone, short leaps do not add up":    {[][]Offset{{0}, {year}, {year}, {0}, {year}}, year, 0},
+		"alone, believed after a minute":      {[][]Offset{{-year}, {0}, {0}, {0}}, 0, 0},
+		"alone, set back is believed at once": {[][]Offset{{year}, {0}}, 0, 0},
 	} {
 		var m Median
 		for _, look := range c.looks {

@@ -26,8 +26,8 @@ const (
 // Newest is the highest level that this program supports.
 const Newest = First
 
-// Most is the highest level that fits into a hello of the wire format.
-const Most Level = 127
+// Max is the highest level that fits into a hello of the wire format.
+const Max Level = 127
 
 // Has reports whether level l includes feature.
 func (l Level) Has(feature Level) bool { return l >= feature }

@@ -37,7 +37,7 @@ func TestOf(t *testing.T) {
 }
 
 func TestHas(t *testing.T) {
-	if !Newest.Has(First) || None.Has(First) || !None.Has(None) || Newest > Most {
+	if !Newest.Has(First) || None.Has(First) || !None.Has(None) || Newest > Max {
 		t.Error("a level has itself and all before it, and no other")
 	}
 }

@@ -102,8 +102,8 @@ func Close(writers ...*Writer) {
 	}
 }
 
-// Say writes a program's final message to dst. Like Close, it waits at most a second.
-func Say(dst io.Writer, words string) {
+// WriteFinal writes a program's final message to dst. Like Close, it waits at most a second.
+func WriteFinal(dst io.Writer, words string) {
 	w := Start(dst)
 	fmt.Fprintln(w, printable.Escape(words)) // an error may quote a server
 	Close(w)
@@ -120,17 +120,17 @@ func (w *Writer) run() {
 		batch, lost, closed = w.take(batch)
 		if len(batch) == 0 && lost == 0 {
 			if closed {
-				w.sayLost()
+				w.reportLost()
 				return
 			}
 			<-w.wake
 			continue
 		}
-		w.sayLost()
+		w.reportLost()
 		w.write(batch)
 		if lost > 0 { // they were dropped after the lines in batch
 			w.lost += lost
-			w.sayLost()
+			w.reportLost()
 		}
 	}
 }
@@ -169,8 +169,8 @@ func (w *Writer) write(lines []byte) bool {
 	return false
 }
 
-// sayLost writes a warning with the number of lost lines, if there are any.
-func (w *Writer) sayLost() {
+// reportLost writes a warning with the number of lost lines, if there are any.
+func (w *Writer) reportLost() {
 	if w.lost == 0 {
 		return
 	}

@@ -213,7 +213,7 @@ func TestClose(t *testing.T) {
 // Say is written whole when it returns.
 func TestSay(t *testing.T) {
 	s := &sink{}
-	Say(s, "tnode: no")
+	WriteFinal(s, "tnode: no")
 	if got := s.String(); got != "tnode: no\n" {
 		t.Errorf("got %q", got)
 	}

@@ -58,7 +58,7 @@ func TestSeeker(t *testing.T) {
 		}
 	}
 	expect("nobody is sought")
-	list := []Sought{{UUID: uuid(2), Addrs: []string{"b:1", "f:1"}}, {UUID: uuid(3), Addrs: []string{"c:1", "f:1"}}}
+	list := []ExpectedHost{{UUID: uuid(2), Addrs: []string{"b:1", "f:1"}}, {UUID: uuid(3), Addrs: []string{"c:1", "f:1"}}}
 	s.seek(now, list)
 	expect("at once, each address once", "b:1", "f:1", "c:1")
 	expect("too early")
@@ -75,9 +75,9 @@ func TestSeeker(t *testing.T) {
 		t.Errorf("waits %v, want %v growing to %v", waits, seekFirst, seekMost)
 	}
 	alive[uuid(2)] = true
-	s.seek(now, []Sought{list[0], {UUID: uuid(3), Linked: true, Addrs: []string{"c:1"}}})
+	s.seek(now, []ExpectedHost{list[0], {UUID: uuid(3), Linked: true, Addrs: []string{"c:1"}}})
 	expect("what is sought has changed: only who is missing, at once", "c:1")
-	s.seek(now, []Sought{list[0], {UUID: uuid(3), Linked: true, Addrs: []string{"c:1"}}})
+	s.seek(now, []ExpectedHost{list[0], {UUID: uuid(3), Linked: true, Addrs: []string{"c:1"}}})
 	expect("told the same again: no reason to hurry")
 	alive[uuid(3)] = true
 	expect("all are there")
@@ -94,14 +94,14 @@ func TestBlocked(t *testing.T) {
 	s, now := newSeeker(), time.Unix(1, 0)
 	heard := false
 	news := func() []blockage { return s.blocked(now, func(id.UUID) bool { return heard }) }
-	host := Sought{UUID: uuid(2), Dnode: 2}
-	s.seek(now, []Sought{host})
+	host := ExpectedHost{UUID: uuid(2), Dnode: 2}
+	s.seek(now, []ExpectedHost{host})
 	now = now.Add(time.Hour)
 	if got := news(); len(got) > 0 {
 		t.Errorf("a host that is down: %v", got)
 	}
 	host.Linked = true
-	s.seek(now, []Sought{host})
+	s.seek(now, []ExpectedHost{host})
 	if got := news(); len(got) > 0 {
 		t.Errorf("only just connected: %v", got)
 	}

@@ -72,8 +72,8 @@ func (Key) String() string { return "(key)" }
 // DeriveKey derives a gossip key from the cluster's secret, for hosts without a configured key.
 func DeriveKey(secret [32]byte) Key { return Key(mac(secret, "tarbitrator gossip key 1")) }
 
-// Print returns a fingerprint of k, with which hosts can compare keys without revealing them.
-func (k Key) Print() string {
+// Fingerprint returns a fingerprint of k, with which hosts can compare keys without revealing them.
+func (k Key) Fingerprint() string {
 	print := mac(k, "tarbitrator gossip key print 1")
 	return hex.EncodeToString(print[:8])
 }
@@ -94,10 +94,10 @@ const (
 	streamWithin  = time.Second // timeout for one exchange over TCP
 	exchangeEvery = 15 * time.Second
 	forgetAfter   = 30 * time.Second // retention of a member that has failed or left
-	// An update is sent four times, once per tellEvery. A leaving host waits for all four, so that
+	// An update is sent four times, once per gossipInterval. A leaving host waits for all four, so that
 	// a lost packet or a busy machine does not make a clean shutdown look like a crash.
-	tellEvery   = 50 * time.Millisecond
-	leaveWithin = 500 * time.Millisecond // timeout for each step of leaving
+	gossipInterval = 50 * time.Millisecond
+	leaveWithin    = 500 * time.Millisecond // timeout for each step of leaving
 )
 
 // Gossip is this host's member of the gossip pool. Create it with New and start it with Run.
@@ -110,11 +110,11 @@ type Gossip struct {
 	lookup func(ctx context.Context, network, name string) ([]netip.Addr, error) // resolves host names
 
 	hosts  atomic.Pointer[map[id.UUID]Host] // copy-on-write
-	sought atomic.Pointer[[]Sought]         // the argument of the last Seek
+	sought atomic.Pointer[[]ExpectedHost]   // the argument of the last Seek
 	wake   loop.Bell                        // Seek was called
 
 	// ---- owned by Run ----
-	book   book
+	book   hostTable
 	seeker seeker
 }
 
@@ -187,8 +187,8 @@ func (g *Gossip) publish() {
 	g.hosts.Store(&hosts)
 }
 
-// Sought is a host that is expected to take part in gossip.
-type Sought struct {
+// ExpectedHost is a host that is expected to take part in gossip.
+type ExpectedHost struct {
 	UUID   id.UUID
 	Dnode  id.Host
 	Linked bool // the transport is connected to it, so silence indicates a gossip problem
@@ -197,7 +197,7 @@ type Sought struct {
 }
 
 // Seek replaces the list of expected hosts.
-func (g *Gossip) Seek(list []Sought) {
+func (g *Gossip) Seek(list []ExpectedHost) {
 	g.sought.Store(&list)
 	g.wake.Ring()
 }
@@ -254,7 +254,7 @@ func (g *Gossip) serfConfig(t memberlist.Transport, events chan<- serf.Event) *s
 	m.Label = fmt.Sprintf("tarbitrator/%d", g.cfg.Cluster)
 	m.ProbeInterval, m.ProbeTimeout, m.SuspicionMult = probeEvery, probeWithin, suspectRounds
 	m.SuspicionMaxTimeoutMult = 1 // there are too few hosts to confirm a suspicion
-	m.GossipInterval = tellEvery
+	m.GossipInterval = gossipInterval
 	m.TCPTimeout, m.PushPullInterval, m.GossipToTheDeadTime = streamWithin, exchangeEvery, forgetAfter
 	m.EnableCompression = false // messages are only tens of bytes long
 
@@ -293,7 +293,7 @@ func (g *Gossip) follow(ctx context.Context, s *serf.Serf, events <-chan serf.Ev
 		case <-timer.C:
 		}
 		now := time.Now()
-		g.complain(now)
+		g.logBlockages(now)
 		if !joining {
 			if addrs := g.seeker.look(now, g.book.alive); len(addrs) > 0 {
 				joining = true
@@ -350,8 +350,8 @@ func (g *Gossip) read(m *serf.Member, event serf.EventType) (Host, bool) {
 	return host, true
 }
 
-// complain logs once when gossip with a connected host stays blocked, and once when it recovers.
-func (g *Gossip) complain(now time.Time) {
+// logBlockages logs once when gossip with a connected host stays blocked, and once when it recovers.
+func (g *Gossip) logBlockages(now time.Time) {
 	for _, b := range g.seeker.blocked(now, g.book.alive) {
 		if b.over {
 			g.log.Info("gossip with host restored", "host", b.host.Dnode)

@@ -109,7 +109,7 @@ func in(s State, start uint64) func(Host) bool {
 }
 
 func (r *testHost) seek(n byte, at ...string) {
-	r.Seek([]Sought{{UUID: uuid(n), Dnode: id.Host(n), Addrs: at}})
+	r.Seek([]ExpectedHost{{UUID: uuid(n), Dnode: id.Host(n), Addrs: at}})
 }
 
 // TestLifeOfAHost: it is found, dies, comes back elsewhere under a new start,
@@ -161,7 +161,7 @@ func TestStrangers(t *testing.T) {
 	} {
 		x := cl.start(9, 1, edit)
 		x.seek(1, a.at)
-		a.Seek([]Sought{{UUID: uuid(9), Addrs: []string{x.at}}})
+		a.Seek([]ExpectedHost{{UUID: uuid(9), Addrs: []string{x.at}}})
 		b := cl.start(2, 1)
 		b.seek(1, a.at)
 		a.sees(t, 2, "alive", in(Alive, 1))
@@ -257,10 +257,10 @@ func TestKeys(t *testing.T) {
 	if derived == DeriveKey([32]byte{2}) || derived == (Key{1}) {
 		t.Error("the derived key does not depend on the secret alone")
 	}
-	if derived.Print() == (Key{1}).Print() || derived.Print() != DeriveKey([32]byte{1}).Print() {
+	if derived.Fingerprint() == (Key{1}).Fingerprint() || derived.Fingerprint() != DeriveKey([32]byte{1}).Fingerprint() {
 		t.Error("the print does not tell keys apart")
 	}
-	if strings.Contains(derived.String(), derived.Print()) {
+	if strings.Contains(derived.String(), derived.Fingerprint()) {
 		t.Error("a key prints itself")
 	}
 }

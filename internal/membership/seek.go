@@ -19,19 +19,19 @@ import (
 // has about four.
 const maxHosts = 64
 
-// book holds the last known state of the other hosts. It performs no I/O; its owner passes in the
+// hostTable holds the last known state of the other hosts. It performs no I/O; its owner passes in the
 // updates.
 //
 // Invariant: an update from an earlier start never replaces one from a later start.
-type book struct {
+type hostTable struct {
 	self  id.UUID
 	hosts map[id.UUID]Host
 }
 
-func newBook(self id.UUID) book { return book{self: self, hosts: map[id.UUID]Host{}} }
+func newBook(self id.UUID) hostTable { return hostTable{self: self, hosts: map[id.UUID]Host{}} }
 
 // note records an update about a host, and reports whether the book changed.
-func (b *book) note(h Host) bool {
+func (b *hostTable) note(h Host) bool {
 	was, known := b.hosts[h.UUID]
 	switch {
 	case h.UUID == b.self, h.Start < was.Start, !known && len(b.hosts) >= maxHosts:
@@ -47,7 +47,7 @@ func (b *book) note(h Host) bool {
 	return true
 }
 
-func (b *book) alive(u id.UUID) bool { return b.hosts[u].State == Alive }
+func (b *hostTable) alive(u id.UUID) bool { return b.hosts[u].State == Alive }
 
 // Timing of the search for missing hosts.
 const (
@@ -64,7 +64,7 @@ const (
 // seeker decides when and where to look for hosts that are missing from gossip. It performs no
 // I/O; its owner passes in the time and acts on the results.
 type seeker struct {
-	sought []Sought
+	sought []ExpectedHost
 	due    time.Time
 	wait   time.Duration // backoff after the next attempt
 	silent map[id.UUID]silence
@@ -78,15 +78,15 @@ type silence struct {
 
 // blockage reports that gossip with a connected host is blocked, or has recovered if over is set.
 type blockage struct {
-	host Sought
+	host ExpectedHost
 	over bool
 }
 
 func newSeeker() seeker { return seeker{wait: seekFirst, silent: map[id.UUID]silence{}} }
 
 // seek sets the expected hosts. Any change resets the backoff.
-func (s *seeker) seek(now time.Time, list []Sought) {
-	same := slices.EqualFunc(s.sought, list, func(a, b Sought) bool {
+func (s *seeker) seek(now time.Time, list []ExpectedHost) {
+	same := slices.EqualFunc(s.sought, list, func(a, b ExpectedHost) bool {
 		return a.UUID == b.UUID && a.Linked == b.Linked && slices.Equal(a.Addrs, b.Addrs)
 	})
 	if same {
@@ -94,7 +94,7 @@ func (s *seeker) seek(now time.Time, list []Sought) {
 	}
 	s.sought, s.due, s.wait = list, now, seekFirst
 	for u := range s.silent {
-		if !slices.ContainsFunc(list, func(x Sought) bool { return x.UUID == u }) {
+		if !slices.ContainsFunc(list, func(x ExpectedHost) bool { return x.UUID == u }) {
 			delete(s.silent, u)
 		}
 	}

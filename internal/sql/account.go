@@ -119,15 +119,15 @@ func (p *parser) password() string {
 	return s
 }
 
-// hidden replaces the password in a printed statement, so that the statement is safe to log.
-const hidden = " PASS '********'"
+// maskedPassword replaces the password in a printed statement, so that the statement is safe to log.
+const maskedPassword = " PASS '********'"
 
 func (s *CreateUser) String() string {
-	return "CREATE USER " + quoteName(s.Name) + hidden + s.Account.String()
+	return "CREATE USER " + quoteName(s.Name) + maskedPassword + s.Account.String()
 }
 
 func (s *AlterUser) String() string {
-	return "ALTER USER " + quoteName(s.Name) + when(s.Password != "", hidden) + s.Account.String()
+	return "ALTER USER " + quoteName(s.Name) + when(s.Password != "", maskedPassword) + s.Account.String()
 }
 
 // String returns the settings as they follow the user name in SQL, each preceded by a space.
@@ -186,161 +186,165 @@ type Right uint8
 // The rights.
 const (
 	RightSuper    Right = iota // manage accounts, hosts, the arbitrator and databases
-	RightAccount               // change the account Need.User; requires being that user or a super user
+	RightAccount               // change the account Permission.User; requires being that user or a super user
 	RightCreateDB              // create databases
 	RightSysinfo               // view the state of the cluster
-	RightRead                  // read rows of Need.On
-	RightWrite                 // write rows of Need.On, and create and drop tables in it
-	RightSee                   // view the schema of Need.On; any privilege on it or on a part of it suffices
+	RightRead                  // read rows of Permission.On
+	RightWrite                 // write rows of Permission.On, and create and drop tables in it
+	RightDescribe              // view the schema of Permission.On; any privilege on it or on a part of it suffices
 	RightNone                  // granted to every authenticated account
 
-	RightReplicate   // use the pipe and restore endpoints for the database of Need.On
+	RightReplicate   // use the pipe and restore endpoints for the database of Permission.On
 	RightImportUsers // import users and grants through a pipe
 	RightReadAll     // read all databases, including future ones
 )
 
-// Need is one permission that a statement requires. The executor checks it before doing anything
+// Permission is one permission that a statement requires. The executor checks it before doing anything
 // else.
-type Need struct {
+type Permission struct {
 	Right Right
 	On    TableName // no Name means the whole database; no Database means the session's database
-	// Of is the super table that USING names, if any.
-	Of   string
-	User string // the account to change, for RightAccount
+	// Stable is the super table that USING names, if any.
+	Stable string
+	User   string // the account to change, for RightAccount
 }
 
 // InformationSchema is the name of the database whose tables expose the catalog.
 const InformationSchema = "information_schema"
 
-var super = []Need{{Right: RightSuper}}
+var super = []Permission{{Right: RightSuper}}
 
-// Needs implements Statement.
-func (*CreateDnode) Needs() []Need { return super }
+// Permissions implements Statement.
+func (*CreateDnode) Permissions() []Permission { return super }
 
-// Needs implements Statement.
-func (*DropDnode) Needs() []Need { return super }
+// Permissions implements Statement.
+func (*DropDnode) Permissions() []Permission { return super }
 
-// Needs implements Statement.
-func (*RestoreDnode) Needs() []Need { return super }
+// Permissions implements Statement.
+func (*RestoreDnode) Permissions() []Permission { return super }
 
-// Needs implements Statement.
-func (*AlterArbitrator) Needs() []Need { return super }
+// Permissions implements Statement.
+func (*AlterArbitrator) Permissions() []Permission { return super }
 
-// Needs implements Statement.
-func (*AlterSecret) Needs() []Need { return super }
+// Permissions implements Statement.
+func (*AlterSecret) Permissions() []Permission { return super }
 
-// Needs implements Statement.
-func (*TrustClock) Needs() []Need { return super }
+// Permissions implements Statement.
+func (*TrustClock) Permissions() []Permission { return super }
 
-// Needs implements Statement.
-func (*CreateMnode) Needs() []Need { return super }
+// Permissions implements Statement.
+func (*CreateMnode) Permissions() []Permission { return super }
 
-// Needs implements Statement.
-func (*DropMnode) Needs() []Need { return super }
+// Permissions implements Statement.
+func (*DropMnode) Permissions() []Permission { return super }
 
-// Needs implements Statement.
-func (*AlterDatabase) Needs() []Need { return super }
+// Permissions implements Statement.
+func (*AlterDatabase) Permissions() []Permission { return super }
 
-// Needs implements Statement.
-func (*DropDatabase) Needs() []Need { return super }
+// Permissions implements Statement.
+func (*DropDatabase) Permissions() []Permission { return super }
 
-// Needs implements Statement.
-func (*CreateUser) Needs() []Need { return super }
+// Permissions implements Statement.
+func (*CreateUser) Permissions() []Permission { return super }
 
-// Needs implements Statement.
-func (*DropUser) Needs() []Need { return super }
+// Permissions implements Statement.
+func (*DropUser) Permissions() []Permission { return super }
 
-// Needs implements Statement.
-func (*Grant) Needs() []Need { return super }
+// Permissions implements Statement.
+func (*Grant) Permissions() []Permission { return super }
 
-// Needs implements Statement.
-func (*Revoke) Needs() []Need { return super }
+// Permissions implements Statement.
+func (*Revoke) Permissions() []Permission { return super }
 
-// Needs implements Statement: every account may change its own password.
-func (s *AlterUser) Needs() []Need {
+// Permissions implements Statement: every account may change its own password.
+func (s *AlterUser) Permissions() []Permission {
 	if s.Account != (Account{}) {
 		return super
 	}
-	return []Need{{Right: RightAccount, User: s.Name}}
+	return []Permission{{Right: RightAccount, User: s.Name}}
 }
 
-// Needs implements Statement.
-func (*CreateDatabase) Needs() []Need { return []Need{{Right: RightCreateDB}} }
+// Permissions implements Statement.
+func (*CreateDatabase) Permissions() []Permission { return []Permission{{Right: RightCreateDB}} }
 
-// Needs implements Statement.
-func (s *Use) Needs() []Need {
-	return []Need{{Right: RightSee, On: TableName{Database: s.Database}}}
+// Permissions implements Statement.
+func (s *Use) Permissions() []Permission {
+	return []Permission{{Right: RightDescribe, On: TableName{Database: s.Database}}}
 }
 
-// Needs implements Statement.
-func (s *CreateTable) Needs() []Need { return []Need{s.Table.whole(RightWrite)} }
+// Permissions implements Statement.
+func (s *CreateTable) Permissions() []Permission {
+	return []Permission{s.Table.databasePermission(RightWrite)}
+}
 
-// Needs implements Statement.
-func (s *CreateChildTables) Needs() []Need {
-	needs := make([]Need, 0, len(s.Tables))
+// Permissions implements Statement.
+func (s *CreateChildTables) Permissions() []Permission {
+	needs := make([]Permission, 0, len(s.Tables))
 	for _, t := range s.Tables {
-		needs = append(needs, Need{Right: RightWrite, On: t.Table, Of: t.Using.Table.Name})
+		needs = append(needs, Permission{Right: RightWrite, On: t.Table, Stable: t.Using.Table.Name})
 	}
 	return needs
 }
 
-// Needs implements Statement. An account that may write rows of one table may not drop it.
-func (s *DropTable) Needs() []Need {
-	needs := make([]Need, 0, len(s.Tables))
+// Permissions implements Statement. An account that may write rows of one table may not drop it.
+func (s *DropTable) Permissions() []Permission {
+	needs := make([]Permission, 0, len(s.Tables))
 	for _, t := range s.Tables {
-		needs = append(needs, t.Table.whole(RightWrite))
+		needs = append(needs, t.Table.databasePermission(RightWrite))
 	}
 	return needs
 }
 
-// whole returns a Need for right r on the entire database of t.
-func (t TableName) whole(r Right) Need {
-	return Need{Right: r, On: TableName{Database: t.Database}}
+// databasePermission returns a Need for right r on the entire database of t.
+func (t TableName) databasePermission(r Right) Permission {
+	return Permission{Right: r, On: TableName{Database: t.Database}}
 }
 
-// Needs implements Statement.
-func (s *Describe) Needs() []Need { return []Need{{Right: RightSee, On: s.Table}} }
+// Permissions implements Statement.
+func (s *Describe) Permissions() []Permission {
+	return []Permission{{Right: RightDescribe, On: s.Table}}
+}
 
-// Needs implements Statement.
-func (s *Show) Needs() []Need {
+// Permissions implements Statement.
+func (s *Show) Permissions() []Permission {
 	on := s.Table
 	if s.Database != "" {
 		on.Database = s.Database
 	}
 	for _, k := range shows {
 		if k.kind == s.Kind {
-			return []Need{{Right: k.right, On: on}}
+			return []Permission{{Right: k.right, On: on}}
 		}
 	}
 	return super
 }
 
-// Needs implements Statement.
-func (s *Select) Needs() []Need {
+// Permissions implements Statement.
+func (s *Select) Permissions() []Permission {
 	switch {
 	case s.From == nil:
 		return nil
 	case s.From.Query != nil:
-		return s.From.Query.Needs()
+		return s.From.Query.Permissions()
 	case s.From.Table.Database == InformationSchema: // lists only objects visible to the account
-		return []Need{{Right: RightNone, On: s.From.Table}}
+		return []Permission{{Right: RightNone, On: s.From.Table}}
 	}
-	return []Need{{Right: RightRead, On: s.From.Table}}
+	return []Permission{{Right: RightRead, On: s.From.Table}}
 }
 
-// Needs implements Statement. It covers only the current target, and is nil before the first Next.
-func (s *Insert) Needs() []Need {
+// Permissions implements Statement. It covers only the current target, and is nil before the first Next.
+func (s *Insert) Permissions() []Permission {
 	if s.tables == 0 {
 		return nil
 	}
-	return []Need{s.target.Need()}
+	return []Permission{s.target.Need()}
 }
 
 // Need returns the permission required to write rows to the target.
-func (t *Target) Need() Need {
-	n := Need{Right: RightWrite, On: t.Table}
+func (t *Target) Need() Permission {
+	n := Permission{Right: RightWrite, On: t.Table}
 	if t.Using != nil {
-		n.Of = t.Using.Table.Name
+		n.Stable = t.Using.Table.Name
 	}
 	return n
 }

@@ -132,31 +132,37 @@ func (s *Delete) String() string {
 	return "DELETE FROM " + s.Table.String() + " WHERE " + s.Where.String()
 }
 
-// Needs implements Statement.
-func (s *AlterTable) Needs() []Need { return []Need{s.Table.whole(RightWrite)} }
+// Permissions implements Statement.
+func (s *AlterTable) Permissions() []Permission {
+	return []Permission{s.Table.databasePermission(RightWrite)}
+}
 
-// Needs implements Statement.
-func (s *SetTags) Needs() []Need { return []Need{s.Table.whole(RightWrite)} }
+// Permissions implements Statement.
+func (s *SetTags) Permissions() []Permission {
+	return []Permission{s.Table.databasePermission(RightWrite)}
+}
 
-// Needs implements Statement. Like DROP, DELETE requires WRITE on the whole database, so a gateway
+// Permissions implements Statement. Like DROP, DELETE requires WRITE on the whole database, so a gateway
 // account that may write to one table cannot empty it.
-func (s *Delete) Needs() []Need { return []Need{s.Table.whole(RightWrite)} }
+func (s *Delete) Permissions() []Permission {
+	return []Permission{s.Table.databasePermission(RightWrite)}
+}
 
 // Change is a statement that modifies one existing table or super table: AlterTable, SetTags or
 // Delete. Its Changes method returns the name of that table.
 type Change interface {
 	Statement
-	Changes() TableName
+	Target() TableName
 }
 
-// Changes implements Change.
-func (s *AlterTable) Changes() TableName { return s.Table }
+// Target implements Change.
+func (s *AlterTable) Target() TableName { return s.Table }
 
-// Changes implements Change.
-func (s *SetTags) Changes() TableName { return s.Table }
+// Target implements Change.
+func (s *SetTags) Target() TableName { return s.Table }
 
-// Changes implements Change.
-func (s *Delete) Changes() TableName { return s.Table }
+// Target implements Change.
+func (s *Delete) Target() TableName { return s.Table }
 
 // Dropped identifies a dropped database or table that is still in the trash.
 type Dropped struct {
@@ -166,9 +172,9 @@ type Dropped struct {
 	Stable bool // the statement uses STABLE; either keyword matches either kind of table
 }
 
-// Untrash takes a database or table out of the trash. It is
+// UndropOrPurge takes a database or table out of the trash. It is
 // UNDROP {DATABASE | TABLE} name [ID n] [AS name] or PURGE {DATABASE | TABLE} name [ID n].
-type Untrash struct {
+type UndropOrPurge struct {
 	Dropped
 	Purge bool
 	As    string // the new name, for UNDROP; empty keeps the old one. A table stays in its database.
@@ -176,7 +182,7 @@ type Untrash struct {
 
 // undrop parses the rest of an UNDROP statement.
 func (p *parser) undrop() Statement {
-	s := &Untrash{Dropped: p.dropped()}
+	s := &UndropOrPurge{Dropped: p.dropped()}
 	switch {
 	case !p.accept("as"):
 	case s.Of.Name == "":
@@ -215,7 +221,7 @@ func (d Dropped) String() string {
 	return when(d.Stable, "S") + "TABLE " + d.Of.String() + id
 }
 
-func (s *Untrash) String() string {
+func (s *UndropOrPurge) String() string {
 	if s.Purge {
 		return "PURGE " + s.Dropped.String()
 	}
@@ -225,11 +231,11 @@ func (s *Untrash) String() string {
 	return "UNDROP " + s.Dropped.String()
 }
 
-// Needs implements Statement. Only a super user may purge. UNDROP of a table also needs
+// Permissions implements Statement. Only a super user may purge. UNDROP of a table also needs
 // READ on the database, or a grant on a new table of that name would expose the old rows.
-func (s *Untrash) Needs() []Need {
+func (s *UndropOrPurge) Permissions() []Permission {
 	if s.Purge || s.Of.Name == "" {
 		return super
 	}
-	return []Need{s.Of.whole(RightWrite), s.Of.whole(RightRead)}
+	return []Permission{s.Of.databasePermission(RightWrite), s.Of.databasePermission(RightRead)}
 }

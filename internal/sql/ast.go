@@ -5,9 +5,9 @@ type Statement interface {
 	// String returns the statement in a canonical form that parses to an equal statement, except
 	// that passwords are masked, so the result is safe to log. An Insert returns its original text.
 	String() string
-	// Needs returns the permissions that the statement requires, or nil if it requires none. An
+	// Permissions returns the permissions that the statement requires, or nil if it requires none. An
 	// Insert returns those for the table that Next found last.
-	Needs() []Need
+	Permissions() []Permission
 }
 
 // TableName names a table. Database is empty if the name is unqualified.
@@ -65,7 +65,7 @@ type CreateDatabase struct {
 	IfNotExists bool
 	Options     DatabaseOptions
 	Given       []Setting
-	Unpiped     bool // REPLICATE 0
+	NoReplicate bool // REPLICATE 0
 	Restored    bool // RESTORED: tnode restore is about to fill it
 }
 
@@ -109,7 +109,7 @@ type ChildTable struct {
 type Using struct {
 	Table TableName
 	Tags  []string // the tag of each element of Values; empty means all tags, in order
-	// Values are constant expressions. Moment.Scalar evaluates them.
+	// Values are constant expressions. TimeContext.Scalar evaluates them.
 	Values []Expr
 }
 

@@ -132,20 +132,20 @@ func (s *AlterBalance) String() string {
 	return "ALTER CLUSTER BALANCE 0"
 }
 
-// Needs implements Statement.
-func (*Balance) Needs() []Need { return super }
+// Permissions implements Statement.
+func (*Balance) Permissions() []Permission { return super }
 
-// Needs implements Statement.
-func (*Redistribute) Needs() []Need { return super }
+// Permissions implements Statement.
+func (*Redistribute) Permissions() []Permission { return super }
 
-// Needs implements Statement.
-func (*KillTransaction) Needs() []Need { return super }
+// Permissions implements Statement.
+func (*KillTransaction) Permissions() []Permission { return super }
 
-// Needs implements Statement.
-func (*AlterLabels) Needs() []Need { return super }
+// Permissions implements Statement.
+func (*AlterLabels) Permissions() []Permission { return super }
 
-// Needs implements Statement.
-func (*AlterBalance) Needs() []Need { return super }
+// Permissions implements Statement.
+func (*AlterBalance) Permissions() []Permission { return super }
 
 // Drain is ALTER DNODE n {DRAIN | UNDRAIN} or ALTER ARBITRATOR {DRAIN | UNDRAIN}.
 type Drain struct {
@@ -169,5 +169,5 @@ func (s *Drain) String() string {
 	return fmt.Sprintf("ALTER DNODE %d %s", s.Dnode, verb)
 }
 
-// Needs implements Statement.
-func (*Drain) Needs() []Need { return super }
+// Permissions implements Statement.
+func (*Drain) Permissions() []Permission { return super }

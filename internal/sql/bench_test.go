@@ -26,7 +26,7 @@ func sensorInsert(rows int, extra string) string {
 }
 
 func benchmarkInsert(b *testing.B, table []Column, rows int, statement string) {
-	m := Moment{Now: time.Unix(1714550400, 0), Zone: time.UTC}
+	m := TimeContext{Now: time.Unix(1714550400, 0), Zone: time.UTC}
 	var batches Batches
 	var into *Rows
 	b.SetBytes(int64(len(statement)))

@@ -9,9 +9,9 @@ import (
 
 // Scalar evaluates the constant expression e as a value of the column or tag c. Times are evaluated
 // at m in precision p.
-func (m Moment) Scalar(e Expr, c Column, p Precision) (Value, error) {
+func (m TimeContext) Scalar(e Expr, c Column, p Precision) (Value, error) {
 	if l, ok := e.(*Literal); ok {
-		v, err := m.coerce(given{l.Value, l.written}, &c, p)
+		v, err := m.coerce(constant{l.Value, l.written}, &c, p)
 		if err != nil {
 			return Value{}, errorf(valueCode(codeOf(err)), "%s (%s)", err, c.Name)
 		}
@@ -26,12 +26,12 @@ func (m Moment) Scalar(e Expr, c Column, p Precision) (Value, error) {
 
 // TagValues evaluates the values in u against tags, the tag columns of its super table. It returns
 // one value per tag, with NULL for the tags that u omits.
-func (m Moment) TagValues(u Using, tags []Column, p Precision) ([]Value, error) {
+func (m TimeContext) TagValues(u Using, tags []Column, p Precision) ([]Value, error) {
 	return m.AppendTagValues(nil, &u, tags, p)
 }
 
 // AppendTagValues is like TagValues but appends the values to dst.
-func (m Moment) AppendTagValues(dst []Value, u *Using, tags []Column, p Precision) ([]Value, error) {
+func (m TimeContext) AppendTagValues(dst []Value, u *Using, tags []Column, p Precision) ([]Value, error) {
 	if len(u.Tags) == 0 && len(u.Values) != len(tags) {
 		return nil, errorf(CodeTagCount, "Tags number not matched: %d values for %d tags of %s", len(u.Values), len(tags), u.Table)
 	}
@@ -63,13 +63,13 @@ func indexOf(columns []Column, name string) int {
 	return slices.IndexFunc(columns, func(c Column) bool { return c.Name == name })
 }
 
-// given is a constant from a statement, before its conversion to the type of a column.
-type given struct {
+// constant is a constant from a statement, before its conversion to the type of a column.
+type constant struct {
 	Value
 	written string // the source text; always set for numbers
 }
 
-func (v given) String() string {
+func (v constant) String() string {
 	if v.written != "" {
 		return clip(v.written)
 	}
@@ -87,7 +87,7 @@ func valueCode(c Code) Code {
 
 // coerce converts the constant v to the type of column c. It allocates only for errors and for text
 // that must be converted.
-func (m Moment) coerce(v given, c *Column, p Precision) (Value, error) {
+func (m TimeContext) coerce(v constant, c *Column, p Precision) (Value, error) {
 	text := c.Type.Storage() == StoreBytes
 	if v.IsNull() || !text && v.Type == TypeVarchar && len(v.Text) == len("null") && strings.EqualFold(v.Text, "null") {
 		return Value{}, nil
@@ -117,16 +117,16 @@ func (m Moment) coerce(v given, c *Column, p Precision) (Value, error) {
 }
 
 // mismatch returns the error for a v that cannot be converted to the type of c.
-func mismatch(v given, c *Column) error {
+func mismatch(v constant, c *Column) error {
 	return errorf(CodeValueType, "Invalid value type: %s is not a %s", v, c.Declaration())
 }
 
-func outOfRange(v given, c *Column) error {
+func outOfRange(v constant, c *Column) error {
 	return errorf(CodeOutOfRange, "Value out of range: %s does not fit into %s", v, c.Declaration())
 }
 
 // coerceTime converts an integer, NOW or TODAY to a TIMESTAMP.
-func coerceTime(v given) (Value, error) {
+func coerceTime(v constant) (Value, error) {
 	out := Value{Type: TypeTimestamp, Int: v.Int}
 	switch v.Type {
 	case TypeBigInt, TypeTimestamp:
@@ -139,7 +139,7 @@ func coerceTime(v given) (Value, error) {
 
 // numeric returns v as a number for column c, parsing it if it is a string. It accepts true and
 // false, quoted or not, only for a BOOL column.
-func numeric(v given, c *Column) (Value, error) {
+func numeric(v constant, c *Column) (Value, error) {
 	if v.Type == TypeBool && c.Type == TypeBool || v.Type.Numeric() {
 		return v.Value, nil
 	}
@@ -163,7 +163,7 @@ func numeric(v given, c *Column) (Value, error) {
 
 // coerceInt converts the number n to the integer type of c, rounding any fraction. v is the original
 // constant, for error messages.
-func coerceInt(n Value, v given, c *Column) (Value, error) {
+func coerceInt(n Value, v constant, c *Column) (Value, error) {
 	out := Value{Type: c.Type, Int: n.Int}
 	large := n.Type == TypeUBigInt // exceeds the range of BIGINT
 	if n.Type == TypeDouble {
@@ -187,7 +187,7 @@ func coerceInt(n Value, v given, c *Column) (Value, error) {
 	return out, nil
 }
 
-func coerceFloat(n Value, v given, c *Column) (Value, error) {
+func coerceFloat(n Value, v constant, c *Column) (Value, error) {
 	out := Value{Type: c.Type, Float: n.Float}
 	switch n.Type {
 	case TypeBigInt:
@@ -206,7 +206,7 @@ func coerceFloat(n Value, v given, c *Column) (Value, error) {
 
 // coerceText converts v to the variable-length type of c. A number is stored as it was written, and
 // a boolean as true or false.
-func coerceText(v given, c *Column) (Value, error) {
+func coerceText(v constant, c *Column) (Value, error) {
 	out := Value{Type: c.Type, Text: v.Text}
 	switch {
 	case v.Type.Numeric():

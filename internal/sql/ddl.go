@@ -30,7 +30,7 @@ func (p *parser) create() Statement {
 		s := &CreateDatabase{IfNotExists: p.accept("if", "not", "exists")}
 		s.Name = p.ident(MaxDatabaseName)
 		s.Given = p.settings()
-		s.Unpiped = p.accept("replicate") && p.uint(1) == 0
+		s.NoReplicate = p.accept("replicate") && p.uint(1) == 0
 		s.Restored = p.accept("restored")
 		s.Options = p.applied(DefaultOptions(), s.Given)
 		return s
@@ -43,7 +43,7 @@ func (p *parser) create() Statement {
 	case p.accept("pipe"):
 		return p.createPipe()
 	}
-	p.unsupported("CREATE ", laterCreate)
+	p.unsupported("CREATE ", unsupportedCreate)
 	p.unexpected()
 	return nil
 }
@@ -69,7 +69,7 @@ func (p *parser) drop() Statement {
 	case p.accept("pipe"):
 		return &DropPipe{IfExists: p.accept("if", "exists"), Name: p.ident(MaxPipeName)}
 	}
-	p.unsupported("DROP ", laterCreate)
+	p.unsupported("DROP ", unsupportedCreate)
 	p.unexpected()
 	return nil
 }
@@ -86,7 +86,7 @@ func (p *parser) alter() Statement {
 			return &ReadOnly{Database: s.Name, On: p.uint(1) == 1}
 		}
 		if p.accept("schema", "owner", "local") {
-			return &TakeSchema{Database: s.Name}
+			return &SetSchemaOwner{Database: s.Name}
 		}
 		p.unsupported("ALTER DATABASE with ", ignoredDatabaseOptions)
 		if s.Given = p.settings(); len(s.Given) == 0 {
@@ -122,7 +122,7 @@ func (p *parser) alter() Statement {
 	case p.accept("pipe"):
 		return p.alterPipe()
 	}
-	p.unsupported("ALTER ", laterAlter)
+	p.unsupported("ALTER ", unsupportedAlter)
 	p.unexpected()
 	return nil
 }

@@ -14,8 +14,8 @@ type Topic struct {
 	// Table, if not nil, returns a table whose first row is the header.
 	Table    func() [][]string
 	Examples []string
-	// Later lists example statements that parse but that this version does not run.
-	Later []string
+	// Unsupported lists example statements that parse but that this version does not run.
+	Unsupported []string
 }
 
 // Grammar is the SQL reference manual. The shell's help and docs/sql.md are generated from it. Tests
@@ -90,7 +90,7 @@ var Grammar = []Topic{{
 		"SELECT tbname, LAST(flow) FROM pumps GROUP BY tbname",
 		"SELECT TAGS tbname, site FROM pumps",
 	},
-	Later: []string{
+	Unsupported: []string{
 		"SELECT AVG(flow) FROM p1 INTERVAL(10m) SLIDING(5m)",
 		"SELECT AVG(flow) FROM p1 INTERVAL(10m) FILL(PREV)",
 		"SELECT * FROM (SELECT flow FROM p1)",
@@ -107,8 +107,8 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Text: "A time is a string such as '2026-12-22 08:00:00', or a number in the precision of the database. A duration is a number with a unit: " +
 		"b (nanoseconds), u (microseconds), a (milliseconds), s, m, h, d, w, n (months), y. " +
 		"Months and years follow the calendar of the connection's time zone. In a pattern, % matches any string and _ one character. A string literal on either side of the operator LIKE has at most 256 bytes.",
-	Examples: []string{"SELECT flow * 60 FROM pumps WHERE site LIKE 'n%' AND flow BETWEEN 1 AND 2"},
-	Later:    []string{"SELECT * FROM pumps WHERE site MATCH '^n' OR site NMATCH 'h$'", "SELECT CAST(flow AS INT) FROM p1"},
+	Examples:    []string{"SELECT flow * 60 FROM pumps WHERE site LIKE 'n%' AND flow BETWEEN 1 AND 2"},
+	Unsupported: []string{"SELECT * FROM pumps WHERE site MATCH '^n' OR site NMATCH 'h$'", "SELECT CAST(flow AS INT) FROM p1"},
 }, {
 	Name:     "DESCRIBE",
 	Syntax:   "{DESCRIBE | DESC} [db.]table",
@@ -117,8 +117,8 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 }, {
 	Name: "SHOW",
 	Text: "Lists the objects that the account may see. SHOW NORMAL TABLES lists only tables without a super table, SHOW CHILD TABLES the others.", Table: showTable,
-	Examples: []string{"SHOW plant.TABLES LIKE 'p%'"},
-	Later:    []string{"SHOW VNODES ON DNODE 1", "SHOW DNODE 1 VARIABLES", "SHOW ARBGROUPS"},
+	Examples:    []string{"SHOW plant.TABLES LIKE 'p%'"},
+	Unsupported: []string{"SHOW VNODES ON DNODE 1", "SHOW DNODE 1 VARIABLES", "SHOW ARBGROUPS"},
 }, {
 	Name:     "information_schema",
 	Syntax:   "SELECT ... FROM information_schema.{ins_databases | ins_stables | ins_tables\n  | ins_columns | ins_tags | ins_users | ins_user_privileges}",
@@ -247,11 +247,11 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Text:     "Removes a pipe and releases the WAL retained for it. Both clusters keep the rows that they have.",
 	Examples: []string{"DROP PIPE ab"},
 }, {
-	Name:     "CREATE DNODE",
-	Syntax:   "CREATE DNODE {'host:port' | host PORT n} [PROOF 'digits']",
-	Text:     "Admits a data host to the cluster. The waiting host logs this statement, including its proof.",
-	Examples: []string{"CREATE DNODE 'b.example.com:6030' PROOF '3f9a-1c22-07be-55d1-90ac'"},
-	Later:    []string{"CREATE MNODE ON DNODE 2"},
+	Name:        "CREATE DNODE",
+	Syntax:      "CREATE DNODE {'host:port' | host PORT n} [PROOF 'digits']",
+	Text:        "Admits a data host to the cluster. The waiting host logs this statement, including its proof.",
+	Examples:    []string{"CREATE DNODE 'b.example.com:6030' PROOF '3f9a-1c22-07be-55d1-90ac'"},
+	Unsupported: []string{"CREATE MNODE ON DNODE 2"},
 }, {
 	Name:     "RESTORE DNODE",
 	Syntax:   "RESTORE DNODE id [PROOF 'digits']",
@@ -263,11 +263,11 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Text:     "Starts or ends maintenance of one machine at a time. The statement returns immediately; tnode drain waits until the machine may be switched off.",
 	Examples: []string{"ALTER DNODE 2 DRAIN", "ALTER DNODE 2 UNDRAIN", "ALTER ARBITRATOR DRAIN"},
 }, {
-	Name:     "DROP DNODE",
-	Syntax:   "DROP DNODE {id | 'host:port'} [FORCE]",
-	Text:     "Permanently removes a data host from the cluster. FORCE has no effect: a host that is offline is dropped without it.",
-	Examples: []string{"DROP DNODE 2"},
-	Later:    []string{"DROP DNODE 2 UNSAFE", "DROP MNODE ON DNODE 2"},
+	Name:        "DROP DNODE",
+	Syntax:      "DROP DNODE {id | 'host:port'} [FORCE]",
+	Text:        "Permanently removes a data host from the cluster. FORCE has no effect: a host that is offline is dropped without it.",
+	Examples:    []string{"DROP DNODE 2"},
+	Unsupported: []string{"DROP DNODE 2 UNSAFE", "DROP MNODE ON DNODE 2"},
 }, {
 	Name:     "ALTER DNODE LABELS",
 	Syntax:   "ALTER DNODE id LABELS 'rack=name,dc=name'",

@@ -34,7 +34,7 @@ func inSource(t *testing.T, pattern string) (found []string) {
 func TestGrammarHasEveryStatement(t *testing.T) {
 	statements, kinds := map[string]bool{}, map[ShowKind]bool{}
 	for _, topic := range Grammar {
-		for _, example := range slices.Concat(topic.Examples, topic.Later) {
+		for _, example := range slices.Concat(topic.Examples, topic.Unsupported) {
 			s, err := Parse(example)
 			if err != nil {
 				t.Errorf("%s: %v", example, err)
@@ -105,7 +105,7 @@ func manual() string {
 			}
 		}
 		b.WriteString(when(topic.Examples != nil, "\n```sql\n"+strings.Join(topic.Examples, ";\n")+";\n```\n"))
-		b.WriteString(when(topic.Later != nil, "\nNot in this version:\n\n- `"+strings.Join(topic.Later, "`\n- `")+"`\n"))
+		b.WriteString(when(topic.Unsupported != nil, "\nNot in this version:\n\n- `"+strings.Join(topic.Unsupported, "`\n- `")+"`\n"))
 	}
 	return b.String()
 }

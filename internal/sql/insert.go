@@ -71,7 +71,7 @@ func (s *Insert) Next() bool {
 // rows has only the columns that the statement names, in the statement's order, so its size is
 // proportional to the text. Times are evaluated at m in precision p. After an error, the contents
 // of the batches are undefined.
-func (s *Insert) Read(table []Column, m Moment, p Precision, into *Batches) (rows *Rows, first int, err error) {
+func (s *Insert) Read(table []Column, m TimeContext, p Precision, into *Batches) (rows *Rows, first int, err error) {
 	s.unread = false
 	b, wrong := into.batchFor(table, s.target.Columns)
 	if wrong != nil {
@@ -91,7 +91,7 @@ type reader struct {
 	plan      []slot
 	rows      *Rows
 	first     int // index in rows of this table's first row
-	moment    Moment
+	moment    TimeContext
 	precision Precision
 }
 
@@ -137,14 +137,14 @@ func (r *reader) group(s string, i int) int {
 		switch c.form {
 		case StoreInts:
 			n, j := fastInt(s, i)
-			if j > i && j < len(s) && s[j] == c.stop && n >= c.min && n <= c.max {
+			if j > i && j < len(s) && s[j] == c.delim && n >= c.min && n <= c.max {
 				*c.ints = append(*c.ints, n)
 				i = j + 1
 				continue
 			}
 		case StoreFloats:
 			f, j := fastFloat(s, i)
-			if j > i && j < len(s) && s[j] == c.stop {
+			if j > i && j < len(s) && s[j] == c.delim {
 				if c.single {
 					f = float64(float32(f))
 				}
@@ -154,7 +154,7 @@ func (r *reader) group(s string, i int) int {
 			}
 		case StoreBytes:
 			j := plainString(s, i)
-			if j < len(s) && s[j] == c.stop && j-i-2 <= c.limit {
+			if j < len(s) && s[j] == c.delim && j-i-2 <= c.limit {
 				c.values.AppendText(s[i+1 : j-1])
 				i = j + 1
 				continue
@@ -189,7 +189,7 @@ func plainString(s string, i int) int {
 // It returns the offset after the delimiter, or -1 on error.
 func (r *reader) value(c *slot, i int) int {
 	p := r.p
-	if c.values != nil && isNull(p.src[i:], c.stop) {
+	if c.values != nil && isNull(p.src[i:], c.delim) {
 		c.values.AppendNull()
 		return i + len("null,")
 	}
@@ -199,28 +199,28 @@ func (r *reader) value(c *slot, i int) int {
 	v := r.constant()
 	if p.err != nil {
 		if code := codeOf(p.err); code != CodeSyntax && code != CodeIncomplete {
-			p.err = r.where(p.err, c)
+			p.err = r.annotate(p.err, c)
 		}
 		return -1
 	}
-	v, err := r.moment.coerce(given{v, p.src[first.pos:max(first.pos, p.last)]}, c.column, r.precision)
+	v, err := r.moment.coerce(constant{v, p.src[first.pos:max(first.pos, p.last)]}, c.column, r.precision)
 	if err == nil && c.values == nil && v.IsNull() {
 		err = errorf(CodeValueType, "Invalid value type: the timestamp cannot be NULL")
 	}
 	for err == nil && v.Type == TypeTimestamp && (p.isSymbol("+") || p.isSymbol("-")) {
 		minus := p.isSymbol("-")
 		p.advance()
-		v.Int, err = r.moment.Move(v.Int, p.duration(), minus, r.precision)
+		v.Int, err = r.moment.Add(v.Int, p.duration(), minus, r.precision)
 		if p.err != nil {
 			return -1
 		}
 	}
 	if err != nil {
-		p.fail(r.where(err, c))
+		p.fail(r.annotate(err, c))
 		return -1
 	}
-	if p.tok.kind != symbol || p.tok.text[0] != c.stop {
-		r.badStop(first)
+	if p.tok.kind != symbol || p.tok.text[0] != c.delim {
+		r.badDelimiter(first)
 		return -1
 	}
 	if c.values == nil {
@@ -236,8 +236,8 @@ func isNull(s string, stop byte) bool {
 	return len(s) > 4 && s[4] == stop && s[0]|0x20 == 'n' && strings.EqualFold(s[:4], "null")
 }
 
-// where adds the current row number and the column name to err.
-func (r *reader) where(err error, c *slot) error {
+// annotate adds the current row number and the column name to err.
+func (r *reader) annotate(err error, c *slot) error {
 	return errorf(valueCode(codeOf(err)), "%s (row %d, column %s)", err, r.row(), c.column.Name)
 }
 
@@ -254,8 +254,8 @@ func (r *reader) row() int {
 	return n - r.first + 1
 }
 
-// badStop records the error for a wrong delimiter after the value that began at first.
-func (r *reader) badStop(first token) {
+// badDelimiter records the error for a wrong delimiter after the value that began at first.
+func (r *reader) badDelimiter(first token) {
 	p := r.p
 	if p.isSymbol(",") || p.isSymbol(")") {
 		few := "few"
@@ -313,7 +313,7 @@ func (r *reader) wordConstant() Value {
 		if p.acceptSymbol("(") {
 			p.expectSymbol(")")
 		}
-		ts, err := stepsOf(at, r.precision)
+		ts, err := toTimestamp(at, r.precision)
 		p.check(err)
 		return Value{Type: TypeTimestamp, Int: ts}
 	}

@@ -30,7 +30,7 @@ var everyType = []Column{
 	{Name: "t2", Type: TypeTimestamp, Length: 8},
 }
 
-var testMoment = Moment{
+var testMoment = TimeContext{
 	Now:  time.Date(2024, 5, 1, 8, 30, 0, 123456789, time.UTC),
 	Zone: time.FixedZone("", 2*3600),
 }

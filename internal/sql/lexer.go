@@ -16,9 +16,9 @@ const (
 	text               // a string, without the quotes; escapes are unresolved
 	integer
 	decimal
-	span   // a number with a unit of time: 10s
-	symbol // an operator or a punctuation mark
-	broken // invalid input
+	span    // a number with a unit of time: 10s
+	symbol  // an operator or a punctuation mark
+	illegal // invalid input
 )
 
 // token is one lexical element of a statement. Its text is a substring of the statement.
@@ -117,7 +117,7 @@ func (l *lexer) next() token {
 // rest consumes the remaining input, from start on, as one broken token.
 func (l *lexer) rest(start int) token {
 	l.pos = len(l.src)
-	return token{kind: broken, text: l.src[start:], pos: start}
+	return token{kind: illegal, text: l.src[start:], pos: start}
 }
 
 // skipText consumes s if the input continues with exactly s, and reports whether it did.
@@ -173,7 +173,7 @@ func (l *lexer) number(start int) token {
 	if stop := l.skipWord(i); stop > i {
 		if stop != i+1 || !isUnit(l.src[i]) {
 			l.pos = stop
-			return token{kind: broken, text: l.src[start:stop], pos: start}
+			return token{kind: illegal, text: l.src[start:stop], pos: start}
 		}
 		t.kind = span
 		i = stop

@@ -31,8 +31,8 @@ func TestNeedsNameEveryTable(t *testing.T) {
 			}
 			parsed++
 			for _, name := range tablesIn(reflect.ValueOf(s), nil) {
-				if !needed(s.Needs(), name) {
-					t.Errorf("%s names %s, and needs only %+v", line, name, s.Needs())
+				if !needed(s.Permissions(), name) {
+					t.Errorf("%s names %s, and needs only %+v", line, name, s.Permissions())
 				}
 			}
 		}
@@ -42,10 +42,10 @@ func TestNeedsNameEveryTable(t *testing.T) {
 	}
 }
 
-func needed(needs []Need, name TableName) bool {
+func needed(needs []Permission, name TableName) bool {
 	for _, n := range needs {
 		whole := n.On == TableName{Database: name.Database} && n.Right != RightNone
-		if n.Right == RightSuper || whole || n.On == name || n.Of == name.Name {
+		if n.Right == RightSuper || whole || n.On == name || n.Stable == name.Name {
 			return true
 		}
 	}
@@ -81,7 +81,7 @@ func tablesIn(v reflect.Value, found []TableName) []TableName {
 func TestEveryShowHasItsRight(t *testing.T) {
 	for kind := ShowDatabases; kind <= ShowCreateStable; kind++ {
 		s := &Show{Kind: kind}
-		if n := s.Needs(); len(n) != 1 || n[0].Right == RightSuper {
+		if n := s.Permissions(); len(n) != 1 || n[0].Right == RightSuper {
 			t.Errorf("%s needs %+v: give it a right in shows", s, n)
 		}
 	}

@@ -65,46 +65,46 @@ const (
 
 // option describes a database option: its names, its syntax, its range and its default.
 type option struct {
-	names    string // space-separated: the canonical name, then aliases
-	form     valueForm
-	min, max int64
-	preset   int64 // the default
-	choices  string
-	word     string // the default of a formText option
-	fixed    bool   // cannot be changed after CREATE DATABASE
+	names       string // space-separated: the canonical name, then aliases
+	form        valueForm
+	min, max    int64
+	defaultInt  int64 // the default
+	choices     string
+	defaultText string // the default of a formText option
+	fixed       bool   // cannot be changed after CREATE DATABASE
 }
 
 const anyInt = math.MaxInt32
 
 // options lists the options of CREATE DATABASE, in display order.
 var options = []option{
-	{names: "replica", min: 1, max: MaxReplica, preset: 1},
-	{names: "quorum", min: 1, max: 2, preset: 1},
-	{names: "strict", form: formText, choices: "on off", word: "on"},
-	{names: "duration days", form: formSpan, fixed: true, min: 1, max: 3650 * day, preset: 10 * day},
-	{names: "keep", form: formSpan, min: 1, max: 365_000 * day, preset: 3650 * day},
-	{names: "precision", form: formText, fixed: true, choices: "ms us ns", word: "ms"},
-	{names: "wal_level wal", max: 2, preset: 1},
-	{names: "wal_fsync_period fsync", max: 180_000, preset: 3000},
-	{names: "wal_retention_period", min: -1, max: anyInt, preset: 3600},
+	{names: "replica", min: 1, max: MaxReplica, defaultInt: 1},
+	{names: "quorum", min: 1, max: 2, defaultInt: 1},
+	{names: "strict", form: formText, choices: "on off", defaultText: "on"},
+	{names: "duration days", form: formSpan, fixed: true, min: 1, max: 3650 * day, defaultInt: 10 * day},
+	{names: "keep", form: formSpan, min: 1, max: 365_000 * day, defaultInt: 3650 * day},
+	{names: "precision", form: formText, fixed: true, choices: "ms us ns", defaultText: "ms"},
+	{names: "wal_level wal", max: 2, defaultInt: 1},
+	{names: "wal_fsync_period fsync", max: 180_000, defaultInt: 3000},
+	{names: "wal_retention_period", min: -1, max: anyInt, defaultInt: 3600},
 	{names: "wal_retention_size", min: -1, max: math.MaxInt64},
-	{names: "vgroups", min: 1, max: 1024, preset: 2},
-	{names: "cache", max: anyInt, preset: 16},
-	{names: "blocks", max: anyInt, preset: 6},
-	{names: "buffer", max: anyInt, preset: 256},
-	{names: "pages", max: anyInt, preset: 256},
-	{names: "pagesize", max: anyInt, preset: 4},
-	{names: "cachemodel", form: formText, choices: "none last_row last_value both", word: "none"},
-	{names: "cachesize", max: anyInt, preset: 1},
+	{names: "vgroups", min: 1, max: 1024, defaultInt: 2},
+	{names: "cache", max: anyInt, defaultInt: 16},
+	{names: "blocks", max: anyInt, defaultInt: 6},
+	{names: "buffer", max: anyInt, defaultInt: 256},
+	{names: "pages", max: anyInt, defaultInt: 256},
+	{names: "pagesize", max: anyInt, defaultInt: 4},
+	{names: "cachemodel", form: formText, choices: "none last_row last_value both", defaultText: "none"},
+	{names: "cachesize", max: anyInt, defaultInt: 1},
 	{names: "cachelast", max: 3},
-	{names: "comp", max: 2, preset: 2},
-	{names: "minrows", max: anyInt, preset: 100},
-	{names: "maxrows", max: anyInt, preset: 4096},
-	{names: "stt_trigger", max: anyInt, preset: 2},
+	{names: "comp", max: 2, defaultInt: 2},
+	{names: "minrows", max: anyInt, defaultInt: 100},
+	{names: "maxrows", max: anyInt, defaultInt: 4096},
+	{names: "stt_trigger", max: anyInt, defaultInt: 2},
 	{names: "single_stable", max: 1},
 	{names: "table_prefix", min: -191, max: 191},
 	{names: "table_suffix", min: -191, max: 191},
-	{names: "tsdb_pagesize", max: anyInt, preset: 4},
+	{names: "tsdb_pagesize", max: anyInt, defaultInt: 4},
 	{names: "schemaless", max: 1},
 	{names: "comment", form: formText},
 }
@@ -128,7 +128,7 @@ func (o *option) name() string {
 
 // defaultSetting returns the value that o has unless a statement gives another.
 func (o *option) defaultSetting() Setting {
-	return Setting{Option: o.name(), Ints: []int64{o.preset}, Text: o.word}
+	return Setting{Option: o.name(), Ints: []int64{o.defaultInt}, Text: o.defaultText}
 }
 
 // DefaultOptions returns the options of a CREATE DATABASE that gives none.
@@ -275,23 +275,23 @@ func Apply(base DatabaseOptions, given []Setting) (DatabaseOptions, error) {
 	if keep[1] < keep[0] || keep[2] < keep[1] {
 		return base, errorf(CodeDatabaseOpt, "Invalid database option: keep %s: each level must be at least as long as the previous one", keepText(keep))
 	}
-	if !gives(given, "duration") {
+	if !hasOption(given, "duration") {
 		base.DurationMinutes = min(base.DurationMinutes, keep[0])
 	}
 	if keep[0] < base.DurationMinutes {
 		return base, errorf(CodeDatabaseOpt, "Invalid database option: keep %s: must be at least duration %s", keepText(keep), minutesText(base.DurationMinutes))
 	}
 	// Without REPLICA, the count comes from the server's configuration, so the server checks again.
-	if gives(given, "replica") && base.Quorum > base.Replica {
+	if hasOption(given, "replica") && base.Quorum > base.Replica {
 		return base, errorf(CodeDatabaseOpt, "Invalid database option: quorum %d: must be at most replica %d", base.Quorum, base.Replica)
 	}
 	return base, nil
 }
 
-// Gives reports whether the statement itself sets option, named as in Setting.
-func (s *CreateDatabase) Gives(option string) bool { return gives(s.Given, option) }
+// HasOption reports whether the statement itself sets option, named as in Setting.
+func (s *CreateDatabase) HasOption(option string) bool { return hasOption(s.Given, option) }
 
-func gives(given []Setting, option string) bool {
+func hasOption(given []Setting, option string) bool {
 	return slices.ContainsFunc(given, func(s Setting) bool { return s.Option == option })
 }
 

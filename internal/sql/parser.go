@@ -112,17 +112,17 @@ func (p *parser) advance() {
 	p.tok = p.lexer.next()
 }
 
-// place is a saved parser position, for backtracking.
-type place struct {
+// position is a saved parser position, for backtracking.
+type position struct {
 	lexer
 	tok  token
 	last int
 }
 
-func (p *parser) mark() place { return place{p.lexer, p.tok, p.last} }
+func (p *parser) mark() position { return position{p.lexer, p.tok, p.last} }
 
 // reset backtracks to a position that mark returned. It has no effect after an error.
-func (p *parser) reset(to place) {
+func (p *parser) reset(to position) {
 	if p.err == nil {
 		p.lexer, p.tok, p.last = to.lexer, to.tok, to.last
 	}
@@ -196,7 +196,7 @@ func (p *parser) statement() Statement {
 	case p.accept("undrop"):
 		return p.undrop()
 	case p.accept("purge"):
-		return &Untrash{Dropped: p.dropped(), Purge: true}
+		return &UndropOrPurge{Dropped: p.dropped(), Purge: true}
 	case p.accept("alter"):
 		return p.alter()
 	case p.accept("delete"):
@@ -228,7 +228,7 @@ func (p *parser) statement() Statement {
 	case p.accept("use"):
 		return &Use{Database: p.ident(MaxDatabaseName)}
 	}
-	p.unsupported("", later)
+	p.unsupported("", unsupportedStatements)
 	p.unexpected()
 	return nil
 }
@@ -236,15 +236,15 @@ func (p *parser) statement() Statement {
 // Keywords of TDengine statements that this version does not support. They produce a "not
 // supported" error instead of a syntax error.
 var (
-	later = []string{
+	unsupportedStatements = []string{
 		"assign", "compact", "explain", "flush", "kill", "merge", "pause",
 		"reset", "restore", "resume", "split", "start", "stop", "sync", "trim",
 	}
-	laterCreate = []string{
+	unsupportedCreate = []string{
 		"function", "index", "mount", "qnode", "snode", "sma", "stream", "topic", "tsma", "view", "or",
 	}
-	laterAlter = []string{"cluster", "local", "topic", "vnode"}
-	laterShow  = []string{
+	unsupportedAlter = []string{"cluster", "local", "topic", "vnode"}
+	unsupportedShow  = []string{
 		"accounts", "apps", "bnodes", "connections", "consumers", "functions", "indexes", "licences",
 		"local", "qnodes", "queries", "scores", "snodes", "streams", "subscriptions", "system", "table",
 		"topics", "views", "compacts", "modules", "configs",

@@ -67,8 +67,8 @@ type (
 		On       bool
 	}
 
-	// TakeSchema is ALTER DATABASE db SCHEMA OWNER LOCAL.
-	TakeSchema struct{ Database string }
+	// SetSchemaOwner is ALTER DATABASE db SCHEMA OWNER LOCAL.
+	SetSchemaOwner struct{ Database string }
 )
 
 // createPipe parses the rest of CREATE PIPE.
@@ -184,36 +184,36 @@ func (s *ReadOnly) String() string {
 	return "ALTER DATABASE " + quoteName(s.Database) + " READONLY " + when(s.On, "1") + when(!s.On, "0")
 }
 
-func (s *TakeSchema) String() string {
+func (s *SetSchemaOwner) String() string {
 	return "ALTER DATABASE " + quoteName(s.Database) + " SCHEMA OWNER LOCAL"
 }
 
-// Needs implements Statement.
-func (*CreatePipe) Needs() []Need { return super }
+// Permissions implements Statement.
+func (*CreatePipe) Permissions() []Permission { return super }
 
-// Needs implements Statement.
-func (*AlterPipe) Needs() []Need { return super }
+// Permissions implements Statement.
+func (*AlterPipe) Permissions() []Permission { return super }
 
-// Needs implements Statement.
-func (*SwitchPipe) Needs() []Need { return super }
+// Permissions implements Statement.
+func (*SwitchPipe) Permissions() []Permission { return super }
 
-// Needs implements Statement.
-func (*DropPipe) Needs() []Need { return super }
+// Permissions implements Statement.
+func (*DropPipe) Permissions() []Permission { return super }
 
-// Needs implements Statement.
-func (*RepairPipe) Needs() []Need { return super }
+// Permissions implements Statement.
+func (*RepairPipe) Permissions() []Permission { return super }
 
-// Needs implements Statement.
-func (*SkipPipe) Needs() []Need { return super }
+// Permissions implements Statement.
+func (*SkipPipe) Permissions() []Permission { return super }
 
-// Needs implements Statement.
-func (*Replicate) Needs() []Need { return super }
+// Permissions implements Statement.
+func (*Replicate) Permissions() []Permission { return super }
 
-// Needs implements Statement.
-func (*TakeSchema) Needs() []Need { return super }
+// Permissions implements Statement.
+func (*SetSchemaOwner) Permissions() []Permission { return super }
 
-// Needs implements Statement.
-func (*ReadOnly) Needs() []Need { return super }
+// Permissions implements Statement.
+func (*ReadOnly) Permissions() []Permission { return super }
 
 var pipeAccount = regexp.MustCompile(`^pipe_[0-9a-f]{12}_[0-9a-f]{4}$`)
 
@@ -290,7 +290,7 @@ func (p *parser) pipeKeys(known ...string) map[string]string {
 }
 
 func (p *parser) pipeSource(given map[string]string) PipeSource {
-	s := PipeSource{Forwarding: p.truth(given, keyForwarding), Users: p.truth(given, keyUsers)}
+	s := PipeSource{Forwarding: p.optionalBool(given, keyForwarding), Users: p.optionalBool(given, keyUsers)}
 	if names, ok := given[keyDatabases]; ok && strings.TrimSpace(names) != "*" {
 		list := newParser(names)
 		s.Databases = list.databases()
@@ -301,8 +301,8 @@ func (p *parser) pipeSource(given map[string]string) PipeSource {
 	return s
 }
 
-// truth parses the value of key as a boolean. It returns nil if the key is absent.
-func (p *parser) truth(given map[string]string, key string) *bool {
+// optionalBool parses the value of key as a boolean. It returns nil if the key is absent.
+func (p *parser) optionalBool(given map[string]string, key string) *bool {
 	value, ok := given[key]
 	if !ok {
 		return nil

@@ -59,8 +59,8 @@ func (x *Between) String() string { return string(x.print(nil)) }
 func (i *In) String() string      { return string(i.print(nil)) }
 func (i *IsNull) String() string  { return string(i.print(nil)) }
 
-// inside appends the operand e to b, in parentheses if its precedence is lower than least.
-func inside(b []byte, e Expr, least int) []byte {
+// appendOperand appends the operand e to b, in parentheses if its precedence is lower than least.
+func appendOperand(b []byte, e Expr, least int) []byte {
 	if level(e) >= least {
 		return e.print(b)
 	}
@@ -104,32 +104,32 @@ func (x *Binary) print(b []byte) []byte {
 	if left == comparisonLevel {
 		left++ // comparisons do not chain
 	}
-	return inside(append(inside(b, x.X, left), op.text...), x.Y, op.level+1)
+	return appendOperand(append(appendOperand(b, x.X, left), op.text...), x.Y, op.level+1)
 }
 
 func (u *Unary) print(b []byte) []byte {
 	if u.Op == OpNot {
-		return inside(append(b, "NOT "...), u.X, ops[OpNot].level)
+		return appendOperand(append(b, "NOT "...), u.X, ops[OpNot].level)
 	}
 	b = append(b, '-')
 	if l, ok := u.X.(*Literal); ok && l.Value.Type.Numeric() {
 		return append(l.print(append(b, '(')), ')') // otherwise the sign would parse as part of the number
 	}
-	return inside(b, u.X, atomLevel)
+	return appendOperand(b, u.X, atomLevel)
 }
 
 func (x *Between) print(b []byte) []byte {
-	b = append(inside(b, x.X, sumLevel), when(x.Not, " NOT")+" BETWEEN "...)
-	return inside(append(inside(b, x.Low, sumLevel), " AND "...), x.High, sumLevel)
+	b = append(appendOperand(b, x.X, sumLevel), when(x.Not, " NOT")+" BETWEEN "...)
+	return appendOperand(append(appendOperand(b, x.Low, sumLevel), " AND "...), x.High, sumLevel)
 }
 
 func (i *In) print(b []byte) []byte {
-	b = append(inside(b, i.X, sumLevel), when(i.Not, " NOT")+" IN ("...)
+	b = append(appendOperand(b, i.X, sumLevel), when(i.Not, " NOT")+" IN ("...)
 	return append(printList(b, i.List), ')')
 }
 
 func (i *IsNull) print(b []byte) []byte {
-	return append(inside(b, i.X, sumLevel), " IS"+when(i.Not, " NOT")+" NULL"...)
+	return append(appendOperand(b, i.X, sumLevel), " IS"+when(i.Not, " NOT")+" NULL"...)
 }
 
 // printList appends the expressions to b, separated by commas.
@@ -256,7 +256,7 @@ func (s *DropMnode) String() string { return fmt.Sprintf("DROP MNODE ON DNODE %d
 
 func (s *CreateDatabase) String() string {
 	return "CREATE DATABASE " + when(s.IfNotExists, "IF NOT EXISTS ") + quoteName(s.Name) + joinSettings(s.Given) +
-		when(s.Unpiped, " REPLICATE 0") + when(s.Restored, " RESTORED")
+		when(s.NoReplicate, " REPLICATE 0") + when(s.Restored, " RESTORED")
 }
 
 func (s *AlterDatabase) String() string {

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// laterClauses are the clauses of a query that this version does not run.
-var laterClauses = []string{
+// unsupportedClauses are the clauses of a query that this version does not run.
+var unsupportedClauses = []string{
 	"session", "state_window", "event_window", "count_window", "anomaly_window",
 	"union", "join", "inner", "left", "right", "full", "asof", "range", "every",
 }
@@ -29,14 +29,14 @@ func (p *parser) query() *Select {
 	}
 	if p.accept("from") {
 		s.From = p.source()
-		p.unsupported("", laterClauses)
+		p.unsupported("", unsupportedClauses)
 		if p.accept("where") {
 			s.Where = p.expr()
 		}
 		if p.accept("partition", "by") {
 			s.PartitionBy = p.keys()
 		}
-		p.unsupported("", laterClauses)
+		p.unsupported("", unsupportedClauses)
 		if p.is("interval") {
 			s.Window = p.window()
 		}
@@ -57,7 +57,7 @@ func (p *parser) query() *Select {
 	if p.accept("limit") {
 		s.Limit = p.limit("offset")
 	}
-	p.unsupported("", laterClauses)
+	p.unsupported("", unsupportedClauses)
 	return s
 }
 
@@ -86,7 +86,7 @@ func (p *parser) alias() string {
 
 // endsItem reports whether the current word begins the next clause.
 func (p *parser) endsItem() bool {
-	return isReserved(fold(p.tok.text)) || slices.ContainsFunc(laterClauses, p.is)
+	return isReserved(fold(p.tok.text)) || slices.ContainsFunc(unsupportedClauses, p.is)
 }
 
 // source parses the table or subquery after FROM.
@@ -205,8 +205,8 @@ var shows = []struct {
 	lists string // for the manual; empty if this version does not run the statement
 }{
 	{"databases", ShowDatabases, RightNone, "", "the names of the databases"},
-	{"tables", ShowTables, RightSee, " [LIKE 'pattern']", "tables"},
-	{"stables", ShowStables, RightSee, " [LIKE 'pattern']", "super tables"},
+	{"tables", ShowTables, RightDescribe, " [LIKE 'pattern']", "tables"},
+	{"stables", ShowStables, RightDescribe, " [LIKE 'pattern']", "super tables"},
 	{"dropped databases", ShowDroppedDatabases, RightSuper, "", "databases that UNDROP can restore"},
 	{"dropped tables", ShowDroppedTables, RightWrite, "", "tables that UNDROP can restore"},
 	{"dnodes", ShowDnodes, RightSysinfo, "", "the data hosts and the arbitrator"},
@@ -235,8 +235,8 @@ var shows = []struct {
 	{"replication databases", ShowReplicationDatabases, RightSysinfo, "", "pipes, schema owner and READONLY of each"},
 	{"replication sources", ShowReplicationSources, RightSysinfo, "", "incoming pipes and their progress"},
 	{"arbgroups", ShowArbgroups, RightSysinfo, "", ""},
-	{"create database", ShowCreateDatabase, RightSee, " db", "the options of a database"},
-	{"create stable", ShowCreateStable, RightSee, " stable", "its current definition as a statement"},
+	{"create database", ShowCreateDatabase, RightDescribe, " db", "the options of a database"},
+	{"create stable", ShowCreateStable, RightDescribe, " stable", "its current definition as a statement"},
 	{"create table", ShowCreateTable, RightRead, " table", "the same for any table"}, // RightRead, because the output includes tag values
 	{"tags from", ShowTags, RightRead, " table", "its tags, with their values"},
 }
@@ -268,7 +268,7 @@ func (p *parser) show() Statement {
 		p.reset(before)
 		p.unexpected()
 	} else if s.Kind == 0 {
-		p.unsupported("SHOW ", laterShow)
+		p.unsupported("SHOW ", unsupportedShow)
 		p.unexpected()
 	}
 	switch s.Kind {

@@ -220,21 +220,21 @@ type batch struct {
 	rows  Rows
 }
 
-// fewBatches is the number of recent batches that batchFor searches, and the number of batches
+// maxCachedBatches is the number of recent batches that batchFor searches, and the number of batches
 // that Reset keeps for reuse.
-const fewBatches = 64
+const maxCachedBatches = 64
 
 // Reset empties the batches and keeps their memory.
 func (s *Batches) Reset() {
 	for _, b := range s.all[:s.used] {
 		b.names = nil // the names would keep the statement text alive
 	}
-	s.all, s.used = slices.Delete(s.all, min(len(s.all), fewBatches), len(s.all)), 0
+	s.all, s.used = slices.Delete(s.all, min(len(s.all), maxCachedBatches), len(s.all)), 0
 }
 
 // batchFor returns the batch for the named columns of table, and starts a new one if necessary.
 func (s *Batches) batchFor(table []Column, names []string) (*batch, error) {
-	for _, b := range s.all[max(0, s.used-fewBatches):s.used] {
+	for _, b := range s.all[max(0, s.used-maxCachedBatches):s.used] {
 		if &b.table[0] == &table[0] && len(b.table) == len(table) && slices.Equal(b.names, names) {
 			return b, nil
 		}
@@ -259,7 +259,7 @@ type slot struct {
 	values *Values  // nil for the timestamp column
 	ints   *[]int64 // destination of integer values
 	form   Storage
-	stop   byte  // the delimiter after the value: a comma or the closing parenthesis
+	delim  byte  // the delimiter after the value: a comma or the closing parenthesis
 	single bool  // round to 32 bits
 	limit  int   // maximum length of a VARCHAR in bytes; -1 for other types
 	min    int64 // min and max bound integer values
@@ -280,16 +280,16 @@ func (b *batch) makePlan() error {
 		return err
 	}
 	for i := range b.plan {
-		b.plan[i].stop = ','
+		b.plan[i].delim = ','
 	}
-	b.plan[len(b.plan)-1].stop = ')'
+	b.plan[len(b.plan)-1].delim = ')'
 	return nil
 }
 
 // planNamed builds the slots for an INSERT that has a column list.
 func (b *batch) planNamed() error {
 	table, rows := b.table, &b.rows
-	places, err := placesOf(table, b.names)
+	places, err := columnIndexes(table, b.names)
 	if err != nil {
 		return err
 	}
@@ -312,15 +312,15 @@ func (b *batch) planNamed() error {
 	return nil
 }
 
-// fewNames is the largest column list that placesOf resolves by linear search. Up to this size,
+// maxLinearNames is the largest column list that columnIndexes resolves by linear search. Up to this size,
 // building a map of all columns would cost more.
-const fewNames = 16
+const maxLinearNames = 16
 
-// placesOf returns the index in table of each named column. It returns an error if a name is
+// columnIndexes returns the index in table of each named column. It returns an error if a name is
 // unknown or repeated, or if the timestamp column is missing.
-func placesOf(table []Column, names []string) ([]int, error) {
+func columnIndexes(table []Column, names []string) ([]int, error) {
 	find := func(name string) int { return indexOf(table, name) }
-	if len(names) > fewNames {
+	if len(names) > maxLinearNames {
 		at := make(map[string]int, len(table))
 		for i, c := range table {
 			at[c.Name] = i

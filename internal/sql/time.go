@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-// Moment is the time context of a statement: the value of NOW, and the zone for times that have no
+// TimeContext is the time context of a statement: the value of NOW, and the zone for times that have no
 // UTC offset. All parts of a statement share one Moment.
-type Moment struct {
+type TimeContext struct {
 	Now  time.Time
 	Zone *time.Location // never nil
 }
@@ -29,15 +29,15 @@ func ParseTime(s string, zone *time.Location, p Precision) (int64, error) {
 		}
 		return 0, errorf(CodeValueType, "Invalid value type: '%s' is not a time", clip(s))
 	}
-	return stepsOf(t, p)
+	return toTimestamp(t, p)
 }
 
 // minEpochDigits keeps '2026' and '20260301' from being read as times in January 1970.
 const minEpochDigits = 10
 
-// stepsOf converts t to a timestamp in precision p. It returns an error if the result overflows an
+// toTimestamp converts t to a timestamp in precision p. It returns an error if the result overflows an
 // int64.
-func stepsOf(t time.Time, p Precision) (int64, error) {
+func toTimestamp(t time.Time, p Precision) (int64, error) {
 	if p == Nanosecond && (t.Before(firstNano) || t.After(lastNano)) {
 		return 0, errorf(CodeOutOfRange, "Value out of range: %s does not fit into a 64-bit nanosecond timestamp", t.Format(time.RFC3339))
 	}
@@ -180,14 +180,14 @@ var quarters = func() (zones [2*4*15 + 1]*time.Location) {
 }()
 
 // today returns the start of the current day in m's zone.
-func (m Moment) today() time.Time {
+func (m TimeContext) today() time.Time {
 	year, month, day := m.Now.In(m.Zone).Date()
 	return date(year, month, day, 0, 0, 0, 0, m.Zone)
 }
 
 // Time evaluates a constant expression as a timestamp in precision p. The expression is an integer,
 // a time string, NOW or TODAY, optionally plus or minus durations.
-func (m Moment) Time(e Expr, p Precision) (int64, error) {
+func (m TimeContext) Time(e Expr, p Precision) (int64, error) {
 	switch e := e.(type) {
 	case *Literal:
 		switch e.Value.Type {
@@ -198,10 +198,10 @@ func (m Moment) Time(e Expr, p Precision) (int64, error) {
 		}
 	case *Call:
 		if len(e.Args) == 0 && e.Name == "now" {
-			return stepsOf(m.Now, p)
+			return toTimestamp(m.Now, p)
 		}
 		if len(e.Args) == 0 && e.Name == "today" {
-			return stepsOf(m.today(), p)
+			return toTimestamp(m.today(), p)
 		}
 	case *Binary:
 		d, ok := e.Y.(Duration)
@@ -212,19 +212,19 @@ func (m Moment) Time(e Expr, p Precision) (int64, error) {
 		if err != nil {
 			return 0, err
 		}
-		return m.Move(base, d, e.Op == OpSub, p)
+		return m.Add(base, d, e.Op == OpSub, p)
 	}
 	return 0, errorf(CodeValueType, "Invalid value type: %s is not a time", clip(e.String()))
 }
 
-// Move adds d to the timestamp base, or subtracts d if minus is set. base and the result are in
+// Add adds d to the timestamp base, or subtracts d if minus is set. base and the result are in
 // precision p. Months and years follow the calendar of m's zone. Overflow is an error.
-func (m Moment) Move(base int64, d Duration, minus bool, p Precision) (int64, error) {
+func (m TimeContext) Add(base int64, d Duration, minus bool, p Precision) (int64, error) {
 	signed := d
 	if minus {
 		signed.N = -d.N
 	}
-	steps, _ := signed.Steps(p)
+	steps, _ := signed.Ticks(p)
 	if months, ok := signed.Months(); ok {
 		from := p.Time(base).In(m.Zone)
 		steps = (addMonths(from, int(months)).Unix() - from.Unix()) * int64(time.Second/p.Unit())
@@ -283,9 +283,9 @@ func (d Duration) Months() (int64, bool) {
 	return 0, false
 }
 
-// Steps returns the length of d in units of precision p, truncated. It returns false for months
+// Ticks returns the length of d in units of precision p, truncated. It returns false for months
 // and years.
-func (d Duration) Steps(p Precision) (int64, bool) {
+func (d Duration) Ticks(p Precision) (int64, bool) {
 	fixed, ok := d.Fixed()
 	return int64(fixed / p.Unit()), ok
 }

@@ -33,11 +33,11 @@ type FS interface {
 	Path(name string) string
 }
 
-// Roomy is an optional interface of an FS that reports free disk space. Without it, the log detects
+// SpaceReporter is an optional interface of an FS that reports free disk space. Without it, the log detects
 // a full disk only by filling it, which can break other users of the disk.
-type Roomy interface {
-	// Room returns the number of free bytes in the file system.
-	Room() (uint64, error)
+type SpaceReporter interface {
+	// FreeBytes returns the number of free bytes in the file system.
+	FreeBytes() (uint64, error)
 }
 
 // FileInfo describes a file returned by FS.List.
@@ -96,8 +96,8 @@ func OptionsFor(dir string) Options {
 	return o
 }
 
-// Room implements Roomy.
-func (d dirFS) Room() (uint64, error) {
+// FreeBytes implements Roomy.
+func (d dirFS) FreeBytes() (uint64, error) {
 	var fs syscall.Statfs_t
 	if err := syscall.Statfs(string(d), &fs); err != nil {
 		return 0, fmt.Errorf("get free disk space of %s: %w", string(d), err)

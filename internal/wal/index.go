@@ -177,9 +177,9 @@ func (e *extent) part(lo, hi id.Index) extent {
 	return p
 }
 
-// carry records that the entries of b have moved to offset off in seg. The locations of other
+// relocate records that the entries of b have moved to offset off in seg. The locations of other
 // entries are unchanged.
-func (x *entryIndex) carry(seg *segment, b *entryBlock, off, bytes int64) {
+func (x *entryIndex) relocate(seg *segment, b *entryBlock, off, bytes int64) {
 	end := b.last() + 1
 	i := sort.Search(len(x.runs), func(i int) bool { return x.runs[i].end() > b.first })
 	var left, middle, right run
@@ -259,8 +259,8 @@ func (x *localIndex) of(g id.Group) *entryIndex {
 }
 
 // note updates the index with the record at p.
-func (x *localIndex) note(rec record, p place) error {
-	if rec.kind != kindChange && rec.kind != kindCarried {
+func (x *localIndex) note(rec record, p location) error {
+	if rec.kind != kindChange && rec.kind != kindCopied {
 		return nil
 	}
 	c, err := parseChange(rec)
@@ -274,8 +274,8 @@ func (x *localIndex) note(rec record, p place) error {
 	if c.flags&hasEntries == 0 {
 		return nil
 	}
-	if rec.kind == kindCarried {
-		index.carry(&x.scratch, &c.entries, p.off, p.bytes)
+	if rec.kind == kindCopied {
+		index.relocate(&x.scratch, &c.entries, p.off, p.bytes)
 		return nil
 	}
 	index.truncate(c.entries.first)

@@ -71,8 +71,8 @@ type Log struct {
 
 	start uint64 // last batch found by Open
 
-	making *segment // segment being zero-filled; owned by Maintain
-	filled int64    // bytes written to making
+	newSpare *segment // segment being zero-filled; owned by Maintain
+	filled   int64    // bytes written to making
 
 	mu struct {
 		sync.Mutex
@@ -96,7 +96,7 @@ func (l *Log) Append(ops []Op) error {
 	if l.mu.err != nil {
 		return l.mu.err
 	}
-	if !l.hasRoomLocked(ops) {
+	if !l.hasSpaceLocked(ops) {
 		return ErrFull
 	}
 	l.mu.tail.wanted = true
@@ -164,7 +164,7 @@ func (l *Log) groupForLocked(n id.Group, c *change) *group {
 }
 
 // applyLocked applies the record at p to the in-memory state. g comes from groupForLocked.
-func (l *Log) applyLocked(g *group, c *change, p place) {
+func (l *Log) applyLocked(g *group, c *change, p location) {
 	if c.flags&hasDrop != 0 {
 		if old := l.mu.groups[g.id]; old != nil {
 			old.index.clear()
@@ -250,8 +250,8 @@ func (l *Log) closeFiles() error {
 	if l.mu.active != nil {
 		files = append(files, l.mu.active)
 	}
-	if l.making != nil {
-		files = append(files, l.making)
+	if l.newSpare != nil {
+		files = append(files, l.newSpare)
 	}
 	l.mu.err = ErrClosed
 	l.mu.Unlock()
@@ -344,8 +344,8 @@ func (g *group) term(index id.Index) id.Term {
 	return e.term
 }
 
-// place is the location of a record.
-type place struct {
+// location is the location of a record.
+type location struct {
 	seg        *segment
 	off, bytes int64
 	floor      int64 // offset of the record's slab; its extent must not begin earlier
@@ -353,7 +353,7 @@ type place struct {
 
 // apply applies the change record at p to g, in the order of the fields of Op. The caller must
 // have validated c with check.
-func (g *group) apply(c *change, p place) {
+func (g *group) apply(c *change, p location) {
 	if c.flags&hasStart != 0 {
 		g.index.clear()
 		g.start, g.last = c.start, c.start

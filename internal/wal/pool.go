@@ -42,9 +42,9 @@ func (l *Log) Full() bool {
 	return l.mu.pool.noSpace && len(l.mu.pool.spares)+l.freeableLocked() <= l.opt.Reserve
 }
 
-// hasRoomLocked reports whether ops can be appended without using the reserve. It always returns
+// hasSpaceLocked reports whether ops can be appended without using the reserve. It always returns
 // true while the disk is not full.
-func (l *Log) hasRoomLocked(ops []Op) bool {
+func (l *Log) hasSpaceLocked(ops []Op) bool {
 	if !l.mu.pool.noSpace {
 		return true
 	}
@@ -89,14 +89,14 @@ func (l *Log) Maintain() (did bool, err error) {
 		return true, l.recycle(dead)
 	case dead != nil:
 		return true, l.remove(dead)
-	case missing && l.making == nil && !l.roomForSpare():
+	case missing && l.newSpare == nil && !l.hasSpaceForSpare():
 		l.noteNoSpace()
 	case missing:
 		if did, err = l.makeSpare(); did || err != nil {
 			return did, err
 		}
 	}
-	if did, err = l.carryOld(); did || err != nil {
+	if did, err = l.copyOldForward(); did || err != nil {
 		return did, err
 	}
 	return l.rollToFree(), nil
@@ -206,39 +206,39 @@ func (l *Log) noteNoSpace() {
 	l.mu.pool.noSpace = true
 }
 
-// roomForOthers is the disk space that must remain free after a new segment is created, so that the
+// minFreeBytes is the disk space that must remain free after a new segment is created, so that the
 // log does not fill the disk for other writers.
-const roomForOthers = 16 << 20
+const minFreeBytes = 16 << 20
 
-// roomForSpare reports whether there is enough disk space to preallocate a segment. It returns true
+// hasSpaceForSpare reports whether there is enough disk space to preallocate a segment. It returns true
 // if the free space is unknown.
-func (l *Log) roomForSpare() bool {
-	fs, ok := l.fs.(Roomy)
+func (l *Log) hasSpaceForSpare() bool {
+	fs, ok := l.fs.(SpaceReporter)
 	if !ok {
 		return true
 	}
-	room, err := fs.Room()
-	return err != nil || room >= uint64(l.opt.SegmentBytes)+roomForOthers
+	room, err := fs.FreeBytes()
+	return err != nil || room >= uint64(l.opt.SegmentBytes)+minFreeBytes
 }
 
 func (l *Log) fillStep() error {
-	if l.making == nil {
+	if l.newSpare == nil {
 		f, err := l.fs.Create(makingName)
 		if err != nil {
 			return err
 		}
-		l.making, l.filled = &segment{file: f, size: l.opt.SegmentBytes}, 0
+		l.newSpare, l.filled = &segment{file: f, size: l.opt.SegmentBytes}, 0
 	}
 	n := min(int64(len(zeros)), l.opt.SegmentBytes-l.filled)
-	if _, err := l.making.file.WriteAt(zeros[:n], l.filled); err != nil {
+	if _, err := l.newSpare.file.WriteAt(zeros[:n], l.filled); err != nil {
 		return err
 	}
 	l.filled += n
-	return l.making.file.Sync()
+	return l.newSpare.file.Sync()
 }
 
 func (l *Log) finishSpare() error {
-	s := l.making
+	s := l.newSpare
 	l.renumber(s)
 	if _, err := s.file.WriteAt(encodeHeader(l.id, s.number), 0); err != nil {
 		return err
@@ -249,7 +249,7 @@ func (l *Log) finishSpare() error {
 	if err := l.fs.Rename(makingName, s.name()); err != nil {
 		return err
 	}
-	l.making = nil
+	l.newSpare = nil
 	if err := l.fs.SyncDir(); err != nil {
 		return err
 	}
@@ -258,11 +258,11 @@ func (l *Log) finishSpare() error {
 }
 
 func (l *Log) dropMaking() error {
-	s := l.making
+	s := l.newSpare
 	if s == nil {
 		return nil
 	}
-	l.making = nil
+	l.newSpare = nil
 	if err := s.file.Close(); err != nil {
 		return err
 	}

@@ -27,9 +27,9 @@ func (l *Log) Term(g id.Group, index id.Index) (id.Term, error) {
 	return state.term(index), nil
 }
 
-// Spare returns the last entry of a group that can be compacted while keeping keepBytes bytes of
+// CompactableIndex returns the last entry of a group that can be compacted while keeping keepBytes bytes of
 // its log, or zero if there is none. It does no I/O.
-func (l *Log) Spare(g id.Group, keepBytes uint64) id.Index {
+func (l *Log) CompactableIndex(g id.Group, keepBytes uint64) id.Index {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	state := l.mu.groups[g]
@@ -154,7 +154,7 @@ func collectSpan(out []Entry, b []byte, s salt, g id.Group, e *extent, lo, hi id
 		}
 		b = b[size:]
 		off += int64(size)
-		if rec.group != g || rec.flags&hasEntries == 0 || rec.kind != kindChange && rec.kind != kindCarried {
+		if rec.group != g || rec.flags&hasEntries == 0 || rec.kind != kindChange && rec.kind != kindCopied {
 			continue
 		}
 		c, err := parseChange(rec)

@@ -30,7 +30,7 @@ type kind uint8
 
 const (
 	kindChange   kind = 1 // one Op, or a part of one
-	kindCarried  kind = 2 // entries copied forward from an older segment
+	kindCopied   kind = 2 // entries copied forward from an older segment
 	kindSegments kind = 3 // summary: the older segments that are still needed
 	kindGroup    kind = 4 // summary: one group
 	kindReady    kind = 5 // end of the summary
@@ -193,22 +193,22 @@ func (s *scanner) window(n int64) []byte {
 
 // next returns the record at s.off with its location, and advances. If there is no valid record it
 // returns an error; an I/O error also sets s.err. The body is valid until the next call.
-func (s *scanner) next() (record, place, error) {
+func (s *scanner) next() (record, location, error) {
 	size, err := parseLength(s.window(recordHeader))
 	if err == nil && size > s.limit-s.off {
 		err = fmt.Errorf("truncated record: want %d bytes, have %d", size, s.limit-s.off)
 	}
 	if s.err != nil {
-		return record{}, place{}, s.err
+		return record{}, location{}, s.err
 	}
 	if err != nil {
-		return record{}, place{}, err
+		return record{}, location{}, err
 	}
 	rec, n, err := parseRecord(s.window(size), s.seg.salt, s.off)
 	if err != nil {
-		return record{}, place{}, err
+		return record{}, location{}, err
 	}
-	p := place{seg: s.seg, off: s.off, bytes: int64(n)}
+	p := location{seg: s.seg, off: s.off, bytes: int64(n)}
 	s.off += int64(n)
 	return rec, p, nil
 }

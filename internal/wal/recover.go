@@ -42,11 +42,11 @@ func Open(fs FS, opt Options) (*Log, error) {
 // recovery is a Log that is being opened. It is not shared yet, so it needs no locking.
 type recovery struct {
 	*Log
-	rest    []*segment // segments that are not part of the log, by number
-	newest  *segment   // nil if there is no log yet
-	summary *summary   // of newest
-	sure    int64      // offset up to which newest is known to be durable
-	free    [][]byte   // reusable scanner buffers
+	rest       []*segment // segments that are not part of the log, by number
+	newest     *segment   // nil if there is no log yet
+	summary    *summary   // of newest
+	durableEnd int64      // offset up to which newest is known to be durable
+	free       [][]byte   // reusable scanner buffers
 }
 
 // scan returns a scanner of s. Pass it to done to reuse its buffer.
@@ -82,7 +82,7 @@ func (r *recovery) run() error {
 	if err := r.collectSpares(); err != nil {
 		return err
 	}
-	if err := r.goOn(seq); err != nil {
+	if err := r.startFreshSegment(seq); err != nil {
 		return err
 	}
 	return r.confirm()
@@ -220,11 +220,11 @@ func (r *recovery) loadGroups() error {
 		for _, want := range c.runs {
 			local := locals[want.segment]
 			if local == nil {
-				return r.misses(g.id, want)
+				return r.missingEntriesError(g.id, want)
 			}
 			extents, ok := local.of(g.id).between(want.lo, want.hi)
 			if !ok {
-				return r.misses(g.id, want)
+				return r.missingEntriesError(g.id, want)
 			}
 			s := segments[want.segment]
 			for j := range extents {
@@ -238,7 +238,7 @@ func (r *recovery) loadGroups() error {
 	return nil
 }
 
-func (r *recovery) misses(g id.Group, want runRange) error {
+func (r *recovery) missingEntriesError(g id.Group, want runRange) error {
 	return &DamageError{
 		Path:   r.fs.Path(segmentName(want.segment)),
 		Reason: fmt.Sprintf("entries %d to %d of group %d are missing, but are listed in %s", want.lo, want.hi, g, r.newest.name()),
@@ -315,18 +315,18 @@ func (r *recovery) replay() (uint64, error) {
 		}
 	}
 	if first := r.summary.ready.first; durable >= first {
-		r.sure = ends[durable-first]
+		r.durableEnd = ends[durable-first]
 	}
 	r.mu.tail.durable = durable
 	return seq + 1, nil // batch seq may have been partly written
 }
 
 // replayRecord applies one record.
-func (r *recovery) replayRecord(rec record, p place) error {
+func (r *recovery) replayRecord(rec record, p location) error {
 	switch rec.kind {
 	case kindCommit:
 		return nil
-	case kindChange, kindCarried:
+	case kindChange, kindCopied:
 	default:
 		return fmt.Errorf("record of kind %d after the summary", rec.kind)
 	}
@@ -335,12 +335,12 @@ func (r *recovery) replayRecord(rec record, p place) error {
 		return err
 	}
 	g := r.groupForLocked(rec.group, &c)
-	if rec.kind == kindCarried {
+	if rec.kind == kindCopied {
 		e := &c.entries
 		if g == nil || c.flags != hasEntries || e.first <= g.start.Index || e.last() > g.last.Index {
 			return fmt.Errorf("entries %d to %d of group %d were carried forward, but are not in the log", e.first, e.last(), rec.group)
 		}
-		g.index.carry(p.seg, e, p.off, p.bytes)
+		g.index.relocate(p.seg, e, p.off, p.bytes)
 		return nil
 	}
 	if g == nil {
@@ -383,7 +383,7 @@ func (r *recovery) collectSpares() error {
 	rest := r.rest
 	r.rest = nil
 	for i, s := range rest {
-		if r.newest != nil && s.number < r.newest.number && r.sure == 0 {
+		if r.newest != nil && s.number < r.newest.number && r.durableEnd == 0 {
 			r.mu.pool.retiring = append(r.mu.pool.retiring, s)
 			continue
 		}
@@ -414,8 +414,8 @@ func (r *recovery) collectSpares() error {
 	return nil
 }
 
-// goOn starts a fresh segment and copies into it all data that is not known to be durable.
-func (r *recovery) goOn(seq uint64) error {
+// startFreshSegment starts a fresh segment and copies into it all data that is not known to be durable.
+func (r *recovery) startFreshSegment(seq uint64) error {
 	next := r.mu.pool.spares[0]
 	r.mu.pool.spares = r.mu.pool.spares[1:]
 	r.mu.tail.seq = seq
@@ -423,14 +423,14 @@ func (r *recovery) goOn(seq uint64) error {
 	r.startLocked(next)
 	r.mu.pool.retireSeq = seq
 	if old != nil {
-		after := r.sure
+		after := r.durableEnd
 		if old.live <= r.opt.SegmentBytes/nearlyEmpty {
 			after = 0
 		}
-		if err := r.carry(old, r.extentsInLocked(old, after), true); err != nil {
+		if err := r.copyForward(old, r.extentsInLocked(old, after), true); err != nil {
 			return err
 		}
-		old.end = max(r.sure, headerBytes)
+		old.end = max(r.durableEnd, headerBytes)
 		r.retireLocked(old)
 		r.newest = nil
 	}

@@ -149,7 +149,7 @@ type roomyDisk struct {
 	room uint64
 }
 
-func (d *roomyDisk) Room() (uint64, error) { return d.room, nil }
+func (d *roomyDisk) FreeBytes() (uint64, error) { return d.room, nil }
 
 // TestNoSegmentIsBegunWithoutRoom: the log does not fill a disk to the last byte
 // to learn that it is full.

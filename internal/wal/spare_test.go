@@ -19,7 +19,7 @@ func TestSpare(t *testing.T) {
 	check := func(when string, start, last id.Index) {
 		t.Helper()
 		for keep := 0; keep < int(last-start)*entryBytes; keep += 7000 {
-			spare := l.Spare(1, uint64(keep))
+			spare := l.CompactableIndex(1, uint64(keep))
 			left := (int(last) - int(max(spare, start))) * entryBytes
 			if spare != 0 && (spare <= start || spare > last) {
 				t.Fatalf("%s: entries up to %d of %d to %d are spare", when, spare, start+1, last)
@@ -28,7 +28,7 @@ func TestSpare(t *testing.T) {
 				t.Errorf("%s: %d bytes are left, want %d", when, left, keep)
 			}
 		}
-		if got := l.Spare(1, uint64(2*last*entryBytes)); got != 0 {
+		if got := l.CompactableIndex(1, uint64(2*last*entryBytes)); got != 0 {
 			t.Errorf("%s: %d is spare though nothing may go", when, got)
 		}
 	}
@@ -49,7 +49,7 @@ func TestSpare(t *testing.T) {
 	disk.PowerOff()
 	l = open(t, disk, opt)
 	check("opened again", 333, 1510)
-	put(t, l, wal.Op{Group: 1, Compact: l.Spare(1, 0)})
+	put(t, l, wal.Op{Group: 1, Compact: l.CompactableIndex(1, 0)})
 	if s := state(t, l, 1); s.Start != s.Last {
 		t.Errorf("the log still holds %d to %d", s.Start.Index+1, s.Last.Index)
 	}
@@ -58,7 +58,7 @@ func TestSpare(t *testing.T) {
 		put(t, l, wal.Op{Group: 1, Entries: run(at, 10, 3, entryBytes)})
 	}
 	check("begun anew", 9000, 9100)
-	if l.Spare(1, math.MaxUint64) != 0 || l.Spare(7, 0) != 0 {
+	if l.CompactableIndex(1, math.MaxUint64) != 0 || l.CompactableIndex(7, 0) != 0 {
 		t.Error("something is spare where all is to stay, or in a group that is not there")
 	}
 }

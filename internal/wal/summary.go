@@ -180,7 +180,7 @@ func readSummary(sc *scanner) (*summary, error) {
 	}
 }
 
-func (c *summary) note(rec record, p place) (err error) {
+func (c *summary) note(rec record, p location) (err error) {
 	switch rec.kind {
 	case kindSegments:
 		c.segments, err = parseSegments(rec.body)
@@ -194,7 +194,7 @@ func (c *summary) note(rec record, p place) (err error) {
 		if err == nil && c.ready.groups != uint64(len(c.groups)) {
 			err = fmt.Errorf("summary declares %d groups, found %d", c.ready.groups, len(c.groups))
 		}
-	case kindCarried:
+	case kindCopied:
 		err = c.carried.note(rec, p)
 	default:
 		err = fmt.Errorf("record of kind %d within a summary", rec.kind)
@@ -206,9 +206,9 @@ func (c *summary) note(rec record, p place) (err error) {
 // 1/nearlyEmpty of it. This bounds the bytes copied per byte freed.
 const nearlyEmpty = 8
 
-// carryOld copies the entries of a nearly empty older segment forward, so that idle groups do not
+// copyOldForward copies the entries of a nearly empty older segment forward, so that idle groups do not
 // pin segments. It does nothing while there are fewer than two older segments.
-func (l *Log) carryOld() (bool, error) {
+func (l *Log) copyOldForward() (bool, error) {
 	l.mu.Lock()
 	var from *segment
 	if len(l.mu.older) >= 2 {
@@ -225,7 +225,7 @@ func (l *Log) carryOld() (bool, error) {
 	list := l.extentsInLocked(from, 0)
 	from.pins++
 	l.mu.Unlock()
-	err := l.carry(from, list, false)
+	err := l.copyForward(from, list, false)
 	l.mu.Lock()
 	from.pins--
 	l.mu.Unlock()
@@ -256,9 +256,9 @@ func (l *Log) extentsInLocked(s *segment, after int64) []wantedExtent {
 	return list
 }
 
-// carry copies the listed extents that are still live from the segment from to the active one.
+// copyForward copies the listed extents that are still live from the segment from to the active one.
 // Unless all is set, it skips those that do not fit.
-func (l *Log) carry(from *segment, list []wantedExtent, all bool) error {
+func (l *Log) copyForward(from *segment, list []wantedExtent, all bool) error {
 	for _, w := range list {
 		l.mu.Lock()
 		b := l.cachedLocked(from, &w.extent)
@@ -275,15 +275,15 @@ func (l *Log) carry(from *segment, list []wantedExtent, all bool) error {
 		}
 		l.mu.Lock()
 		if all || l.fitsLocked(int64(w.extent.span)+commitSize) {
-			l.carryLocked(from, &w, entries)
+			l.copyForwardLocked(from, &w, entries)
 		}
 		l.mu.Unlock()
 	}
 	return nil
 }
 
-// carryLocked rewrites those of entries that are still located in w.
-func (l *Log) carryLocked(from *segment, w *wantedExtent, entries []Entry) {
+// copyForwardLocked rewrites those of entries that are still located in w.
+func (l *Log) copyForwardLocked(from *segment, w *wantedExtent, entries []Entry) {
 	g := l.mu.groups[w.group]
 	if g == nil {
 		return
@@ -296,7 +296,7 @@ func (l *Log) carryLocked(from *segment, w *wantedExtent, entries []Entry) {
 	b := entryBlock{first: e.first, term: e.term, count: e.count, list: entries}
 	c := change{flags: hasEntries, entries: b}
 	dst, p := l.takeLocked(recordSize(c.size()))
-	sealRecord(c.append(dst), p.seg.salt, p.off, kindCarried, c.flags, g.id)
+	sealRecord(c.append(dst), p.seg.salt, p.off, kindCopied, c.flags, g.id)
 	l.mu.tail.open = true
-	g.index.carry(p.seg, &b, p.off, p.bytes)
+	g.index.relocate(p.seg, &b, p.off, p.bytes)
 }

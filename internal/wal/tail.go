@@ -35,7 +35,7 @@ type tail struct {
 
 // placeLocked allocates a record of size bytes. The returned slice has the length of the header;
 // the caller appends the body. placeLocked switches to the next segment if the active one is full.
-func (l *Log) placeLocked(size int, entries bool) ([]byte, place) {
+func (l *Log) placeLocked(size int, entries bool) ([]byte, location) {
 	fresh := l.mu.active.end == l.mu.tail.ready // a record that does not fit in a fresh segment fits in none
 	if !fresh && !l.fitsLocked(int64(size)+commitSize) && l.mayRollLocked(entries) {
 		l.rollLocked()
@@ -45,7 +45,7 @@ func (l *Log) placeLocked(size int, entries bool) ([]byte, place) {
 }
 
 // takeLocked is like placeLocked but never leaves the active segment.
-func (l *Log) takeLocked(size int) ([]byte, place) {
+func (l *Log) takeLocked(size int) ([]byte, location) {
 	a, t := l.mu.active, &l.mu.tail
 	var s *slab
 	if n := len(t.slabs); n > 0 {
@@ -57,7 +57,7 @@ func (l *Log) takeLocked(size int) ([]byte, place) {
 	}
 	n := len(s.buf)
 	s.buf = s.buf[:n+size]
-	p := place{seg: a, off: a.end, bytes: int64(size), floor: s.off}
+	p := location{seg: a, off: a.end, bytes: int64(size), floor: s.off}
 	a.end += int64(size)
 	return s.buf[n : n+recordHeader : n+size], p
 }
@@ -88,7 +88,7 @@ func (l *Log) mayRollLocked(entries bool) bool {
 	if entries && !l.mu.pool.noSpace {
 		return spares > 1 // keep one spare for records other than entries
 	}
-	return spares > 0 // hasRoomLocked has already checked the reserve
+	return spares > 0 // hasSpaceLocked has already checked the reserve
 }
 
 // rollLocked ends the current batch and switches to the next segment.

@@ -114,7 +114,7 @@ func (w *Writer) write(ctx context.Context) error {
 		if err := w.batch(); err != nil {
 			return err
 		}
-		w.tellFull()
+		w.reportFull()
 		if n := w.log.activeNumber(); n != w.active {
 			w.active = n
 			w.upkeep.Ring()
@@ -156,8 +156,8 @@ func (w *Writer) admit() uint64 {
 	return w.mu.seq
 }
 
-// tellFull logs and reports a change of the disk-full state.
-func (w *Writer) tellFull() {
+// reportFull logs and reports a change of the disk-full state.
+func (w *Writer) reportFull() {
 	full := w.stuck || w.log.Full()
 	if full == w.full {
 		return

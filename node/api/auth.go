@@ -35,8 +35,8 @@ var (
 	// ErrAuthFailed reports well-formed credentials with a wrong user, password or token.
 	// It does not reveal which was wrong.
 	ErrAuthFailed = errors.New("Authentication failure") //nolint:staticcheck // the text is part of the protocol
-	// ErrFirstPassword reports that a remote client used the publicly known default password.
-	ErrFirstPassword = fmt.Errorf("%w: the default password is accepted only locally on a data host", ErrAuthFailed)
+	// ErrDefaultPassword reports that a remote client used the publicly known default password.
+	ErrDefaultPassword = fmt.Errorf("%w: the default password is accepted only locally on a data host", ErrAuthFailed)
 )
 
 // Challenge is the WWW-Authenticate header of a 401 response. Many clients send
@@ -48,8 +48,8 @@ type Users interface {
 	// PasswordHash returns a string that changes whenever the user's password and tokens
 	// become invalid. It returns false if the user does not exist or may not log in.
 	PasswordHash(user string) (hash string, ok bool)
-	// FirstPassword reports whether the user still has the default password.
-	FirstPassword(user string) bool
+	// HasDefaultPassword reports whether the user still has the default password.
+	HasDefaultPassword(user string) bool
 	// VerifyPassword checks a password. It is slow on purpose, also for a user that does
 	// not exist, so that the time does not reveal which names do.
 	VerifyPassword(user, password string) bool
@@ -184,14 +184,14 @@ func (a *Authenticator) Check(ctx context.Context, user, password string) error 
 	if err := a.compare(ctx, user, password); err != nil {
 		return err
 	}
-	return a.checkFirstPassword(ctx, user)
+	return a.checkDefaultPassword(ctx, user)
 }
 
-// checkFirstPassword rejects the default password unless the client is on this machine.
-func (a *Authenticator) checkFirstPassword(ctx context.Context, user string) error {
-	if a.users.FirstPassword(user) && !local(ctx) {
+// checkDefaultPassword rejects the default password unless the client is on this machine.
+func (a *Authenticator) checkDefaultPassword(ctx context.Context, user string) error {
+	if a.users.HasDefaultPassword(user) && !local(ctx) {
 		a.log.Warn(msgLoginRefused, "user", user, "from", nameOf(origin(ctx)), "reason", "default password from another machine")
-		return fmt.Errorf("%w; on that host, run: tnode sql -s \"ALTER USER %s PASS '...'\"", ErrFirstPassword, user)
+		return fmt.Errorf("%w; on that host, run: tnode sql -s \"ALTER USER %s PASS '...'\"", ErrDefaultPassword, user)
 	}
 	return nil
 }
@@ -381,10 +381,10 @@ func (a *Authenticator) checkToken(ctx context.Context, token string) (s query.S
 				a.logRefusedToken(ctx, user, "expired")
 				return s, ErrAuthFailed
 			}
-			return query.Session{User: user, Token: true}, a.checkFirstPassword(ctx, user)
+			return query.Session{User: user, Token: true}, a.checkDefaultPassword(ctx, user)
 		}
 	}
-	if user, password, ok := oldToken(token); ok {
+	if user, password, ok := decodeTDengineToken(token); ok {
 		return query.Session{User: user}, a.Check(ctx, user, password)
 	}
 	a.logRefusedToken(ctx, account, "invalid or revoked")
@@ -402,10 +402,10 @@ func (a *Authenticator) logRefusedToken(ctx context.Context, user, reason string
 // obfuscated password, so it is accepted but never issued.
 var oldTokenKey = []byte{64, 182, 122, 48, 86, 115, 253, 68}
 
-// oldToken decodes a TDengine token, which existing scripts may have stored. It is the
+// decodeTDengineToken decodes a TDengine token, which existing scripts may have stored. It is the
 // base64 of the DES-ECB encryption of the user, padded to 24 bytes, and the password,
 // padded to 24 bytes or the next multiple of 8.
-func oldToken(token string) (user, password string, ok bool) {
+func decodeTDengineToken(token string) (user, password string, ok bool) {
 	b, err := base64.StdEncoding.DecodeString(token)
 	if err != nil || len(b) < 48 || len(b)%8 != 0 || len(b) > 24+256 {
 		return "", "", false
@@ -579,5 +579,5 @@ func origin(ctx context.Context) netip.Prefix {
 // local reports whether a request comes from this machine.
 func local(ctx context.Context) bool {
 	conn, _ := ctx.Value(connKey{}).(*clientConn)
-	return conn == nil || conn.here // conn is nil if no client sent the request
+	return conn == nil || conn.local // conn is nil if no client sent the request
 }

@@ -29,7 +29,7 @@ func (b *book) PasswordHash(user string) (string, bool) {
 	return hash, ok
 }
 
-func (b *book) FirstPassword(user string) bool {
+func (b *book) HasDefaultPassword(user string) bool {
 	hash, _ := b.PasswordHash(user)
 	return hash == "hash of taosdata"
 }

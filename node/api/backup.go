@@ -27,7 +27,7 @@ type Archiver interface {
 	RestoreUser(ctx context.Context, s query.Session, u backup.User) error
 	NoteBackup(ctx context.Context, s query.Session, databases []string) error
 	Backup(ctx context.Context, s query.Session, g id.Group, known backup.Known, to io.Writer, cut func()) error
-	Restore(ctx context.Context, s query.Session, r query.Restored) (rows int64, err error)
+	Restore(ctx context.Context, s query.Session, r query.RestoreRequest) (rows int64, err error)
 }
 
 // backupHandler serves the paths of tnode backup and tnode restore.
@@ -73,7 +73,7 @@ func (a *Authenticator) guard(method string, serve func(http.ResponseWriter, *ht
 		if f.Status == http.StatusUnauthorized {
 			w.Header().Set("WWW-Authenticate", Challenge)
 		}
-		refuse(w, f)
+		writeFailure(w, f)
 	})
 }
 
@@ -124,13 +124,13 @@ func (k *backupHandler) restoreUser(ctx context.Context, s query.Session, body [
 	return k.archiver.RestoreUser(ctx, s, u)
 }
 
-// answerTo is a ResponseWriter that flushes every write and records that the response has begun.
-type answerTo struct {
+// flushWriter is a ResponseWriter that flushes every write and records that the response has begun.
+type flushWriter struct {
 	http.ResponseWriter
 	begun bool
 }
 
-func (a *answerTo) Write(b []byte) (int, error) {
+func (a *flushWriter) Write(b []byte) (int, error) {
 	a.begun = true
 	n, err := a.ResponseWriter.Write(b)
 	if err != nil {
@@ -163,7 +163,7 @@ func (k *backupHandler) part(w http.ResponseWriter, r *http.Request, s query.Ses
 		return &outcome.CodedError{Code: CodeUnreadable, Text: err.Error()}
 	}
 	w.Header().Set("Content-Type", "application/octet-stream")
-	to, control := &answerTo{ResponseWriter: w}, http.NewResponseController(w)
+	to, control := &flushWriter{ResponseWriter: w}, http.NewResponseController(w)
 	// Ignore the error: connections without deadlines, as in tests, have no slow clients.
 	cut := func() { _ = control.SetWriteDeadline(time.Unix(1, 0)) }
 	if err := k.archiver.Backup(r.Context(), s, id.Group(g), known, to, cut); err != nil {
@@ -181,7 +181,7 @@ func (k *backupHandler) restore(w http.ResponseWriter, r *http.Request, s query.
 		return err
 	}
 	defer body.Release()
-	to := query.Restored{Database: strings.TrimPrefix(r.URL.Path, "/api/v1/restore/"), Frame: body.Bytes()}
+	to := query.RestoreRequest{Database: strings.TrimPrefix(r.URL.Path, "/api/v1/restore/"), Frame: body.Bytes()}
 	to.Overwrite = r.URL.Query().Has("overwrite")
 	rows, err := k.archiver.Restore(r.Context(), s, to)
 	if err != nil {

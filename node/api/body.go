@@ -57,7 +57,7 @@ func (s *Server) ReadBody(r *http.Request, account string) (*Body, error) {
 
 // ReadBodyUpTo is like ReadBody, but with its own size limit in bytes.
 func (s *Server) ReadBodyUpTo(r *http.Request, account string, limit int64) (*Body, error) {
-	defer waits(r.Context())()
+	defer markWaiting(r.Context())()
 	if r.ContentLength > limit {
 		if r.Header.Get("Expect") == "" { // otherwise the client waits for "100 Continue", and has sent nothing
 			drain(r)

@@ -21,8 +21,8 @@ type Certificates struct {
 	files certificateFiles
 	log   *slog.Logger
 
-	now    atomic.Pointer[certificate]
-	broken atomic.Pointer[string] // error from the last reload; nil if the files are valid
+	current atomic.Pointer[certificate]
+	broken  atomic.Pointer[string] // error from the last reload; nil if the files are valid
 }
 
 // certificateFiles holds the paths tlsCert, tlsKey and tlsClientCA.
@@ -36,8 +36,8 @@ type certificate struct {
 }
 
 const (
-	lookAgain = 5 * time.Second // polling interval for the files
-	expiresIn = 30 * 24 * time.Hour
+	certPollInterval = 5 * time.Second // polling interval for the files
+	expiresIn        = 30 * 24 * time.Hour
 )
 
 // OpenCertificates loads a certificate and its key. If clientCA is not empty, clients must
@@ -48,7 +48,7 @@ func OpenCertificates(cert, key, clientCA string, log *slog.Logger) (*Certificat
 	if err != nil {
 		return nil, err
 	}
-	c.now.Store(read)
+	c.current.Store(read)
 	return c, nil
 }
 
@@ -104,20 +104,20 @@ func (f certificateFiles) state() string {
 func (c *Certificates) config() *tls.Config {
 	return &tls.Config{
 		MinVersion:         tls.VersionTLS12,
-		GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return c.now.Load().config, nil },
+		GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return c.current.Load().config, nil },
 	}
 }
 
 // run polls the files until ctx is done.
 func (c *Certificates) run(ctx context.Context) {
-	for range loop.Every(ctx, lookAgain) {
-		c.look()
+	for range loop.Every(ctx, certPollInterval) {
+		c.reload()
 	}
 }
 
-// look reloads the files if they have changed since the last successful load.
-func (c *Certificates) look() {
-	if c.files.state() == c.now.Load().state {
+// reload reloads the files if they have changed since the last successful load.
+func (c *Certificates) reload() {
+	if c.files.state() == c.current.Load().state {
 		c.broken.Store(nil)
 		return
 	}
@@ -129,7 +129,7 @@ func (c *Certificates) look() {
 		}
 		return
 	}
-	c.now.Store(read)
+	c.current.Store(read)
 	c.broken.Store(nil)
 	c.log.Info("certificate reloaded", "file", c.files.cert, "expires", read.until)
 }
@@ -144,7 +144,7 @@ func (c *Certificates) Findings(host string) []alarm.Finding {
 			Next: "install valid files, which are reloaded automatically; the host cannot start with the current ones",
 		})
 	}
-	until := c.now.Load().until
+	until := c.current.Load().until
 	if left := time.Until(until); left < expiresIn {
 		what := "its certificate expires on " + until.UTC().Format(time.DateOnly) + ": clients will then reject it"
 		if left < 0 {

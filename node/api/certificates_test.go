@@ -114,12 +114,12 @@ func TestCertificatesAreReadAgain(t *testing.T) {
 		t.Errorf("certificate %d, alarms %q, want 1 and none", got, codes())
 	}
 	write(t, key, []byte("half a key"))
-	c.look()
+	c.reload()
 	if got := serial(t, addr, anyone); got != 1 || codes() != string(alarm.CertificateBroken) {
 		t.Errorf("certificate %d, alarms %q; want 1 and that the files are broken", got, codes())
 	}
 	certify(t, dir, 2, 10*24*time.Hour)
-	c.look()
+	c.reload()
 	if got := serial(t, addr, anyone); got != 2 || codes() != string(alarm.CertificateExpires) {
 		t.Errorf("certificate %d, alarms %q; want 2 and that it ends soon", got, codes())
 	}
@@ -210,7 +210,7 @@ func TestWorldReadableKeyIsRefused(t *testing.T) {
 	addr := serveTLS(t, c)
 	want := func(step string, number int64, broken bool) {
 		t.Helper()
-		c.look()
+		c.reload()
 		got, found := serial(t, addr, &tls.Config{InsecureSkipVerify: true}), c.Findings("dnode 1")
 		if got != number || broken != (len(found) == 1 && found[0].Code == alarm.CertificateBroken) {
 			t.Errorf("%s: certificate %d, alarms %v; want %d, broken: %v", step, got, found, number, broken)

@@ -32,34 +32,34 @@ const (
 	slow         // waiting for the client to send or read
 )
 
-// patience is the write timeout for each pieceBytes of a response. There is no timeout for
+// writeTimeout is the write timeout for each writeChunkBytes of a response. There is no timeout for
 // the whole response, so a client that keeps reading receives all of it.
 const (
-	patience   = 30 * time.Second
-	pieceBytes = 64 << 10
+	writeTimeout    = 30 * time.Second
+	writeChunkBytes = 64 << 10
 )
 
 // clientConn is a client connection of any protocol.
 type clientConn struct {
 	net.Conn
 	*connlimit.Slot
-	from netip.Prefix // address as counted by the limiter; invalid for a Unix socket
-	here bool         // the client is on this machine
+	from  netip.Prefix // address as counted by the limiter; invalid for a Unix socket
+	local bool         // the client is on this machine
 
 	requests *budget // per-account request limit; nil if there is none
 	account  string  // account charged for the current request; used only by its handler
 
-	wish  atomic.Pointer[time.Time] // write deadline set by the server, such as for a TLS handshake
-	limit atomic.Int64              // write deadline of Conn in Unix nanoseconds; 0 forces a renewal
+	serverDeadline atomic.Pointer[time.Time] // write deadline set by the server, such as for a TLS handshake
+	limit          atomic.Int64              // write deadline of Conn in Unix nanoseconds; 0 forces a renewal
 }
 
 func newClientConn(nc net.Conn, slot *connlimit.Slot) *clientConn {
-	return &clientConn{Conn: nc, Slot: slot, from: connlimit.AddressOf(nc), here: fromHere(nc)}
+	return &clientConn{Conn: nc, Slot: slot, from: connlimit.AddressOf(nc), local: isLocalConn(nc)}
 }
 
-// fromHere reports whether the peer is on this machine: its address is a loopback address,
+// isLocalConn reports whether the peer is on this machine: its address is a loopback address,
 // equals the local address, or is not an IP address.
-func fromHere(nc net.Conn) bool {
+func isLocalConn(nc net.Conn) bool {
 	from, err := netip.ParseAddrPort(nc.RemoteAddr().String())
 	if err != nil {
 		return true
@@ -78,7 +78,7 @@ func (c *clientConn) Write(b []byte) (written int, err error) {
 			return written, err
 		}
 		var n int
-		n, err = c.Conn.Write(b[:min(len(b), pieceBytes)])
+		n, err = c.Conn.Write(b[:min(len(b), writeChunkBytes)])
 		written += n
 		b = b[n:]
 	}
@@ -88,13 +88,13 @@ func (c *clientConn) Write(b []byte) (written int, err error) {
 // renew extends the write deadline. It does nothing if the deadline was extended within the
 // last second, because setting a deadline costs as much as writing a small response.
 func (c *clientConn) renew(now time.Time) error {
-	const nearly = patience - time.Second
+	const nearly = writeTimeout - time.Second
 	limit := c.limit.Load()
 	if limit-now.UnixNano() > int64(nearly) {
 		return nil
 	}
-	until := now.Add(patience)
-	if wish := c.wish.Load(); wish != nil && !wish.IsZero() && wish.Before(until) {
+	until := now.Add(writeTimeout)
+	if wish := c.serverDeadline.Load(); wish != nil && !wish.IsZero() && wish.Before(until) {
 		return c.Conn.SetWriteDeadline(*wish)
 	}
 	c.limit.Store(until.UnixNano())
@@ -104,10 +104,10 @@ func (c *clientConn) renew(now time.Time) error {
 // SetWriteDeadline implements net.Conn. http.Server clears the deadline after every response
 // even if it has set none; such calls are ignored.
 func (c *clientConn) SetWriteDeadline(t time.Time) error {
-	if t.IsZero() && c.wish.Load() == nil {
+	if t.IsZero() && c.serverDeadline.Load() == nil {
 		return nil
 	}
-	c.wish.Store(&t)
+	c.serverDeadline.Store(&t)
 	c.limit.Store(0)
 	return c.Conn.SetWriteDeadline(t)
 }
@@ -133,9 +133,9 @@ func clientConnOf(c net.Conn) *clientConn {
 	return conn
 }
 
-// waits marks the request's connection as slow, and thus evictable, until over is called.
+// markWaiting marks the request's connection as slow, and thus evictable, until over is called.
 // It is used while a request waits for its client or for the host to become ready.
-func waits(ctx context.Context) (over func()) {
+func markWaiting(ctx context.Context) (over func()) {
 	c, _ := ctx.Value(connKey{}).(*clientConn)
 	if c == nil || !c.Pause(slow) {
 		return func() {}
@@ -153,7 +153,7 @@ func beginRequest(r *http.Request, account string) error {
 		return nil
 	}
 	if !c.requests.reserve(account, 1) {
-		defer waits(r.Context())()
+		defer markWaiting(r.Context())()
 		drain(r)
 		return errTooManyRequests
 	}
@@ -236,7 +236,7 @@ func ListenSocket(dataDir string) (*Socket, error) {
 		return errors.Join(err, failed)
 	}}
 	var l net.Listener
-	err := reach(dataDir, func(path string) (err error) {
+	err := withSocketPath(dataDir, func(path string) (err error) {
 		l, err = private.Listen(context.Background(), "unix", path)
 		return err
 	})
@@ -249,16 +249,16 @@ func ListenSocket(dataDir string) (*Socket, error) {
 
 // DialSocket connects to the socket of the host that runs in dataDir.
 func DialSocket(ctx context.Context, dataDir string) (conn net.Conn, err error) {
-	err = reach(dataDir, func(path string) error {
+	err = withSocketPath(dataDir, func(path string) error {
 		conn, err = new(net.Dialer).DialContext(ctx, "unix", path)
 		return err
 	})
 	return conn, err
 }
 
-// reach calls use with a path to the socket that fits in sockaddr_un. If the real path is
+// withSocketPath calls use with a path to the socket that fits in sockaddr_un. If the real path is
 // too long, it opens the directory and uses /proc/self/fd.
-func reach(dataDir string, use func(path string) error) error {
+func withSocketPath(dataDir string, use func(path string) error) error {
 	path := filepath.Join(dataDir, socketName)
 	if len(path) <= maxSocketPath {
 		return use(path)

@@ -167,12 +167,12 @@ func TestPatience(t *testing.T) {
 				const pieces = 10
 				wrote := make(chan error, 1)
 				go func() {
-					_, err := v.Write(make([]byte, pieces*pieceBytes))
+					_, err := v.Write(make([]byte, pieces*writeChunkBytes))
 					wrote <- err
 				}()
-				piece := make([]byte, pieceBytes)
+				piece := make([]byte, writeChunkBytes)
 				for range pieces {
-					time.Sleep(patience - time.Second)
+					time.Sleep(writeTimeout - time.Second)
 					if !reads {
 						continue
 					}

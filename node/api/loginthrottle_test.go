@@ -107,14 +107,14 @@ func TestFirstPassword(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for from, want := range map[string]error{"127.0.0.1": nil, "127.3.2.1": nil, "::1": nil, "10.0.0.1": nil, "10.0.0.2": ErrFirstPassword, "2001:db8::7": ErrFirstPassword} {
+	for from, want := range map[string]error{"127.0.0.1": nil, "127.3.2.1": nil, "::1": nil, "10.0.0.1": nil, "10.0.0.2": ErrDefaultPassword, "2001:db8::7": ErrDefaultPassword} {
 		for _, header := range []string{basic("root:taosdata"), "Taosd " + token} {
 			if _, err := a.authenticate(by(t, from), header); !errors.Is(err, want) {
 				t.Errorf("from %s with %.5s: got %v, want %v", from, header, err, want)
 			}
 		}
 	}
-	if _, err := a.authenticate(by(t, "10.0.0.2"), basic("root:wrong")); errors.Is(err, ErrFirstPassword) {
+	if _, err := a.authenticate(by(t, "10.0.0.2"), basic("root:wrong")); errors.Is(err, ErrDefaultPassword) {
 		t.Error("a wrong password is told that there is a first one")
 	}
 	b.set("root", "my own")

@@ -216,8 +216,8 @@ type coded interface {
 	SQLCode() uint16
 }
 
-// now is a cancelled context, used to check readiness without blocking.
-var now = func() context.Context {
+// cancelledContext is a cancelled context, used to check readiness without blocking.
+var cancelledContext = func() context.Context {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	return ctx
@@ -229,7 +229,7 @@ var now = func() context.Context {
 // The body is read before waiting, because net/http detects a closed connection only after
 // the body has been read. A statement whose client has disconnected must not run later.
 func (s *Server) waitReady(w http.ResponseWriter, r *http.Request) (body *Body, ok bool) {
-	err := s.ready(now)
+	err := s.ready(cancelledContext)
 	if err == nil {
 		return nil, true
 	}
@@ -237,10 +237,10 @@ func (s *Server) waitReady(w http.ResponseWriter, r *http.Request) (body *Body, 
 	// none of them waits.
 	if r.URL.Path != "/-/ping" && r.URL.Path != statusPath && !strings.HasPrefix(r.URL.Path, "/pipe/") {
 		if body, err = s.bufferBody(r); err != nil {
-			refuse(w, Describe(err))
+			writeFailure(w, Describe(err))
 			return nil, false
 		}
-		over := waits(r.Context())
+		over := markWaiting(r.Context())
 		err = cmp.Or(s.ready(r.Context()), r.Context().Err())
 		over()
 		if err == nil {
@@ -251,7 +251,7 @@ func (s *Server) waitReady(w http.ResponseWriter, r *http.Request) (body *Body, 
 	if own, ok := errors.AsType[coded](err); ok {
 		notReady.Code = own.SQLCode()
 	}
-	refuse(w, notReady)
+	writeFailure(w, notReady)
 	return body, false
 }
 
@@ -267,8 +267,8 @@ func (s *Server) bufferBody(r *http.Request) (*Body, error) {
 	return body, nil
 }
 
-// refuse sends f as a JSON error response.
-func refuse(w http.ResponseWriter, f Failure) {
+// writeFailure sends f as a JSON error response.
+func writeFailure(w http.ResponseWriter, f Failure) {
 	if f.Status == http.StatusServiceUnavailable {
 		w.Header().Set("Retry-After", "1")
 	}

@@ -23,21 +23,21 @@ type Vnodes interface {
 	Vnodes(ctx context.Context, user string, digest bool) ([]Vnode, error)
 }
 
-// Overall provides this host's view of the cluster without contacting other hosts.
-type Overall interface {
+// StatusSource provides this host's view of the cluster without contacting other hosts.
+type StatusSource interface {
 	// Cluster returns the status without blocking. It names only databases that the user may see.
 	Cluster(user string) client.Status
 }
 
 // Rights authorizes requests. *query.Engine implements it.
 type Rights interface {
-	Allow(ctx context.Context, s query.Session, what fmt.Stringer, needs ...sql.Need) error
+	Allow(ctx context.Context, s query.Session, what fmt.Stringer, needs ...sql.Permission) error
 }
 
-// seeing describes a status request in a permission error.
-type seeing struct{ path string }
+// statusRequest describes a status request in a permission error.
+type statusRequest struct{ path string }
 
-func (s seeing) String() string { return "GET " + s.path }
+func (s statusRequest) String() string { return "GET " + s.path }
 
 // withSysinfo calls serve only for authenticated users who may see the state of the cluster.
 func withSysinfo(auth *Authenticator, rights Rights, serve func(w http.ResponseWriter, r *http.Request, user string)) http.HandlerFunc {
@@ -52,7 +52,7 @@ func withSysinfo(auth *Authenticator, rights Rights, serve func(w http.ResponseW
 			http.Error(w, err.Error(), http.StatusUnauthorized)
 			return
 		}
-		if err := rights.Allow(r.Context(), s, seeing{r.URL.Path}, sql.Need{Right: sql.RightSysinfo}); err != nil {
+		if err := rights.Allow(r.Context(), s, statusRequest{r.URL.Path}, sql.Permission{Right: sql.RightSysinfo}); err != nil {
 			http.Error(w, err.Error(), http.StatusForbidden)
 			return
 		}
@@ -65,7 +65,7 @@ const statusPath = "/api/v1/status"
 
 // Status registers the endpoints that are served from local state: /-/ping, /metrics,
 // /api/v1/vnodes and /api/v1/status.
-func Status(server *Server, auth *Authenticator, rights Rights, metrics Metrics, vnodes Vnodes, overall Overall, dnode func() uint32) {
+func Status(server *Server, auth *Authenticator, rights Rights, metrics Metrics, vnodes Vnodes, overall StatusSource, dnode func() uint32) {
 	server.Handle("/-/ping", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(http.StatusOK)
 	}))
@@ -100,19 +100,19 @@ func writeJSON(w http.ResponseWriter, v any) {
 	json.NewEncoder(w).Encode(v) //nolint:errcheck // the client has gone
 }
 
-// Judge decides whether a machine can be shut down safely. A verdict names only databases
+// SafetyChecker decides whether a machine can be shut down safely. A verdict names only databases
 // that the user may see.
-type Judge interface {
+type SafetyChecker interface {
 	Safe(ctx context.Context, user, machine string) (host.Verdict, error)
 }
 
-// safeAtOnce limits concurrent safety checks; further requests wait. Each check causes
+// maxSafetyChecks limits concurrent safety checks; further requests wait. Each check causes
 // several disk syncs on every machine.
-const safeAtOnce = 2
+const maxSafetyChecks = 2
 
 // Safe registers /api/v1/safe?host=NAME on server.
-func Safe(server *Server, auth *Authenticator, rights Rights, judge Judge) {
-	busy := make(chan struct{}, safeAtOnce)
+func Safe(server *Server, auth *Authenticator, rights Rights, judge SafetyChecker) {
+	busy := make(chan struct{}, maxSafetyChecks)
 	server.Handle("/api/v1/safe", withSysinfo(auth, rights, func(w http.ResponseWriter, r *http.Request, user string) {
 		select {
 		case busy <- struct{}{}:
@@ -122,7 +122,7 @@ func Safe(server *Server, auth *Authenticator, rights Rights, judge Judge) {
 		}
 		v, err := judge.Safe(r.Context(), user, r.URL.Query().Get("host"))
 		if err != nil {
-			refuse(w, Failure{Code: client.CodeNoMachine, Text: err.Error(), Status: http.StatusBadRequest})
+			writeFailure(w, Failure{Code: client.CodeNoMachine, Text: err.Error(), Status: http.StatusBadRequest})
 			return
 		}
 		w.Header().Set("Cache-Control", "no-store")

@@ -129,7 +129,7 @@ func (o Overview) findArbitrator(add finder) {
 			next = adviseName(arb.Detail)
 		}
 		add(alarm.ArbitratorUnreachable, object, what, next)
-	case o.mute():
+	case o.arbitratorSilent():
 		add(alarm.ArbitratorUnreachable, object, at+" is connected but does not respond: no effect now, but the next failure stops service",
 			"run tarbitrator status there: its disk is full or hung, or its machine is frozen")
 	}
@@ -157,8 +157,8 @@ func (o Overview) findArbitrator(add finder) {
 // unreachable. It is longer than a slow disk write, and longer than the retry interval.
 const muteAfter = 2 * time.Second
 
-// mute reports whether any leader has waited at least muteAfter for the arbitrator's response.
-func (o Overview) mute() bool {
+// arbitratorSilent reports whether any leader has waited at least muteAfter for the arbitrator's response.
+func (o Overview) arbitratorSilent() bool {
 	return slices.ContainsFunc(o.all(), func(g GroupRow) bool { return g.Unanswered >= muteAfter })
 }
 
@@ -427,7 +427,7 @@ type Duty struct {
 	Master id.Host // the mnode leader; zero if none is known
 	Self   id.Host
 	// Told lists the notified alarms in the last response from another leader. It may be nil.
-	Told   []alarm.Told
+	Told   []alarm.Notified
 	ToldAt time.Time // time of that response
 }
 

@@ -48,7 +48,7 @@ func TestLostStateIsFound(t *testing.T) {
 		{9, 9, true}, {20, 9, true},
 		{0, 9, false}, {8, 9, false},
 	} {
-		if err := reaches(shardAt{applied: c.applied}, c.checkpointed); (err == nil) != c.ok {
+		if err := checkApplied(shardAt{applied: c.applied}, c.checkpointed); (err == nil) != c.ok {
 			t.Errorf("state up to %d, durable up to %d: got %v", c.applied, c.checkpointed, err)
 		}
 	}

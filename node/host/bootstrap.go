@@ -52,7 +52,7 @@ func (h *Host) askSecondEP(ctx context.Context) (helpers []string, err error) {
 		case err != nil:
 			return nil, nil //nolint:nilerr // secondEp is unreachable
 		case a.Known:
-			h.sayGone(a, h.cfg.SecondEP)
+			h.logLostDirectory(a, h.cfg.SecondEP)
 			return []string{h.cfg.SecondEP}, nil
 		case a.Cluster != 0: // this dnode was dropped
 			return []string{h.cfg.SecondEP}, nil
@@ -68,10 +68,10 @@ func (h *Host) askSecondEP(ctx context.Context) (helpers []string, err error) {
 	}
 }
 
-// sayGone logs the statement that restores a first host which is already a member but has lost
+// logLostDirectory logs the statement that restores a first host which is already a member but has lost
 // its directory. --new-cluster has no effect while another member of that cluster answers.
-func (h *Host) sayGone(a lookupAnswer, helper string) {
-	text := mnode.GoneText(a.Dnode, a.Cluster, mnode.Introduction(h.cfg.EndPoint, h.Self()), helper)
+func (h *Host) logLostDirectory(a lookupAnswer, helper string) {
+	text := mnode.GoneText(a.Dnode, a.Cluster, mnode.ProofClause(h.cfg.EndPoint, h.Self()), helper)
 	if a.Taken {
 		text = mnode.TakenText(a.Dnode, h.cfg.EndPoint)
 	}
@@ -201,7 +201,7 @@ func (h *Host) notYet(a lookupAnswer, err error) (s ReadyState, text string) {
 	if other == h.cfg.EndPoint || other == "" {
 		other = "another host"
 	}
-	text = fmt.Sprintf("the arbitrator at %s reports: %s", h.cfg.Arbitrator, mnode.GoneText(a.Dnode, a.Cluster, mnode.Introduction(h.cfg.EndPoint, h.Self()), other))
+	text = fmt.Sprintf("the arbitrator at %s reports: %s", h.cfg.Arbitrator, mnode.GoneText(a.Dnode, a.Cluster, mnode.ProofClause(h.cfg.EndPoint, h.Self()), other))
 	if h.cfg.SecondEP == "" {
 		text += ", and set secondEp here to that host"
 	}

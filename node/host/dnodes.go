@@ -15,11 +15,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// known is this host's combined information about one data host.
-type known struct {
+// hostStatus is this host's combined information about one data host.
+type hostStatus struct {
 	report mnode.Report
 	has    bool
-	there  bool          // it is online, so its report is current
+	online bool          // it is online, so its report is current
 	why    mnode.Unready // why it is not ready; may be set even if it is online
 	copy   bool          // its directory is rejected as stale
 	ahead  time.Duration
@@ -28,15 +28,15 @@ type known struct {
 }
 
 // ready reports whether the host is online and compatible with the cluster.
-func (k known) ready() bool { return k.there && k.why == mnode.Unready{} }
+func (k hostStatus) ready() bool { return k.online && k.why == mnode.Unready{} }
 
 // arbitrated reports whether the host is online and connected to the arbitrator.
-func (k known) arbitrated(arb mnode.Arbitrator) bool {
-	return k.there && !arb.UUID.IsZero() && k.report.Arbitrator == arb.UUID
+func (k hostStatus) arbitrated(arb mnode.Arbitrator) bool {
+	return k.online && !arb.UUID.IsZero() && k.report.Arbitrator == arb.UUID
 }
 
-// sight is the evidence from which assess derives another host's status.
-type sight struct {
+// evidence is the evidence from which assess derives another host's status.
+type evidence struct {
 	reported bool          // the mnode leader has a report from it
 	ago      time.Duration // age of that report
 	linked   bool          // it is connected to this host
@@ -50,7 +50,7 @@ type sight struct {
 
 // assess returns whether the other host is online, which makes its report current, and why it
 // is not ready. why is zero if it is ready.
-func (s sight) assess(interval time.Duration) (there bool, why mnode.Unready) {
+func (s evidence) assess(interval time.Duration) (there bool, why mnode.Unready) {
 	// A late report is tolerated while the connection is up. Without an mnode leader no reports
 	// are relayed, so the connection is the only evidence.
 	there = s.linked && (s.reported || s.noMaster) || s.reported && s.ago <= interval
@@ -75,23 +75,23 @@ func (s sight) assess(interval time.Duration) (there bool, why mnode.Unready) {
 
 // reported returns the last report of each host. The reports come from the mnode leader's
 // memory, directly if this host leads, or else from the leader's last response.
-func (h *Host) reported(now time.Time) map[id.Host]known {
-	out := map[id.Host]known{}
+func (h *Host) reported(now time.Time) map[id.Host]hostStatus {
+	out := map[id.Host]hostStatus{}
 	if t := h.told.Load(); t != nil {
 		for _, x := range t.answer.Others {
-			out[x.Report.Dnode] = known{report: x.Report, has: true, why: x.Unready, seen: now.Sub(t.at) + x.Ago}
+			out[x.Report.Dnode] = hostStatus{report: x.Report, has: true, why: x.Unready, seen: now.Sub(t.at) + x.Ago}
 		}
 	}
 	if m := h.leadingMetadata(); m != nil {
 		for n, x := range m.Facts().Hosts {
-			out[n] = known{report: x.Report, has: true, why: x.Unready, seen: now.Sub(x.At)}
+			out[n] = hostStatus{report: x.Report, has: true, why: x.Unready, seen: now.Sub(x.At)}
 		}
 	}
 	return out
 }
 
 // known returns the status of all hosts. This host's own report is generated on the spot.
-func (h *Host) known(now time.Time, v *mnode.View) map[id.Host]known {
+func (h *Host) known(now time.Time, v *mnode.View) map[id.Host]hostStatus {
 	out, self := h.reported(now), h.Dnode()
 	var own mnode.Unready // the leader's objection to this host
 	if t := h.told.Load(); t != nil {
@@ -102,20 +102,20 @@ func (h *Host) known(now time.Time, v *mnode.View) map[id.Host]known {
 	for _, d := range v.Live() {
 		k := out[d.ID]
 		k.remark = remarks[d.ID]
-		s := sight{reported: k.has, ago: k.seen, linked: links.to(d.UUID), noMaster: noMaster, unfit: k.why, remark: k.remark.Unready}
+		s := evidence{reported: k.has, ago: k.seen, linked: links.to(d.UUID), noMaster: noMaster, unfit: k.why, remark: k.remark.Unready}
 		s.found = h.foundAt(d)
 		s.copy = !s.linked && h.isCopy(d.UUID) // a connected directory has passed verification
 
 		if s.reported && (!s.linked || !s.noMaster) { // otherwise no new report could refute the hint
 			s.gone = h.vanished(d.UUID, now.Add(-k.seen))
 		}
-		k.there, k.why = s.assess(h.cfg.Interval)
+		k.online, k.why = s.assess(h.cfg.Interval)
 		k.copy = s.copy
 		if clock := k.report.Clock; k.ready() && !clock.IsZero() {
 			k.ahead = clock.Add(k.seen).Sub(now)
 		}
 		if d.ID == self {
-			k = known{report: h.Report(), has: true, there: true, why: own}
+			k = hostStatus{report: h.Report(), has: true, online: true, why: own}
 		}
 		out[d.ID] = k
 	}
@@ -140,7 +140,7 @@ func (h *Host) remarks() (map[id.Host]mnode.Remark, []mnode.Task) {
 }
 
 // isCopy reports whether this host rejects directory u as stale.
-func (h *Host) isCopy(u id.UUID) bool { return h.cfg.Copy != nil && h.cfg.Copy(u) != nil }
+func (h *Host) isCopy(u id.UUID) bool { return h.cfg.Stale != nil && h.cfg.Stale(u) != nil }
 
 // noMaster reports whether this host's reports have gone unanswered for three intervals.
 func (h *Host) noMaster(now time.Time) bool {
@@ -148,7 +148,7 @@ func (h *Host) noMaster(now time.Time) bool {
 	return t == nil || now.Sub(t.at) > 3*h.cfg.Interval
 }
 
-func dnodeRow(d mnode.Dnode, k known) DnodeRow {
+func dnodeRow(d mnode.Dnode, k hostStatus) DnodeRow {
 	row := DnodeRow{
 		ID: d.ID, EndPoint: d.EndPoint, Cores: k.report.Cores, Status: DnodeOffline, Role: "any",
 		Created: d.Created, Labels: d.Labels, Unready: k.why, Version: k.report.Version, Copy: k.copy, Ahead: k.ahead, Seen: k.seen,
@@ -168,7 +168,7 @@ func dnodeRow(d mnode.Dnode, k known) DnodeRow {
 	case k.ready():
 		row.Status = DnodeReady
 	}
-	if k.there {
+	if k.online {
 		row.Findings, row.Scrub = k.report.Findings, k.report.Scrub
 	}
 	return row
@@ -178,7 +178,7 @@ func dnodeRow(d mnode.Dnode, k known) DnodeRow {
 // while a host is connected to it, because a connection is mutually authenticated and a mere
 // response from its address is not. Hosts do not connect to an arbitrator that no group needs
 // (A39); the reason then explains this, so that the arbitrator does not appear to have failed.
-func (h *Host) arbitratorRow(now time.Time, v *mnode.View, hosts map[id.Host]known) *DnodeRow {
+func (h *Host) arbitratorRow(now time.Time, v *mnode.View, hosts map[id.Host]hostStatus) *DnodeRow {
 	arb := v.Arbitrator
 	if arb.EndPoint == "" {
 		return nil
@@ -270,10 +270,10 @@ func (h *Host) probeAbsent(ctx context.Context) error {
 // The advice for an absent dnode depends only on this answer. A request to join that names
 // the same end point is no evidence, because any machine can send one.
 func (h *Host) probe(ctx context.Context, d mnode.Dnode) mnode.Unready {
-	ctx, cancel := context.WithTimeout(ctx, guestAnswer)
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 	var a lookupAnswer
-	err := h.guestCall(ctx, d.EndPoint, peer.Secret{}, callLookup, lookupRequest{EndPoint: h.cfg.EndPoint}, &a)
+	err := h.callUnauthenticated(ctx, d.EndPoint, peer.Secret{}, callLookup, lookupRequest{EndPoint: h.cfg.EndPoint}, &a)
 	switch {
 	case err != nil || a.Witness != "":
 		return unresolved(err)

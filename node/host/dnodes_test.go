@@ -16,21 +16,21 @@ func TestOtherHostIsAssessed(t *testing.T) {
 	says := func(text string) mnode.Unready { return mnode.Unready{Reason: text} }
 	for _, c := range []struct {
 		name  string
-		sight sight
+		sight evidence
 		there bool
 		why   mnode.Unready
 	}{
-		{"it reports", sight{linked: true, reported: true}, true, mnode.Unready{}},
-		{"it reports late", sight{linked: true, reported: true, ago: 2 * interval}, true, mnode.Unready{}},
-		{"it reports late, and is not connected", sight{reported: true, ago: 2 * interval}, false, says("status msg timeout")},
-		{"it reports, and only the master is connected with it", sight{reported: true, ago: interval}, true, mnode.Unready{}},
-		{"it has never reported", sight{linked: true}, false, says("status not received")},
-		{"... and there is no master to report to", sight{linked: true, noMaster: true}, true, mnode.Unready{}},
-		{"it does not fit the cluster", sight{linked: true, reported: true, unfit: misfit}, true, misfit},
-		{"it was emptied", sight{reported: true, ago: time.Minute, remark: emptied}, false, emptied},
-		{"it has stopped a moment ago", sight{reported: true, gone: "stopped"}, false, says("stopped")},
-		{"... and the master knows why", sight{reported: true, gone: "stopped", remark: emptied}, false, emptied},
-		{"its directory is refused", sight{reported: true, copy: true}, false, says("stale data directory, see SHOW ALARMS")},
+		{"it reports", evidence{linked: true, reported: true}, true, mnode.Unready{}},
+		{"it reports late", evidence{linked: true, reported: true, ago: 2 * interval}, true, mnode.Unready{}},
+		{"it reports late, and is not connected", evidence{reported: true, ago: 2 * interval}, false, says("status msg timeout")},
+		{"it reports, and only the master is connected with it", evidence{reported: true, ago: interval}, true, mnode.Unready{}},
+		{"it has never reported", evidence{linked: true}, false, says("status not received")},
+		{"... and there is no master to report to", evidence{linked: true, noMaster: true}, true, mnode.Unready{}},
+		{"it does not fit the cluster", evidence{linked: true, reported: true, unfit: misfit}, true, misfit},
+		{"it was emptied", evidence{reported: true, ago: time.Minute, remark: emptied}, false, emptied},
+		{"it has stopped a moment ago", evidence{reported: true, gone: "stopped"}, false, says("stopped")},
+		{"... and the master knows why", evidence{reported: true, gone: "stopped", remark: emptied}, false, emptied},
+		{"its directory is refused", evidence{reported: true, copy: true}, false, says("stale data directory, see SHOW ALARMS")},
 	} {
 		if there, why := c.sight.assess(interval); there != c.there || why != c.why {
 			t.Errorf("%s: got %v, %+v, want %v, %+v", c.name, there, why, c.there, c.why)

@@ -57,7 +57,7 @@ func (h *Host) Handle(method string, fn Handler) {
 			return nil, fmt.Errorf("call %s: request of %d bytes is too short", method, len(req))
 		}
 		g := id.Group(binary.LittleEndian.Uint32(req))
-		if err := h.mayAsk(from, method); err != nil {
+		if err := h.checkMember(from, method); err != nil {
 			return outcome.Encode(nil, err), nil
 		}
 		body, err := fn(ctx, from, g, req[4:])
@@ -65,10 +65,10 @@ func (h *Host) Handle(method string, fn Handler) {
 	})
 }
 
-// mayAsk rejects calls from hosts that have the cluster secret but are not members. A dropped
+// checkMember rejects calls from hosts that have the cluster secret but are not members. A dropped
 // host must neither change anything nor learn the next secret. Status reports are exempt: the mnode
 // leader checks them itself, and its response informs the sender of its removal.
-func (h *Host) mayAsk(from id.UUID, method string) error {
+func (h *Host) checkMember(from id.UUID, method string) error {
 	switch d, known := h.View().DnodeOf(from); {
 	case method == methodReport, known && !d.Dropped:
 		return nil
@@ -78,41 +78,41 @@ func (h *Host) mayAsk(from id.UUID, method string) error {
 	return fmt.Errorf("%w: data directory %s is not in this host's metadata yet", outcome.ErrNotRun, from.Short())
 }
 
-// flight is a forwarded call in progress.
-type flight struct {
+// call is a forwarded call in progress.
+type call struct {
 	group  id.Group
 	target id.UUID
 	began  time.Time
 	cancel context.CancelFunc
 }
 
-// flights tracks the forwarded calls in progress, so that one goroutine can cancel those whose
+// inflightCalls tracks the forwarded calls in progress, so that one goroutine can cancel those whose
 // target is no longer the leader (R46).
-type flights struct {
-	leaders leaders
+type inflightCalls struct {
+	leaders leaderCache
 
 	mu  sync.Mutex
-	all map[*flight]struct{}
+	all map[*call]struct{}
 }
 
-func (f *flights) init() { f.all = map[*flight]struct{}{} }
+func (f *inflightCalls) init() { f.all = map[*call]struct{}{} }
 
-func (f *flights) add(x *flight) {
+func (f *inflightCalls) add(x *call) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.all[x] = struct{}{}
 }
 
-func (f *flights) remove(x *flight) {
+func (f *inflightCalls) remove(x *call) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	delete(f.all, x)
 }
 
 // abandon cancels the calls whose target differs from the given leader of their group.
-func (f *flights) abandon(leaders map[id.Group]id.UUID) {
+func (f *inflightCalls) abandon(leaders map[id.Group]id.UUID) {
 	f.mu.Lock()
-	var stale []*flight
+	var stale []*call
 	for x := range maps.Keys(f.all) {
 		if leader := leaders[x.group]; !leader.IsZero() && leader != x.target {
 			stale = append(stale, x)
@@ -125,7 +125,7 @@ func (f *flights) abandon(leaders map[id.Group]id.UUID) {
 }
 
 // slow returns the groups with a call that has taken at least slowCall, and the call's target.
-func (f *flights) slow() map[id.Group]id.UUID {
+func (f *inflightCalls) slow() map[id.Group]id.UUID {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	targets := map[id.Group]id.UUID{}
@@ -138,7 +138,7 @@ func (f *flights) slow() map[id.Group]id.UUID {
 }
 
 // watch cancels calls to former leaders until ctx ends.
-func (f *flights) watch(ctx context.Context, groups Groups) error {
+func (f *inflightCalls) watch(ctx context.Context, groups Groups) error {
 	for {
 		changed := groups.Changed()
 		leaders := map[id.Group]id.UUID{}
@@ -212,7 +212,7 @@ func (h *Host) try(ctx context.Context, target id.UUID, g id.Group, method strin
 		return fn(ctx, target, g, body)
 	}
 	tried, cancel := context.WithTimeout(ctx, tryTime)
-	x := &flight{group: g, target: target, began: time.Now(), cancel: cancel}
+	x := &call{group: g, target: target, began: time.Now(), cancel: cancel}
 	h.flights.add(x)
 	defer func() {
 		h.flights.remove(x)
@@ -314,7 +314,7 @@ func (s *leaderSearch) retry(err error) bool {
 	return true
 }
 
-// refusal returns the caller's error for an attempt that is not retried. A rejection by mayAsk
+// refusal returns the caller's error for an attempt that is not retried. A rejection by checkMember
 // means that this host was dropped and has not noticed yet. The statement itself is not at fault,
 // so the error directs the client to another host.
 func (s *leaderSearch) refusal(method string, err error) error {
@@ -340,21 +340,21 @@ func (s *leaderSearch) noMaster(ctx context.Context) error {
 	return e
 }
 
-// leaders caches the host that last answered for each group. A host without a replica of a group
+// leaderCache caches the host that last answered for each group. A host without a replica of a group
 // sees none of its elections, and has no other way to locate the leader. The cache is only a hint,
 // since a host that is not the leader rejects the call.
-type leaders struct {
+type leaderCache struct {
 	mu sync.Mutex
 	of map[id.Group]id.UUID
 }
 
-func (l *leaders) get(g id.Group) id.UUID {
+func (l *leaderCache) get(g id.Group) id.UUID {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.of[g]
 }
 
-func (l *leaders) set(g id.Group, u id.UUID) {
+func (l *leaderCache) set(g id.Group, u id.UUID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.of == nil {
@@ -364,7 +364,7 @@ func (l *leaders) set(g id.Group, u id.UUID) {
 }
 
 // prune removes the cached leaders that are no longer members of their groups.
-func (l *leaders) prune(v *mnode.View) {
+func (l *leaderCache) prune(v *mnode.View) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	maps.DeleteFunc(l.of, func(n id.Group, u id.UUID) bool {
@@ -383,7 +383,7 @@ const (
 )
 
 // findLeaders cancels calls to former leaders of groups whose elections this host does not see;
-// flights.watch covers the other groups. Without it, a call to a frozen host would last until the
+// inflightCalls.watch covers the other groups. Without it, a call to a frozen host would last until the
 // connection times out.
 func (h *Host) findLeaders(ctx context.Context) error {
 	var seen *mnode.View

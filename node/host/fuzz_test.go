@@ -102,7 +102,7 @@ func FuzzHear(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
-	b, err := json.Marshal(mnode.Answer{
+	b, err := json.Marshal(mnode.ReportResponse{
 		Master: id.UUID{2}, View: view, Unready: mnode.Unready{Reason: "timezone differs"}, Tasks: []mnode.Task{{For: time.Second}},
 		Others: []mnode.Relayed{{Ago: time.Second, Report: mnode.Report{
 			Dnode: 2, UUID: id.UUID{2}, EndPoint: "b:1", Findings: []alarm.Finding{{}},
@@ -114,12 +114,12 @@ func FuzzHear(f *testing.F) {
 	}
 	f.Add(b)
 	f.Fuzz(func(t *testing.T, b []byte) {
-		var a mnode.Answer
+		var a mnode.ReportResponse
 		if json.Unmarshal(b, &a) != nil {
 			return
 		}
 		h, _ := alone(&mnode.View{Dnodes: v.Dnodes, Groups: v.Groups})
-		h.hear(a, time.Now())
+		h.handleReportReply(a, time.Now())
 		o := h.Overview()
 		if len(o.Dnodes) != len(h.View().Live()) {
 			t.Errorf("%q: %d dnodes are shown, of %d", b, len(o.Dnodes), len(h.View().Live()))

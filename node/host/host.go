@@ -39,9 +39,9 @@ type Config struct {
 	NewCluster       bool        // bootstrap even if the arbitrator is unreachable or has a cluster with EndPoint
 	Version          string      // for display only
 	Cores            int         // for display only
-	// Copy returns why a directory is rejected as stale (R42), or nil if it is not. It is usually
-	// Lineages.Copy. If Copy is nil, no directory counts as stale.
-	Copy func(u id.UUID) error
+	// Stale returns why a directory is rejected as stale (R42), or nil if it is not. It is usually
+	// Lineages.Stale. If Copy is nil, no directory counts as stale.
+	Stale func(u id.UUID) error
 	// FillReport sets the fields of a report that describe the machine: its disk, Room,
 	// Quota, Scrub and Findings. It must not block. If it is nil, they stay zero.
 	FillReport func(r *mnode.Report)
@@ -49,7 +49,7 @@ type Config struct {
 	Balance mnode.BalanceConfig
 	// Told returns the alarms for which notifications were sent, for the mnode leader's responses
 	// to reports. It may be nil.
-	Told  func() []alarm.Told
+	Told  func() []alarm.Notified
 	Hints Hints // may be nil
 	// Now returns the time for HLC timestamps. If it is nil, the wall clock is used.
 	Now func() time.Time
@@ -99,7 +99,7 @@ type Groups interface {
 	Transfer(ctx context.Context, g id.Group, to id.Replica) error
 	Enroll(ctx context.Context, g id.Group, r id.Replica, witness id.UUID) error
 	Retire(ctx context.Context, g id.Group, r id.Replica, witness id.UUID) error
-	RollCall(ctx context.Context) (core.Roll, error)
+	CheckHealth(ctx context.Context) (core.HealthReport, error)
 	Status(g id.Group) (consensus.Status, bool)
 	Statuses() []consensus.Status
 	Changed() <-chan struct{}
@@ -150,8 +150,8 @@ type Host struct {
 
 	// The latest information from other machines.
 	view         atomic.Pointer[mnode.View]                    // the newest View that this host has
-	told         atomic.Pointer[told]                          // the mnode leader's last response to a report
-	toldByOther  atomic.Pointer[told]                          // the last such response from another host
+	told         atomic.Pointer[reportReply]                   // the mnode leader's last response to a report
+	toldByOther  atomic.Pointer[reportReply]                   // the last such response from another host
 	asked        atomic.Pointer[error]                         // result of the last lookup call to the arbitrator
 	others       atomic.Pointer[[]string]                      // endpoints of other members, from the arbitrator
 	seeds        atomic.Pointer[[]peer.Peer]                   // the members at firstEp and secondEp; dialled while there is no View
@@ -162,7 +162,7 @@ type Host struct {
 	// Request forwarding.
 	sequence atomic.Uint64 // numbers this host's requests to the mnode
 	handlers handlers
-	flights  flights
+	flights  inflightCalls
 
 	workers       *errgroup.Group // set by Run, which waits for them
 	wakeReconcile loop.Bell
@@ -173,9 +173,9 @@ type Host struct {
 	viewChanged loop.Signal
 }
 
-// told is a response of the mnode leader to a status report, with the time of the request.
-type told struct {
-	answer mnode.Answer
+// reportReply is a response of the mnode leader to a status report, with the time of the request.
+type reportReply struct {
+	answer mnode.ReportResponse
 	at     time.Time
 }
 

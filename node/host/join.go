@@ -25,10 +25,10 @@ const (
 )
 
 const (
-	knockEvery  = 300 * time.Millisecond // join retry interval, to join within 1 s of CREATE DNODE
-	askEvery    = time.Second            // retry interval during a bootstrap
-	guestAnswer = 2 * time.Second        // timeout of an unauthenticated call to a data host
-	farAnswer   = 8 * time.Second        // the same for an arbitrator: several trips of up to 1 s each
+	joinRetryInterval = 300 * time.Millisecond // join retry interval, to join within 1 s of CREATE DNODE
+	askEvery          = time.Second            // retry interval during a bootstrap
+	lookupTimeout     = 2 * time.Second        // timeout of an unauthenticated call to a data host
+	arbitratorTimeout = 8 * time.Second        // the same for an arbitrator: several trips of up to 1 s each
 )
 
 type lookupRequest struct {
@@ -89,28 +89,28 @@ func (h *Host) enter(ctx context.Context) error {
 		}
 		self = h.record.Identity()
 	}
-	h.readiness.step(Readiness.letIn)
+	h.readiness.step(Readiness.admitted)
 	h.net.SetIdentity(self.Peer())
 	h.log.Info("member of a cluster", "cluster", self.Cluster, "dnode", self.Dnode, "uuid", self.UUID, "start", h.record.Lineage().Boot)
 	return nil
 }
 
 func (h *Host) lookup(ctx context.Context, addr string) (lookupAnswer, error) {
-	return h.lookupWithin(ctx, addr, peer.Secret{}, guestAnswer)
+	return h.lookupWithin(ctx, addr, peer.Secret{}, lookupTimeout)
 }
 
 func (h *Host) lookupWithin(ctx context.Context, addr string, admission peer.Secret, d time.Duration) (lookupAnswer, error) {
 	ctx, cancel := context.WithTimeout(ctx, d)
 	defer cancel()
 	var a lookupAnswer
-	err := h.guestCall(ctx, addr, admission, callLookup, lookupRequest{h.cfg.EndPoint, h.record.Identity().Cluster}, &a)
+	err := h.callUnauthenticated(ctx, addr, admission, callLookup, lookupRequest{h.cfg.EndPoint, h.record.Identity().Cluster}, &a)
 	return a, err
 }
 
 // lookupArbitrator sends callLookup to the arbitrator at addr. It returns an error if a data host
 // answers instead, because that response would not show whether a cluster exists.
 func (h *Host) lookupArbitrator(ctx context.Context, addr string) (lookupAnswer, error) {
-	a, err := h.lookupWithin(ctx, addr, h.cfg.EnrolKey, farAnswer)
+	a, err := h.lookupWithin(ctx, addr, h.cfg.EnrolKey, arbitratorTimeout)
 	if err == nil && a.Witness == "" {
 		err = fmt.Errorf("%s is a data host, not a tarbitrator", addr)
 	}
@@ -118,8 +118,8 @@ func (h *Host) lookupArbitrator(ctx context.Context, addr string) (lookupAnswer,
 	return a, err
 }
 
-// guestCall makes a JSON call to addr that does not require cluster membership.
-func (h *Host) guestCall(ctx context.Context, addr string, admission peer.Secret, method string, request, answer any) error {
+// callUnauthenticated makes a JSON call to addr that does not require cluster membership.
+func (h *Host) callUnauthenticated(ctx context.Context, addr string, admission peer.Secret, method string, request, answer any) error {
 	body, err := json.Marshal(request)
 	if err != nil {
 		return fmt.Errorf("call %s: %w", method, err)
@@ -143,9 +143,9 @@ func (h *Host) join(ctx context.Context, helpers []string) error {
 			if addr == "" || addr == h.cfg.EndPoint {
 				continue
 			}
-			ctx, cancel := context.WithTimeout(ctx, guestAnswer)
+			ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 			var a joinAnswer
-			err := h.guestCall(ctx, addr, h.cfg.JoinKey, callJoin, joinRequest{h.cfg.EndPoint, level.Newest}, &a)
+			err := h.callUnauthenticated(ctx, addr, h.cfg.JoinKey, callJoin, joinRequest{h.cfg.EndPoint, level.Newest}, &a)
 			cancel()
 			switch {
 			case err == nil:
@@ -155,9 +155,9 @@ func (h *Host) join(ctx context.Context, helpers []string) error {
 			case errors.Is(err, peer.ErrSelf):
 				continue // secondEp is an alias of this host
 			}
-			h.sayWaiting(log, said, addr, err)
+			h.logNotAdmitted(log, said, addr, err)
 		}
-		if err := loop.Pause(ctx, knockEvery); err != nil {
+		if err := loop.Pause(ctx, joinRetryInterval); err != nil {
 			return err
 		}
 	}
@@ -166,12 +166,12 @@ func (h *Host) join(ctx context.Context, helpers []string) error {
 // admission returns the CREATE DNODE statement that admits this host. It includes the proof,
 // which is also valid if all hosts have a joinKey.
 func (h *Host) admission() string {
-	return fmt.Sprintf("CREATE DNODE '%s'%s", h.cfg.EndPoint, mnode.Introduction(h.cfg.EndPoint, h.Self()))
+	return fmt.Sprintf("CREATE DNODE '%s'%s", h.cfg.EndPoint, mnode.ProofClause(h.cfg.EndPoint, h.Self()))
 }
 
-// sayWaiting logs why this host has not been admitted and updates its readiness. said holds the
+// logNotAdmitted logs why this host has not been admitted and updates its readiness. said holds the
 // last error from each address, to suppress repeats.
-func (h *Host) sayWaiting(log *slog.Logger, said map[string]string, addr string, err error) {
+func (h *Host) logNotAdmitted(log *slog.Logger, said map[string]string, addr string, err error) {
 	text := err.Error()
 	if said[addr] == text {
 		return
@@ -247,7 +247,7 @@ func (h *Host) answerJoin(ctx context.Context, from peer.Remote, body []byte) ([
 	if h.View().Cluster.ID == 0 {
 		return nil, errors.New("this host is not in a cluster yet")
 	}
-	ctx, cancel := context.WithTimeout(ctx, guestAnswer)
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 	vouched := from.Keyed || from.Local && mnode.Loopback(q.EndPoint)
 	body, err := json.Marshal(joinForward{q.EndPoint, from.UUID, vouched, q.Level})

@@ -66,7 +66,7 @@ func (a arbitratorAt) Links() []peer.Link {
 // Nothing waits for an arbitrator that was not upgraded, so its row says so.
 func TestOlderArbitratorIsShown(t *testing.T) {
 	arb := mnode.Arbitrator{EndPoint: "w:6042", UUID: id.UUID{9}}
-	hosts := map[id.Host]known{1: {there: true, report: mnode.Report{Arbitrator: arb.UUID}}}
+	hosts := map[id.Host]hostStatus{1: {online: true, report: mnode.Report{Arbitrator: arb.UUID}}}
 	for l, want := range map[level.Level]string{level.None: "older version: upgrade it", level.Newest: ""} {
 		h := hostWith(Config{Interval: time.Second}, &mnode.View{Arbitrator: arb})
 		h.net = arbitratorAt{uuid: arb.UUID, level: l}

@@ -140,8 +140,8 @@ func (s *Lineages) HeardAnswers(from peer.Remote, msgs []peer.Message) {
 	}
 }
 
-// Copy returns why directory u is rejected as stale, or nil if it is not.
-func (s *Lineages) Copy(u id.UUID) error {
+// Stale returns why directory u is rejected as stale, or nil if it is not.
+func (s *Lineages) Stale(u id.UUID) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.mu.copies[u]

@@ -45,7 +45,7 @@ func TestLineagesAreKept(t *testing.T) {
 				t.Errorf("%s: the true directory: %v", when, err)
 			}
 			again = OpenLineages(dir, quiet)
-			if err := again.Verify(1, other, first.Next(22, want-1)); err == nil || again.Copy(other) == nil {
+			if err := again.Verify(1, other, first.Next(22, want-1)); err == nil || again.Stale(other) == nil {
 				t.Errorf("%s: a copy at %d passes", when, want-1)
 			}
 		}
@@ -77,8 +77,8 @@ func TestCopyIsForgotten(t *testing.T) {
 		lineage peer.Lineage
 		refused bool
 	}{{first, false}, {first.Next(22, 4), true}, {first.Next(23, 5), false}} {
-		if err := s.Verify(1, other, c.lineage); (err != nil) != c.refused || (s.Copy(other) != nil) != c.refused {
-			t.Errorf("%+v: %v, %v", c.lineage, err, s.Copy(other))
+		if err := s.Verify(1, other, c.lineage); (err != nil) != c.refused || (s.Stale(other) != nil) != c.refused {
+			t.Errorf("%+v: %v, %v", c.lineage, err, s.Stale(other))
 		}
 	}
 }

@@ -19,7 +19,7 @@ import (
 const (
 	methodExec     = "mnode.exec"     // [index of the caller's View][envelope] -> execAnswer
 	methodView     = "mnode.view"     // [index of the caller's View] -> View, empty if not newer
-	methodReport   = "mnode.report"   // mnode.Report -> mnode.Answer
+	methodReport   = "mnode.report"   // mnode.Report -> mnode.ReportResponse
 	methodPlan     = "mnode.plan"     // nothing -> list of mnode.PlanRow
 	methodChange   = "group.change"   // consensus.Change, to the leader of the group
 	methodTransfer = "group.transfer" // replica u64, to the leader of the group
@@ -169,7 +169,7 @@ func (h *Host) servePush(_ context.Context, from id.UUID, body []byte) ([]byte, 
 // CreateDnode admits the host at endPoint whose directory matches proof. If no proof is required
 // (see proved), the host need not be running yet.
 func (h *Host) CreateDnode(ctx context.Context, endPoint, proof string) (id.Host, error) {
-	if err := h.proved(endPoint, proof); err != nil {
+	if err := h.checkProof(endPoint, proof); err != nil {
 		return 0, err
 	}
 	r, err := h.exec(ctx, mnode.CreateDnode{EndPoint: endPoint, Proof: proof})
@@ -184,17 +184,17 @@ func (h *Host) DropDnode(ctx context.Context, n id.Host) error {
 // RestoreDnode lets the next empty directory that joins from dnode n's endpoint replace that dnode.
 func (h *Host) RestoreDnode(ctx context.Context, n id.Host, proof string) error {
 	if d, ok := h.View().Dnode(n); ok {
-		if err := h.proved(d.EndPoint, proof); err != nil {
+		if err := h.checkProof(d.EndPoint, proof); err != nil {
 			return err
 		}
 	}
 	return h.Exec(ctx, mnode.RestoreDnode{Dnode: n, Proof: proof})
 }
 
-// proved returns an error if a required proof is missing. Without a proof, the first process to
+// checkProof returns an error if a required proof is missing. Without a proof, the first process to
 // send a join request would receive the cluster secret. No proof is required for a loopback
 // endpoint or with a joinKey, since other machines cannot join in those cases.
-func (h *Host) proved(endPoint, proof string) error {
+func (h *Host) checkProof(endPoint, proof string) error {
 	if proof != "" || h.cfg.JoinKey != (peer.Secret{}) || mnode.Loopback(endPoint) {
 		return nil
 	}
@@ -252,7 +252,7 @@ const methodCachedView = "host.cachedview"
 // that dial it, and those that watchUnknownHosts finds at firstEp and secondEp. Any View
 // will do, since the answer to the first report brings the newest.
 func (h *Host) fetchView(ctx context.Context) error {
-	for round := 0; loop.Pause(ctx, knockEvery) == nil && h.View().Cluster.ID == 0; round++ {
+	for round := 0; loop.Pause(ctx, joinRetryInterval) == nil && h.View().Cluster.ID == 0; round++ {
 		if round == 0 {
 			h.log.Info("no cached view; asking other members for one")
 		}
@@ -266,7 +266,7 @@ func (h *Host) fetchView(ctx context.Context) error {
 }
 
 func (h *Host) fetchViewFrom(ctx context.Context, member id.UUID) error {
-	ctx, cancel := context.WithTimeout(ctx, guestAnswer)
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 	reply, err := h.Ask(ctx, member, id.Mnode, methodCachedView, nil)
 	if err == nil {

@@ -38,7 +38,7 @@ type DnodeRow struct {
 	EndPoint      string
 	Vnodes        int
 	Cores         int
-	RefusesRows   bool // as in mnode.Room
+	RefusesRows   bool // as in mnode.DiskPressure
 	Status        DnodeStatus
 	Role          string // any, arb
 	Created       time.Time
@@ -103,14 +103,14 @@ type MemberRow struct {
 	Dnode id.Host
 	Role  consensus.Role
 	Fault string
-	Copy  Copy
+	Copy  SnapshotProgress
 	// FailedEntry is as in mnode.GroupReport.
 	FailedEntry id.Index `json:",omitzero"`
 }
 
-// Copy is the progress of a snapshot transfer in bytes. It is zero if none is in progress. The
+// SnapshotProgress is the progress of a snapshot transfer in bytes. It is zero if none is in progress. The
 // total, Bytes, is an estimate.
-type Copy struct{ Done, Bytes uint64 }
+type SnapshotProgress struct{ Done, Bytes uint64 }
 
 // Overview returns the cluster's status as seen from this host. It does not block.
 func (h *Host) Overview() Overview {
@@ -122,7 +122,7 @@ func (h *Host) Overview() Overview {
 	for _, d := range v.Live() {
 		row := dnodeRow(d, hosts[d.ID])
 		row.Arbitrated = hosts[d.ID].arbitrated(v.Arbitrator)
-		row.RefusesRows = hosts[d.ID].there && hosts[d.ID].report.RefusesRows
+		row.RefusesRows = hosts[d.ID].online && hosts[d.ID].report.RefusesRows
 		o.Dnodes = append(o.Dnodes, row)
 	}
 	o.Arbitrator = h.arbitratorRow(now, v, hosts)
@@ -176,7 +176,7 @@ func shown(g mnode.Group) []mnode.Member {
 
 // groupRow returns the status of g. It prefers the local replica's status to reports, so that
 // a leader change shows at once.
-func (h *Host) groupRow(g mnode.Group, hosts map[id.Host]known) GroupRow {
+func (h *Host) groupRow(g mnode.Group, hosts map[id.Host]hostStatus) GroupRow {
 	row := GroupRow{Group: g.ID, Database: g.Database, Status: g.State, Seen: -1}
 	own, here := h.groups.Status(g.ID)
 	leader := own.Leader
@@ -187,12 +187,12 @@ func (h *Host) groupRow(g mnode.Group, hosts map[id.Host]known) GroupRow {
 		has = has && line.Self == m.Replica
 		member := MemberRow{Dnode: m.Dnode, Fault: line.Fault, FailedEntry: line.FailedEntry, Copy: copyOf(m.Replica, own.Members)}
 		for _, x := range hosts {
-			if other, has := x.report.Group(g.ID); has && x.there && member.Copy.Bytes == 0 {
+			if other, has := x.report.Group(g.ID); has && x.online && member.Copy.Bytes == 0 {
 				member.Copy = copyOf(m.Replica, other.Members)
 			}
 		}
 		switch {
-		case !k.there, !has, line.Fault != "", !line.Formed:
+		case !k.online, !has, line.Fault != "", !line.Formed:
 		case here && m.UUID == h.Self():
 			member.Role = own.Role
 		case here && !leader.IsZero():
@@ -227,13 +227,13 @@ func (h *Host) groupRow(g mnode.Group, hosts map[id.Host]known) GroupRow {
 
 // copyOf returns the progress of a snapshot transfer to replica r, given one host's member
 // statuses. Only the sender and the receiver have this information.
-func copyOf(r id.Replica, members []consensus.MemberStatus) Copy {
+func copyOf(r id.Replica, members []consensus.MemberStatus) SnapshotProgress {
 	for _, m := range members {
 		if m.Replica == r {
-			return Copy{m.CopyDone, m.CopyBytes}
+			return SnapshotProgress{m.CopyDone, m.CopyBytes}
 		}
 	}
-	return Copy{}
+	return SnapshotProgress{}
 }
 
 // seenRole returns another member's role as seen by the local replica. After a leader change,

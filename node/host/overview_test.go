@@ -35,11 +35,11 @@ func TestCopyOnItsWay(t *testing.T) {
 		{Member: consensus.Member{Replica: 1}},
 		{Member: consensus.Member{Replica: 9}, CopyDone: 250, CopyBytes: 1000},
 	}
-	if got := copyOf(9, members); got != (Copy{250, 1000}) {
+	if got := copyOf(9, members); got != (SnapshotProgress{250, 1000}) {
 		t.Errorf("got %+v", got)
 	}
 	for _, r := range []id.Replica{1, 2} {
-		if got := copyOf(r, members); got != (Copy{}) {
+		if got := copyOf(r, members); got != (SnapshotProgress{}) {
 			t.Errorf("replica %d gets none, got %+v", r, got)
 		}
 	}
@@ -49,7 +49,7 @@ func TestCopyOnItsWay(t *testing.T) {
 func TestAgeOfATask(t *testing.T) {
 	h := hostWith(Config{Interval: time.Second}, &mnode.View{})
 	asked := time.Now()
-	h.hear(mnode.Answer{Tasks: []mnode.Task{{What: "add replica", Since: asked.Add(-time.Hour), For: 5 * time.Second}}}, asked)
+	h.handleReportReply(mnode.ReportResponse{Tasks: []mnode.Task{{What: "add replica", Since: asked.Add(-time.Hour), For: 5 * time.Second}}}, asked)
 	_, tasks := h.remarks()
 	if len(tasks) != 1 || !tasks[0].Since.Equal(asked.Add(-5*time.Second)) {
 		t.Errorf("got %+v, want it to have begun 5 s ago", tasks)

@@ -65,8 +65,8 @@ func (r Readiness) Err() error {
 	return errors.New(text)
 }
 
-// passes reports whether the state is transient, so that the host will serve shortly.
-func (r Readiness) passes() bool { return r.State == Starting || r.State == Bootstrapping }
+// transient reports whether the state is transient, so that the host will serve shortly.
+func (r Readiness) transient() bool { return r.State == Starting || r.State == Bootstrapping }
 
 // asked returns the state after a failed attempt to enter a cluster. s is Outside or Unadmitted.
 func (r Readiness) asked(s ReadyState, what string) Readiness {
@@ -76,8 +76,8 @@ func (r Readiness) asked(s ReadyState, what string) Readiness {
 	return Readiness{State: s, What: what}
 }
 
-// letIn returns the state after the host has become a member.
-func (r Readiness) letIn() Readiness {
+// admitted returns the state after the host has become a member.
+func (r Readiness) admitted() Readiness {
 	if r.State > Unadmitted {
 		return r
 	}
@@ -151,7 +151,7 @@ func (h *Host) Readiness() Readiness { return h.readiness.get() }
 // AwaitReady returns nil once this host may serve clients, and otherwise Readiness.Err. It waits
 // only in transient states, until ctx ends or patience has passed.
 func (h *Host) AwaitReady(ctx context.Context, patience time.Duration) error {
-	if r := h.Readiness(); !r.passes() {
+	if r := h.Readiness(); !r.transient() {
 		return r.Err()
 	}
 	ctx, cancel := context.WithTimeout(ctx, patience)
@@ -159,7 +159,7 @@ func (h *Host) AwaitReady(ctx context.Context, patience time.Duration) error {
 	for {
 		changed := h.readiness.changed.Watch()
 		r := h.Readiness()
-		if !r.passes() {
+		if !r.transient() {
 			return r.Err()
 		}
 		select {
@@ -180,7 +180,7 @@ func (h *Host) BecomeOldCopy(what, next string) {
 func (h *Host) firstReadiness() Readiness {
 	switch {
 	case h.Dnode() != 0:
-		return Readiness{}.letIn()
+		return Readiness{}.admitted()
 	case h.cfg.EndPoint == h.cfg.FirstEP:
 		return Readiness{What: fmt.Sprintf("this host (%s) is not in a cluster yet: it is starting to bootstrap one", h.cfg.EndPoint)}
 	}

@@ -28,7 +28,7 @@ func TestReadinessStories(t *testing.T) {
 			case "told-to-type":
 				r = r.asked(Unadmitted, text)
 			case "let-in":
-				r = r.letIn()
+				r = r.admitted()
 			case "replicas-run":
 				r = r.runs()
 			case "no-record":
@@ -65,7 +65,7 @@ func TestAwaitReady(t *testing.T) {
 		if took, err := await(t.Context()); took != 0 || err == nil {
 			t.Errorf("outside: got %v after %v, want a refusal at once", err, took)
 		}
-		h.readiness.step(Readiness.letIn)
+		h.readiness.step(Readiness.admitted)
 		if took, err := await(t.Context()); took != time.Minute || err == nil {
 			t.Errorf("starting: got %v after %v, want a refusal after a minute", err, took)
 		}

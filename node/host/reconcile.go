@@ -51,7 +51,7 @@ func (h *Host) attachStored(ctx context.Context) error {
 func (h *Host) attach(ctx context.Context, r replica, checkpointed id.Index) {
 	sm, err := h.openMachine(r.replicaRecord, checkpointed)
 	if err == nil {
-		if err = reaches(sm, checkpointed); err != nil {
+		if err = checkApplied(sm, checkpointed); err != nil {
 			err = errors.Join(err, sm.Close())
 		} else {
 			err = h.groups.Attach(ctx, r.Group, sm.StateMachine)
@@ -120,7 +120,7 @@ func (h *Host) reconcileLoop(ctx context.Context) error {
 		h.groups.DataHosts(v.DataHosts())
 		h.applyPeers(v) // the hints may be all that has changed
 		whole := h.followSecret(v) && h.followLevel(v)
-		inForce = h.sayOverruled(v, inForce)
+		inForce = h.logArbitratorMismatch(v, inForce)
 		if h.followHistory(v) && h.reconcile(ctx, v) {
 			h.done.Store(uint64(v.Index))
 		} else {
@@ -133,9 +133,9 @@ func (h *Host) reconcileLoop(ctx context.Context) error {
 	}
 }
 
-// sayOverruled logs a warning if the current arbitrator has changed from was (ALTER CLUSTER
+// logArbitratorMismatch logs a warning if the current arbitrator has changed from was (ALTER CLUSTER
 // ARBITRATOR) and differs from the configured one. It returns the current arbitrator's endpoint.
-func (h *Host) sayOverruled(v *mnode.View, was string) string {
+func (h *Host) logArbitratorMismatch(v *mnode.View, was string) string {
 	now := v.Arbitrator.EndPoint
 	if v.Cluster.ID == 0 || now == was {
 		return was
@@ -165,7 +165,7 @@ func (h *Host) reconcile(ctx context.Context, v *mnode.View) (equal bool) {
 		h.fail(ctx, r, "this replica was lost after the group was formed: it must be replaced, not recreated (R40)")
 	}
 	equal = h.create(ctx, v, h.replicas.due(doCreate, v, h.Self())) && equal
-	return h.note(ctx, h.replicas.due(doNote, v, h.Self())) && equal
+	return h.markCreated(ctx, h.replicas.due(doNote, v, h.Self())) && equal
 }
 
 // bootstrapView returns the View that the first host uses until the cluster has metadata. It
@@ -205,9 +205,9 @@ func (h *Host) create(ctx context.Context, v *mnode.View, list []replica) (done 
 	return done
 }
 
-// note marks the replicas as created in one write of the Record, and starts them. If the write
+// markCreated marks the replicas as created in one write of the Record, and starts them. If the write
 // fails they stay open, because a store can be opened only once.
-func (h *Host) note(ctx context.Context, made []replica) (done bool) {
+func (h *Host) markCreated(ctx context.Context, made []replica) (done bool) {
 	running, records := slices.Clone(made), make([]replicaRecord, len(made))
 	for i, r := range made {
 		running[i] = r.step(noted)

@@ -119,17 +119,17 @@ func OpenRecord(dir string) (*Record, error) {
 	}
 	lock, err := lockDir(dir)
 	if err != nil {
-		return nil, foreign(dir, err)
+		return nil, explainPermission(dir, err)
 	}
 	r := &Record{path: filepath.Join(dir, recordName), boot: randomUint64(), lock: lock}
 	if err := r.read(dir); err != nil {
-		return nil, errors.Join(foreign(dir, err), r.Close())
+		return nil, errors.Join(explainPermission(dir, err), r.Close())
 	}
 	return r, nil
 }
 
-// foreign adds a remedy to a permission error. The usual cause is that root has copied the directory.
-func foreign(dir string, err error) error {
+// explainPermission adds a remedy to a permission error. The usual cause is that root has copied the directory.
+func explainPermission(dir string, err error) error {
 	if !errors.Is(err, fs.ErrPermission) {
 		return err
 	}
@@ -451,26 +451,26 @@ func (r *Record) MayRecover() error {
 	return nil
 }
 
-// Whole returns an error if a recovery of this directory was interrupted.
-func (r *Record) Whole() error {
+// CheckRecovered returns an error if a recovery of this directory was interrupted.
+func (r *Record) CheckRecovered() error {
 	if plan, was := r.Recovery(); was && !plan.Done {
 		return fmt.Errorf("tnode recover was interrupted on %s: run it again to finish the recovery", plan.At.Format(time.RFC3339))
 	}
 	return nil
 }
 
-// Overrules reports whether this host ignores a rejection by u. It does if u is an arbitrator that
+// IgnoresRejection reports whether this host ignores a rejection by u. It does if u is an arbitrator that
 // the operator has overridden, or a directory abandoned by a recovery with Over set.
-func (r *Record) Overrules(u id.UUID) bool {
+func (r *Record) IgnoresRejection(u id.UUID) bool {
 	if !u.IsZero() && u == r.get().Unheeded {
 		return true
 	}
 	plan, _ := r.Recovery()
-	return plan.Over && r.GivenUp(u) != nil
+	return plan.Over && r.CheckAbandoned(u) != nil
 }
 
-// GivenUp returns an error if a recovery on this host abandoned directory u.
-func (r *Record) GivenUp(u id.UUID) error {
+// CheckAbandoned returns an error if a recovery on this host abandoned directory u.
+func (r *Record) CheckAbandoned(u id.UUID) error {
 	plan, was := r.Recovery()
 	if !was || !plan.Done || !slices.Contains(plan.GivenUp, u) {
 		return nil

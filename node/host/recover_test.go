@@ -35,15 +35,15 @@ func TestRecoveryIsAllOrNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	r = again(r)
-	if err := r.Whole(); err == nil || r.GivenUp(lost) != nil {
-		t.Errorf("half way: may start (%v), refuses others (%v)", err, r.GivenUp(lost))
+	if err := r.CheckRecovered(); err == nil || r.CheckAbandoned(lost) != nil {
+		t.Errorf("half way: may start (%v), refuses others (%v)", err, r.CheckAbandoned(lost))
 	}
 	if err := r.EndRecovery(false); err != nil {
 		t.Fatal(err)
 	}
 	r = again(r)
 	defer r.Close()
-	if err := r.Whole(); err != nil {
+	if err := r.CheckRecovered(); err != nil {
 		t.Errorf("done: %v", err)
 	}
 	if x, _ := r.replica(1); x.Replica != 1004 {
@@ -52,10 +52,10 @@ func TestRecoveryIsAllOrNothing(t *testing.T) {
 	if x, _ := r.replica(5); x.Replica != 2 {
 		t.Errorf("replica of group 5, which was never formed, is %d, want 2", x.Replica)
 	}
-	if err := r.GivenUp(lost); err == nil || !strings.Contains(err.Error(), "given up by tnode recover on b:6030") {
+	if err := r.CheckAbandoned(lost); err == nil || !strings.Contains(err.Error(), "given up by tnode recover on b:6030") {
 		t.Errorf("a directory that was given up: %v", err)
 	}
-	if err := r.GivenUp(id.UUID{2}); err != nil {
+	if err := r.CheckAbandoned(id.UUID{2}); err != nil {
 		t.Errorf("another directory: %v", err)
 	}
 
@@ -65,16 +65,16 @@ func TestRecoveryIsAllOrNothing(t *testing.T) {
 	if err := r.EndRecovery(false); err != nil {
 		t.Fatal(err)
 	}
-	if r.GivenUp(lost) == nil || r.GivenUp(id.UUID{3}) == nil {
+	if r.CheckAbandoned(lost) == nil || r.CheckAbandoned(id.UUID{3}) == nil {
 		t.Error("a second recovery forgets whom the first one gave up")
 	}
-	if r.Overrules(lost) {
+	if r.IgnoresRejection(lost) {
 		t.Error("the word of a host that was given up does not count, and nobody overruled it")
 	}
 	if err := r.EndRecovery(true); err != nil {
 		t.Fatal(err)
 	}
-	if err := r.MarkOldCopy("found by dnode 1 (a:6030): "+r.GivenUp(lost).Error(), id.UUID{}); err != nil {
+	if err := r.MarkOldCopy("found by dnode 1 (a:6030): "+r.CheckAbandoned(lost).Error(), id.UUID{}); err != nil {
 		t.Fatal(err)
 	}
 	if err := r.MayRecover(); err != nil {
@@ -86,7 +86,7 @@ func TestRecoveryIsAllOrNothing(t *testing.T) {
 	if err := r.MarkOldCopy("found by the arbitrator: it ends at 7", id.UUID{}); err != nil || r.MayRecover() == nil {
 		t.Errorf("an old copy may go on: %v", err)
 	}
-	if !r.Overrules(lost) || r.Overrules(id.UUID{2}) {
+	if !r.IgnoresRejection(lost) || r.IgnoresRejection(id.UUID{2}) {
 		t.Error("a survivor over another one heeds it, or heeds nobody")
 	}
 }

@@ -263,10 +263,10 @@ func (h *Host) leadingMetadata() *metadata {
 	return nil
 }
 
-// reaches returns an error if sm has not applied the entries up to checkpoint, which means that
+// checkApplied returns an error if sm has not applied the entries up to checkpoint, which means that
 // its directory was lost or replaced. Replay starts after checkpoint, so the loss would otherwise
 // go unnoticed.
-func reaches(sm consensus.StateMachine, checkpoint id.Index) error {
+func checkApplied(sm consensus.StateMachine, checkpoint id.Index) error {
 	if at := max(sm.Applied(), 1); at < checkpoint { // entry 1 is the initial record
 		return fmt.Errorf("the data ends at entry %d but was durable up to entry %d: data was lost, and the replica must be replaced", at, checkpoint)
 	}

@@ -20,9 +20,9 @@ import (
 // show a learner's progress.
 const busyInterval = 200 * time.Millisecond
 
-// gather is how long a report is delayed after a change, so that a burst of changes, such as the
+// reportDebounce is how long a report is delayed after a change, so that a burst of changes, such as the
 // creation of many groups, causes only one report.
-const gather = 5 * time.Millisecond
+const reportDebounce = 5 * time.Millisecond
 
 // reportLoop sends a status report to the mnode leader every interval, and promptly after a local
 // replica changes.
@@ -49,9 +49,9 @@ func (h *Host) reportLoop(ctx context.Context) error {
 			return nil
 		case <-time.After(interval):
 		case <-changed:
-			_ = loop.Pause(ctx, gather) // the next iteration checks ctx
+			_ = loop.Pause(ctx, reportDebounce) // the next iteration checks ctx
 		case <-h.wakeReport:
-			_ = loop.Pause(ctx, gather)
+			_ = loop.Pause(ctx, reportDebounce)
 		}
 	}
 }
@@ -84,10 +84,10 @@ func (h *Host) report(ctx context.Context) error {
 	defer cancel()
 	r := h.Report()
 	asked := time.Now()
-	var answer mnode.Answer
+	var answer mnode.ReportResponse
 	if m, err := h.master(); err == nil {
 		if answer, err = m.Report(r); err == nil {
-			h.hear(answer, asked)
+			h.handleReportReply(answer, asked)
 			return nil
 		}
 	}
@@ -102,12 +102,12 @@ func (h *Host) report(ctx context.Context) error {
 	if err := json.Unmarshal(reply, &answer); err != nil {
 		return fmt.Errorf("report: %w", err)
 	}
-	h.hear(answer, asked)
+	h.handleReportReply(answer, asked)
 	return nil
 }
 
-// hear processes the mnode leader's response to a report that was sent at the given time.
-func (h *Host) hear(a mnode.Answer, at time.Time) {
+// handleReportReply processes the mnode leader's response to a report that was sent at the given time.
+func (h *Host) handleReportReply(a mnode.ReportResponse, at time.Time) {
 	if err := h.adoptEncoded(a.View); err != nil {
 		h.log.Error("decoding the view from the mnode master failed", "err", err)
 	}
@@ -118,12 +118,12 @@ func (h *Host) hear(a mnode.Answer, at time.Time) {
 	for i := range a.Tasks {
 		a.Tasks[i].Since = at.Add(-a.Tasks[i].For)
 	}
-	h.told.Store(&told{answer: a, at: at})
+	h.told.Store(&reportReply{answer: a, at: at})
 	if a.Master != h.Self() {
 		h.toldByOther.Store(h.told.Load())
 	}
 	if m := h.metadata(); m != nil && a.Master != h.Self() {
-		m.Remember(a.Others, a.Tasks, at)
+		m.SeedReports(a.Others, a.Tasks, at)
 	}
 }
 
@@ -133,7 +133,7 @@ func (h *Host) Report() mnode.Report {
 	r := mnode.Report{
 		Dnode: self.Dnode, UUID: self.UUID, EndPoint: h.cfg.EndPoint, Boot: h.record.Lineage().Boot,
 		Version: h.cfg.Version, Level: level.Newest, Cores: h.cfg.Cores, Settings: h.cfg.Settings, Secret: self.Number,
-		History: h.View().News(self.Dnode, h.groups.History()), Done: id.Index(h.done.Load()), Seen: h.View().Index, Clock: time.Now(),
+		History: h.View().UnrecordedHistory(self.Dnode, h.groups.History()), Done: id.Index(h.done.Load()), Seen: h.View().Index, Clock: time.Now(),
 		Balance: h.cfg.Balance.On, URL: h.cfg.URL,
 	}
 	if h.cfg.FillReport != nil {

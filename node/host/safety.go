@@ -86,7 +86,7 @@ func (o Overview) Losses() []Loss {
 
 // votes reports whether the arbitrator is ready and responding.
 func (o Overview) votes() bool {
-	return o.Arbitrator != nil && o.Arbitrator.Status == DnodeReady && !o.mute()
+	return o.Arbitrator != nil && o.Arbitrator.Status == DnodeReady && !o.arbitratorSilent()
 }
 
 func (o Overview) loss(lost id.Host) Loss {

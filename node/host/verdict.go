@@ -70,7 +70,7 @@ func findMachine(v *mnode.View, name string) (mnode.Dnode, error) {
 
 // judge applies R48 to every group of which machine is a member, and adds the obstacles that only
 // the metadata shows. current is whether the mnode leader has confirmed v. It is a pure function.
-func judge(v *mnode.View, current bool, rolls core.Rolls, machine mnode.Dnode) Verdict {
+func judge(v *mnode.View, current bool, rolls core.HealthReports, machine mnode.Dnode) Verdict {
 	out := Verdict{Dnode: machine.ID, EndPoint: machine.EndPoint, Drained: v.Drained(machine.ID)}
 	because := func(reason string) {
 		if !slices.Contains(out.Reasons, reason) {
@@ -128,7 +128,7 @@ func changePlanned(v *mnode.View, g mnode.Group, machine id.UUID) bool {
 }
 
 // explain returns a description of an obstacle, with a remedy.
-func explain(v *mnode.View, g mnode.Group, rolls core.Rolls, of core.Verdict) string {
+func explain(v *mnode.View, g mnode.Group, rolls core.HealthReports, of core.Verdict) string {
 	name := func(u id.UUID) string {
 		if m, data := g.On(u); data {
 			return mnode.MachineName(m.Dnode)
@@ -150,23 +150,23 @@ func explain(v *mnode.View, g mnode.Group, rolls core.Rolls, of core.Verdict) st
 		}
 		return what + " has no majority without it: start tarbitrator on a third machine and run ALTER CLUSTER ARBITRATOR 'HOST:6042'"
 	case core.ObstacleSilent:
-		return name(of.Who) + " is unreachable: bring it back first"
+		return name(of.Host) + " is unreachable: bring it back first"
 	case core.ObstacleUnfit:
-		return fmt.Sprintf("%s %s: run tnode status there", name(of.Who), rolls[of.Who].Unfit)
+		return fmt.Sprintf("%s %s: run tnode status there", name(of.Host), rolls[of.Host].Unfit)
 	case core.ObstacleStopped:
-		return fmt.Sprintf("a replica of %s is not running on %s: run tnode status there", what, name(of.Who))
+		return fmt.Sprintf("a replica of %s is not running on %s: run tnode status there", what, name(of.Host))
 	case core.ObstacleBehind:
-		return fmt.Sprintf("%s is not in sync on %s yet: wait until it has caught up", what, name(of.Who))
+		return fmt.Sprintf("%s is not in sync on %s yet: wait until it has caught up", what, name(of.Host))
 	case core.ObstacleSlow:
-		return fmt.Sprintf("%s gets responses from %s too slowly for electionTimeout: try again; if this persists, check their disks and the network", name(of.Who), name(of.Whom))
+		return fmt.Sprintf("%s gets responses from %s too slowly for electionTimeout: try again; if this persists, check their disks and the network", name(of.Host), name(of.Peer))
 	case core.ObstacleCut:
-		return fmt.Sprintf("%s gets no response from %s: check that it is running this version, and check its disk and the network between them", name(of.Who), name(of.Whom))
+		return fmt.Sprintf("%s gets no response from %s: check that it is running this version, and check its disk and the network between them", name(of.Host), name(of.Peer))
 	}
 	return what + " has no master right now: if this persists, run tnode status"
 }
 
 const (
-	methodRollCall = "host.rollcall" // nothing -> core.Roll, to any host
+	methodRollCall = "host.rollcall" // nothing -> core.HealthReport, to any host
 	// safeWait is the timeout of each call to another host: its health check plus network time.
 	safeWait = core.RollCallWithin + time.Second
 )
@@ -182,7 +182,7 @@ func (h *Host) Safe(ctx context.Context, name string) (Verdict, error) {
 	}
 	var verdict Verdict
 	for range core.SafeRounds {
-		rolls := h.callRolls(ctx, v)
+		rolls := h.checkHealth(ctx, v)
 		if current { // refresh afterwards, as another operator may have drained a machine meanwhile
 			v, current = h.newest(ctx)
 		}
@@ -203,16 +203,16 @@ func (h *Host) newest(ctx context.Context) (*mnode.View, bool) {
 	return h.View(), err == nil
 }
 
-// callRolls runs a health check on all data hosts in parallel. Hosts that fail are omitted.
-func (h *Host) callRolls(ctx context.Context, v *mnode.View) core.Rolls {
+// checkHealth runs a health check on all data hosts in parallel. Hosts that fail are omitted.
+func (h *Host) checkHealth(ctx context.Context, v *mnode.View) core.HealthReports {
 	ctx, cancel := context.WithTimeout(ctx, safeWait)
 	defer cancel()
-	rolls := core.Rolls{}
+	rolls := core.HealthReports{}
 	var mu sync.Mutex
 	var calls sync.WaitGroup
 	for _, d := range v.Live() {
 		calls.Go(func() {
-			var roll core.Roll
+			var roll core.HealthReport
 			if reply, err := h.try(ctx, d.UUID, 0, methodRollCall, nil); err == nil && json.Unmarshal(reply, &roll) == nil {
 				mu.Lock()
 				defer mu.Unlock()
@@ -226,7 +226,7 @@ func (h *Host) callRolls(ctx context.Context, v *mnode.View) core.Rolls {
 
 // serveRollCall runs the groups' health check, and adds this host's readiness and disk damage.
 func (h *Host) serveRollCall(ctx context.Context, _ id.UUID, _ id.Group, _ []byte) ([]byte, error) {
-	roll, err := h.groups.RollCall(ctx)
+	roll, err := h.groups.CheckHealth(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -16,7 +16,7 @@ import (
 type question struct {
 	*mnode.View
 	stale        bool
-	lead, follow core.GroupRoll
+	lead, follow core.GroupHealth
 	unfit        string // of the second
 }
 
@@ -27,15 +27,15 @@ func wellPair() *question {
 		Databases: []mnode.Database{{Name: "d", Options: mnode.Options{Replica: 2}, Groups: []id.Group{2}}},
 		Groups:    []mnode.Group{{ID: 2, Database: "d", State: mnode.Formed}},
 	}}
-	s := core.Status{Group: 2, Self: 1, Term: 5, Leader: id.UUID{1}, Role: core.RoleMaster, Feed: core.FeedShut}
+	s := core.Status{Group: 2, Self: 1, Term: 5, Leader: id.UUID{1}, Role: core.RoleMaster, Feed: core.ArbitratorIdle}
 	for i, d := range machines(q.View) {
 		m := core.Member{Replica: id.Replica(i + 1), UUID: d.UUID, Witness: d.ID == 0}
 		s.Members = append(s.Members, core.MemberStatus{Member: m, Role: core.RoleSlave})
 		q.Groups[0].Members = append(q.Groups[0].Members, mnode.Member{Replica: m.Replica, Dnode: d.ID, UUID: d.UUID, Witness: m.Witness})
 	}
-	q.lead = core.GroupRoll{Status: s, Answers: map[id.Replica]time.Duration{1: 0, 2: 0, 3: 0}}
+	q.lead = core.GroupHealth{Status: s, Answers: map[id.Replica]time.Duration{1: 0, 2: 0, 3: 0}}
 	s.Self, s.Role, s.Feed = 2, core.RoleSlave, core.FeedNone
-	q.follow = core.GroupRoll{Status: s, Answers: map[id.Replica]time.Duration{1: 0, 2: 0, 3: 0}}
+	q.follow = core.GroupHealth{Status: s, Answers: map[id.Replica]time.Duration{1: 0, 2: 0, 3: 0}}
 	return q
 }
 
@@ -55,13 +55,13 @@ func TestJudge(t *testing.T) {
 		{"stale view", "2", func(q *question) { q.stale = true }, "cannot reach the mnode master"},
 		{"another is drained", "2", func(q *question) { q.Drain.Since = time.Now() }, "tnode undrain arbitrator"},
 		{"itself is drained", "2", func(q *question) { q.Drain.Dnode = 2 }, "yes"},
-		{"feed open, master", "1", func(q *question) { q.lead.Feed = core.FeedOpen }, "not in sync on dnode 2"},
-		{"feed open, arbitrator", "arbitrator", func(q *question) { q.lead.Feed = core.FeedOpen }, "not in sync on dnode 2"},
-		{"feed open, slave", "2", func(q *question) { q.lead.Feed = core.FeedOpen }, "yes"},
+		{"feed open, master", "1", func(q *question) { q.lead.Feed = core.ArbitratorEngaged }, "not in sync on dnode 2"},
+		{"feed open, arbitrator", "arbitrator", func(q *question) { q.lead.Feed = core.ArbitratorEngaged }, "not in sync on dnode 2"},
+		{"feed open, slave", "2", func(q *question) { q.lead.Feed = core.ArbitratorEngaged }, "yes"},
 		{"much to apply", "1", func(q *question) { q.follow.Behind = true }, "not in sync on dnode 2"},
 		{"survivor is unfit", "1", func(q *question) { q.unfit = "has a full disk" }, "dnode 2 has a full disk"},
 		{"itself is unfit", "2", func(q *question) { q.unfit = "has a full disk" }, "yes"},
-		{"faulty replica", "1", func(q *question) { q.follow = core.GroupRoll{} }, "is not running on dnode 2"},
+		{"faulty replica", "1", func(q *question) { q.follow = core.GroupHealth{} }, "is not running on dnode 2"},
 		{"cut", "1", func(q *question) { delete(q.follow.Answers, 3) }, "dnode 2 gets no response from the arbitrator"},
 		{"election", "2", func(q *question) { q.follow.Term++ }, "has no master"},
 		{"joint", "2", func(q *question) { q.lead.Changing = true }, "is changing"},
@@ -83,11 +83,11 @@ func TestJudge(t *testing.T) {
 	} {
 		q := wellPair()
 		c.change(q)
-		roll := func(g core.GroupRoll, unfit string) core.Roll {
-			return core.Roll{Unfit: unfit, Election: 500 * time.Millisecond, Silence: 250 * time.Millisecond, Groups: map[id.Group]core.GroupRoll{2: g}}
+		roll := func(g core.GroupHealth, unfit string) core.HealthReport {
+			return core.HealthReport{Unfit: unfit, Election: 500 * time.Millisecond, Silence: 250 * time.Millisecond, Groups: map[id.Group]core.GroupHealth{2: g}}
 		}
 		machine, _ := findMachine(q.View, c.machine)
-		v := judge(q.View, !q.stale, core.Rolls{{1}: roll(q.lead, ""), {2}: roll(q.follow, q.unfit)}, machine)
+		v := judge(q.View, !q.stale, core.HealthReports{{1}: roll(q.lead, ""), {2}: roll(q.follow, q.unfit)}, machine)
 		got := strings.Join(v.Reasons, "; ")
 		if got == "" {
 			got = fmt.Sprint("yes ", v.Stall)

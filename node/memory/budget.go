@@ -62,8 +62,8 @@ type Share struct {
 	moved time.Time // when the client last read part of the result
 }
 
-// wish is a queued request for memory.
-type wish struct {
+// request is a queued request for memory.
+type request struct {
 	share   *Share
 	want    int64
 	granted chan struct{} // closed when the request is granted
@@ -115,7 +115,7 @@ func (s *Share) Grow(ctx context.Context, want int64) error {
 		b.mu.Unlock()
 		return nil
 	}
-	w := &wish{share: s, want: want, granted: make(chan struct{})}
+	w := &request{share: s, want: want, granted: make(chan struct{})}
 	line := &b.beginning
 	if s.held > 0 {
 		line = &b.growing
@@ -132,7 +132,7 @@ func (s *Share) Grow(ctx context.Context, want int64) error {
 }
 
 // wait blocks until w is granted, ctx ends or the statement is aborted.
-func (b *Budget) wait(ctx context.Context, w *wish, line *list.List, place *list.Element) error {
+func (b *Budget) wait(ctx context.Context, w *request, line *list.List, place *list.Element) error {
 	timer := time.NewTimer(stall)
 	defer timer.Stop()
 	for rounds := 1; ; rounds++ {
@@ -143,7 +143,7 @@ func (b *Budget) wait(ctx context.Context, w *wish, line *list.List, place *list
 		case <-ctx.Done():
 			err = context.Cause(ctx)
 		case <-timer.C:
-			if err = b.relieve(w.share, rounds < patientRounds); err == nil {
+			if err = b.abortStalled(w.share, rounds < patientRounds); err == nil {
 				timer.Reset(stall)
 				continue
 			}
@@ -162,12 +162,12 @@ func (b *Budget) wait(ctx context.Context, w *wish, line *list.List, place *list
 	}
 }
 
-// relieve aborts the stalled query that holds the most memory. It does nothing if a query was
+// abortStalled aborts the stalled query that holds the most memory. It does nothing if a query was
 // aborted recently and may still release memory, if the holder of the turn is not blocked, or if
 // patient is set and a client is reading a result. It returns an error if the victim is asks.
-func (b *Budget) relieve(asks *Share, patient bool) error {
+func (b *Budget) abortStalled(asks *Share, patient bool) error {
 	b.mu.Lock()
-	most, read := b.standingLocked()
+	most, read := b.largestStalledLocked()
 	if time.Since(b.ended) < stall || b.turn != nil && b.turn.waits == 0 || patient && read || most == nil {
 		b.mu.Unlock()
 		return nil
@@ -181,9 +181,9 @@ func (b *Budget) relieve(asks *Share, patient bool) error {
 	return nil
 }
 
-// standingLocked returns the stalled query that holds the most memory, or nil, and whether any
+// largestStalledLocked returns the stalled query that holds the most memory, or nil, and whether any
 // client is reading a result.
-func (b *Budget) standingLocked() (most *Share, read bool) {
+func (b *Budget) largestStalledLocked() (most *Share, read bool) {
 	for s := range b.shares {
 		slow := time.Since(s.moved) >= stall
 		read = read || s.ready && !slow
@@ -231,7 +231,7 @@ func (b *Budget) grantLocked(s *Share, n int64) {
 func (b *Budget) serveLocked() {
 	for _, line := range []*list.List{&b.growing, &b.beginning} {
 		for e := line.Front(); e != nil; {
-			w, next := e.Value.(*wish), e.Next()
+			w, next := e.Value.(*request), e.Next()
 			switch {
 			case b.mayLocked(w.share, w.want):
 				line.Remove(e)
@@ -291,8 +291,8 @@ func (s *Share) shrinkLocked(n int64) {
 	b.serveLocked()
 }
 
-// GivenUp returns an error if the statement was aborted to free memory, and nil otherwise.
-func (s *Share) GivenUp() error {
+// Aborted returns an error if the statement was aborted to free memory, and nil otherwise.
+func (s *Share) Aborted() error {
 	s.budget.mu.Lock()
 	defer s.budget.mu.Unlock()
 	if !s.ended {
@@ -319,15 +319,15 @@ func (b *Budget) busy() error {
 	return &sql.Error{Code: CodeBusy, Text: fmt.Sprintf("Sync write stall: other statements are using all %d MiB of statement memory (statementMemory): try again", b.total>>20)}
 }
 
-// An Account tracks the part of a Share that one goroutine of a query has reserved. It is not safe
+// A Reservation tracks the part of a Share that one goroutine of a query has reserved. It is not safe
 // for concurrent use, and is unrelated to the user accounts that Begin takes.
-type Account struct {
+type Reservation struct {
 	Share *Share // nil disables accounting
 	held  int64
 }
 
 // Need grows the account to at least total bytes.
-func (a *Account) Need(ctx context.Context, total int64) error {
+func (a *Reservation) Need(ctx context.Context, total int64) error {
 	if a.Share == nil || total <= a.held {
 		return nil
 	}
@@ -341,7 +341,7 @@ func (a *Account) Need(ctx context.Context, total int64) error {
 
 // More returns a function that is like Need, but takes increments instead of a total. The function
 // is safe for concurrent use.
-func (a *Account) More(ctx context.Context) func(bytes int64) error {
+func (a *Reservation) More(ctx context.Context) func(bytes int64) error {
 	var mu sync.Mutex
 	var used int64
 	return func(bytes int64) error {
@@ -353,17 +353,17 @@ func (a *Account) More(ctx context.Context) func(bytes int64) error {
 }
 
 // Held returns the bytes that the account has taken.
-func (a *Account) Held() int64 { return a.held }
+func (a *Reservation) Held() int64 { return a.held }
 
 // Keep transfers up to the given bytes to the Share, which holds them until it is released, and
 // releases the rest. The account is empty afterwards.
-func (a *Account) Keep(bytes int64) {
+func (a *Reservation) Keep(bytes int64) {
 	a.held -= min(a.held, bytes)
 	a.Release()
 }
 
 // Release returns all of the account's memory to the Budget.
-func (a *Account) Release() {
+func (a *Reservation) Release() {
 	if a.Share != nil && a.held > 0 {
 		a.Share.shrink(a.held)
 		a.held = 0

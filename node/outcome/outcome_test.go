@@ -73,7 +73,7 @@ func TestClientsKnowTheMeaning(t *testing.T) {
 }
 
 func TestCodesOfABadDisk(t *testing.T) {
-	for err, want := range map[error]uint16{vnode.ErrDamaged: 0x0104, vnode.ErrDiskFails: 0x0020} {
+	for err, want := range map[error]uint16{vnode.ErrDamaged: 0x0104, vnode.ErrDiskFailure: 0x0020} {
 		_, arrived := Decode(3, Encode(nil, err))
 		if got, _ := Describe(arrived); got != want {
 			t.Errorf("%v: got 0x%04X, want 0x%04X", err, got, want)

@@ -35,11 +35,11 @@ const (
 
 const (
 	// The timeout of a delivery is callTime plus its transfer time at bytesPerSecond. The sink may
-	// need longer to apply it, so each slow failure adds another callTime, up to mostOverruns
+	// need longer to apply it, so each slow failure adds another callTime, up to maxOverruns
 	// times. The extension ends after overrunsFor without such a failure.
 	callTime       = 5 * time.Second
 	bytesPerSecond = 32 << 10
-	mostOverruns   = 24
+	maxOverruns    = 24
 	overrunsFor    = 5 * time.Minute
 
 	maxAnswerBytes = 1 << 20
@@ -103,7 +103,7 @@ func (c *Client) Deliver(ctx context.Context, r replication.Request) (vnode.Deli
 	began, overruns := time.Now(), c.overruns.Load()
 	done, err := call[vnode.Delivered](ctx, c, c.host(), PathDeliver, body, callTime*time.Duration(1+overruns))
 	if time.Since(began) >= callTime && err != nil {
-		c.overruns.Store(min(overruns+1, mostOverruns))
+		c.overruns.Store(min(overruns+1, maxOverruns))
 		c.overran.Store(&began)
 	} else if last := c.overran.Load(); last != nil && time.Since(*last) > overrunsFor {
 		c.overruns.Store(0)
@@ -115,12 +115,12 @@ func (c *Client) Deliver(ctx context.Context, r replication.Request) (vnode.Deli
 func call[T any](ctx context.Context, c *Client, host, path string, body []byte, patience time.Duration) (result T, _ error) {
 	answer, err := c.post(ctx, host+path, body, patience)
 	if err != nil {
-		err = &replication.Failure{Cause: replication.Silent, Text: fmt.Sprintf("no answer from %s: %v", host, err)}
+		err = &replication.Failure{Cause: replication.Unavailable, Text: fmt.Sprintf("no answer from %s: %v", host, err)}
 	} else {
 		result, err = replication.DecodeAnswer[T](answer)
 	}
-	if err != nil && replication.FailureOf(err).Cause != replication.Undescribed {
-		c.passOver(host)
+	if err != nil && replication.FailureOf(err).Cause != replication.UnknownTable {
+		c.failOver(host)
 	}
 	return result, err
 }
@@ -167,8 +167,8 @@ func (c *Client) hosts() []string {
 // host returns the URL of the host in use.
 func (c *Client) host() string { return *c.current.Load() }
 
-// passOver switches to the next host if failed is still the one in use.
-func (c *Client) passOver(failed string) {
+// failOver switches to the next host if failed is still the one in use.
+func (c *Client) failOver(failed string) {
 	if at, hosts := c.current.Load(), c.hosts(); *at == failed {
 		c.current.CompareAndSwap(at, &hosts[(slices.Index(hosts, failed)+1)%len(hosts)])
 	}
@@ -187,19 +187,19 @@ func callAny[T any](ctx context.Context, c *Client, path string, request func(to
 		if err != nil {
 			return result, fmt.Errorf("encode %s: %w", path, err)
 		}
-		if result, err = call[T](ctx, c, host, path, body, 2*callTime); err == nil || replication.FailureOf(err).Cause != replication.Silent {
+		if result, err = call[T](ctx, c, host, path, body, 2*callTime); err == nil || replication.FailureOf(err).Cause != replication.Unavailable {
 			return result, err
 		}
 		reasons = append(reasons, err.Error())
 	}
 	slices.Sort(reasons)
-	return result, &replication.Failure{Cause: replication.Silent, Text: strings.Join(slices.Compact(reasons), "; ")}
+	return result, &replication.Failure{Cause: replication.Unavailable, Text: strings.Join(slices.Compact(reasons), "; ")}
 }
 
-// learned returns the sink's hosts as discovered from w. It ignores hosts with weaker encryption than
+// discoverHosts returns the sink's hosts as discovered from w. It ignores hosts with weaker encryption than
 // configured, and loopback addresses of another machine. If no configured port matches a port of the
 // sink, it assumes a proxy or tunnel and returns no hosts, so that the pipe does not bypass it.
-func learned(p mnode.Pipe, w replication.Welcome) mnode.KnownSink {
+func discoverHosts(p mnode.Pipe, w replication.Welcome) mnode.KnownSink {
 	next, direct, local := mnode.KnownSink{Cluster: w.Cluster, URLs: map[id.Host]string{}}, false, false
 	var ports []string
 	for _, given := range p.Sink.URLs {
@@ -249,7 +249,7 @@ func (s *Streams) clientOf(view *mnode.View, p mnode.Pipe) *Client {
 	c := NewClient(view.SinkOf(p))
 	c.known = func() mnode.KnownSink { return newest().Known }
 	c.welcomed = func(ctx context.Context, w replication.Welcome) {
-		known := learned(newest(), w)
+		known := discoverHosts(newest(), w)
 		if known.Equal(c.known()) {
 			return
 		}
@@ -272,7 +272,7 @@ func (s *Streams) clientOf(view *mnode.View, p mnode.Pipe) *Client {
 type streamSink struct {
 	client  *Client
 	streams *Streams
-	duty    duty
+	duty    jobKey
 }
 
 // Greet adds the current schema owner and restore mark to the greeting. If the sink is the
@@ -296,7 +296,7 @@ func (s streamSink) Greet(ctx context.Context, h replication.Hello) (replication
 // Invariant: a batch is sent only if its stream was in the View after the batch was built.
 func (s streamSink) Deliver(ctx context.Context, r replication.Request) (vnode.Delivered, error) {
 	for !s.streams.wants(s.duty, r.Database) {
-		if err := loop.Pause(ctx, lookEvery); err != nil {
+		if err := loop.Pause(ctx, pollInterval); err != nil {
 			return vnode.Delivered{}, err
 		}
 	}
@@ -304,7 +304,7 @@ func (s streamSink) Deliver(ctx context.Context, r replication.Request) (vnode.D
 }
 
 // wants reports whether the View still has a stream.
-func (s *Streams) wants(d duty, database string) bool {
+func (s *Streams) wants(d jobKey, database string) bool {
 	view := s.host.View()
 	return slices.ContainsFunc(view.PipesOf(database), func(p mnode.Pipe) bool {
 		return p.Runs(database) && s.dutyOf(view, database, d.v, p) == d
@@ -314,5 +314,5 @@ func (s *Streams) wants(d duty, database string) bool {
 // Announce implements query.Pipes. It also updates each vgroup's set of pipes, which determines
 // whether the client's next DELETE or DROP is replicated.
 func (s *Streams) Announce(ctx context.Context) {
-	s.gather(ctx, question{View: s.host.View().Index, Update: true})
+	s.gather(ctx, reportRequest{View: s.host.View().Index, Update: true})
 }

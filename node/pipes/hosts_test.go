@@ -36,7 +36,7 @@ func TestWhichHostsAreLearned(t *testing.T) {
 	} {
 		p := given(c.given)
 		p.Known = c.known
-		if got := learned(p, replication.Welcome{Cluster: 8, Hosts: c.named}); !maps.Equal(got.URLs, c.want) {
+		if got := discoverHosts(p, replication.Welcome{Cluster: 8, Hosts: c.named}); !maps.Equal(got.URLs, c.want) {
 			t.Errorf("%s: got %v, want %v", c.name, got.URLs, c.want)
 		}
 	}
@@ -48,9 +48,9 @@ func FuzzLearned(f *testing.F) {
 	f.Add("HTTPS://u:p@b2:6041/x")
 	f.Fuzz(func(t *testing.T, named string) {
 		p, w := given("https://b1:6041"), replication.Welcome{Cluster: 8, Hosts: urls{1: "https://b1:6041", 2: named}}
-		p.Known = learned(p, w)
-		if url, ok := p.Known.URLs[2]; ok && !strings.HasPrefix(url, "https://") || !learned(p, w).Equal(p.Known) {
-			t.Errorf("got %v, then %v", p.Known, learned(p, w))
+		p.Known = discoverHosts(p, w)
+		if url, ok := p.Known.URLs[2]; ok && !strings.HasPrefix(url, "https://") || !discoverHosts(p, w).Equal(p.Known) {
+			t.Errorf("got %v, then %v", p.Known, discoverHosts(p, w))
 		}
 	})
 }

@@ -22,9 +22,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// lookEvery is the polling interval. It bounds the delay until a stream starts after a leader change
+// pollInterval is the polling interval. It bounds the delay until a stream starts after a leader change
 // or a change of its pipe.
-const lookEvery = 100 * time.Millisecond
+const pollInterval = 100 * time.Millisecond
 
 // Host is the interface to the host on which Streams runs.
 type Host interface {
@@ -37,9 +37,9 @@ type Host interface {
 	ObserveClock(time.Time)
 	// Committed and Pace implement the fields of the same name in replication.Config.
 	Committed(ctx context.Context, g id.Group, after id.Index, bytes int) ([]consensus.Entry, error)
-	Pace(ctx context.Context, bytes int) error
+	Throttle(ctx context.Context, bytes int) error
 	// Runway returns the remaining retention budget of a stream that needs g's entries above after.
-	Runway(g id.Group, after id.Index) Runway
+	Runway(g id.Group, after id.Index) RetentionBudget
 	// Others returns the other hosts that are not known to be offline. Ask calls a method on one.
 	Others() []id.UUID
 	Ask(ctx context.Context, host id.UUID, g id.Group, method string, body []byte) ([]byte, error)
@@ -60,23 +60,23 @@ type Streams struct {
 
 	senders  sync.Map // duty to *replication.Sender, for running streams
 	learning sync.Map // numbers of the pipes with a LearnSink command in progress
-	outlook  atomic.Pointer[Outlook]
+	outlook  atomic.Pointer[CachedStatus]
 	mu       struct {
 		sync.Mutex
-		ledgers   map[uint64]*ledger // by pipe number; removed when the pipe is dropped
+		ledgers   map[uint64]*pipeStats // by pipe number; removed when the pipe is dropped
 		greetings map[vnode.StreamID]greeting
 	}
 }
 
-// ledger holds this host's statistics for a pipe.
-type ledger struct {
+// pipeStats holds this host's statistics for a pipe.
+type pipeStats struct {
 	meter
 	users string // why copying users failed; empty if it succeeded or runs on another host
 }
 
-// duty identifies a background job, normally a stream. Without a pipe, the job updates the vgroup's
+// jobKey identifies a background job, normally a stream. Without a pipe, the job updates the vgroup's
 // set of pipes. Without a vgroup, it replicates users. The zero duty runs watch.
-type duty struct {
+type jobKey struct {
 	Key
 	v      *vnode.Vnode
 	term   id.Term
@@ -87,23 +87,23 @@ type duty struct {
 // New returns the Streams of the host at endPoint.
 func New(host Host, endPoint string, log *slog.Logger) *Streams {
 	s := &Streams{host: host, endPoint: endPoint, log: log, began: time.Now()}
-	s.mu.ledgers, s.mu.greetings = map[uint64]*ledger{}, map[vnode.StreamID]greeting{}
-	s.outlook.Store(&Outlook{})
+	s.mu.ledgers, s.mu.greetings = map[uint64]*pipeStats{}, map[vnode.StreamID]greeting{}
+	s.outlook.Store(&CachedStatus{})
 	return s
 }
 
 // Run starts and stops streams until ctx is done.
 func (s *Streams) Run(ctx context.Context) error {
-	var running jobs.Set[duty]
+	var running jobs.Set[jobKey]
 	defer running.Follow(ctx, nil)
-	for loop.Pause(ctx, lookEvery) == nil {
-		view, duties := s.host.View(), map[duty]func(context.Context){{}: s.watch}
+	for loop.Pause(ctx, pollInterval) == nil {
+		view, duties := s.host.View(), map[jobKey]func(context.Context){{}: s.watch}
 		for db, v := range s.led(view) {
-			s.look(view, db, v, duties)
+			s.addJobs(view, db, v, duties)
 		}
 		for _, p := range view.Pipes {
 			if p.Users && (!p.Stopped || len(p.Except) > 0) && s.host.LeadsMetadata() {
-				duties[duty{Key: Key{Pipe: p.Number}, wanted: fmt.Sprint(p.Sink, p.Starts)}] = func(ctx context.Context) { s.offerUsers(ctx, view, p) }
+				duties[jobKey{Key: Key{Pipe: p.Number}, wanted: fmt.Sprint(p.Sink, p.Starts)}] = func(ctx context.Context) { s.offerUsers(ctx, view, p) }
 			}
 		}
 		running.Follow(ctx, duties)
@@ -124,14 +124,14 @@ func (s *Streams) led(view *mnode.View) iter.Seq2[mnode.Database, *vnode.Vnode] 
 	}
 }
 
-// look adds the jobs for a vgroup that this host leads to duties.
-func (s *Streams) look(view *mnode.View, db mnode.Database, v *vnode.Vnode, duties map[duty]func(context.Context)) {
+// addJobs adds the jobs for a vgroup that this host leads to duties.
+func (s *Streams) addJobs(view *mnode.View, db mnode.Database, v *vnode.Vnode, duties map[jobKey]func(context.Context)) {
 	pipes := view.PipesOf(db.Name)
-	if waits(view, db.Name) {
+	if waitsForSchemaChange(view, db.Name) {
 		return
 	}
-	if !knows(v, pipes) {
-		duties[duty{v: v}] = func(ctx context.Context) { s.tell(ctx, v, db.Name) }
+	if !pipesUpToDate(v, pipes) {
+		duties[jobKey{v: v}] = func(ctx context.Context) { s.updatePipesLoop(ctx, v, db.Name) }
 	}
 	for _, p := range pipes {
 		if !p.Runs(db.Name) {
@@ -142,9 +142,9 @@ func (s *Streams) look(view *mnode.View, db mnode.Database, v *vnode.Vnode, duti
 	}
 }
 
-func (s *Streams) dutyOf(view *mnode.View, database string, v *vnode.Vnode, p mnode.Pipe) duty {
+func (s *Streams) dutyOf(view *mnode.View, database string, v *vnode.Vnode, p mnode.Pipe) jobKey {
 	db, _ := view.Database(database) // after inheriting a restore mark, a stream must greet again before it delivers
-	return duty{Key{p.Number, v.Group()}, v, v.Leads(), s.host.Origin(), fmt.Sprint(database, p.Sink, p.OwnOnly, p.Starts, p.Resyncs, len(view.Skips), db.RestoreID)}
+	return jobKey{Key{p.Number, v.Group()}, v, v.Leads(), s.host.Origin(), fmt.Sprint(database, p.Sink, p.OwnOnly, p.Starts, p.Resyncs, len(view.Skips), db.RestoreID)}
 }
 
 func numbers(pipes []mnode.Pipe) (list []uint64) {
@@ -154,21 +154,21 @@ func numbers(pipes []mnode.Pipe) (list []uint64) {
 	return list
 }
 
-// waits reports whether the start of a database's first pipe, or the removal of its last, is waiting
+// waitsForSchemaChange reports whether the start of a database's first pipe, or the removal of its last, is waiting
 // for a schema change to finish.
-func waits(view *mnode.View, database string) bool {
+func waitsForSchemaChange(view *mnode.View, database string) bool {
 	return view.Piped(database) != (len(view.PipesOf(database)) > 0)
 }
 
-// knows reports whether v is up to date with pipes: its piped flag is correct, and it retains its log
+// pipesUpToDate reports whether v is up to date with pipes: its piped flag is correct, and it retains its log
 // for no other pipe.
-func knows(v *vnode.Vnode, pipes []mnode.Pipe) bool {
+func pipesUpToDate(v *vnode.Vnode, pipes []mnode.Pipe) bool {
 	on, holders := v.Piped()
 	return on == (len(pipes) > 0) && !slices.ContainsFunc(holders, func(n uint64) bool { return !slices.Contains(numbers(pipes), n) })
 }
 
-// tell repeats updatePipes until ctx ends.
-func (s *Streams) tell(ctx context.Context, v *vnode.Vnode, database string) {
+// updatePipesLoop repeats updatePipes until ctx ends.
+func (s *Streams) updatePipesLoop(ctx context.Context, v *vnode.Vnode, database string) {
 	for pause := time.Duration(0); loop.Pause(ctx, pause) == nil; pause = time.Second {
 		s.updatePipes(ctx, v, database)
 	}
@@ -178,7 +178,7 @@ func (s *Streams) tell(ctx context.Context, v *vnode.Vnode, database string) {
 // Releasing a retention pin is irreversible, so it uses the newest metadata.
 func (s *Streams) updatePipes(ctx context.Context, v *vnode.Vnode, database string) {
 	view, err := s.host.Refresh(ctx)
-	if err == nil && !view.InTrash(v.Group()) && !waits(view, database) && !knows(v, view.PipesOf(database)) {
+	if err == nil && !view.InTrash(v.Group()) && !waitsForSchemaChange(view, database) && !pipesUpToDate(v, view.PipesOf(database)) {
 		err = v.SetPipes(ctx, numbers(view.PipesOf(database)))
 	}
 	if err != nil { // the group's alarms report why it accepts no entries
@@ -186,7 +186,7 @@ func (s *Streams) updatePipes(ctx context.Context, v *vnode.Vnode, database stri
 	}
 }
 
-func (s *Streams) ship(ctx context.Context, d duty, view *mnode.View, db mnode.Database, p mnode.Pipe) {
+func (s *Streams) ship(ctx context.Context, d jobKey, view *mnode.View, db mnode.Database, p mnode.Pipe) {
 	client := s.clientOf(view, p)
 	defer client.Close()
 	sender := replication.NewSender(replication.Config{
@@ -196,7 +196,7 @@ func (s *Streams) ship(ctx context.Context, d duty, view *mnode.View, db mnode.D
 		},
 		Pipe:  p,
 		Skips: slices.DeleteFunc(slices.Clone(view.Skips), func(k mnode.Skip) bool { return Key{k.Number, k.Group} != d.Key }),
-		Vnode: d.v, Groups: db.Groups, Sink: streamSink{client, s, d}, Pace: s.host.Pace, Now: s.host.Now,
+		Vnode: d.v, Groups: db.Groups, Sink: streamSink{client, s, d}, Throttle: s.host.Throttle, Now: s.host.Now,
 		ObserveClock: s.host.ObserveClock,
 		Committed: func(ctx context.Context, after id.Index, bytes int) ([]consensus.Entry, error) {
 			return s.host.Committed(ctx, d.Group, after, bytes)
@@ -213,9 +213,9 @@ func (s *Streams) ship(ctx context.Context, d duty, view *mnode.View, db mnode.D
 	sender.Run(ctx)
 }
 
-func (s *Streams) ledgerLocked(pipe uint64) *ledger {
+func (s *Streams) ledgerLocked(pipe uint64) *pipeStats {
 	if s.mu.ledgers[pipe] == nil {
-		s.mu.ledgers[pipe] = &ledger{}
+		s.mu.ledgers[pipe] = &pipeStats{}
 	}
 	return s.mu.ledgers[pipe]
 }
@@ -246,7 +246,7 @@ func (s *Streams) offerUsers(ctx context.Context, view *mnode.View, p mnode.Pipe
 func (s *Streams) noteUsers(p mnode.Pipe, err error) {
 	why := ""
 	if err != nil {
-		why = brief(err.Error(), maxReason)
+		why = sanitize(err.Error(), maxReason)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

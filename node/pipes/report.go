@@ -31,8 +31,8 @@ const (
 	answerWithin  = 2 * time.Second
 )
 
-// question selects the content of a report.
-type question struct {
+// reportRequest selects the content of a report.
+type reportRequest struct {
 	// View, if not zero, requests an up-to-date report: from metadata with at least this index, and
 	// only from leaders that have confirmed their leadership.
 	View   id.Index      `json:",omitzero"`
@@ -44,9 +44,9 @@ type question struct {
 
 // report is one host's pipe status.
 type report struct {
-	Streams   []stream            // outgoing streams of the vgroups that it leads, running or not
-	Pipes     map[uint64]progress // by pipe number
-	Arrivals  []arrival           // incoming streams of the vgroups that it leads
+	Streams   []stream             // outgoing streams of the vgroups that it leads, running or not
+	Pipes     map[uint64]progress  // by pipe number
+	Arrivals  []incomingCheckpoint // incoming streams of the vgroups that it leads
 	Greetings []greeting
 }
 
@@ -57,11 +57,11 @@ type stream struct {
 	Term id.Term
 	From string // the leader's endpoint
 	replication.Status
-	Runway Runway
+	Runway RetentionBudget
 }
 
-// Runway is the remaining log retention budget of a stream. The zero value means unknown.
-type Runway struct {
+// RetentionBudget is the remaining log retention budget of a stream. The zero value means unknown.
+type RetentionBudget struct {
 	LeftBytes, BudgetBytes uint64
 	Time                   time.Duration // at the current write rate; zero if nothing is written
 }
@@ -75,21 +75,21 @@ type progress struct {
 
 // Serve is the handler of MethodReport.
 func (s *Streams) Serve(ctx context.Context, _ id.UUID, _ id.Group, body []byte) ([]byte, error) {
-	q, err := decode[question](body)
+	q, err := decode[reportRequest](body)
 	if err != nil {
 		return nil, err
 	}
 	return json.Marshal(s.report(ctx, q))
 }
 
-func decode[T question | report](b []byte) (v T, _ error) {
+func decode[T reportRequest | report](b []byte) (v T, _ error) {
 	if err := json.Unmarshal(b, &v); err != nil {
 		return *new(T), fmt.Errorf("read %T: %w", v, err)
 	}
 	return v, nil
 }
 
-func (s *Streams) report(ctx context.Context, q question) report {
+func (s *Streams) report(ctx context.Context, q reportRequest) report {
 	ctx, cancel := context.WithTimeout(ctx, confirmWithin)
 	defer cancel()
 	r, view := s.remembered(q), s.host.View()
@@ -105,10 +105,10 @@ func (s *Streams) report(ctx context.Context, q question) report {
 		part := &report{}
 		parts = append(parts, part)
 		all.Go(func() {
-			if q.Update && !knows(v, view.PipesOf(db.Name)) {
+			if q.Update && !pipesUpToDate(v, view.PipesOf(db.Name)) {
 				s.updatePipes(ctx, v, db.Name)
 			}
-			if q.View == 0 || v.ReadOn(ctx) == nil {
+			if q.View == 0 || v.ReadIgnoringSeal(ctx) == nil {
 				part.Streams, part.Arrivals = s.streamsAt(view, db.Name, v), arrivalsAt(s.host.Origin(), db.Name, v)
 			}
 		})
@@ -121,7 +121,7 @@ func (s *Streams) report(ctx context.Context, q question) report {
 }
 
 // remembered returns the part of a report that is kept in this host's memory rather than in vgroups.
-func (s *Streams) remembered(q question) report {
+func (s *Streams) remembered(q reportRequest) report {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r := report{Pipes: map[uint64]progress{}, Greetings: slices.Collect(maps.Values(s.mu.greetings))}
@@ -146,9 +146,9 @@ func (s *Streams) streamsAt(view *mnode.View, database string, v *vnode.Vnode) (
 			x.Status = replication.StatusOf(v, p.Number)
 		}
 		if x.Joined {
-			x.Runway = s.host.Runway(d.Group, max(x.Current, v.Held(p.Number).After))
+			x.Runway = s.host.Runway(d.Group, max(x.Current, v.RetentionPin(p.Number).After))
 		}
-		x.Failure.Text, x.Skip.Reason = brief(x.Failure.Text, maxReason), brief(x.Skip.Reason, maxReason)
+		x.Failure.Text, x.Skip.Reason = sanitize(x.Failure.Text, maxReason), sanitize(x.Skip.Reason, maxReason)
 		list = append(list, x)
 	}
 	return list
@@ -157,14 +157,14 @@ func (s *Streams) streamsAt(view *mnode.View, database string, v *vnode.Vnode) (
 // maxReason limits the length of an error text from another cluster, in characters.
 const maxReason = 2000
 
-// brief truncates text from another cluster to most characters and makes it safe to print on one line.
-func brief(text string, most int) string {
+// sanitize truncates text from another cluster to most characters and makes it safe to print on one line.
+func sanitize(text string, most int) string {
 	return strings.Join(strings.FieldsFunc(printable.Replace(fmt.Sprintf("%.*s", most, text), '\n'), unicode.IsControl), " ")
 }
 
 // gather queries all hosts concurrently. The first report is this host's. The report of a host that
 // does not respond is empty.
-func (s *Streams) gather(ctx context.Context, q question) []report {
+func (s *Streams) gather(ctx context.Context, q reportRequest) []report {
 	ctx, cancel := context.WithTimeout(ctx, answerWithin)
 	defer cancel()
 	others := s.host.Others()
@@ -183,7 +183,7 @@ func (s *Streams) gather(ctx context.Context, q question) []report {
 	return reports
 }
 
-func (s *Streams) ask(ctx context.Context, host id.UUID, q question) (report, error) {
+func (s *Streams) ask(ctx context.Context, host id.UUID, q reportRequest) (report, error) {
 	body, err := json.Marshal(q)
 	if err == nil {
 		body, err = s.host.Ask(ctx, host, 0, MethodReport, body)
@@ -197,13 +197,13 @@ func (s *Streams) ask(ctx context.Context, host id.UUID, q question) (report, er
 // Survey implements query.Pipes.
 func (s *Streams) Survey(ctx context.Context, window time.Duration, tasks bool) client.Replication {
 	view := s.host.View()
-	return surveyOf(view, s.gather(ctx, question{View: view.Index, Window: window, Tasks: tasks})).replication(s.host.Now())
+	return surveyOf(view, s.gather(ctx, reportRequest{View: view.Index, Window: window, Tasks: tasks})).replication(s.host.Now())
 }
 
 // Refused implements query.Pipes.
 func (s *Streams) Refused(ctx context.Context, pipe uint64, g id.Group) mnode.Skip {
 	view := s.host.View()
-	return surveyOf(view, s.gather(ctx, question{View: view.Index})).streams[Key{pipe, g}].Skip
+	return surveyOf(view, s.gather(ctx, reportRequest{View: view.Index})).streams[Key{pipe, g}].Skip
 }
 
 const (
@@ -242,8 +242,8 @@ func (t *Totals) add(o Totals) {
 func (t *Totals) metrics() client.PipeMetrics {
 	return client.PipeMetrics{
 		Tasks: t.Tasks, MeanMs: milliseconds(t.Seconds / float64(max(t.Tasks, 1))), LagMs: milliseconds(t.LagSeconds / float64(max(t.Shipped, 1))),
-		Bytes: t.Bytes, Sent: t.Sent, Stored: t.Stored, Filtered: t.Filtered, Mended: t.Mended, TooOld: t.TooOld, Dropped: t.Dropped + t.Partial,
-		Skipped: t.Skipped, Overruled: t.Overruled,
+		Bytes: t.Bytes, Sent: t.Sent, Stored: t.Stored, Filtered: t.Filtered, Resynced: t.Mended, TooOld: t.TooOld, Dropped: t.Dropped + t.Partial,
+		Skipped: t.Skipped, Conflicts: t.Overruled,
 	}
 }
 

@@ -17,18 +17,18 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// survey derives the status shown to operators from the View and the hosts' reports. It is pure.
+// clusterStatus derives the status shown to operators from the View and the hosts' reports. It is pure.
 //
 // Invariant: a stream is RUNNING only if its current leader has had a response from the sink, and the
 // sink lacks only the entries counted in Diff.
-type survey struct {
+type clusterStatus struct {
 	view    *mnode.View
 	reports []report
 	streams map[Key]stream // if two leaders report, the higher term wins
 }
 
-func surveyOf(view *mnode.View, reports []report) survey {
-	s := survey{view, reports, map[Key]stream{}}
+func surveyOf(view *mnode.View, reports []report) clusterStatus {
+	s := clusterStatus{view, reports, map[Key]stream{}}
 	for _, r := range reports {
 		for _, x := range r.Streams {
 			if x.Term > s.streams[x.Key].Term {
@@ -40,7 +40,7 @@ func surveyOf(view *mnode.View, reports []report) survey {
 }
 
 // streamsOf iterates over all streams that p should have, with their database names.
-func (s survey) streamsOf(p mnode.Pipe) iter.Seq2[string, stream] {
+func (s clusterStatus) streamsOf(p mnode.Pipe) iter.Seq2[string, stream] {
 	return func(yield func(string, stream) bool) {
 		for _, db := range s.view.Databases {
 			if db.Unpiped || !p.Takes(db.Name) {
@@ -56,7 +56,7 @@ func (s survey) streamsOf(p mnode.Pipe) iter.Seq2[string, stream] {
 	}
 }
 
-func (s survey) replication(now time.Time) client.Replication {
+func (s clusterStatus) replication(now time.Time) client.Replication {
 	all := client.Replication{Sources: s.sources(now)}
 	for _, p := range s.view.Pipes {
 		all.Pipes = append(all.Pipes, s.pipe(p))
@@ -64,7 +64,7 @@ func (s survey) replication(now time.Time) client.Replication {
 	return all
 }
 
-func (s survey) pipe(p mnode.Pipe) client.Pipe {
+func (s clusterStatus) pipe(p mnode.Pipe) client.Pipe {
 	row := client.Pipe{Name: p.Name, Sink: p.Sink.URLs, SinkCluster: clusterName(p.Known.Cluster), Databases: p.Databases, Created: p.Created}
 	if p.All {
 		row.Databases = append([]string{"*"}, p.Databases...)
@@ -72,7 +72,7 @@ func (s survey) pipe(p mnode.Pipe) client.Pipe {
 	refused := 0
 	for database, x := range s.streamsOf(p) {
 		line := x.row(p, database)
-		if p.Runs(database) && waits(s.view, database) {
+		if p.Runs(database) && waitsForSchemaChange(s.view, database) {
 			line.Note = "waiting for a super table statement to finish before starting: see SHOW TRANSACTIONS"
 		}
 		row.Streams, row.Tasks, refused = append(row.Streams, line), append(row.Tasks, x.unfinished(line)...), max(refused, x.Refusals)
@@ -90,7 +90,7 @@ func (s survey) pipe(p mnode.Pipe) client.Pipe {
 }
 
 // progress sums the statistics of all hosts for p. The newest task is first.
-func (s survey) progress(p mnode.Pipe) (all progress) {
+func (s clusterStatus) progress(p mnode.Pipe) (all progress) {
 	for _, r := range s.reports {
 		part := r.Pipes[p.Number]
 		all.Totals.add(part.Totals)
@@ -101,8 +101,8 @@ func (s survey) progress(p mnode.Pipe) (all progress) {
 	return all
 }
 
-// gravity ranks states and statuses by severity. A pipe is paused only if all its streams are.
-var gravity = map[string]int{client.PipeRunning: 1, client.PipeRepairing: 2, client.PipeInterrupted: 3, client.PipeStopped: 1}
+// severity ranks states and statuses by severity. A pipe is paused only if all its streams are.
+var severity = map[string]int{client.PipeRunning: 1, client.PipeRepairing: 2, client.PipeInterrupted: 3, client.PipeStopped: 1}
 
 func worstOf(p mnode.Pipe, streams []client.PipeStream) client.PipeHealth {
 	switch {
@@ -112,7 +112,7 @@ func worstOf(p mnode.Pipe, streams []client.PipeStream) client.PipeHealth {
 		return client.PipeHealth{State: client.PipeEnabled, Status: client.PipeRunning, Note: "no databases to replicate, so the sink is not contacted"}
 	}
 	worst := slices.MaxFunc(streams, func(a, b client.PipeStream) int {
-		return gravity[a.State] + gravity[a.Status] - gravity[b.State] - gravity[b.Status]
+		return severity[a.State] + severity[a.Status] - severity[b.State] - severity[b.Status]
 	})
 	h := worst.PipeHealth
 	if slices.ContainsFunc(streams, func(x client.PipeStream) bool { return x.Note != h.Note }) && h.Note != "" {
@@ -128,7 +128,7 @@ func worstOf(p mnode.Pipe, streams []client.PipeStream) client.PipeHealth {
 }
 
 // note returns the note of a pipe's worst stream, followed by any other data that is not replicated.
-func (s survey) note(p mnode.Pipe, row *client.Pipe, users string) string {
+func (s clusterStatus) note(p mnode.Pipe, row *client.Pipe, users string) string {
 	var notes, paused, missing []string
 	add := func(is bool, note string) {
 		if is {
@@ -161,9 +161,9 @@ func start(p mnode.Pipe, databases ...string) string {
 func (x *stream) row(p mnode.Pipe, database string) client.PipeStream {
 	row := client.PipeStream{
 		Database: database, Vgroup: uint32(x.Group), Task: taskName(x.Group, cmp.Or(x.Skip.First, x.Current+1)), Source: x.From,
-		Current: uint64(x.Current), Latest: uint64(x.Latest), MendedRows: x.Repair.Mended,
+		Current: uint64(x.Current), Latest: uint64(x.Latest), ResyncedRows: x.Repair.Mended,
 	}
-	row.State, row.Status, row.Note = x.judge(p, database)
+	row.State, row.Status, row.Note = x.classify(p, database)
 	row.Refusals, row.MaxRefusals, row.Diff = x.Refusals, replication.MaxRefusals, uint64(x.Latest-x.Current)
 	if x.Repair.Pass > 0 {
 		row.RepairPercent = new(int64(x.Percent))
@@ -174,7 +174,7 @@ func (x *stream) row(p mnode.Pipe, database string) client.PipeStream {
 	return row
 }
 
-func (x *stream) judge(p mnode.Pipe, database string) (state, status, note string) {
+func (x *stream) classify(p mnode.Pipe, database string) (state, status, note string) {
 	switch {
 	case !p.Runs(database):
 		return client.PipeDisabled, client.PipePaused, "stopped by an operator. " + x.holding() + ": " + x.advice(p, database)
@@ -277,8 +277,8 @@ const (
 	maxEndPoint = 134
 )
 
-// arrival is the checkpoint of an incoming stream at one vgroup.
-type arrival struct {
+// incomingCheckpoint is the checkpoint of an incoming stream at one vgroup.
+type incomingCheckpoint struct {
 	Stream   vnode.StreamID
 	Database string
 	Index    id.Index
@@ -297,7 +297,7 @@ type greeting struct {
 // Greeted records a greeting from an authorized stream of another cluster.
 func (s *Streams) Greeted(h replication.Hello) {
 	h.Stream.Sink = s.host.Origin()
-	g := greeting{h.Stream, brief(h.Pipe, sql.MaxPipeName), brief(h.From, maxEndPoint), h.Cluster, s.host.Now(), brief(h.Database, sql.MaxDatabaseName)}
+	g := greeting{h.Stream, sanitize(h.Pipe, sql.MaxPipeName), sanitize(h.From, maxEndPoint), h.Cluster, s.host.Now(), sanitize(h.Database, sql.MaxDatabaseName)}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.mu.greetings) >= maxGreetings {
@@ -306,10 +306,10 @@ func (s *Streams) Greeted(h replication.Hello) {
 	s.mu.greetings[h.Stream] = g
 }
 
-func arrivalsAt(origin id.Cluster, database string, v *vnode.Vnode) (list []arrival) {
-	for stream, r := range v.Receipts() {
+func arrivalsAt(origin id.Cluster, database string, v *vnode.Vnode) (list []incomingCheckpoint) {
+	for stream, r := range v.StreamCheckpoints() {
 		if stream.Sink == origin && r.Heard != 0 {
-			list = append(list, arrival{stream, database, r.Index, r.Heard.Time()})
+			list = append(list, incomingCheckpoint{stream, database, r.Index, r.Heard.Time()})
 		}
 	}
 	return list
@@ -317,8 +317,8 @@ func arrivalsAt(origin id.Cluster, database string, v *vnode.Vnode) (list []arri
 
 // sources returns one row per incoming stream. It uses the stream's newest checkpoint, because a
 // vgroup that received no rows in recent batches is updated later.
-func (s survey) sources(now time.Time) (list []client.PipeSource) {
-	arrivals, greetings := map[vnode.StreamID]arrival{}, map[vnode.StreamID]greeting{}
+func (s clusterStatus) sources(now time.Time) (list []client.PipeSource) {
+	arrivals, greetings := map[vnode.StreamID]incomingCheckpoint{}, map[vnode.StreamID]greeting{}
 	for _, r := range s.reports {
 		for _, a := range r.Arrivals {
 			if was := arrivals[a.Stream]; cmp.Or(cmp.Compare(a.Index, was.Index), a.At.Compare(was.At)) > 0 {
@@ -333,7 +333,7 @@ func (s survey) sources(now time.Time) (list []client.PipeSource) {
 	}
 	for stream, g := range greetings { // a stream that waits for a dropped database has no checkpoint here
 		if _, exists := s.view.Database(g.Database); !exists && arrivals[stream].Database == "" && now.Sub(g.At) < waitingFor {
-			arrivals[stream] = arrival{Stream: stream, Database: g.Database}
+			arrivals[stream] = incomingCheckpoint{Stream: stream, Database: g.Database}
 		}
 	}
 	for stream, a := range arrivals {

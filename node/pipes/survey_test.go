@@ -38,20 +38,20 @@ func TestWhatOperatorsAreTold(t *testing.T) {
 		name   string
 		change func(*mnode.Pipe, *stream)
 	}{
-		{"in sync", func(_ *mnode.Pipe, x *stream) { x.Runway, x.Skew = Runway{26, 100, time.Hour}, clocksApart }},
+		{"in sync", func(_ *mnode.Pipe, x *stream) { x.Runway, x.Skew = RetentionBudget{26, 100, time.Hour}, maxClockSkew }},
 		{"no master", func(_ *mnode.Pipe, x *stream) { x.Term = 0 }},
 		{"new", func(_ *mnode.Pipe, x *stream) { x.Status = replication.Status{} }},
 		{"new master", func(_ *mnode.Pipe, x *stream) { x.Sink = 0 }},
 		{"repair", func(_ *mnode.Pipe, x *stream) {
-			x.Repair, x.Percent = replication.Repair{Pass: 1, Why: "initial sync"}, 12
+			x.Repair, x.Percent = replication.Resync{Pass: 1, Why: "initial sync"}, 12
 		}},
 		{"sink away", func(_ *mnode.Pipe, x *stream) {
-			x.fails(replication.Silent, "no answer", 0)
-			x.Runway = Runway{25, 100, time.Minute}
+			x.fails(replication.Unavailable, "no answer", 0)
+			x.Runway = RetentionBudget{25, 100, time.Minute}
 		}},
 		{"encrypted sink away", func(p *mnode.Pipe, x *stream) {
 			p.Sink = mnode.PipeSink{URLs: []string{"https://b1:6041"}, User: "mirror", CA: "PEM"}
-			x.fails(replication.Silent, "no answer", 0)
+			x.fails(replication.Unavailable, "no answer", 0)
 		}},
 		{"wrong account", func(_ *mnode.Pipe, x *stream) {
 			x.fails(replication.Refused, "not let in", 29)
@@ -64,7 +64,9 @@ func TestWhatOperatorsAreTold(t *testing.T) {
 		{"clocks", func(_ *mnode.Pipe, x *stream) { x.Skew = -time.Minute }},
 		{"stamps ahead", func(_ *mnode.Pipe, x *stream) { x.fails(replication.Ahead, "14:00 there, 12:00 here", 0) }},
 		{"stopped", func(p *mnode.Pipe, _ *stream) { p.Stopped = true }},
-		{"stopped in part, for too long", func(p *mnode.Pipe, x *stream) { p.Except, x.Runway, x.Latest = []string{"e"}, Runway{0, 100, 0}, 950 }},
+		{"stopped in part, for too long", func(p *mnode.Pipe, x *stream) {
+			p.Except, x.Runway, x.Latest = []string{"e"}, RetentionBudget{0, 100, 0}, 950
+		}},
 		{"mistyped", func(p *mnode.Pipe, _ *stream) { p.All, p.Databases = false, []string{"f"} }},
 	} {
 		view, x := twoDatabases(), inSync(3)
@@ -90,10 +92,10 @@ func twoReports() []report {
 	master.Term, master.Latest = 3, 940
 	return []report{{
 		Streams: []stream{master}, Pipes: map[uint64]progress{1: {Totals: Totals{Tasks: 1, Seconds: 1}}},
-		Arrivals: []arrival{{from, "d", 9, noon}}, Greetings: []greeting{{from, "ba", "b2:6030", 8, noon, "d"}},
+		Arrivals: []incomingCheckpoint{{from, "d", 9, noon}}, Greetings: []greeting{{from, "ba", "b2:6030", 8, noon, "d"}},
 	}, {
 		Streams: []stream{deposed}, Pipes: map[uint64]progress{1: {Totals: Totals{Tasks: 3, Seconds: 1}}},
-		Arrivals: []arrival{{from, "d", 7, noon}}, Greetings: []greeting{{from, "ba", "b1:6030", 8, noon.Add(-time.Hour), "d"}},
+		Arrivals: []incomingCheckpoint{{from, "d", 7, noon}}, Greetings: []greeting{{from, "ba", "b1:6030", 8, noon.Add(-time.Hour), "d"}},
 	}}
 }
 

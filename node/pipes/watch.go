@@ -19,33 +19,33 @@ const (
 	// refreshes it only every idleRounds intervals.
 	watchEvery = time.Second
 	idleRounds = 10
-	// clocksApart is the tolerated clock skew between two clusters, the same as between two hosts.
-	clocksApart = 5 * time.Second
+	// maxClockSkew is the tolerated clock skew between two clusters, the same as between two hosts.
+	maxClockSkew = 5 * time.Second
 )
 
-// An Outlook is a cached, immutable replication status for callers that must not block.
-type Outlook struct {
+// A CachedStatus is a cached, immutable replication status for callers that must not block.
+type CachedStatus struct {
 	client.Replication                   // of the whole cluster
 	Totals             map[string]Totals // of this host, by pipe
 	Findings           []alarm.Finding   // about the streams of this host
 }
 
 // Outlook returns the cached status, which is about a second old.
-func (s *Streams) Outlook() *Outlook { return s.outlook.Load() }
+func (s *Streams) Outlook() *CachedStatus { return s.outlook.Load() }
 
 // watch refreshes the Outlook until ctx is done.
 func (s *Streams) watch(ctx context.Context) {
 	for round := 0; loop.Pause(ctx, watchEvery) == nil; round++ {
 		view, was := s.host.View(), s.Outlook()
 		s.mu.Lock()
-		maps.DeleteFunc(s.mu.ledgers, func(n uint64, _ *ledger) bool { return !slices.Contains(numbers(view.Pipes), n) })
+		maps.DeleteFunc(s.mu.ledgers, func(n uint64, _ *pipeStats) bool { return !slices.Contains(numbers(view.Pipes), n) })
 		idle := len(view.Pipes)+len(was.Pipes)+len(was.Sources)+len(s.mu.greetings) == 0
 		s.mu.Unlock()
 		if idle && round%idleRounds != 0 {
 			continue
 		}
-		reports, now := s.gather(ctx, question{}), s.host.Now()
-		next := &Outlook{surveyOf(view, reports).replication(now), map[string]Totals{}, surveyOf(view, reports[:1]).findings(now, was.Findings)}
+		reports, now := s.gather(ctx, reportRequest{}), s.host.Now()
+		next := &CachedStatus{surveyOf(view, reports).replication(now), map[string]Totals{}, surveyOf(view, reports[:1]).findings(now, was.Findings)}
 		for _, p := range view.Pipes {
 			next.Totals[p.Name] = reports[0].Pipes[p.Number].Totals
 		}
@@ -55,7 +55,7 @@ func (s *Streams) watch(ctx context.Context) {
 
 // findings returns at most one finding per pipe and alarm code. A CLOCK_SKEW finding keeps the times
 // from when it was first raised.
-func (s survey) findings(now time.Time, before []alarm.Finding) (found []alarm.Finding) {
+func (s clusterStatus) findings(now time.Time, before []alarm.Finding) (found []alarm.Finding) {
 	for _, p := range s.view.Pipes {
 		add := func(code alarm.Code, what, next string) {
 			f := alarm.Finding{Code: code, Object: "pipe " + p.Name, What: what, Next: next}
@@ -87,7 +87,7 @@ func (x *stream) find(now time.Time, p mnode.Pipe, database string, add func(cod
 	switch {
 	case x.Failure.Cause == replication.Ahead:
 		add(alarm.ClockApart, "the sink is rejecting rows: "+x.Failure.Text, adviseClocks)
-	case x.Skew.Abs() > clocksApart:
+	case x.Skew.Abs() > maxClockSkew:
 		add(alarm.ClockApart, fmt.Sprintf("the sink's clock showed %s when this cluster's clock showed %s",
 			now.Add(x.Skew).UTC().Format(time.RFC3339), now.UTC().Format(time.RFC3339)), adviseClocks)
 	}
@@ -100,5 +100,5 @@ func (x *stream) find(now time.Time, p mnode.Pipe, database string, add func(cod
 	}
 }
 
-func (r Runway) low() bool  { return r.BudgetBytes > 0 && r.LeftBytes <= r.BudgetBytes/4 }
-func (r Runway) over() bool { return r.BudgetBytes > 0 && r.LeftBytes == 0 }
+func (r RetentionBudget) low() bool  { return r.BudgetBytes > 0 && r.LeftBytes <= r.BudgetBytes/4 }
+func (r RetentionBudget) over() bool { return r.BudgetBytes > 0 && r.LeftBytes == 0 }

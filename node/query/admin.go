@@ -121,7 +121,7 @@ func (e *Engine) administer(ctx context.Context, s Session, parsed sql.Statement
 		return e.execEverywhere(ctx, mnode.SetReplicate(*q))
 	case *sql.ReadOnly:
 		return e.execEverywhere(ctx, mnode.SetReadOnly(*q))
-	case *sql.TakeSchema:
+	case *sql.SetSchemaOwner:
 		return e.cluster.Exec(ctx, mnode.SetSchemaOwner{Database: q.Database})
 	}
 	return unsupported(parsed.String())
@@ -166,7 +166,7 @@ func (e *Engine) dropDnode(ctx context.Context, q *sql.DropDnode) error {
 // createDatabase runs CREATE DATABASE and waits until the database is usable. With IF NOT
 // EXISTS it also waits if another client has just created it.
 func (e *Engine) createDatabase(ctx context.Context, s Session, q *sql.CreateDatabase) error {
-	if keep := q.Options.KeepMinutes[2]; keep < 24*60 && !q.Gives("duration") {
+	if keep := q.Options.KeepMinutes[2]; keep < 24*60 && !q.HasOption("duration") {
 		return &sql.Error{Code: sql.CodeDatabaseOpt, Text: fmt.Sprintf(
 			"Invalid database option: KEEP is only %d minutes (m is minutes, not months); if that is intended, add DURATION 1m", keep)}
 	}
@@ -174,7 +174,7 @@ func (e *Engine) createDatabase(ctx context.Context, s Session, q *sql.CreateDat
 	if err != nil {
 		return err
 	}
-	err = e.cluster.Exec(ctx, mnode.CreateDatabase{Name: q.Name, Options: options(q, all), Owner: s.User, Unpiped: q.Unpiped, Restored: q.Restored})
+	err = e.cluster.Exec(ctx, mnode.CreateDatabase{Name: q.Name, Options: options(q, all), Owner: s.User, Unpiped: q.NoReplicate, Restored: q.Restored})
 	if q.IfNotExists && errors.Is(err, &mnode.Error{Code: mnode.CodeDatabaseExists}) {
 		_, err = e.database(ctx, q.Name)
 	}
@@ -186,7 +186,7 @@ func (e *Engine) createDatabase(ctx context.Context, s Session, q *sql.CreateDat
 func options(q *sql.CreateDatabase, all sql.DatabaseOptions) mnode.Options {
 	o := mnode.DefaultOptions()
 	o.Replica = int(all.Replica)
-	o.ImplicitReplica = o.Replica == 1 && !q.Gives("replica")
+	o.ImplicitReplica = o.Replica == 1 && !q.HasOption("replica")
 	o.Vgroups = int(all.VGroups)
 	o.KeepMinutes = all.KeepMinutes[2]
 	o.DurationMinutes = all.DurationMinutes
@@ -249,7 +249,7 @@ func (e *Engine) describe(ctx context.Context, s Session, q *sql.Describe) (*Res
 	if err != nil {
 		return nil, err
 	}
-	sh, err := e.askShape(ctx, db, shardOf(q.Table.Name, db.Groups), q.Table.Name)
+	sh, err := e.fetchSchema(ctx, db, shardOf(q.Table.Name, db.Groups), q.Table.Name)
 	if err != nil {
 		return nil, err
 	}
@@ -336,14 +336,14 @@ func (e *Engine) grantOn(ctx context.Context, on sql.Scope, p sql.Privilege) (g 
 	if on.Table == "" {
 		return g, true, nil
 	}
-	g.Of, exists, err = e.madeOf(ctx, on.Database, on.Table)
+	g.Of, exists, err = e.lookupSuperTable(ctx, on.Database, on.Table)
 	return g, exists, err
 }
 
-// forget removes the grants on the tables of db that a DROP TABLE names, so that they do not
+// dropGrants removes the grants on the tables of db that a DROP TABLE names, so that they do not
 // apply to a later table with the same name. It runs before the drop: a crash between the two
 // steps then leaves rights missing, never extra. It runs again afterwards, for a concurrent GRANT.
-func (e *Engine) forget(ctx context.Context, db mnode.Database, q *sql.DropTable, grace mnode.Grace) error {
+func (e *Engine) dropGrants(ctx context.Context, db mnode.Database, q *sql.DropTable, grace mnode.Grace) error {
 	var granted []string
 	for _, t := range q.Tables {
 		name := t.Table.Name
@@ -365,11 +365,11 @@ func (e *Engine) forget(ctx context.Context, db mnode.Database, q *sql.DropTable
 // RestoreGrants restores the saved grants of a table that a pipe has undropped. dropped is its id in the trash.
 func (e *Engine) RestoreGrants(ctx context.Context, database, table string, dropped int64) error {
 	db, _ := e.cluster.View().Database(database)
-	return e.releaseGrants(ctx, db, sql.Untrash{Dropped: sql.Dropped{Of: sql.TableName{Name: table}, ID: dropped}})
+	return e.releaseGrants(ctx, db, sql.UndropOrPurge{Dropped: sql.Dropped{Of: sql.TableName{Name: table}, ID: dropped}})
 }
 
 // releaseGrants restores or discards the saved grants of a table after its UNDROP or PURGE.
-func (e *Engine) releaseGrants(ctx context.Context, db mnode.Database, u sql.Untrash) error {
+func (e *Engine) releaseGrants(ctx context.Context, db mnode.Database, u sql.UndropOrPurge) error {
 	c := mnode.ReleaseGrants{Database: db.Name, Table: u.Of.Name, Dropped: u.ID, Purge: u.Purge, As: u.As}
 	found := false
 	for _, s := range e.cluster.View().SavedGrants {

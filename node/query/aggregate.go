@@ -231,7 +231,7 @@ func sumType(t sql.Type) sql.Type {
 }
 
 // run computes the partial aggregates of one slice of a vgroup.
-func (p *aggregatePlan) run(ctx context.Context, v *vnode.Vnode, of slice, taken *memory.Account) (*part, error) {
+func (p *aggregatePlan) run(ctx context.Context, v *vnode.Vnode, of slice, taken *memory.Reservation) (*part, error) {
 	result := &part{super: p.src.table == nil, columns: p.partColumns()}
 	if _, err := rowWidth(result.columns); err != nil {
 		return nil, err
@@ -268,7 +268,7 @@ func (p *aggregatePlan) run(ctx context.Context, v *vnode.Vnode, of slice, taken
 		return nil, err
 	}
 	groups, err := v.Aggregate(ctx, request)
-	if err := inTime(ctx, err); err != nil {
+	if err := causeOr(ctx, err); err != nil {
 		return nil, err
 	}
 	const value = 16 // bytes per value: once in the part and once encoded

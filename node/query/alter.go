@@ -97,7 +97,7 @@ func alteration(src *source, q *sql.AlterTable) (vnode.Op, error) {
 	return vnode.Alter{Name: src.name, Alteration: q.Alteration}, nil
 }
 
-func tagSetting(src *source, q *sql.SetTags, m sql.Moment, p sql.Precision) (vnode.Op, error) {
+func tagSetting(src *source, q *sql.SetTags, m sql.TimeContext, p sql.Precision) (vnode.Op, error) {
 	if src.table == nil || src.stable == nil {
 		return nil, wrongTable("%s has no tag values: SET TAG applies only to a child table of a super table", src.name)
 	}
@@ -118,11 +118,11 @@ func tagSetting(src *source, q *sql.SetTags, m sql.Moment, p sql.Precision) (vno
 // schema. It doubles with each retry, for a total of more than a second.
 const alterPause = 10 * time.Millisecond
 
-// agreed runs a query, and retries it while an ALTER has reached only some vgroups.
-func agreed(ctx context.Context, run func() (*Result, error)) (*Result, error) {
+// retryOnAlter runs a query, and retries it while an ALTER has reached only some vgroups.
+func retryOnAlter(ctx context.Context, run func() (*Result, error)) (*Result, error) {
 	for try := 0; ; try++ {
 		result, err := run()
-		if !errors.Is(err, errAltered) || try == maxReadings-1 || loop.Pause(ctx, alterPause<<try) != nil {
+		if !errors.Is(err, errAltered) || try == maxAttempts-1 || loop.Pause(ctx, alterPause<<try) != nil {
 			return result, err
 		}
 	}
@@ -131,7 +131,7 @@ func agreed(ctx context.Context, run func() (*Result, error)) (*Result, error) {
 // replanned calls run, and retries if the table was altered between planning and execution.
 func replanned(run func() (*part, error)) (*part, error) {
 	for try := 1; ; try++ {
-		if p, err := run(); !errors.Is(err, vnode.ErrSchemaChanged) || try == maxReadings {
+		if p, err := run(); !errors.Is(err, vnode.ErrSchemaChanged) || try == maxAttempts {
 			return p, err
 		}
 	}
@@ -157,11 +157,11 @@ func (e *Engine) deleteInAll(ctx context.Context, db mnode.Database, name string
 
 // deletion compiles a DELETE into the operation for one vgroup.
 func deletion(ctx context.Context, src *source, q *sql.Delete, r *request, p sql.Precision) (vnode.Delete, error) {
-	if err := checkMeant(q.Where); err != nil {
+	if err := checkDeleteCondition(q.Where); err != nil {
 		return vnode.Delete{}, err
 	}
 	scope := newRowScope(src)
-	k := &compiler{moment: r.moment, precision: p, session: Session{Database: r.database}, gone: goneOf(ctx), scope: scope}
+	k := &compiler{moment: r.moment, precision: p, session: Session{Database: r.database}, gone: cancelCheck(ctx), scope: scope}
 	if err := k.checkBoolean(q.Where); err != nil {
 		return vnode.Delete{}, err
 	}
@@ -200,7 +200,7 @@ func (k *compiler) checkBoolean(where sql.Expr) error {
 		if err != nil {
 			return err
 		}
-		if o.beside(sql.TypeBool).column.Type != sql.TypeBool {
+		if o.coerce(sql.TypeBool).column.Type != sql.TypeBool {
 			return &sql.Error{Code: sql.CodeDeleteWhere, Text: "DELETE: " + sql.Brief(e) +
 				" is not a boolean condition: write a comparison on each side of AND and OR, or use IN (a, b)"}
 		}
@@ -219,14 +219,14 @@ func logicalOperands(e sql.Expr) []sql.Expr {
 	return nil
 }
 
-// checkMeant rejects DELETE conditions that could match every table by mistake: those that
+// checkDeleteCondition rejects DELETE conditions that could match every table by mistake: those that
 // use a string literal without any column or tag, and those that call CURRENT_USER().
-func checkMeant(e sql.Expr) error {
+func checkDeleteCondition(e sql.Expr) error {
 	if b, ok := e.(*sql.Binary); ok && (b.Op == sql.OpAnd || b.Op == sql.OpOr) {
-		return cmp.Or(checkMeant(b.X), checkMeant(b.Y))
+		return cmp.Or(checkDeleteCondition(b.X), checkDeleteCondition(b.Y))
 	}
 	if u, ok := e.(*sql.Unary); ok {
-		return checkMeant(u.X)
+		return checkDeleteCondition(u.X)
 	}
 	var name, text, user bool
 	sql.Walk(e, func(e sql.Expr) bool {
@@ -261,7 +261,7 @@ func countedDeletion(ctx context.Context, v *vnode.Vnode, src *source, q *sql.De
 	if err == nil {
 		op.Rows, err = v.Count(ctx, op)
 	}
-	return op, op.Rows, inTime(ctx, err)
+	return op, op.Rows, causeOr(ctx, err)
 }
 
 // plannedDeletions caches each vgroup's part of a DELETE on a super table.
@@ -304,7 +304,7 @@ func (e *Engine) orderedDeletion(ctx context.Context, v *vnode.Vnode, o mnode.Or
 		return nil, err
 	}
 	g, _ := e.cluster.View().Group(v.Group())
-	r := &request{database: g.Database, moment: sql.Moment{Now: time.Unix(0, o.Moment.Now), Zone: e.senderZone(zone)}}
+	r := &request{database: g.Database, moment: sql.TimeContext{Now: time.Unix(0, o.Moment.Now), Zone: e.senderZone(zone)}}
 	ctx = context.WithoutCancel(ctx)
 	return e.deletions.get(mnode.Step{Number: o.Number, Group: v.Group()}, o.Floor, func() (vnode.Delete, error) {
 		op, err := deletion(ctx, src, q, r, v.Precision())

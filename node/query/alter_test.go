@@ -195,7 +195,7 @@ func TestManyTablesAfterAnAlter(t *testing.T) {
 	b.engine = New(Config{Boot: 77}, b, slog.New(slog.DiscardHandler))
 	insert := func(each string) string {
 		s := "INSERT INTO"
-		for i := range 3 * maxReadings {
+		for i := range 3 * maxAttempts {
 			s += fmt.Sprintf(" c%d %s", i, each)
 		}
 		return s

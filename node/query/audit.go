@@ -213,7 +213,7 @@ func (a *auditLog) refused(s Session, request, reason string) {
 
 // auditRefusal logs err if it is a refusal for lack of a right. An INSERT or SELECT is logged
 // as its table, because its text differs with every row.
-func (e *Engine) auditRefusal(s Session, what fmt.Stringer, needs []sql.Need, err error) {
+func (e *Engine) auditRefusal(s Session, what fmt.Stringer, needs []sql.Permission, err error) {
 	refusal, ok := errors.AsType[*sql.Error](err)
 	if !ok || refusal.Code != CodeDenied {
 		return
@@ -264,7 +264,7 @@ func mayHaveChanged(q sql.Statement, err error) bool {
 // continuesLater reports whether the mnode may accept a statement, and finish it once all vgroups are available.
 func continuesLater(q sql.Statement) bool {
 	switch q := q.(type) {
-	case *sql.AlterTable, *sql.Delete, *sql.CreateTable, *sql.DropTable, *sql.Untrash:
+	case *sql.AlterTable, *sql.Delete, *sql.CreateTable, *sql.DropTable, *sql.UndropOrPurge:
 		return true
 	case *sql.AlterDatabase:
 		return keepMinutes(q) > 0
@@ -290,8 +290,8 @@ func idempotent(q sql.Statement) bool {
 func objectsOf(s Session, q sql.Statement) (objects []string) {
 	switch q := q.(type) {
 	case sql.Change:
-		return []string{objectName(s, q.Changes())}
-	case *sql.Untrash:
+		return []string{objectName(s, q.Target())}
+	case *sql.UndropOrPurge:
 		return []string{objectName(s, q.Of)}
 	}
 	for _, t := range tableNames(q) {

@@ -35,7 +35,7 @@ func auditor(t *testing.T) func(statement string, result error) string {
 		if insert, ok := q.(*sql.Insert); ok {
 			insert.Next()
 		}
-		e.auditRefusal(s, q, q.Needs(), result)
+		e.auditRefusal(s, q, q.Permissions(), result)
 		e.auditStatement(s, q, result)
 		return log.String()
 	}
@@ -121,7 +121,7 @@ func TestRefusalNamesMissingRight(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got := auditor(t)(statement, denied(Session{User: "joe", Database: "plant"}, q, q.Needs()[0]))
+	got := auditor(t)(statement, denied(Session{User: "joe", Database: "plant"}, q, q.Permissions()[0]))
 	if want := `reason="user joe has no READ on plant.a (GRANT READ ON plant.a TO joe)"`; !strings.Contains(got, want) {
 		t.Errorf("the log has %q, want %q", got, want)
 	}
@@ -237,7 +237,7 @@ func TestAuditNamesTablesThatARestoreCreates(t *testing.T) {
 		table.Rows = sql.NewRows([]sql.Column{{Name: "v", Type: sql.TypeInt, Length: 4}}, 0)
 		frame, err := backup.Pack([]backup.Table{table})
 		if err == nil {
-			_, err = e.Restore(t.Context(), Session{User: "joe"}, Restored{Database: "d", Frame: frame.Append(nil)})
+			_, err = e.Restore(t.Context(), Session{User: "joe"}, RestoreRequest{Database: "d", Frame: frame.Append(nil)})
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -256,7 +256,7 @@ func TestAuditOmitsInvalidNamesOfARestore(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, err = e.Restore(t.Context(), Session{User: "joe"}, Restored{Database: "d", Frame: frame.Append(nil)})
+	_, err = e.Restore(t.Context(), Session{User: "joe"}, RestoreRequest{Database: "d", Frame: frame.Append(nil)})
 	if err == nil || strings.Contains(log.String(), "objects=") {
 		t.Errorf("got %v, want a refusal and no table in:\n%s", err, log)
 	}

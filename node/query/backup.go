@@ -34,7 +34,7 @@ func (n named) String() string { return string(n) }
 // the list is empty.
 func (e *Engine) Shards(ctx context.Context, s Session, databases []string) ([]backup.Shard, error) {
 	if len(databases) == 0 {
-		if err := e.Allow(ctx, s, named("backup of all databases"), sql.Need{Right: sql.RightReadAll}); err != nil {
+		if err := e.Allow(ctx, s, named("backup of all databases"), sql.Permission{Right: sql.RightReadAll}); err != nil {
 			return nil, err
 		}
 		for _, db := range e.cluster.View().Databases {
@@ -64,7 +64,7 @@ func (e *Engine) Shards(ctx context.Context, s Session, databases []string) ([]b
 // That clears BACKUP_OVERDUE, so READ is not enough.
 func (e *Engine) NoteBackup(ctx context.Context, s Session, databases []string) error {
 	for _, name := range databases {
-		need := sql.Need{Right: sql.RightReplicate, On: sql.TableName{Database: name}}
+		need := sql.Permission{Right: sql.RightReplicate, On: sql.TableName{Database: name}}
 		if err := e.Allow(ctx, s, named("record a backup of "+name), need); err != nil {
 			return err
 		}
@@ -79,7 +79,7 @@ func (e *Engine) NoteBackup(ctx context.Context, s Session, databases []string) 
 }
 
 func (e *Engine) allowBackup(ctx context.Context, s Session, database string) error {
-	need := sql.Need{Right: sql.RightRead, On: sql.TableName{Database: database}}
+	need := sql.Permission{Right: sql.RightRead, On: sql.TableName{Database: database}}
 	return e.Allow(ctx, s, named("backup of "+database), need)
 }
 
@@ -153,10 +153,10 @@ func (e *Engine) Backup(ctx context.Context, s Session, g id.Group, known backup
 	}
 	defer leave()
 	e.log.Info("vgroup backup started", "group", g, "database", db.Name, "user", s.User, "from", s.Address)
-	if replica, ok := e.filledReplica(g); !ok {
+	if replica, ok := e.usableReplica(g); !ok {
 		err = e.relay(ctx, g, known, to)
 	} else if err = e.catchUp(ctx, replica); err == nil {
-		x := &exporter{shard: e.shard(db, g), known: known, to: to, pace: e.config.Pace, cut: func(error) { cut() }}
+		x := &exporter{shard: e.shard(db, g), known: known, to: to, pace: e.config.Throttle, cut: func(error) { cut() }}
 		err = replica.Export(ctx, x.write)
 	}
 	if err != nil { // the client cannot receive the error once the response has begun
@@ -193,7 +193,7 @@ func (e *Engine) catchUp(ctx context.Context, v *vnode.Vnode) error {
 	if err != nil {
 		return err
 	}
-	for v.Newest() < hlc.Stamp(p.affected) {
+	for v.Newest() < hlc.Timestamp(p.affected) {
 		if loop.Pause(ctx, 10*time.Millisecond) != nil {
 			return context.Cause(ctx)
 		}
@@ -235,7 +235,7 @@ func (e *Engine) Users(s Session) (users []backup.User) {
 
 // RestoreUser creates an account of a backup with its grants. It fails if the name is in use.
 func (e *Engine) RestoreUser(ctx context.Context, s Session, saved backup.User) error {
-	if err := e.Allow(ctx, s, named("restore of users"), sql.Need{Right: sql.RightSuper}); err != nil {
+	if err := e.Allow(ctx, s, named("restore of users"), sql.Permission{Right: sql.RightSuper}); err != nil {
 		return err
 	}
 	if err := sql.CheckUserName(saved.Name); err != nil {
@@ -288,7 +288,7 @@ type SummaryPage struct {
 func (e *Engine) Summary(ctx context.Context, s Session, r SummaryRequest) (page SummaryPage, _ error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, e.config.MaxWait, outcome.ErrWaited)
 	defer cancel()
-	need := sql.Need{Right: sql.RightRead, On: sql.TableName{Database: r.Database}}
+	need := sql.Permission{Right: sql.RightRead, On: sql.TableName{Database: r.Database}}
 	if err := e.Allow(ctx, s, named("checksum of "+r.Database), need); err != nil {
 		return page, err
 	}
@@ -345,8 +345,8 @@ func (e *Engine) summaryHere(ctx context.Context, _ id.UUID, g id.Group, body []
 	page := SummaryPage{Next: r.From}
 	owns := func(stable string) bool { return shardOf(stable, groups) == g }
 	page.Summary, err = v.Summarize(ctx, &page.Next.Cursor, r.Span, summaryPageBytes, owns)
-	if err == nil && !page.Next.Cursor.End && e.config.Pace != nil {
-		err = e.config.Pace(ctx, summaryPageBytes)
+	if err == nil && !page.Next.Cursor.End && e.config.Throttle != nil {
+		err = e.config.Throttle(ctx, summaryPageBytes)
 	}
 	if err != nil {
 		return nil, err

@@ -53,7 +53,7 @@ func TestSlowExportIsHeard(t *testing.T) {
 			t.Fatal(err)
 		}
 		sent.Reset()
-		x := &exporter{w: w, unpaced: paceBytes, pace: func(context.Context, int) error { time.Sleep(exportBeat); return nil }}
+		x := &exporter{w: w, unpaced: throttleBytes, pace: func(context.Context, int) error { time.Sleep(keepaliveInterval); return nil }}
 		err = s.log.v.Export(t.Context(), func(ctx context.Context, from *vnode.Export) error {
 			_, err := x.days(ctx, from)
 			return err
@@ -79,7 +79,7 @@ func TestForgottenRelayEndsAlone(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(relayIdle * 3 / 4)
-		if _, err := forgotten.piece(0); err == nil {
+		if _, err := forgotten.chunk(0); err == nil {
 			t.Error("an export that nobody reads goes on")
 		}
 		_, err = e.relayHere(t.Context(), id.UUID{}, s.group, binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(nil, 7), 0))

@@ -12,7 +12,7 @@ import (
 // deduplicates or limits by partition. Hidden sort key columns follow the selected columns.
 type collection struct {
 	query      *sql.Select
-	memory     memory.Account // released with the share
+	memory     memory.Reservation // released with the share
 	all        *part
 	partitions *partitionLimits // nil if there are no per-partition limits
 	next       int              // row count above which the partition limits are applied again
@@ -22,7 +22,7 @@ type collection struct {
 
 // newCollection returns a collection for pages with the columns of shape.
 func newCollection(q *sql.Select, shape *part, from *memory.Share) (*collection, error) {
-	c := &collection{query: q, memory: memory.Account{Share: from}}
+	c := &collection{query: q, memory: memory.Reservation{Share: from}}
 	if partitioned(q) {
 		keys := len(shape.columns) - shape.keys - len(q.PartitionBy)
 		if keys < 0 {

@@ -22,14 +22,14 @@ var comparisons = map[sql.Op]func(order int) bool{
 	sql.OpGt: func(c int) bool { return c > 0 }, sql.OpGe: func(c int) bool { return c >= 0 },
 }
 
-// against compiles the comparison of x with y, whose source expressions are ex and ey.
+// compileTest compiles the comparison of x with y, whose source expressions are ex and ey.
 // A string constant that is compared with a timestamp or number is converted to that type.
-func (k *compiler) against(op sql.Op, ex sql.Expr, x operand, ey sql.Expr, y operand) (test, error) {
-	as, err := k.alike(ex, x, y.column.Type)
+func (k *compiler) compileTest(op sql.Op, ex sql.Expr, x operand, ey sql.Expr, y operand) (test, error) {
+	as, err := k.convertConstant(ex, x, y.column.Type)
 	if err != nil {
 		return nil, err
 	}
-	if y, err = k.alike(ey, y, as.column.Type); err != nil {
+	if y, err = k.convertConstant(ey, y, as.column.Type); err != nil {
 		return nil, err
 	}
 	holds := comparisons[op]
@@ -47,7 +47,7 @@ func (k *compiler) against(op sql.Op, ex sql.Expr, x operand, ey sql.Expr, y ope
 
 // comparison compiles x op y.
 func (k *compiler) comparison(e *sql.Binary, x, y operand) (operand, error) {
-	compare, err := k.against(e.Op, e.X, x, e.Y, y)
+	compare, err := k.compileTest(e.Op, e.X, x, e.Y, y)
 	return boolean(func(c *cursor) (bool, bool) { return compare(x.eval(c), c) }, x.fixed && y.fixed), err
 }
 
@@ -65,12 +65,12 @@ func (k *compiler) between(e *sql.Between) (operand, error) {
 	if err != nil {
 		return operand{}, err
 	}
-	x = x.beside(low.column.Type)
-	above, err := k.against(sql.OpGe, e.X, x, e.Low, low)
+	x = x.coerce(low.column.Type)
+	above, err := k.compileTest(sql.OpGe, e.X, x, e.Low, low)
 	if err != nil {
 		return operand{}, err
 	}
-	below, err := k.against(sql.OpLe, e.X, x, e.High, high)
+	below, err := k.compileTest(sql.OpLe, e.X, x, e.High, high)
 	return boolean(func(c *cursor) (is, known bool) {
 		v := x.eval(c)
 		is, known = above(v, c)
@@ -82,8 +82,8 @@ func (k *compiler) between(e *sql.Between) (operand, error) {
 	}, x.fixed && low.fixed && high.fixed), err
 }
 
-// alike converts a constant that is to be compared with a value of type other.
-func (k *compiler) alike(e sql.Expr, x operand, other sql.Type) (operand, error) {
+// convertConstant converts a constant that is to be compared with a value of type other.
+func (k *compiler) convertConstant(e sql.Expr, x operand, other sql.Type) (operand, error) {
 	isText := x.column.Type.Storage() == sql.StoreBytes
 	switch {
 	case other == sql.TypeFloat && x.fixed && !isText:
@@ -193,14 +193,14 @@ func (k *compiler) in(e *sql.In) (operand, error) {
 		if err != nil {
 			return operand{}, err
 		}
-		if y, err = k.alike(item, y, x.column.Type); err != nil {
+		if y, err = k.convertConstant(item, y, x.column.Type); err != nil {
 			return operand{}, err
 		}
 		if y.fixed && sameKind(x.column.Type, y.column.Type) {
 			set.add(k.value(y))
 			continue
 		}
-		equal, err := k.against(sql.OpEq, e.X, x, item, y)
+		equal, err := k.compileTest(sql.OpEq, e.X, x, item, y)
 		if err != nil {
 			return operand{}, err
 		}
@@ -281,8 +281,8 @@ func (s *valueSet) has(v sql.Value) bool {
 // would be the square of the statement's length.
 const maxRereadBytes = 256
 
-// likeness compiles x LIKE y and x NOT LIKE y.
-func likeness(e *sql.Binary, x, y operand) (operand, error) {
+// compileLike compiles x LIKE y and x NOT LIKE y.
+func compileLike(e *sql.Binary, x, y operand) (operand, error) {
 	for _, o := range []operand{x, y} {
 		if t := o.column.Type; t != sql.TypeVarchar && t != sql.TypeNChar && t != sql.TypeNull {
 			return operand{}, &sql.Error{Code: sql.CodeOperand, Text: "Invalid operation: " + sql.Brief(e) + ": LIKE requires text, not " + t.String()}
@@ -293,7 +293,7 @@ func likeness(e *sql.Binary, x, y operand) (operand, error) {
 	}
 	return boolean(func(c *cursor) (bool, bool) {
 		a, b := x.eval(c), y.eval(c)
-		return like(a.Text, b.Text, c.left) == (e.Op == sql.OpLike), !a.IsNull() && !b.IsNull()
+		return like(a.Text, b.Text, c.isCancelled) == (e.Op == sql.OpLike), !a.IsNull() && !b.IsNull()
 	}, x.fixed && y.fixed), nil
 }
 

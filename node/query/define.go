@@ -41,7 +41,7 @@ func (e *Engine) stableExists(ctx context.Context, db mnode.Database, name strin
 	if of, _, err := e.currentMadeOf(ctx, db.Name, name); err != nil || of != "" {
 		return false
 	}
-	s, err := e.askShape(ctx, db, shardOf(name, db.Groups), name)
+	s, err := e.fetchSchema(ctx, db, shardOf(name, db.Groups), name)
 	return err == nil && len(s.tags) > 0
 }
 
@@ -124,7 +124,7 @@ func ordered(o mnode.Order, parsed sql.Statement) (vnode.Op, error) {
 	n := vnode.Numbered{Number: o.Number, Floor: o.Floor}
 	switch q := parsed.(type) {
 	case nil:
-		return vnode.UniteStable{Definition: o.Unite, Grace: vnode.Grace(o.Grace), Numbered: n}, nil
+		return vnode.MergeStable{Definition: o.Unite, Grace: vnode.Grace(o.Grace), Numbered: n}, nil
 	case *sql.CreateTable:
 		if len(q.Tags) == 0 {
 			break
@@ -142,7 +142,7 @@ func ordered(o mnode.Order, parsed sql.Statement) (vnode.Op, error) {
 		return vnode.Trash{Name: q.Tables[0].Table.Name, Stable: true, IfExists: o.Lenient, Grace: vnode.Grace(o.Grace), Numbered: n}, nil
 	case *sql.AlterTable:
 		return vnode.Alter{Name: q.Table.Name, Stable: true, Alteration: q.Alteration, Numbered: n}, nil
-	case *sql.Untrash:
+	case *sql.UndropOrPurge:
 		if q.Of.Name != "" {
 			return untrashOp(*q, n), nil
 		}

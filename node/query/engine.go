@@ -74,9 +74,9 @@ type Config struct {
 	// GraceClock returns the last trusted time, at which a grace period starts, and how far the clock
 	// is ahead of it while a jump is unconfirmed. The default is no jump and time.Now.
 	GraceClock func() (jump time.Duration, start time.Time)
-	// Pace is the rate limiter for backups: it blocks until the given number of bytes may be
+	// Throttle is the rate limiter for backups: it blocks until the given number of bytes may be
 	// read. Default: no limit.
-	Pace func(ctx context.Context, bytes int) error
+	Throttle func(ctx context.Context, bytes int) error
 	// Reserve is vnode.Config.ReserveCatalog for any vgroup. Default: no limit.
 	Reserve func(g id.Group, bytes int64, allGroups bool) (release func(), err error)
 	// Pipes serves the statements about replication streams, which require it.
@@ -98,7 +98,7 @@ type Engine struct {
 	asked   atomic.Int64 // Unix nanoseconds of the last metadata refresh by checkAgain
 	memory  *memory.Budget
 	relays  sync.Map // exports that other hosts read: the reader's random key to *relayed
-	shapes  shapeCache
+	shapes  schemaCache
 
 	statements *memory.Gate // in bytes; see reserve.go
 	hashing    *memory.Gate // in passwords, each of which costs a core and 19 MiB
@@ -149,11 +149,11 @@ func (e *Engine) Run(ctx context.Context, s Session, statement []byte) (*Result,
 	s.Database = fold(s.Database)
 	s.Zone = cmp.Or(s.Zone, e.config.Zone)
 	switch parsed.(type) {
-	case *sql.CreateDatabase, *sql.CreateTable, *sql.DropTable, *sql.Untrash, sql.Change:
+	case *sql.CreateDatabase, *sql.CreateTable, *sql.DropTable, *sql.UndropOrPurge, sql.Change:
 		waiting, cancel = context.WithTimeoutCause(ctx, e.config.MaxWait+createGrace, outcome.ErrWaited)
 		defer cancel()
 	}
-	err = e.routed(waiting, func() error { return e.Allow(waiting, s, parsed, parsed.Needs()...) })
+	err = e.routed(waiting, func() error { return e.Allow(waiting, s, parsed, parsed.Permissions()...) })
 	if err == nil && isAudited(parsed) && !e.userOf(s).Super {
 		leave, err := enter(waiting, e.changing, s, 1, "schema changes or deletions")
 		if err != nil {
@@ -196,7 +196,7 @@ func fold(name string) string {
 const createGrace = 5 * time.Second
 
 func (e *Engine) run(ctx context.Context, s Session, parsed sql.Statement, text string) (*Result, error) {
-	moment := sql.Moment{Now: time.Now(), Zone: s.Zone}
+	moment := sql.TimeContext{Now: time.Now(), Zone: s.Zone}
 	switch q := parsed.(type) {
 	case *sql.Insert:
 		return e.insert(ctx, s, q, moment)
@@ -215,10 +215,10 @@ func (e *Engine) run(ctx context.Context, s Session, parsed sql.Statement, text 
 		return e.describe(ctx, s, q)
 	case *sql.CreateTable, *sql.CreateChildTables, *sql.DropTable:
 		return e.tables(ctx, s, parsed, moment, text)
-	case *sql.Untrash:
+	case *sql.UndropOrPurge:
 		return &Result{}, e.untrash(ctx, s, *q)
 	case sql.Change:
-		return e.change(ctx, s, q.Changes(), &request{moment: moment, text: text, parsed: q})
+		return e.change(ctx, s, q.Target(), &request{moment: moment, text: text, parsed: q})
 	}
 	return &Result{}, e.administer(ctx, s, parsed)
 }

@@ -15,18 +15,18 @@ import (
 // cursor is the input of an expression: either one row in a batch of a table, or one merged
 // group of an aggregate query.
 type cursor struct {
-	table *vnode.Table
-	rows  *sql.Rows
-	row   int
-	group *group
-	gone  func() bool // reports whether the query was cancelled; may be nil
+	table     *vnode.Table
+	rows      *sql.Rows
+	row       int
+	group     *group
+	cancelled func() bool // reports whether the query was cancelled; may be nil
 }
 
 // rowsAtOnce is the number of rows evaluated between cancellation checks.
 const rowsAtOnce = 16
 
-// left reports whether the query was cancelled, in which case its result is discarded.
-func (c *cursor) left() bool { return c.gone != nil && c.gone() }
+// isCancelled reports whether the query was cancelled, in which case its result is discarded.
+func (c *cursor) isCancelled() bool { return c.cancelled != nil && c.cancelled() }
 
 // operand is a compiled expression.
 type operand struct {
@@ -48,17 +48,17 @@ type scope interface {
 // compiler turns expressions into operands.
 type compiler struct {
 	scope     scope
-	moment    sql.Moment
+	moment    sql.TimeContext
 	precision sql.Precision
 	session   Session
 	gone      func() bool // cancellation check, passed on to cursors
 }
 
-// left reports whether the query was cancelled.
-func (k *compiler) left() bool { return k.gone != nil && k.gone() }
+// isCancelled reports whether the query was cancelled.
+func (k *compiler) isCancelled() bool { return k.gone != nil && k.gone() }
 
 // value evaluates a constant operand.
-func (k *compiler) value(o operand) sql.Value { return o.eval(&cursor{gone: k.gone}) }
+func (k *compiler) value(o operand) sql.Value { return o.eval(&cursor{cancelled: k.gone}) }
 
 func unsupported(what string) error {
 	return &sql.Error{Code: sql.CodeNotSupported, Text: what + " is not supported in this version"}
@@ -156,13 +156,13 @@ func (k *compiler) unary(e *sql.Unary) (operand, error) {
 		return operand{}, err
 	}
 	if e.Op == sql.OpNot {
-		x = x.beside(sql.TypeBool)
+		x = x.coerce(sql.TypeBool)
 		return boolean(func(c *cursor) (bool, bool) {
 			is, known := truth(x.eval(c))
 			return !is, known
 		}, x.fixed), nil
 	}
-	return arithmetic(func(a, _ float64) (float64, bool) { return -a, true }, x.beside(sql.TypeDouble), constant(integer(0), column("", sql.TypeBigInt))), nil
+	return arithmetic(func(a, _ float64) (float64, bool) { return -a, true }, x.coerce(sql.TypeDouble), constant(integer(0), column("", sql.TypeBigInt))), nil
 }
 
 func (k *compiler) binary(e *sql.Binary) (operand, error) {
@@ -184,7 +184,7 @@ func (k *compiler) binary(e *sql.Binary) (operand, error) {
 	if err != nil {
 		return operand{}, err
 	}
-	x, y = x.beside(y.column.Type), y.beside(x.column.Type)
+	x, y = x.coerce(y.column.Type), y.coerce(x.column.Type)
 	fixed := x.fixed && y.fixed
 	switch e.Op {
 	case sql.OpKey, sql.OpContains:
@@ -194,7 +194,7 @@ func (k *compiler) binary(e *sql.Binary) (operand, error) {
 	case sql.OpEq, sql.OpNe, sql.OpLt, sql.OpLe, sql.OpGt, sql.OpGe:
 		return k.comparison(e, x, y)
 	case sql.OpLike, sql.OpNotLike:
-		return likeness(e, x, y)
+		return compileLike(e, x, y)
 	case sql.OpAdd, sql.OpSub, sql.OpMul, sql.OpDiv, sql.OpMod:
 		if x.column.Type.Storage() == sql.StoreBytes || y.column.Type.Storage() == sql.StoreBytes {
 			return operand{}, wrongType(e, "arithmetic requires numbers, not text")
@@ -224,11 +224,11 @@ func (k *compiler) shifted(e *sql.Binary, d sql.Duration) (operand, error) {
 	}
 	minus, m, p := e.Op == sql.OpSub, k.moment, k.precision
 	if x.fixed {
-		_, err = m.Move(k.value(x).Int, d, minus, p)
+		_, err = m.Add(k.value(x).Int, d, minus, p)
 	}
 	return operand{column: x.column, fixed: x.fixed, eval: func(c *cursor) sql.Value {
 		v := x.eval(c)
-		ts, err := m.Move(v.Int, d, minus, p)
+		ts, err := m.Add(v.Int, d, minus, p)
 		if v.IsNull() || err != nil {
 			return sql.Value{}
 		}
@@ -336,9 +336,9 @@ func jsonKey(e *sql.Binary, x, y operand) (operand, error) {
 	}}, nil
 }
 
-// beside coerces a member of a JSON tag to the kind of other: text, number or boolean. Values
+// coerce coerces a member of a JSON tag to the kind of other: text, number or boolean. Values
 // of a different kind become NULL. Any other operand is returned unchanged.
-func (o operand) beside(other sql.Type) operand {
+func (o operand) coerce(other sql.Type) operand {
 	if !o.member || other == sql.TypeJSON {
 		return o
 	}

@@ -18,7 +18,7 @@ func evaluate(t *testing.T, expr string) (string, error) {
 		return "", err
 	}
 	zone := time.FixedZone("", 2*3600)
-	k := &compiler{moment: sql.Moment{Now: time.UnixMilli(1_000_000), Zone: zone}, session: Session{User: "root", Database: "d"}}
+	k := &compiler{moment: sql.TimeContext{Now: time.UnixMilli(1_000_000), Zone: zone}, session: Session{User: "root", Database: "d"}}
 	r, err := k.constants(parsed.(*sql.Select))
 	if err != nil {
 		return "", err
@@ -184,7 +184,7 @@ func TestWindows(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		k := &compiler{moment: sql.Moment{Zone: berlin}}
+		k := &compiler{moment: sql.TimeContext{Zone: berlin}}
 		of, err := k.windows(parsed.(*sql.Select).Window)
 		if err != nil {
 			t.Fatal(err)

@@ -22,10 +22,10 @@ const (
 	// packing is the weight of a backup byte in the rate limit, relative to a snapshot byte.
 	// Backup data is decoded, checked and encoded again, which competes with writes for CPU.
 	packing = 3
-	// paceBytes is the work between two calls of the rate limiter, about a millisecond's worth.
-	paceBytes = 32 << 10
-	// exportBeat is the keepalive interval while an export has no data to send yet.
-	exportBeat = time.Second
+	// throttleBytes is the work between two calls of the rate limiter, about a millisecond's worth.
+	throttleBytes = 32 << 10
+	// keepaliveInterval is the keepalive interval while an export has no data to send yet.
+	keepaliveInterval = time.Second
 )
 
 // exporter writes a replica's export in the backup format: first the vgroup's part with the
@@ -92,11 +92,11 @@ func (x *exporter) definitions(ctx context.Context, from *vnode.Export) (err err
 }
 
 // days returns the days that have rows. The scan can exceed the reader's idle timeout, so it
-// flushes the writer every exportBeat.
+// flushes the writer every keepaliveInterval.
 func (x *exporter) days(ctx context.Context, from *vnode.Export) ([]backup.Day, error) {
 	heard := time.Now()
 	found, err := from.Days(ctx, func(bytes int) error {
-		if err := x.pause(ctx, bytes); err != nil || time.Since(heard) < exportBeat {
+		if err := x.pause(ctx, bytes); err != nil || time.Since(heard) < keepaliveInterval {
 			return err
 		}
 		heard = time.Now()
@@ -110,7 +110,7 @@ func (x *exporter) days(ctx context.Context, from *vnode.Export) ([]backup.Day, 
 }
 
 func (x *exporter) table(ctx context.Context, t *vnode.Table, v *vnode.VersionedRows) error {
-	out := backup.Table{Name: t.Name, Time: t.Schema().Time, Rows: v.Rows, Stamps: v.Stamps, Origins: v.Origins, More: v.Rows.Len() > 0}
+	out := backup.Table{Name: t.Name, Time: t.Schema().Time, Rows: v.Rows, Stamps: v.Stamps, Origins: v.Origins, Continued: v.Rows.Len() > 0}
 	if t.Stable != nil {
 		out.Stable, out.Tags, out.Values = t.Stable.Name, t.Schema().Tags(), t.Tags()
 	}
@@ -123,7 +123,7 @@ func (x *exporter) table(ctx context.Context, t *vnode.Table, v *vnode.Versioned
 
 // pause accounts for bytes of work and applies the rate limit, to leave capacity for writes.
 func (x *exporter) pause(ctx context.Context, bytes int) error {
-	if x.unpaced += bytes; x.pace == nil || x.unpaced < paceBytes {
+	if x.unpaced += bytes; x.pace == nil || x.unpaced < throttleBytes {
 		return nil
 	}
 	bytes, x.unpaced = x.unpaced, 0
@@ -202,7 +202,7 @@ func (e *Engine) relayHere(ctx context.Context, _ id.UUID, g id.Group, body []by
 			return nil, err
 		}
 	}
-	piece, err := x.piece(number)
+	piece, err := x.chunk(number)
 	switch {
 	case err == nil:
 		return piece, nil
@@ -246,13 +246,13 @@ func (e *Engine) openRelay(ctx context.Context, g id.Group, key uint64, known ba
 		e.relays.CompareAndDelete(key, x) // a retry of the first request may have replaced x
 	})
 	e.relays.Store(key, x)
-	out := &exporter{shard: e.shard(db, g), known: known, to: to, pace: e.config.Pace, cut: func(why error) { to.CloseWithError(why) }}
+	out := &exporter{shard: e.shard(db, g), known: known, to: to, pace: e.config.Throttle, cut: func(why error) { to.CloseWithError(why) }}
 	go func() { to.CloseWithError(v.Export(context.WithoutCancel(ctx), out.write)) }()
 	return x, nil
 }
 
-// piece returns the chunk with the given number, which must be the next or the previous one.
-func (x *relayed) piece(number uint64) ([]byte, error) {
+// chunk returns the chunk with the given number, which must be the next or the previous one.
+func (x *relayed) chunk(number uint64) ([]byte, error) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	switch {

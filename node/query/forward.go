@@ -37,12 +37,12 @@ type request struct {
 	group    id.Group
 	id       vnode.StatementID // id of the first operation; further operations use the following ids
 	database string
-	moment   sql.Moment
+	moment   sql.TimeContext
 	text     string
 	grace    mnode.Grace // grace period for dropped tables
 	piped    bool        // the database has an outgoing pipe in the coordinator's metadata
 
-	after *place        // position to resume from; nil for the first page
+	after *scanPosition // position to resume from; nil for the first page
 	slice slice         // subset of the data to aggregate
 	share *memory.Share // local memory reservation; nil if the statement needs little
 
@@ -154,7 +154,7 @@ func answering(run func(context.Context, id.Group, []byte) (*part, error)) host.
 		var answer []byte
 		if err == nil {
 			if answer = p.encode(); len(answer) > maxAnswer && p.aggregates {
-				answer = p.tooWide().encode()
+				answer = p.splitRequest().encode()
 			} else if len(answer) > maxAnswer {
 				return nil, errAnswerTooLarge
 			}
@@ -180,7 +180,7 @@ func (e *Engine) partFor(ctx context.Context, r *request) (*part, error) {
 	}
 	defer r.share.Release()
 	p, err := e.runPart(ctx, r)
-	if given := r.share.GivenUp(); err != nil && given != nil {
+	if given := r.share.Aborted(); err != nil && given != nil {
 		return nil, given
 	}
 	return p, err
@@ -192,7 +192,7 @@ func (e *Engine) part(ctx context.Context, r *request) (*part, error) {
 	if err == nil || !forwardable(err) {
 		return p, err
 	}
-	taken := memory.Account{Share: r.share}
+	taken := memory.Reservation{Share: r.share}
 	defer taken.Release()
 	if err := taken.Need(ctx, 2*int64(pageBytes+len(r.text))); err != nil { // twice: encoded and decoded
 		return nil, err
@@ -205,7 +205,7 @@ func (e *Engine) part(ctx context.Context, r *request) (*part, error) {
 
 // keep transfers the memory of p from taken to the statement's share, so that it stays
 // reserved after taken is released.
-func keep(ctx context.Context, taken *memory.Account, p *part) error {
+func keep(ctx context.Context, taken *memory.Reservation, p *part) error {
 	bytes := int64(p.bytes())
 	if err := taken.Need(ctx, bytes); err != nil {
 		return err
@@ -296,8 +296,8 @@ func (e *Engine) runPart(ctx context.Context, r *request) (*part, error) {
 	case *sql.CreateTable, *sql.CreateChildTables, *sql.DropTable:
 		return replanned(func() (*part, error) { return e.tablesPart(ctx, v, r) })
 	case sql.Change:
-		return replanned(func() (*part, error) { return changePart(ctx, v, q.Changes(), r) })
-	case *sql.Untrash:
+		return replanned(func() (*part, error) { return changePart(ctx, v, q.Target(), r) })
+	case *sql.UndropOrPurge:
 		return e.untrashPart(ctx, v, r, *q)
 	}
 	return nil, unsupported("forwarding of " + r.text)

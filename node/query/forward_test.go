@@ -156,7 +156,7 @@ func TestForwardedQueryIsGivenUp(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer others.Release()
-	r := request{database: "d", moment: sql.Moment{Zone: time.UTC}, text: "SELECT ts, v, s FROM st"}
+	r := request{database: "d", moment: sql.TimeContext{Zone: time.UTC}, text: "SELECT ts, v, s FROM st"}
 	answer, err := e.Handlers()[MethodPart](t.Context(), id.UUID{}, s.group, r.encode())
 	if !isNoMemory(err) {
 		t.Errorf("got an answer of %d bytes, %v, want no memory", len(answer), err)

@@ -71,8 +71,8 @@ func (m *merged) add(o *merged) {
 	}
 }
 
-// runsOver reports whether a sum has overflowed BIGINT or BIGINT UNSIGNED.
-func runsOver(sum sql.Value, over int64) bool {
+// overflows reports whether a sum has overflowed BIGINT or BIGINT UNSIGNED.
+func overflows(sum sql.Value, over int64) bool {
 	if sum.Type == sql.TypeUBigInt {
 		return over != 0
 	}
@@ -199,7 +199,7 @@ func (s *groupScope) aggregate(name string, own, sum sql.Column, pick func(*grou
 		return operand{column: column("", sql.TypeBigInt), eval: func(c *cursor) sql.Value { return integer(pick(c.group).count) }}
 	case "sum":
 		return of(sum, func(m *merged) sql.Value {
-			if runsOver(m.sum, m.sumOver) {
+			if overflows(m.sum, m.sumOver) {
 				s.err = &sql.Error{Code: sql.CodeOutOfRange, Text: "Value out of range: sum(" + own.Name + ") does not fit into " + m.sum.Type.String()}
 			}
 			return m.sum
@@ -300,14 +300,14 @@ func (k *compiler) windows(w *sql.Window) (func(ts int64) (start, end int64), er
 	var offset int64
 	if !w.Offset.IsZero() {
 		var ok bool
-		if offset, ok = w.Offset.Steps(k.precision); !ok {
+		if offset, ok = w.Offset.Ticks(k.precision); !ok {
 			return nil, unsupported("an offset of months or years")
 		}
 	}
 	if months, ok := w.Width.Months(); ok {
 		return k.monthWindows(months, offset)
 	}
-	width, _ := w.Width.Steps(k.precision)
+	width, _ := w.Width.Ticks(k.precision)
 	if width <= 0 {
 		return nil, &sql.Error{Code: sql.CodeOutOfRange, Text: "Value out of range: INTERVAL of " + w.Width.String() + " is finer than the database's precision"}
 	}

@@ -17,7 +17,7 @@ import (
 // batch. The locally known schema of a table may be stale. If the rows do not match it, or a
 // leader rejects them because of it, insert fetches the schema from the leader and parses the
 // statement again.
-func (e *Engine) insert(ctx context.Context, s Session, q *sql.Insert, m sql.Moment) (*Result, error) {
+func (e *Engine) insert(ctx context.Context, s Session, q *sql.Insert, m sql.TimeContext) (*Result, error) {
 	var reserve tableReserve
 	defer reserve.release()
 	work := e.inserts.get()
@@ -32,14 +32,14 @@ func (e *Engine) insert(ctx context.Context, s Session, q *sql.Insert, m sql.Mom
 			e.inserts.put(work)
 			return &Result{Affected: affected}, nil
 		}
-		if work = work.again(); tries < maxReadings && !superseded(err) {
-			err = e.learn(ctx, s, work, err)
+		if work = work.forRetry(); tries < maxAttempts && !superseded(err) {
+			err = e.refreshSchemas(ctx, s, work, err)
 		}
-		if tries < maxReadings && e.rerouted(ctx, by, err) {
+		if tries < maxAttempts && e.rerouted(ctx, by, err) {
 			work.forgetShapes()
 			err = nil
 		}
-		if err != nil || tries == maxReadings {
+		if err != nil || tries == maxAttempts {
 			return nil, work.partly(err)
 		}
 		parsed, err := sql.Parse(q.String())
@@ -50,14 +50,14 @@ func (e *Engine) insert(ctx context.Context, s Session, q *sql.Insert, m sql.Mom
 	}
 }
 
-// maxReadings bounds the attempts of a statement whose tables are altered concurrently.
-const maxReadings = 8
+// maxAttempts bounds the attempts of a statement whose tables are altered concurrently.
+const maxAttempts = 8
 
 // readAll parses the rows of all tables in the statement.
-func (e *Engine) readAll(ctx context.Context, s Session, q *sql.Insert, m sql.Moment, work *insertion, reserve *tableReserve) error {
+func (e *Engine) readAll(ctx context.Context, s Session, q *sql.Insert, m sql.TimeContext, work *insertion, reserve *tableReserve) error {
 	for n := 0; q.Next(); n++ {
 		if n == len(work.mentions) {
-			work.mentions = append(work.mentions, mention{target: *q.Target()})
+			work.mentions = append(work.mentions, tableRef{target: *q.Target()})
 		}
 		if err := e.readTable(ctx, s, q, m, work, n); err != nil {
 			return err
@@ -70,7 +70,7 @@ func (e *Engine) readAll(ctx context.Context, s Session, q *sql.Insert, m sql.Mo
 }
 
 // readTable parses the rows of the statement's current table, which has index n.
-func (e *Engine) readTable(ctx context.Context, s Session, q *sql.Insert, m sql.Moment, work *insertion, n int) error {
+func (e *Engine) readTable(ctx context.Context, s Session, q *sql.Insert, m sql.TimeContext, work *insertion, n int) error {
 	p, target := &work.mentions[n], q.Target()
 	to, err := e.destinationOf(ctx, s, q, work)
 	if err != nil {
@@ -86,7 +86,7 @@ func (e *Engine) readTable(ctx context.Context, s Session, q *sql.Insert, m sql.
 			return err
 		}
 	}
-	p.doubt = misfit // cleared once the rows are parsed
+	p.doubt = rowMismatch // cleared once the rows are parsed
 	t := vnode.TableRows{Table: target.Table.Name, Shape: p.shape.id}
 	if t.Rows, t.From, err = q.Read(p.shape.columns, m, to.precision, &work.rows); err != nil {
 		return err

@@ -20,21 +20,21 @@ type insertion struct {
 	rows sql.Batches
 	usings
 	batches      []batch
-	mentions     []mention
-	destinations []destination // resolved in the current attempt
-	routes       []route       // of all destinations
-	stored       int64         // rows stored so far
-	needs        [1]sql.Need   // permission needed for the current table
+	mentions     []tableRef
+	destinations []destination     // resolved in the current attempt
+	routes       []route           // of all destinations
+	stored       int64             // rows stored so far
+	needs        [1]sql.Permission // permission needed for the current table
 	// newer maps stale schemas to the replacements fetched from leaders during this statement.
 	// It is nil until a schema has been fetched.
-	newer map[belief]shape
+	newer map[schemaVersion]tableSchema
 }
 
-// belief identifies a cached schema version in one vgroup. All child tables of a super table
+// schemaVersion identifies a cached schema version in one vgroup. All child tables of a super table
 // in that vgroup share it.
-type belief struct {
+type schemaVersion struct {
 	group id.Group
-	shape vnode.Shape
+	shape vnode.SchemaHash
 }
 
 // usings holds the buffers for the USING clauses of a statement.
@@ -60,24 +60,24 @@ type batch struct {
 	err    error
 }
 
-// mention is one occurrence of a table in an INSERT.
-type mention struct {
+// tableRef is one occurrence of a table in an INSERT.
+type tableRef struct {
 	target sql.Target
-	shape  shape // schema used to parse the values
-	asked  bool  // shape was fetched from the leader during this statement
+	shape  tableSchema // schema used to parse the values
+	asked  bool        // shape was fetched from the leader during this statement
 	group  id.Group
 	shared bool // shape was fetched for another table with the same stale schema
-	doubt  doubt
+	doubt  staleReason
 	stored bool
 }
 
-// doubt is the reason why the schema of a mention may be stale.
-type doubt uint8
+// staleReason is the reason why the schema of a mention may be stale.
+type staleReason uint8
 
 const (
-	none    doubt = iota
-	misfit        // the rows do not match the schema; the statement itself may be wrong
-	refused       // the leader rejected rows that were encoded with the schema
+	none        staleReason = iota
+	rowMismatch             // the rows do not match the schema; the statement itself may be wrong
+	refused                 // the leader rejected rows that were encoded with the schema
 )
 
 type pool struct{ p sync.Pool }
@@ -125,9 +125,9 @@ func (i *insertion) add(r *route, t vnode.TableRows, n int) {
 	b.tables, b.places = append(b.tables, t), append(b.places, n)
 }
 
-// again returns an insertion for a retry, with the schemas and progress of i. It has new
+// forRetry returns an insertion for a retry, with the schemas and progress of i. It has new
 // buffers, because after an error another goroutine may still be reading the rows.
-func (i *insertion) again() *insertion {
+func (i *insertion) forRetry() *insertion {
 	return &insertion{mentions: i.mentions, stored: i.stored, newer: i.newer}
 }
 
@@ -153,13 +153,13 @@ func (i *insertion) partly(err error) error {
 	return &PartialError{Tables: tables, Rows: i.stored, Err: err}
 }
 
-// surely is the timeout for confirming a schema with the leader when rows do not match it.
+// schemaCheckTimeout is the timeout for confirming a schema with the leader when rows do not match it.
 // After the timeout, the client gets the original parse error.
-const surely = 2 * time.Second
+const schemaCheckTimeout = 2 * time.Second
 
-// learn fetches the schemas that may be stale from the leaders. failed is the error of the
+// refreshSchemas fetches the schemas that may be stale from the leaders. failed is the error of the
 // last attempt. It returns nil if the statement should be retried, or else the client's error.
-func (e *Engine) learn(ctx context.Context, s Session, work *insertion, failed error) error {
+func (e *Engine) refreshSchemas(ctx context.Context, s Session, work *insertion, failed error) error {
 	doubts := false
 	for i := range work.mentions {
 		p := &work.mentions[i]
@@ -168,7 +168,7 @@ func (e *Engine) learn(ctx context.Context, s Session, work *insertion, failed e
 			continue
 		}
 		doubts, p.doubt = true, none
-		if why == misfit && p.asked {
+		if why == rowMismatch && p.asked {
 			return failed
 		}
 		was := p.shape.id
@@ -176,7 +176,7 @@ func (e *Engine) learn(ctx context.Context, s Session, work *insertion, failed e
 		switch {
 		case err != nil && (why == refused || outdated(err)):
 			return err
-		case why == misfit && (err != nil || p.shape.id == was):
+		case why == rowMismatch && (err != nil || p.shape.id == was):
 			return failed
 		}
 	}
@@ -188,34 +188,34 @@ func (e *Engine) learn(ctx context.Context, s Session, work *insertion, failed e
 
 // renew replaces the schema of a mention. After an ALTER, a statement may name thousands of
 // tables with the same stale schema, so renew first tries one already fetched for another table.
-func (e *Engine) renew(ctx context.Context, s Session, work *insertion, p *mention, why doubt) error {
-	was := belief{p.group, p.shape.id}
-	if now, ok := work.newer[was]; ok && !p.shared && !p.asked && why != misfit {
+func (e *Engine) renew(ctx context.Context, s Session, work *insertion, p *tableRef, why staleReason) error {
+	was := schemaVersion{p.group, p.shape.id}
+	if now, ok := work.newer[was]; ok && !p.shared && !p.asked && why != rowMismatch {
 		p.shape, p.shared = now, true
 		e.shapes.replace(shapeKeyOf(p.group, &p.target), now)
 		return nil
 	}
-	now, err := e.shapeNow(ctx, s, p, why)
+	now, err := e.refetchSchema(ctx, s, p, why)
 	if err != nil {
 		return err
 	}
 	if work.newer == nil {
-		work.newer = map[belief]shape{}
+		work.newer = map[schemaVersion]tableSchema{}
 	}
 	p.shape, p.asked, work.newer[was] = now, true, now
 	return nil
 }
 
-// shapeNow evicts the cached schema of a mention and fetches it from the vgroup leader.
-func (e *Engine) shapeNow(ctx context.Context, s Session, p *mention, why doubt) (shape, error) {
-	if why == misfit {
+// refetchSchema evicts the cached schema of a mention and fetches it from the vgroup leader.
+func (e *Engine) refetchSchema(ctx context.Context, s Session, p *tableRef, why staleReason) (tableSchema, error) {
+	if why == rowMismatch {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, surely)
+		ctx, cancel = context.WithTimeout(ctx, schemaCheckTimeout)
 		defer cancel()
 	}
 	db, err := e.database(ctx, inDatabase(s, p.target.Table))
 	if err != nil {
-		return shape{}, err
+		return tableSchema{}, err
 	}
 	g := shardOf(p.target.Table.Name, db.Groups)
 	e.shapes.forget(shapeKeyOf(g, &p.target))
@@ -323,7 +323,7 @@ func (r *insertReader) name() string {
 }
 
 func (r *insertReader) table() vnode.TableRows {
-	t := vnode.TableRows{Table: r.name(), Shape: vnode.Shape(r.UpTo(math.MaxUint64))}
+	t := vnode.TableRows{Table: r.name(), Shape: vnode.SchemaHash(r.UpTo(math.MaxUint64))}
 	stable, first := r.name(), len(r.tags)
 	for range r.UpTo(vnode.MaxTags) {
 		if r.columnInto(&r.single, 1); r.Err() != nil {

@@ -28,7 +28,7 @@ func (s *counted) call(*sql.Call) (operand, bool, error) { return operand{}, fal
 // costs compiles an expression, evaluates it once and returns how often its
 // columns were looked up and evaluated, and how often they stand in it.
 func costs(e sql.Expr) (s counted, written int, err error) {
-	k := &compiler{scope: &s, moment: sql.Moment{Now: time.UnixMilli(0), Zone: time.UTC}}
+	k := &compiler{scope: &s, moment: sql.TimeContext{Now: time.UnixMilli(0), Zone: time.UTC}}
 	o, err := k.compile(e)
 	if err == nil {
 		o.eval(&cursor{})

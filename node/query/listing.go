@@ -22,13 +22,13 @@ var shownAs = map[string]sql.ShowKind{
 // selectList runs a SELECT from information_schema.
 func (e *Engine) selectList(ctx context.Context, k *compiler, q *sql.Select, text string) (*Result, error) {
 	return e.withWork(ctx, k.session, len(text), func(ctx context.Context, w *work) (_ *Result, err error) {
-		l := &listing{compiler: k, query: q, found: collection{query: q, memory: memory.Account{Share: w.share}}}
+		l := &listing{compiler: k, query: q, found: collection{query: q, memory: memory.Reservation{Share: w.share}}}
 		if c, ok := catalogs[q.From.Table.Name]; ok {
 			err = e.listCatalog(ctx, c, request{moment: k.moment, text: text, parsed: q}, l)
 		} else {
 			err = e.listShown(ctx, l)
 		}
-		if err := inTime(ctx, err); err != nil {
+		if err := causeOr(ctx, err); err != nil {
 			return nil, err
 		}
 		return l.finish().result(), nil
@@ -40,7 +40,7 @@ func (e *Engine) listShown(ctx context.Context, l *listing) error {
 	if show.Kind == 0 {
 		return unsupported(l.query.From.Table.String())
 	}
-	if err := e.Allow(ctx, l.session, l.query, show.Needs()...); err != nil {
+	if err := e.Allow(ctx, l.session, l.query, show.Permissions()...); err != nil {
 		return err
 	}
 	r, err := e.show(ctx, l.session, show, "")
@@ -58,7 +58,7 @@ func (e *Engine) listCatalog(ctx context.Context, c catalog, r request, l *listi
 	var wanted *listRow
 	if err := e.compileInTurn(ctx, l.session, func() error {
 		err := l.plan(c.columns)
-		wanted = l.sieve(l.query, []sql.Column{databaseName}) // skip excluded databases without contacting their leaders
+		wanted = l.pushdownFilter(l.query, []sql.Column{databaseName}) // skip excluded databases without contacting their leaders
 		return err
 	}); err != nil {
 		return err
@@ -104,10 +104,10 @@ func (l *listRow) passes(values ...sql.Value) bool {
 	return holdsAll(l.conditions, &l.at)
 }
 
-// sieve returns a filter with the conjuncts of q's WHERE clause that use only the given
+// pushdownFilter returns a filter with the conjuncts of q's WHERE clause that use only the given
 // columns. It omits function calls, which may depend on the session.
-func (k *compiler) sieve(q *sql.Select, columns []sql.Column) *listRow {
-	row := &listRow{columns: columns, noCalls: true, at: cursor{gone: k.gone}}
+func (k *compiler) pushdownFilter(q *sql.Select, columns []sql.Column) *listRow {
+	row := &listRow{columns: columns, noCalls: true, at: cursor{cancelled: k.gone}}
 	k.scope = row
 	for _, c := range conjuncts(q.Where, nil) {
 		if o, err := k.compile(c); err == nil {
@@ -129,7 +129,7 @@ type listing struct {
 
 func (l *listing) plan(columns []sql.Column) error {
 	q := l.query
-	l.row, l.scope = listRow{columns: columns, at: cursor{gone: l.gone}}, &l.row
+	l.row, l.scope = listRow{columns: columns, at: cursor{cancelled: l.gone}}, &l.row
 	if q.Where != nil {
 		o, err := l.compile(q.Where)
 		if err != nil {
@@ -231,13 +231,13 @@ var (
 var catalogs = map[string]catalog{
 	"ins_stables": {[]sql.Column{
 		stableName, databaseName, createTime, column("columns", sql.TypeInt), column("tags", sql.TypeInt),
-	}, sql.RightSee, listStable},
+	}, sql.RightDescribe, listStable},
 	"ins_tables": {[]sql.Column{
 		tableName, databaseName, createTime, column("columns", sql.TypeInt), stableName, column("vgroup_id", sql.TypeInt), varchar("type", 21),
-	}, sql.RightSee, listTable},
+	}, sql.RightDescribe, listTable},
 	"ins_columns": {[]sql.Column{
 		tableName, databaseName, varchar("table_type", 21), varchar("col_name", 64), varchar("col_type", 32), column("col_length", sql.TypeInt),
-	}, sql.RightSee, listColumns},
+	}, sql.RightDescribe, listColumns},
 	"ins_tags": {[]sql.Column{
 		tableName, databaseName, stableName, varchar("tag_name", 64), varchar("tag_type", 32), varchar("tag_value", 16<<10),
 	}, sql.RightRead, listTags},
@@ -306,9 +306,9 @@ func catalogPart(ctx context.Context, v *vnode.Vnode, r *request, q *sql.Select)
 	if !ok {
 		return nil, unsupported(q.From.Table.String())
 	}
-	k := &compiler{moment: r.moment, gone: goneOf(ctx)}
-	row, found := k.sieve(q, c.columns), newTable(append(slices.Clone(c.columns), stableName)...)
-	for _, src := range sourcesAfter(v, cmp.Or(r.after, &place{}).table) {
+	k := &compiler{moment: r.moment, gone: cancelCheck(ctx)}
+	row, found := k.pushdownFilter(q, c.columns), newTable(append(slices.Clone(c.columns), stableName)...)
+	for _, src := range sourcesAfter(v, cmp.Or(r.after, &scanPosition{}).table) {
 		t := listed{&src, r.database, v.Group()}
 		c.rows(t, func(values ...sql.Value) {
 			if _, of := t.kind(); ctx.Err() == nil && row.passes(values...) {
@@ -316,11 +316,11 @@ func catalogPart(ctx context.Context, v *vnode.Vnode, r *request, q *sql.Select)
 			}
 		})
 		if found.bytes() >= pageBytes {
-			found.more = &place{table: t.name}
+			found.more = &scanPosition{table: t.name}
 			break
 		}
 	}
-	return found, inTime(ctx, nil)
+	return found, causeOr(ctx, nil)
 }
 
 // readCatalog adds to a listing the catalog rows of db that the user may see.

@@ -76,7 +76,7 @@ func (k *compiler) finishAggregates(q *sql.Select, parts []*part, reserve func(b
 			return nil, err
 		}
 		groups = slices.DeleteFunc(groups, func(g *group) bool {
-			return k.left() || !holdsAll([]operand{having}, &cursor{group: g, gone: k.gone})
+			return k.isCancelled() || !holdsAll([]operand{having}, &cursor{group: g, cancelled: k.gone})
 		})
 	}
 	groups = limitGroups(groups, q)
@@ -110,11 +110,11 @@ func (k *compiler) evalGroups(t *part, out []operand, groups []*group, reserve f
 	}
 	row, unreserved := make([]sql.Value, len(out)), 0
 	for _, g := range groups {
-		if k.left() {
+		if k.isCancelled() {
 			break
 		}
 		for i := range out {
-			row[i] = fitting(out[i].eval(&cursor{group: g, gone: k.gone}), t.columns[i].Type)
+			row[i] = fitting(out[i].eval(&cursor{group: g, cancelled: k.gone}), t.columns[i].Type)
 			unreserved += 8 + len(row[i].Text)
 		}
 		if unreserved >= memory.FirstShare/4 {
@@ -237,9 +237,9 @@ func (s slice) has(table string) bool {
 // noCut is the value of part.cut if there is only one window, so tables must be split instead.
 const noCut = math.MinInt64
 
-// tooWide returns the response that replaces an oversized aggregate part. It has no rows, only
+// splitRequest returns the response that replaces an oversized aggregate part. It has no rows, only
 // the time at which to split the request.
-func (p *part) tooWide() *part {
+func (p *part) splitRequest() *part {
 	starts := slices.Clone(p.columns[p.startAt].Ints)
 	slices.Sort(starts)
 	cut := int64(noCut)
@@ -287,9 +287,9 @@ func (e *Engine) aggregate(ctx context.Context, k *compiler, q *sql.Select, r *r
 			return nil, err
 		}
 	}
-	k.gone = goneOf(ctx)
-	result, err := k.finishAggregates(q, whole, (&memory.Account{Share: r.share}).More(ctx))
-	return result, inTime(ctx, err)
+	k.gone = cancelCheck(ctx)
+	result, err := k.finishAggregates(q, whole, (&memory.Reservation{Share: r.share}).More(ctx))
+	return result, causeOr(ctx, err)
 }
 
 // sliced appends p to a list of parts. If p was too large for one message, it fetches both

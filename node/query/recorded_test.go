@@ -20,7 +20,7 @@ func TestRecordedCalls(t *testing.T) {
 	if got, b, err := decodeInsert(golden.Promise(t, "insert.golden", encodeInsert(who, sampleInsert()))); err != nil || got != who || len(b.tables) != 2 {
 		t.Errorf("rows are read as %+v, %v", b, err)
 	}
-	sent := Restored{Database: "d", Overwrite: true, Frame: backup.Frame{Kind: backup.KindTables, Payload: []byte{0, 0, 3, 0}}.Append(nil)}
+	sent := RestoreRequest{Database: "d", Overwrite: true, Frame: backup.Frame{Kind: backup.KindTables, Payload: []byte{0, 0, 3, 0}}.Append(nil)}
 	if r, _, err := decodeRestored(golden.Promise(t, "restored.golden", sent.encode())); err != nil || !r.Overwrite {
 		t.Errorf("restored rows are read as %+v, %v", r, err)
 	}

@@ -78,7 +78,7 @@ func enter(ctx context.Context, g *memory.Gate, s Session, cost int64, what stri
 // The zero value holds nothing.
 type tableReserve struct {
 	work    *work
-	account memory.Account
+	account memory.Reservation
 }
 
 // Bytes for each table and for each tag of an INSERT. All tags of a super table count, also
@@ -226,9 +226,9 @@ func (w *work) during(ctx context.Context) (context.Context, func()) {
 	}
 }
 
-// why returns the reason for the abort in place of a non-nil err if the work was aborted.
-func (w *work) why(err error) error {
-	if given := w.share.GivenUp(); err != nil && given != nil {
+// abortCause returns the reason for the abort in place of a non-nil err if the work was aborted.
+func (w *work) abortCause(err error) error {
+	if given := w.share.Aborted(); err != nil && given != nil {
 		return given
 	}
 	return err
@@ -245,7 +245,7 @@ func (e *Engine) withWork(ctx context.Context, s Session, textBytes int, run fun
 	defer done()
 	result, err := run(ctx, w)
 	if err != nil {
-		err = w.why(err)
+		err = w.abortCause(err)
 		w.close()
 		return nil, err
 	}

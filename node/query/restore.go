@@ -17,8 +17,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// Restored is a request to restore one backup frame of tables into a database.
-type Restored struct {
+// RestoreRequest is a request to restore one backup frame of tables into a database.
+type RestoreRequest struct {
 	Database  string
 	Overwrite bool   // write every cell and tag, not only the absent cells
 	Frame     []byte // encoded as in the backup
@@ -30,9 +30,9 @@ const restoreFactor = 64
 
 // Restore writes the tables of one frame of a backup. It may be repeated. It returns the number
 // of rows within KEEP, including those that the database already had.
-func (e *Engine) Restore(ctx context.Context, s Session, r Restored) (rows int64, err error) {
+func (e *Engine) Restore(ctx context.Context, s Session, r RestoreRequest) (rows int64, err error) {
 	on := sql.TableName{Database: r.Database}
-	needs := []sql.Need{{Right: sql.RightReplicate, On: on}, {Right: sql.RightWrite, On: on}} // READONLY refuses the second
+	needs := []sql.Permission{{Right: sql.RightReplicate, On: on}, {Right: sql.RightWrite, On: on}} // READONLY refuses the second
 	if err := e.Allow(ctx, s, named("restore of "+r.Database), needs...); err != nil {
 		return 0, err
 	}
@@ -45,7 +45,7 @@ func (e *Engine) Restore(ctx context.Context, s Session, r Restored) (rows int64
 }
 
 // restore is Restore for a caller that has checked the rights.
-func (e *Engine) restore(ctx context.Context, s Session, r Restored) (rows int64, err error) {
+func (e *Engine) restore(ctx context.Context, s Session, r RestoreRequest) (rows int64, err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, e.config.MaxWait, outcome.ErrWaited)
 	defer cancel()
 	leave, err := e.enterAudited(ctx, e.transfers, s, "backups and restores")
@@ -69,7 +69,7 @@ func (e *Engine) restore(ctx context.Context, s Session, r Restored) (rows int64
 	return rows, err
 }
 
-func (e *Engine) restoreFrame(ctx context.Context, s Session, r Restored) (rows int64, err error) {
+func (e *Engine) restoreFrame(ctx context.Context, s Session, r RestoreRequest) (rows int64, err error) {
 	db, err := e.database(ctx, r.Database)
 	if err != nil {
 		return 0, err
@@ -107,7 +107,7 @@ func (e *Engine) restoreFrame(ctx context.Context, s Session, r Restored) (rows 
 }
 
 // restoreGroup restores the tables of r that belong to g, locally or on the leader of g.
-func (e *Engine) restoreGroup(ctx context.Context, g id.Group, r *Restored) (int64, error) {
+func (e *Engine) restoreGroup(ctx context.Context, g id.Group, r *RestoreRequest) (int64, error) {
 	body := r.encode()
 	p, err := e.restoreHere(ctx, g, body)
 	if err != nil && forwardable(err) {
@@ -122,15 +122,15 @@ func (e *Engine) restoreGroup(ctx context.Context, g id.Group, r *Restored) (int
 // encode returns the wire format of r:
 //
 //	version:1 database overwrite:1 frame
-func (r *Restored) encode() []byte {
+func (r *RestoreRequest) encode() []byte {
 	b := appendText([]byte{requestVersion}, r.Database)
 	b = append(b, flag(r.Overwrite, 1))
 	return append(b, r.Frame...)
 }
 
-func decodeRestored(body []byte) (Restored, []backup.Table, error) {
+func decodeRestored(body []byte) (RestoreRequest, []backup.Table, error) {
 	b := newReader(body, requestVersion)
-	r := Restored{Database: b.Text(maxNameBytes), Overwrite: b.Byte() != 0}
+	r := RestoreRequest{Database: b.Text(maxNameBytes), Overwrite: b.Byte() != 0}
 	frame := b.Bytes(uint64(len(b.Rest())))
 	if err := b.end(); err != nil {
 		return r, nil, err
@@ -239,7 +239,7 @@ func alteredSince(v *vnode.Vnode, database string, tables []backup.Table, err er
 		name := sql.TableName{Database: database, Name: cmp.Or(t.Stable, t.Name)}
 		if src, _ := sourceOf(v, &sql.Source{Table: name}); src != nil {
 			today := backup.Stable{Columns: src.schema.All(), Tags: src.tags()}
-			if steps := today.Unite(backup.Stable{Columns: t.Columns(), Tags: t.Tags}); len(steps) > 0 {
+			if steps := today.Merge(backup.Stable{Columns: t.Columns(), Tags: t.Tags}); len(steps) > 0 {
 				return fmt.Errorf("%w. Or make the schema match and restore again: undo any RENAME, otherwise run %s", err, &sql.AlterTable{Table: name, Alteration: steps[0]})
 			}
 		}

@@ -24,12 +24,12 @@ type Result struct {
 	// other statements.
 	Affected int64
 
-	work *work  // memory reservation; nil for a small result
-	rest supply // remaining pages; nil if there are none
+	work *work      // memory reservation; nil for a small result
+	rest pageSource // remaining pages; nil if there are none
 }
 
-// supply produces the remaining pages of a result.
-type supply interface {
+// pageSource produces the remaining pages of a result.
+type pageSource interface {
 	// next returns the next page, or nil after the last.
 	next(ctx context.Context) (*part, error)
 }
@@ -258,7 +258,7 @@ func (s *pages) fetch(ctx context.Context, r *request) page {
 	if err == nil && !alike(s.shape, p) {
 		err = errAltered
 	}
-	return page{p, s.work.why(err)}
+	return page{p, s.work.abortCause(err)}
 }
 
 // next returns the next non-empty page after applying OFFSET and LIMIT, or nil after the last.

@@ -17,11 +17,11 @@ import (
 const CodeDenied = 0x2644
 
 // Before a host denies a request, it refreshes its metadata in case the right was just granted
-// through another host. askFor is the timeout of the refresh, and askEvery is the minimum
+// through another host. refreshTimeout is the timeout of the refresh, and minRefreshInterval is the minimum
 // interval between refreshes.
 const (
-	askFor   = 2 * time.Second
-	askEvery = 100 * time.Millisecond
+	refreshTimeout     = 2 * time.Second
+	minRefreshInterval = 100 * time.Millisecond
 )
 
 // Allow returns nil if the session's user has all needed rights. Otherwise it logs the denial
@@ -31,7 +31,7 @@ const (
 // once per table (but see allowsAllTables), and so does every handler that returns data without
 // a statement. Forwarded requests are not checked again, because only the coordinator knows
 // the user.
-func (e *Engine) Allow(ctx context.Context, s Session, what fmt.Stringer, needs ...sql.Need) error {
+func (e *Engine) Allow(ctx context.Context, s Session, what fmt.Stringer, needs ...sql.Permission) error {
 	err := e.check(ctx, s, what, needs)
 	if err != nil {
 		err = e.checkAgain(ctx, s, what, needs, err)
@@ -41,13 +41,13 @@ func (e *Engine) Allow(ctx context.Context, s Session, what fmt.Stringer, needs 
 }
 
 // checkAgain repeats a check that has failed with err, if there is newer metadata.
-func (e *Engine) checkAgain(ctx context.Context, s Session, what fmt.Stringer, needs []sql.Need, err error) error {
+func (e *Engine) checkAgain(ctx context.Context, s Session, what fmt.Stringer, needs []sql.Permission, err error) error {
 	now, last := time.Now().UnixNano(), e.asked.Load()
-	if now-last < int64(askEvery) || !e.asked.CompareAndSwap(last, now) {
+	if now-last < int64(minRefreshInterval) || !e.asked.CompareAndSwap(last, now) {
 		return err
 	}
 	before := e.cluster.View().Index
-	waiting, cancel := context.WithTimeout(ctx, askFor)
+	waiting, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
 	if v, failed := e.cluster.Refresh(waiting); failed == nil && v.Index > before {
 		return e.check(ctx, s, what, needs)
@@ -55,7 +55,7 @@ func (e *Engine) checkAgain(ctx context.Context, s Session, what fmt.Stringer, n
 	return err
 }
 
-func (e *Engine) check(ctx context.Context, s Session, what fmt.Stringer, needs []sql.Need) error {
+func (e *Engine) check(ctx context.Context, s Session, what fmt.Stringer, needs []sql.Permission) error {
 	if q, ok := what.(*sql.AlterUser); ok && q.Password != "" && s.Token {
 		return &sql.Error{Code: CodeDenied, Text: "Permission denied: a token cannot change a password: send the statement with your user name and current password"}
 	}
@@ -71,8 +71,8 @@ func (e *Engine) check(ctx context.Context, s Session, what fmt.Stringer, needs 
 		case err != nil:
 			return err
 		case !may:
-			if n.Of != "" && !u.MayWrite(inDatabase(s, n.On), n.Of, "") {
-				n.On.Name = n.Of // the grant that is missing
+			if n.Stable != "" && !u.MayWrite(inDatabase(s, n.On), n.Stable, "") {
+				n.On.Name = n.Stable // the grant that is missing
 			}
 			return denied(s, what, n)
 		}
@@ -82,7 +82,7 @@ func (e *Engine) check(ctx context.Context, s Session, what fmt.Stringer, needs 
 
 // checkDatabases enforces the read-only mode and the schema ownership of databases, which
 // apply to every account.
-func (e *Engine) checkDatabases(s Session, what fmt.Stringer, needs []sql.Need) error {
+func (e *Engine) checkDatabases(s Session, what fmt.Stringer, needs []sql.Permission) error {
 	if _, shows := what.(*sql.Show); shows || s.Pipe { // SHOW DROPPED TABLES needs WRITE, but only reads
 		return nil
 	}
@@ -97,7 +97,7 @@ func (e *Engine) checkDatabases(s Session, what fmt.Stringer, needs []sql.Need) 
 		if name := inDatabase(s, q.Table); !view.OwnsSchema(name) {
 			return &sql.Error{Code: CodeDenied, Text: fmt.Sprintf(
 				"Permission denied: database %s is replicated, and only its schema owner %s may drop or rename columns and tags. "+
-					"Run the statement there, or move the ownership here with: %s", name, view.SchemaOwner(name), &sql.TakeSchema{Database: name})}
+					"Run the statement there, or move the ownership here with: %s", name, view.SchemaOwner(name), &sql.SetSchemaOwner{Database: name})}
 		}
 	}
 	return nil
@@ -115,7 +115,7 @@ func (e *Engine) userOf(s Session) mnode.User {
 }
 
 // may reports whether u, which is not a super user, has the right n.
-func (e *Engine) may(ctx context.Context, s Session, u *mnode.User, n sql.Need) (bool, error) {
+func (e *Engine) may(ctx context.Context, s Session, u *mnode.User, n sql.Permission) (bool, error) {
 	switch n.Right {
 	case sql.RightNone:
 		return true, nil
@@ -131,7 +131,7 @@ func (e *Engine) may(ctx context.Context, s Session, u *mnode.User, n sql.Need) 
 		return u.ImportUsers, nil
 	case sql.RightReadAll:
 		return u.MayRead("", "", ""), nil
-	case sql.RightRead, sql.RightWrite, sql.RightSee:
+	case sql.RightRead, sql.RightWrite, sql.RightDescribe:
 		return e.mayTouch(ctx, s, u, n)
 	}
 	return false, nil
@@ -153,9 +153,9 @@ func granted(u *mnode.User, r sql.Right, database, table, of string) bool {
 //
 // USING must name a super table that the account may write, or the one that the table belongs
 // to. Any other could reveal its columns in an error, or get a new child.
-func (e *Engine) mayTouch(ctx context.Context, s Session, u *mnode.User, n sql.Need) (bool, error) {
+func (e *Engine) mayTouch(ctx context.Context, s Session, u *mnode.User, n sql.Permission) (bool, error) {
 	database, table := inDatabase(s, n.On), n.On.Name
-	mayUse := n.Of == "" || granted(u, n.Right, database, n.Of, "")
+	mayUse := n.Stable == "" || granted(u, n.Right, database, n.Stable, "")
 	switch {
 	case database == "":
 		_, err := e.database(ctx, "")
@@ -165,15 +165,15 @@ func (e *Engine) mayTouch(ctx context.Context, s Session, u *mnode.User, n sql.N
 	case table == "" || !u.ByTable(database):
 		return false, nil
 	}
-	of, exists, err := e.madeOf(ctx, database, table)
+	of, exists, err := e.lookupSuperTable(ctx, database, table)
 	if !exists {
-		return err == nil && n.Of != "" && mayUse, err
+		return err == nil && n.Stable != "" && mayUse, err
 	}
-	return err == nil && (mayUse || of == n.Of) && granted(u, n.Right, database, table, of), err
+	return err == nil && (mayUse || of == n.Stable) && granted(u, n.Right, database, table, of), err
 }
 
 // denied returns a permission error that names the user, the missing right and how to grant it.
-func denied(s Session, what fmt.Stringer, n sql.Need) error {
+func denied(s Session, what fmt.Stringer, n sql.Permission) error {
 	on := sql.Scope{Database: inDatabase(s, n.On), Table: n.On.Name}
 	lacks := "is not a super user, which this requires"
 	switch n.Right {
@@ -183,7 +183,7 @@ func denied(s Session, what fmt.Stringer, n sql.Need) error {
 		lacks = fmt.Sprintf("may not import users (ALTER USER %s IMPORTUSERS 1)", s.User)
 	case sql.RightSysinfo:
 		lacks = "may not see the state of the cluster, which requires SYSINFO 1 and at least one grant"
-	case sql.RightRead, sql.RightSee, sql.RightReadAll:
+	case sql.RightRead, sql.RightDescribe, sql.RightReadAll:
 		lacks = fmt.Sprintf("has no READ on %s (GRANT READ ON %s TO %s)", on, on, s.User)
 	case sql.RightReplicate:
 		lacks = fmt.Sprintf("has no REPLICATE on %s (GRANT REPLICATE ON %s TO %s)", on, on, s.User)
@@ -196,10 +196,10 @@ func denied(s Session, what fmt.Stringer, n sql.Need) error {
 // quoteRequest returns the end of a refusal's text.
 func quoteRequest(what fmt.Stringer) string { return ": " + shorten(what.String(), 100) }
 
-// madeOf reports whether a table or super table exists, and returns its super table, if any.
+// lookupSuperTable reports whether a table or super table exists, and returns its super table, if any.
 // It uses the local replica only if that has the table and is up to date, because a lagging
 // replica may still have a dropped table of that name.
-func (e *Engine) madeOf(ctx context.Context, database, table string) (of string, exists bool, err error) {
+func (e *Engine) lookupSuperTable(ctx context.Context, database, table string) (of string, exists bool, err error) {
 	db, err := e.database(ctx, database)
 	if errors.Is(err, &mnode.Error{Code: mnode.CodeNoDatabase}) {
 		return "", false, nil
@@ -216,7 +216,7 @@ func (e *Engine) madeOf(ctx context.Context, database, table string) (of string,
 	return e.askMadeOf(ctx, db, table)
 }
 
-// askMadeOf is like madeOf, but always queries the leader of the table's vgroup.
+// askMadeOf is like lookupSuperTable, but always queries the leader of the table's vgroup.
 func (e *Engine) askMadeOf(ctx context.Context, db mnode.Database, table string) (of string, exists bool, err error) {
 	p, err := e.forward(ctx, shardOf(table, db.Groups), MethodMadeOf, []byte(table), nil)
 	if err != nil || p.rows == 0 || len(p.columns) == 0 {

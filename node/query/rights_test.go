@@ -47,7 +47,7 @@ func code(err error) sql.Code {
 // this host goes by what it knows, and whoever is refused again and again makes it ask
 // no more than ten times a second.
 func TestAllowAsksBeforeItRefuses(t *testing.T) {
-	read := sql.Need{Right: sql.RightRead, On: sql.TableName{Database: "plant", Name: "pumps"}}
+	read := sql.Permission{Right: sql.RightRead, On: sql.TableName{Database: "plant", Name: "pumps"}}
 	granted := withGrants(mnode.Grant{Database: "plant", Read: true})
 	granted.Index = 2
 	c := &recordCluster{view: withGrants(), newest: granted}
@@ -73,16 +73,16 @@ func TestAllow(t *testing.T) {
 	e := New(Config{}, c, slog.New(slog.DiscardHandler))
 	for _, x := range []struct {
 		name, user, database string
-		need                 sql.Need
+		need                 sql.Permission
 		want                 sql.Code
 	}{
-		{"the database of the session", "joe", "plant", sql.Need{Right: sql.RightRead, On: sql.TableName{Name: "pumps"}}, 0},
-		{"another one", "joe", "ship", sql.Need{Right: sql.RightRead, On: sql.TableName{Name: "pumps"}}, CodeDenied},
-		{"none at all", "joe", "", sql.Need{Right: sql.RightRead, On: sql.TableName{Name: "pumps"}}, sql.CodeNoDatabase},
-		{"a need that says nothing", "joe", "plant", sql.Need{}, CodeDenied},
-		{"a right that there is not", "joe", "plant", sql.Need{Right: 99}, CodeDenied},
-		{"nobody", "ann", "plant", sql.Need{Right: sql.RightNone}, CodeDenied},
-		{"root", "root", "", sql.Need{}, 0},
+		{"the database of the session", "joe", "plant", sql.Permission{Right: sql.RightRead, On: sql.TableName{Name: "pumps"}}, 0},
+		{"another one", "joe", "ship", sql.Permission{Right: sql.RightRead, On: sql.TableName{Name: "pumps"}}, CodeDenied},
+		{"none at all", "joe", "", sql.Permission{Right: sql.RightRead, On: sql.TableName{Name: "pumps"}}, sql.CodeNoDatabase},
+		{"a need that says nothing", "joe", "plant", sql.Permission{}, CodeDenied},
+		{"a right that there is not", "joe", "plant", sql.Permission{Right: 99}, CodeDenied},
+		{"nobody", "ann", "plant", sql.Permission{Right: sql.RightNone}, CodeDenied},
+		{"root", "root", "", sql.Permission{}, 0},
 	} {
 		if got := code(e.Allow(t.Context(), Session{User: x.user, Database: x.database}, &sql.Show{}, x.need)); got != x.want {
 			t.Errorf("%s: got %#x, want %#x", x.name, got, x.want)
@@ -108,11 +108,11 @@ func TestOldReplicaGivesNoRight(t *testing.T) {
 	l.open(t)
 	a := &away{lostGroup: l, view: &mnode.View{Databases: []mnode.Database{{Name: "plant", Ready: true, Groups: []id.Group{2}}}}}
 	e := New(Config{}, a, slog.New(slog.DiscardHandler))
-	if _, exists, err := e.madeOf(t.Context(), "plant", "t"); exists || err == nil {
+	if _, exists, err := e.lookupSuperTable(t.Context(), "plant", "t"); exists || err == nil {
 		t.Errorf("a replica that lacks something is believed: %v, %v", exists, err)
 	}
 	a.upToDate = true
-	if _, exists, err := e.madeOf(t.Context(), "plant", "t"); !exists || err != nil {
+	if _, exists, err := e.lookupSuperTable(t.Context(), "plant", "t"); !exists || err != nil {
 		t.Errorf("one that lacks nothing is asked in vain: %v, %v", exists, err)
 	}
 }
@@ -121,7 +121,7 @@ func TestOldReplicaGivesNoRight(t *testing.T) {
 func BenchmarkAllow(b *testing.B) {
 	c := &recordCluster{view: withGrants(mnode.Grant{Database: "plant", Read: true, Write: true})}
 	e := New(Config{}, c, slog.New(slog.DiscardHandler))
-	needs := []sql.Need{{Right: sql.RightWrite, On: sql.TableName{Database: "plant", Name: "pumps"}}}
+	needs := []sql.Permission{{Right: sql.RightWrite, On: sql.TableName{Database: "plant", Name: "pumps"}}}
 	what := &sql.Insert{}
 	b.ReportAllocs()
 	for b.Loop() {

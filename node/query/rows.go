@@ -184,7 +184,7 @@ var (
 
 // run returns one page of a vgroup's rows, starting behind the position after. Across pages,
 // every row that exists for the whole query is returned exactly once.
-func (p *rowPlan) run(ctx context.Context, v *vnode.Vnode, after *place, taken *memory.Account) (*part, error) {
+func (p *rowPlan) run(ctx context.Context, v *vnode.Vnode, after *scanPosition, taken *memory.Reservation) (*part, error) {
 	result := &part{super: p.src.table == nil, columns: make([]sql.Values, len(p.out)), keys: len(p.keys)}
 	for i := range p.out {
 		result.columns[i].Column = p.out[i].column
@@ -218,7 +218,7 @@ func (p *rowPlan) run(ctx context.Context, v *vnode.Vnode, after *place, taken *
 				return errEnough
 			}
 			if p.fillsPage(result) {
-				result.more = &place{table: t.Name, time: rows.Timestamps[to-1], given: given + uint64(result.rows)}
+				result.more = &scanPosition{table: t.Name, time: rows.Timestamps[to-1], given: given + uint64(result.rows)}
 				return errPage
 			}
 		}
@@ -243,7 +243,7 @@ func (p *rowPlan) run(ctx context.Context, v *vnode.Vnode, after *place, taken *
 	if left >= 0 && result.rows > left {
 		cutPart(result, 0, left)
 	}
-	return result, inTime(ctx, nil)
+	return result, causeOr(ctx, nil)
 }
 
 // fillsPage reports whether a result is a full page even after it is pruned.
@@ -257,7 +257,7 @@ func (p *rowPlan) fillsPage(result *part) bool {
 
 // requests returns the scans that resume behind the position after: one for the rest of that
 // table and, for a super table, one for the following tables.
-func (p *rowPlan) requests(after *place) []vnode.ScanRequest {
+func (p *rowPlan) requests(after *scanPosition) []vnode.ScanRequest {
 	all := vnode.ScanRequest{Table: p.src.name, Shape: p.src.schema.Shape(), Range: p.where.span, Columns: p.scope.columns, Descending: p.descending}
 	if all.Columns == nil {
 		all.Columns = []string{} // nil would mean all
@@ -307,7 +307,7 @@ func (p *rowPlan) prune(r *part) {
 
 // collect appends the rows [from, to) of a batch to a result.
 func (p *rowPlan) collect(result *part, t *vnode.Table, rows *sql.Rows, from, to int) {
-	c := &cursor{table: t, rows: rows, gone: p.gone}
+	c := &cursor{table: t, rows: rows, cancelled: p.gone}
 	for i := range p.out {
 		dst := &result.columns[i]
 		switch p.out[i].copied {
@@ -315,7 +315,7 @@ func (p *rowPlan) collect(result *part, t *vnode.Table, rows *sql.Rows, from, to
 			dst.Ints = append(dst.Ints, rows.Timestamps[from:to]...)
 		case copyNever:
 			for c.row = from; c.row < to; c.row++ {
-				if c.row%rowsAtOnce == 0 && c.left() {
+				if c.row%rowsAtOnce == 0 && c.isCancelled() {
 					dst.AppendNulls(to - c.row) // the result is discarded
 					break
 				}

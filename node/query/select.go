@@ -10,12 +10,12 @@ import (
 )
 
 // query runs a SELECT.
-func (e *Engine) query(ctx context.Context, s Session, q *sql.Select, m sql.Moment, text string) (*Result, error) {
-	k := &compiler{moment: m, session: s, gone: goneOf(ctx)}
+func (e *Engine) query(ctx context.Context, s Session, q *sql.Select, m sql.TimeContext, text string) (*Result, error) {
+	k := &compiler{moment: m, session: s, gone: cancelCheck(ctx)}
 	if q.From == nil {
 		var r *Result
 		err := e.compileInTurn(ctx, s, func() (err error) { r, err = k.constants(q); return err })
-		return r, inTime(ctx, err)
+		return r, causeOr(ctx, err)
 	}
 	if q.From.Query != nil {
 		return nil, unsupported("a subquery in FROM")
@@ -43,7 +43,7 @@ func (e *Engine) query(ctx context.Context, s Session, q *sql.Select, m sql.Mome
 		}
 		return e.rows(ctx, w, q, r, db.Groups)
 	}
-	return agreed(ctx, func() (*Result, error) { return e.withWork(ctx, s, len(text), run) })
+	return retryOnAlter(ctx, func() (*Result, error) { return e.withWork(ctx, s, len(text), run) })
 }
 
 // compileInTurn runs compile, which evaluates the constants of a query that needs no grant. One
@@ -57,23 +57,23 @@ func (e *Engine) compileInTurn(ctx context.Context, s Session, compile func() er
 	return compile()
 }
 
-// inTime returns the cause of ctx if it is done, and otherwise err. After cancellation,
+// causeOr returns the cause of ctx if it is done, and otherwise err. After cancellation,
 // expressions may have stopped early and produced wrong values.
-func inTime(ctx context.Context, err error) error {
+func causeOr(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
 	return err
 }
 
-// goneOf returns a cancellation check for expressions, which have no context.
-func goneOf(ctx context.Context) func() bool { return func() bool { return ctx.Err() != nil } }
+// cancelCheck returns a cancellation check for expressions, which have no context.
+func cancelCheck(ctx context.Context) func() bool { return func() bool { return ctx.Err() != nil } }
 
 // selectPart runs a SELECT on this host's replica, which must lead its group.
 func (e *Engine) selectPart(ctx context.Context, v *vnode.Vnode, r *request, q *sql.Select) (*part, error) {
 	read := v.Read
 	if r.after != nil { // a running query finishes on its original vgroups, even after a split
-		read = v.ReadOn
+		read = v.ReadIgnoringSeal
 	}
 	if err := read(ctx); err != nil {
 		return nil, err
@@ -89,11 +89,11 @@ func (e *Engine) selectPart(ctx context.Context, v *vnode.Vnode, r *request, q *
 	if err != nil {
 		return nil, err
 	}
-	k := &compiler{moment: r.moment, precision: db.Options.TimeUnit(), session: Session{Database: r.database}, gone: goneOf(ctx)}
+	k := &compiler{moment: r.moment, precision: db.Options.TimeUnit(), session: Session{Database: r.database}, gone: cancelCheck(ctx)}
 	var p *part
-	taken := &memory.Account{Share: r.share}
+	taken := &memory.Reservation{Share: r.share}
 	defer taken.Release()
-	planned := &memory.Account{Share: r.share}
+	planned := &memory.Reservation{Share: r.share}
 	defer planned.Release()
 	if bytes := planFactor * int64(len(r.text)); bytes > memory.FirstShare/2 {
 		if err := planned.Need(ctx, min(bytes, e.config.Memory/16)); err != nil {
@@ -297,14 +297,14 @@ func (w *where) anyTable() bool { return len(w.tables) == 0 }
 
 // table reports whether t satisfies the per-table conditions.
 func (w *where) table(t *vnode.Table) bool {
-	return holdsAll(w.tables, &cursor{table: t, gone: w.gone})
+	return holdsAll(w.tables, &cursor{table: t, cancelled: w.gone})
 }
 
 // keep clears keep[i] for each row that fails the per-row conditions.
 func (w *where) keep(t *vnode.Table, rows *sql.Rows, keep []bool) {
-	c := &cursor{table: t, rows: rows, gone: w.gone}
+	c := &cursor{table: t, rows: rows, cancelled: w.gone}
 	for c.row = range keep {
-		if c.row%rowsAtOnce == 0 && c.left() {
+		if c.row%rowsAtOnce == 0 && c.isCancelled() {
 			clear(keep[c.row:])
 			return
 		}
@@ -337,7 +337,7 @@ func (k *compiler) where(s *rowScope, e sql.Expr) (*where, error) {
 		if err != nil {
 			return nil, err
 		}
-		if o = o.beside(sql.TypeBool); s.perRow {
+		if o = o.coerce(sql.TypeBool); s.perRow {
 			w.rows = append(w.rows, o)
 		} else {
 			w.tables = append(w.tables, o)

@@ -12,10 +12,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// shape is a version of a table's schema: its columns, with the timestamp first, and the tags
+// tableSchema is a version of a table's schema: its columns, with the timestamp first, and the tags
 // of its super table.
-type shape struct {
-	id      vnode.Shape
+type tableSchema struct {
+	id      vnode.SchemaHash
 	columns []sql.Column
 	tags    []sql.Column
 }
@@ -23,13 +23,13 @@ type shape struct {
 // columnsOf returns the schema for the target of an INSERT. It uses the local replica if that
 // has the table, or the cache if there is no usable replica, and otherwise queries the leader.
 // A schema from the replica or the cache may be stale.
-func (e *Engine) columnsOf(ctx context.Context, db *mnode.Database, r *route, target *sql.Target) (shape, error) {
+func (e *Engine) columnsOf(ctx context.Context, db *mnode.Database, r *route, target *sql.Target) (tableSchema, error) {
 	if r.replica != nil {
 		if s, ok := knownShape(r.replica, target); ok {
 			return s, nil
 		}
 	}
-	if _, ok := e.filledReplica(r.group); !ok {
+	if _, ok := e.usableReplica(r.group); !ok {
 		return e.cachedColumns(ctx, *db, r.group, target)
 	}
 	return e.askColumns(ctx, *db, r.group, target)
@@ -38,23 +38,23 @@ func (e *Engine) columnsOf(ctx context.Context, db *mnode.Database, r *route, ta
 // askColumns asks the leader of group g for the columns of a table or, with USING, for
 // those of the super table. It refuses a table that belongs elsewhere, so that the
 // statement fails before any group has stored rows.
-func (e *Engine) askColumns(ctx context.Context, db mnode.Database, g id.Group, target *sql.Target) (shape, error) {
-	own, ownErr := e.askShape(ctx, db, g, target.Table.Name)
+func (e *Engine) askColumns(ctx context.Context, db mnode.Database, g id.Group, target *sql.Target) (tableSchema, error) {
+	own, ownErr := e.fetchSchema(ctx, db, g, target.Table.Name)
 	if target.Using == nil {
 		return own, ownErr
 	}
-	super, err := e.askShape(ctx, db, g, target.Using.Table.Name)
+	super, err := e.fetchSchema(ctx, db, g, target.Using.Table.Name)
 	if err != nil || ownErr != nil || own.id == super.id {
 		return super, err
 	}
 	// A child has the shape of its super table, unless an ALTER ran between the two requests.
-	if again, err := e.askShape(ctx, db, g, target.Table.Name); err == nil && again.id == own.id {
-		return shape{}, vnode.OtherStableError(target.Table.Name, target.Using.Table.Name)
+	if again, err := e.fetchSchema(ctx, db, g, target.Table.Name); err == nil && again.id == own.id {
+		return tableSchema{}, vnode.OtherStableError(target.Table.Name, target.Using.Table.Name)
 	}
 	return super, nil
 }
 
-func knownShape(v *vnode.Vnode, target *sql.Target) (shape, bool) {
+func knownShape(v *vnode.Vnode, target *sql.Target) (tableSchema, bool) {
 	if t := v.Table(target.Table.Name); t != nil {
 		s := shapeFrom(t.Schema())
 		return s, target.Using == nil || t.Stable != nil && t.Stable.Name == target.Using.Table.Name
@@ -64,29 +64,31 @@ func knownShape(v *vnode.Vnode, target *sql.Target) (shape, bool) {
 			return shapeFrom(st.Schema()), true
 		}
 	}
-	return shape{}, false
+	return tableSchema{}, false
 }
 
-func shapeFrom(s *vnode.Schema) shape { return shape{id: s.Shape(), columns: s.All(), tags: s.Tags()} }
+func shapeFrom(s *vnode.Schema) tableSchema {
+	return tableSchema{id: s.Shape(), columns: s.All(), tags: s.Tags()}
+}
 
-// askShape fetches a table's schema from the leader of g.
-func (e *Engine) askShape(ctx context.Context, db mnode.Database, g id.Group, table string) (shape, error) {
+// fetchSchema fetches a table's schema from the leader of g.
+func (e *Engine) fetchSchema(ctx context.Context, db mnode.Database, g id.Group, table string) (tableSchema, error) {
 	describe := &sql.Describe{Table: sql.TableName{Database: db.Name, Name: table}}
-	r := &request{group: g, database: db.Name, moment: sql.Moment{Zone: e.config.Zone}, text: describe.String(), parsed: describe}
+	r := &request{group: g, database: db.Name, moment: sql.TimeContext{Zone: e.config.Zone}, text: describe.String(), parsed: describe}
 	p, err := e.part(ctx, r)
 	if err != nil {
-		return shape{}, err
+		return tableSchema{}, err
 	}
 	return shapeOf(p)
 }
 
 // shapeOf decodes the response of describePart.
-func shapeOf(p *part) (shape, error) {
+func shapeOf(p *part) (tableSchema, error) {
 	if p.affected > int64(len(p.columns)) {
-		return shape{}, errPart
+		return tableSchema{}, errPart
 	}
 	firstTag := len(p.columns) - int(p.affected)
-	return shape{id: p.made, columns: declarations(p.columns[:firstTag]), tags: declarations(p.columns[firstTag:])}, nil
+	return tableSchema{id: p.schemaID, columns: declarations(p.columns[:firstTag]), tags: declarations(p.columns[firstTag:])}, nil
 }
 
 // describePart returns a table's schema as a part without rows. The last part.affected columns
@@ -100,48 +102,48 @@ func (e *Engine) describePart(ctx context.Context, v *vnode.Vnode, name string) 
 		return nil, err
 	}
 	columns := slices.Concat(src.schema.All(), src.tags())
-	return &part{made: src.schema.Shape(), columns: newTable(columns...).columns, affected: int64(len(src.tags()))}, nil
+	return &part{schemaID: src.schema.Shape(), columns: newTable(columns...).columns, affected: int64(len(src.tags()))}, nil
 }
 
-// shapeCache caches the schemas of tables in vgroups without a local replica. Without it, an
+// schemaCache caches the schemas of tables in vgroups without a local replica. Without it, an
 // INSERT would need one request to a leader per table. Stale entries are safe: rows carry their
 // schema version, and the leader rejects a mismatch.
-type shapeCache struct {
+type schemaCache struct {
 	mu      sync.Mutex
-	shapes  map[shapeKey]shape
+	shapes  map[schemaKey]tableSchema
 	columns int // total over all cached schemas
 }
 
 // maxCachedColumns bounds the cache to about 40 MB. A full cache evicts random entries.
 const maxCachedColumns = 1 << 19
 
-// shapeKey identifies a table or, with USING, the super table whose schema its children share.
-type shapeKey struct {
+// schemaKey identifies a table or, with USING, the super table whose schema its children share.
+type schemaKey struct {
 	group id.Group
 	table string
 	using bool
 }
 
-func shapeKeyOf(g id.Group, target *sql.Target) shapeKey {
+func shapeKeyOf(g id.Group, target *sql.Target) schemaKey {
 	if target.Using != nil {
-		return shapeKey{g, target.Using.Table.Name, true}
+		return schemaKey{g, target.Using.Table.Name, true}
 	}
-	return shapeKey{g, target.Table.Name, false}
+	return schemaKey{g, target.Table.Name, false}
 }
 
-func (c *shapeCache) get(k shapeKey) (shape, bool) {
+func (c *schemaCache) get(k schemaKey) (tableSchema, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s, ok := c.shapes[k]
 	return s, ok
 }
 
-func (c *shapeCache) put(k shapeKey, s shape) {
+func (c *schemaCache) put(k schemaKey, s tableSchema) {
 	k.table = strings.Clone(k.table) // a substring would keep the whole statement alive
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.shapes == nil {
-		c.shapes = map[shapeKey]shape{}
+		c.shapes = map[schemaKey]tableSchema{}
 	}
 	c.forgetLocked(k)
 	c.columns += len(s.columns) + len(s.tags)
@@ -155,25 +157,25 @@ func (c *shapeCache) put(k shapeKey, s shape) {
 }
 
 // replace updates the entry for k only if it exists.
-func (c *shapeCache) replace(k shapeKey, s shape) {
+func (c *schemaCache) replace(k schemaKey, s tableSchema) {
 	if _, ok := c.get(k); ok {
 		c.put(k, s)
 	}
 }
 
-func (c *shapeCache) forget(k shapeKey) {
+func (c *schemaCache) forget(k schemaKey) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.forgetLocked(k)
 }
 
-func (c *shapeCache) forgetLocked(k shapeKey) {
+func (c *schemaCache) forgetLocked(k schemaKey) {
 	c.columns -= len(c.shapes[k].columns) + len(c.shapes[k].tags)
 	delete(c.shapes, k)
 }
 
 // cachedColumns is askColumns with caching.
-func (e *Engine) cachedColumns(ctx context.Context, db mnode.Database, g id.Group, target *sql.Target) (shape, error) {
+func (e *Engine) cachedColumns(ctx context.Context, db mnode.Database, g id.Group, target *sql.Target) (tableSchema, error) {
 	if s, ok := e.shapes.get(shapeKeyOf(g, target)); ok {
 		return s, nil
 	}
@@ -184,9 +186,9 @@ func (e *Engine) cachedColumns(ctx context.Context, db mnode.Database, g id.Grou
 	return s, err
 }
 
-// filledReplica returns this host's replica of a vgroup. It returns false if there is none, or
+// usableReplica returns this host's replica of a vgroup. It returns false if there is none, or
 // if it may still be waiting for its first snapshot.
-func (e *Engine) filledReplica(n id.Group) (*vnode.Vnode, bool) {
+func (e *Engine) usableReplica(n id.Group) (*vnode.Vnode, bool) {
 	v, ok := e.cluster.Vnode(n)
 	g, _ := e.cluster.View().Group(n)
 	joins := slices.ContainsFunc(g.Members, func(m mnode.Member) bool { return m.Joining && !m.Witness })

@@ -59,10 +59,10 @@ func TestShapesAreAskedForOnce(t *testing.T) {
 }
 
 func TestShapeCacheIsBounded(t *testing.T) {
-	var c shapeCache
-	wide := shape{columns: make([]sql.Column, 4096)}
+	var c schemaCache
+	wide := tableSchema{columns: make([]sql.Column, 4096)}
 	for g := range id.Group(1000) {
-		c.put(shapeKey{group: g / 2}, wide)
+		c.put(schemaKey{group: g / 2}, wide)
 	}
 	if got := len(c.shapes) * len(wide.columns); got != maxCachedColumns {
 		t.Errorf("%d columns are kept, want %d", got, maxCachedColumns)

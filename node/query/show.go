@@ -167,7 +167,7 @@ func (e *Engine) showTables(ctx context.Context, s Session, q *sql.Show, stateme
 	if err != nil {
 		return nil, err
 	}
-	r := &request{database: name, text: statement, parsed: q, moment: sql.Moment{Zone: s.Zone}, share: share}
+	r := &request{database: name, text: statement, parsed: q, moment: sql.TimeContext{Zone: s.Zone}, share: share}
 	groups := db.Groups
 	if q.Kind == sql.ShowStables {
 		groups = groups[:1] // every group has all of them
@@ -211,7 +211,7 @@ func (e *Engine) showPart(ctx context.Context, v *vnode.Vnode, q *sql.Show, shar
 	}
 	const rowBytes = 128 // two names of usual length, in slices that grow; keep corrects this
 	tables, _ := v.Counts()
-	taken := memory.Account{Share: share}
+	taken := memory.Reservation{Share: share}
 	defer taken.Release()
 	if q.Kind == sql.ShowTables {
 		if err := taken.Need(ctx, int64(tables)*rowBytes); err != nil {
@@ -224,7 +224,7 @@ func (e *Engine) showPart(ctx context.Context, v *vnode.Vnode, q *sql.Show, shar
 	}
 	t := newTable(varchar(title, vnode.MaxNameBytes), varchar("of", vnode.MaxNameBytes))
 	add := func(name, of string) {
-		if q.Like == "" || like(name, q.Like, goneOf(ctx)) {
+		if q.Like == "" || like(name, q.Like, cancelCheck(ctx)) {
 			t.add(text(name), text(of))
 		}
 	}
@@ -239,7 +239,7 @@ func (e *Engine) showPart(ctx context.Context, v *vnode.Vnode, q *sql.Show, shar
 			}
 		}
 	}
-	return t, inTime(ctx, keep(ctx, &taken, t))
+	return t, causeOr(ctx, keep(ctx, &taken, t))
 }
 
 // Table metadata statements follow: SHOW CREATE TABLE, SHOW TAGS and SELECT TAGS.
@@ -256,7 +256,7 @@ func (e *Engine) showTable(ctx context.Context, s Session, q *sql.Show) (*Result
 		return nil, err
 	}
 	q.Table.Database = db.Name
-	p, err := e.part(ctx, &request{group: shardOf(q.Table.Name, db.Groups), database: db.Name, moment: sql.Moment{Zone: s.Zone}, text: q.String(), parsed: q})
+	p, err := e.part(ctx, &request{group: shardOf(q.Table.Name, db.Groups), database: db.Name, moment: sql.TimeContext{Zone: s.Zone}, text: q.String(), parsed: q})
 	if err != nil {
 		return nil, err
 	}
@@ -350,5 +350,5 @@ func (p *rowPlan) scan(ctx context.Context, v *vnode.Vnode, r vnode.ScanRequest,
 			return err
 		}
 	}
-	return inTime(ctx, nil)
+	return causeOr(ctx, nil)
 }

@@ -12,11 +12,11 @@ func TestCopied(t *testing.T) {
 	if got := copied(g); got != "" {
 		t.Errorf("no copy: %q", got)
 	}
-	g.Members[1].Copy = host.Copy{Done: 450_000_000, Bytes: 1_000_000_000}
+	g.Members[1].Copy = host.SnapshotProgress{Done: 450_000_000, Bytes: 1_000_000_000}
 	if got, want := copied(g), "dnode 2: 45 % of 1000 MB"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
-	g.Members[0].Copy = host.Copy{Bytes: 1}
+	g.Members[0].Copy = host.SnapshotProgress{Bytes: 1}
 	if got, want := copied(g), "dnode 1: 0 % of 1 MB, dnode 2: 45 % of 1000 MB"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}

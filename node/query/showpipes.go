@@ -109,7 +109,7 @@ func listStreams(pipes []client.Pipe, sees func(string) bool) *part {
 				current, latest, diff = integer(int64(x.Current)), integer(int64(x.Latest)), integer(int64(x.Diff))
 			}
 			t.add(text(p.Name), text(x.Database), integer(int64(x.Vgroup)), text(x.Task), text(x.State), text(x.Status), text(x.Source), text(strings.Join(p.Sink, ",")),
-				current, latest, diff, text(x.Refused()), integerOrNull(x.RepairPercent), integer(x.MendedRows), integerOrNull(x.RunwaySeconds), text(x.Note))
+				current, latest, diff, text(x.Refused()), integerOrNull(x.RepairPercent), integer(x.ResyncedRows), integerOrNull(x.RunwaySeconds), text(x.Note))
 		}
 	}
 	return t
@@ -140,7 +140,7 @@ func listMetrics(pipes []client.Pipe) *part {
 	for _, p := range pipes {
 		m := p.Metrics
 		t.add(text(p.Name), integer(m.Tasks), fraction(m.MeanMs), fraction(m.LagMs), integer(m.Bytes), integer(m.Sent),
-			integer(m.Stored), integer(m.Filtered), integer(m.Mended), integer(m.TooOld), integer(m.Dropped), integer(m.Skipped), integer(m.Overruled))
+			integer(m.Stored), integer(m.Filtered), integer(m.Resynced), integer(m.TooOld), integer(m.Dropped), integer(m.Skipped), integer(m.Conflicts))
 	}
 	return t
 }

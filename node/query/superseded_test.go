@@ -133,7 +133,7 @@ func TestLaterPagesComeFromTheOldVgroup(t *testing.T) {
 	h, run, supersede := beforeSwitch(t)
 	run("INSERT INTO t VALUES (NOW, 1)")
 	supersede()
-	next := &request{group: 2, database: "d", text: "SELECT a FROM st", moment: sql.Moment{Zone: time.UTC}, after: &place{}}
+	next := &request{group: 2, database: "d", text: "SELECT a FROM st", moment: sql.TimeContext{Zone: time.UTC}, after: &scanPosition{}}
 	if p, err := h.engine.partFor(t.Context(), next); err != nil || p.rows != 1 {
 		t.Errorf("got %+v, %v, want a row", p, err)
 	}

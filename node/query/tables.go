@@ -16,7 +16,7 @@ import (
 
 // tables runs CREATE TABLE and DROP TABLE. A table lives in the vgroup that its name hashes
 // to. A super table lives in every vgroup of its database; see define.
-func (e *Engine) tables(ctx context.Context, s Session, parsed sql.Statement, m sql.Moment, text string) (*Result, error) {
+func (e *Engine) tables(ctx context.Context, s Session, parsed sql.Statement, m sql.TimeContext, text string) (*Result, error) {
 	if q, ok := parsed.(*sql.CreateTable); ok && len(q.Tags) > 0 {
 		return &Result{}, e.createStable(ctx, s, q)
 	}
@@ -61,7 +61,7 @@ func qualify(s Session, parsed sql.Statement) string {
 // which names are super tables. It then attempts to drop each of those, even if one is pending.
 func (e *Engine) dropTables(ctx context.Context, t ddlTarget, q *sql.DropTable, r *request) error {
 	r.grace, r.piped = e.Grace(), e.cluster.View().Piped(t.db.Name)
-	if err := e.forget(ctx, t.db, q, r.grace); err != nil {
+	if err := e.dropGrants(ctx, t.db, q, r.grace); err != nil {
 		return err
 	}
 	answers, err := e.parts(ctx, r, t.groups)
@@ -81,7 +81,7 @@ func (e *Engine) dropTables(ctx context.Context, t ddlTarget, q *sql.DropTable, 
 	if err := firstError(errs); err != nil {
 		return inPart(done, err)
 	}
-	if err := e.forget(ctx, t.db, q, r.grace); err != nil {
+	if err := e.dropGrants(ctx, t.db, q, r.grace); err != nil {
 		return inPart(done, err)
 	}
 	return allFound(q, t, found)

@@ -37,7 +37,7 @@ func (e *Engine) graceOf(length time.Duration) mnode.Grace {
 }
 
 // untrashOp returns the operation that carries out u in a vgroup.
-func untrashOp(u sql.Untrash, n vnode.Numbered) vnode.Op {
+func untrashOp(u sql.UndropOrPurge, n vnode.Numbered) vnode.Op {
 	op := vnode.Undrop{Name: u.Of.Name, Dropped: u.ID, Numbered: n}
 	if u.Purge {
 		return vnode.Purge(op)
@@ -46,18 +46,18 @@ func untrashOp(u sql.Untrash, n vnode.Numbered) vnode.Op {
 }
 
 // matchesDropped reports whether u can refer to the object with this name and drop time.
-func matchesDropped(u sql.Untrash, name string, dropped int64) bool {
+func matchesDropped(u sql.UndropOrPurge, name string, dropped int64) bool {
 	return name == cmp.Or(u.Of.Name, u.Of.Database) && (u.ID == 0 || u.ID == dropped)
 }
 
 // ambiguousError reports that u matches n dropped objects, and suggests the id of the last.
-func ambiguousError(u sql.Untrash, list string, n int, last int64) error {
+func ambiguousError(u sql.UndropOrPurge, list string, n int, last int64) error {
 	u.ID = last
 	return &sql.Error{Code: sql.CodeInvalid, Text: fmt.Sprintf(
 		"Invalid parameters: %d dropped objects have that name; SHOW DROPPED %s lists their ids. For the most recent one, run: %s", n, list, &u)}
 }
 
-func (e *Engine) untrash(ctx context.Context, s Session, u sql.Untrash) error {
+func (e *Engine) untrash(ctx context.Context, s Session, u sql.UndropOrPurge) error {
 	if u.Of.Name == "" {
 		return e.untrashDatabase(ctx, u)
 	}
@@ -86,7 +86,7 @@ func unfinished(cause error, state string) error {
 
 // untrashTable runs the statement in the vgroups, and returns the id of the table. It finds
 // the id first, because a vgroup no longer knows it when the statement is retried.
-func (e *Engine) untrashTable(ctx context.Context, s Session, db mnode.Database, u sql.Untrash) (int64, error) {
+func (e *Engine) untrashTable(ctx context.Context, s Session, db mnode.Database, u sql.UndropOrPurge) (int64, error) {
 	if u.ID == 0 {
 		p, err := e.part(ctx, e.trashRequest(db, u))
 		if err != nil {
@@ -105,13 +105,13 @@ func (e *Engine) untrashTable(ctx context.Context, s Session, db mnode.Database,
 }
 
 // trashRequest addresses the statement to the vgroup that the dropped name hashes to.
-func (e *Engine) trashRequest(db mnode.Database, u sql.Untrash) *request {
+func (e *Engine) trashRequest(db mnode.Database, u sql.UndropOrPurge) *request {
 	return &request{
-		group: shardOf(u.Of.Name, db.Groups), id: e.next(1), database: db.Name, moment: sql.Moment{Zone: e.config.Zone}, text: u.String(), parsed: &u,
+		group: shardOf(u.Of.Name, db.Groups), id: e.next(1), database: db.Name, moment: sql.TimeContext{Zone: e.config.Zone}, text: u.String(), parsed: &u,
 	}
 }
 
-func (e *Engine) untrashDatabase(ctx context.Context, u sql.Untrash) error {
+func (e *Engine) untrashDatabase(ctx context.Context, u sql.UndropOrPurge) error {
 	v, err := e.cluster.Refresh(ctx)
 	if err != nil {
 		return err
@@ -143,7 +143,7 @@ var errNamesInUse = fmt.Errorf("%w: the names of more than 1,000 child tables of
 
 // untrashPart runs the statement in the group that the name hashes to. The answer has the id in
 // affected. Nothing is changed if the statement has no id or names a super table.
-func (e *Engine) untrashPart(ctx context.Context, v *vnode.Vnode, r *request, u sql.Untrash) (*part, error) {
+func (e *Engine) untrashPart(ctx context.Context, v *vnode.Vnode, r *request, u sql.UndropOrPurge) (*part, error) {
 	err := v.Read(ctx)
 	if _, repeated := v.Outcome(r.id); repeated && (err == nil || superseded(err)) {
 		return &part{affected: u.ID}, nil
@@ -198,7 +198,7 @@ func (e *Engine) showDroppedTables(ctx context.Context, s Session, q *sql.Show) 
 		return nil, err
 	}
 	all := newTable(droppedColumns...)
-	answers, err := e.parts(ctx, &request{database: db.Name, text: q.String(), parsed: q, moment: sql.Moment{Zone: s.Zone}}, db.Groups)
+	answers, err := e.parts(ctx, &request{database: db.Name, text: q.String(), parsed: q, moment: sql.TimeContext{Zone: s.Zone}}, db.Groups)
 	if err != nil {
 		return nil, err
 	}
@@ -233,7 +233,7 @@ func droppedPart(v *vnode.Vnode) *part {
 func (e *Engine) Purge(ctx context.Context, d sql.Dropped) error {
 	ctx, cancel := context.WithTimeout(ctx, e.config.MaxWait)
 	defer cancel()
-	return e.untrash(ctx, Session{}, sql.Untrash{Dropped: d, Purge: true})
+	return e.untrash(ctx, Session{}, sql.UndropOrPurge{Dropped: d, Purge: true})
 }
 
 // UNDROP TABLE ... AS copies a dropped table, because the new name may hash to another vgroup.
@@ -244,16 +244,16 @@ var errUndropStableAs = &sql.Error{Code: sql.CodeNotSupported, Text: "UNDROP of 
 	"To keep the rows of both, follow the steps in docs/operate/undo.md"}
 
 // undropAs copies the dropped table with the id u.ID to the new table u.As.
-func (e *Engine) undropAs(ctx context.Context, s Session, db mnode.Database, u sql.Untrash) error {
-	for after, begun := (*place)(nil), false; ; {
+func (e *Engine) undropAs(ctx context.Context, s Session, db mnode.Database, u sql.UndropOrPurge) error {
+	for after, begun := (*scanPosition)(nil), false; ; {
 		p, err := e.nextBatch(ctx, db.Name, u, after)
 		if err == nil {
-			_, err = e.restore(ctx, s, Restored{Database: db.Name, Frame: p.columns[0].Bytes(0)})
+			_, err = e.restore(ctx, s, RestoreRequest{Database: db.Name, Frame: p.columns[0].Bytes(0)})
 			// At the catalog limit, the first batch creates nothing.
 			begun = begun || err == nil || outcome.Coded(err).Code != mnode.CodeOutOfMemory
 		}
 		if err != nil && begun {
-			return unfinished(inTime(ctx, err), fmt.Sprintf("the copy %s may be incomplete: DROP it and try again. "+
+			return unfinished(causeOr(ctx, err), fmt.Sprintf("the copy %s may be incomplete: DROP it and try again. "+
 				"If the table is too large to copy, DROP the table that has its name, and UNDROP it without AS", u.As))
 		}
 		if err != nil || p.more == nil {
@@ -264,7 +264,7 @@ func (e *Engine) undropAs(ctx context.Context, s Session, db mnode.Database, u s
 }
 
 // nextBatch checks that the copy may continue, and returns a backup frame with the rows that follow after.
-func (e *Engine) nextBatch(ctx context.Context, database string, u sql.Untrash, after *place) (p *part, err error) {
+func (e *Engine) nextBatch(ctx context.Context, database string, u sql.UndropOrPurge, after *scanPosition) (p *part, err error) {
 	// On a fuller disk, the host would purge the table that is being copied.
 	if d := e.cluster.Overview().ShortOfSpace(database); d != 0 {
 		return nil, fmt.Errorf("the disk of dnode %d is nearly full: free space on it first, but delete nothing in dataDir itself. "+
@@ -294,7 +294,7 @@ func (e *Engine) nextBatch(ctx context.Context, database string, u sql.Untrash, 
 }
 
 // batchPart answers nextBatch in the vgroup of the dropped table.
-func batchPart(ctx context.Context, v *vnode.Vnode, u sql.Untrash, after *place) (*part, error) {
+func batchPart(ctx context.Context, v *vnode.Vnode, u sql.UndropOrPurge, after *scanPosition) (*part, error) {
 	from := int64(math.MinInt64)
 	if after != nil {
 		from = after.time + 1
@@ -306,7 +306,7 @@ func batchPart(ctx context.Context, v *vnode.Vnode, u sql.Untrash, after *place)
 	n := batch.Rows.Len()
 	t := backup.Table{
 		Name: u.As, Stable: superOf(batch.Table), Tags: batch.Schema.Tags(), Time: batch.Schema.Time, Rows: batch.Rows,
-		Stamps: make([]hlc.Stamp, n), Origins: make([]id.Cluster, n), // a restore ignores versions
+		Stamps: make([]hlc.Timestamp, n), Origins: make([]id.Cluster, n), // a restore ignores versions
 	}
 	for i := range t.Tags {
 		t.Values = append(t.Values, batch.Schema.Tag(batch.Table, i))
@@ -318,7 +318,7 @@ func batchPart(ctx context.Context, v *vnode.Vnode, u sql.Untrash, after *place)
 	p := newTable(varchar("frame", 0))
 	p.add(text(string(frame.Append(nil))))
 	if batch.More {
-		p.more = &place{time: batch.Rows.Timestamps[n-1]}
+		p.more = &scanPosition{time: batch.Rows.Timestamps[n-1]}
 	}
 	return p, nil
 }

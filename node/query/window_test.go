@@ -17,7 +17,7 @@ func windowsIn(t *testing.T, zone, interval string) func(int64) (int64, int64) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	k := &compiler{moment: sql.Moment{Zone: location}}
+	k := &compiler{moment: sql.TimeContext{Zone: location}}
 	window, err := k.windows(parsed.(*sql.Select).Window)
 	if err != nil {
 		t.Fatal(err)
@@ -59,7 +59,7 @@ func TestDayStartsWhenClocksSkipMidnight(t *testing.T) {
 		zone, _ := time.LoadLocation(c.zone)
 		start, _ := windowsIn(t, c.zone, c.interval)(noon.UnixMilli())
 		day, _ := sql.ParseTime(c.day, zone, sql.Millisecond)
-		today, _ := sql.Moment{Now: noon, Zone: zone}.Time(&sql.Call{Name: "today"}, sql.Millisecond)
+		today, _ := sql.TimeContext{Now: noon, Zone: zone}.Time(&sql.Call{Name: "today"}, sql.Millisecond)
 		if ms := want.UnixMilli(); start != ms || day != ms || today != ms {
 			t.Errorf("%+v: window %d, date %d, TODAY() %d; want %d", c, start, day, today, ms)
 		}

@@ -39,20 +39,20 @@ const maxPartColumns = (1+aggWidth)*4096 + 64
 type part struct {
 	super     bool // the table is a super table, so the other vgroups also hold data
 	affected  int64
-	made      vnode.Shape // schema version of the described table
+	schemaID  vnode.SchemaHash // schema version of the described table
 	precision sql.Precision
 	columns   []sql.Values
 	rows      int
-	keys      int    // number of trailing columns that are only sort keys
-	more      *place // position of the next page; nil for the last page
-	cut       *int64 // set if the result was too large: the time at which to split, or noCut
+	keys      int           // number of trailing columns that are only sort keys
+	more      *scanPosition // position of the next page; nil for the last page
+	cut       *int64        // set if the result was too large: the time at which to split, or noCut
 	// startAt is the index of the window start column in an aggregate part. It is not encoded.
 	startAt    int
-	aggregates bool // it holds partial aggregates, so tooWide can split it; not encoded
+	aggregates bool // it holds partial aggregates, so splitRequest can split it; not encoded
 }
 
-// place is the position at which a paged scan resumes.
-type place struct {
+// scanPosition is the position at which a paged scan resumes.
+type scanPosition struct {
 	table string // table of the last returned row
 	time  int64  // timestamp of that row
 	given uint64 // number of rows returned so far
@@ -64,7 +64,7 @@ func (p *part) encode() []byte {
 	b := make([]byte, 0, 64+p.bytes())
 	b = append(b, partVersion, flag(p.super, flagSuper)|flag(p.more != nil, flagMore)|flag(p.cut != nil, flagCut))
 	b = binary.AppendUvarint(b, uint64(p.affected))
-	b = binary.AppendUvarint(b, uint64(p.made))
+	b = binary.AppendUvarint(b, uint64(p.schemaID))
 	b = append(b, byte(p.precision))
 	if p.more != nil {
 		b = p.more.append(b)
@@ -88,14 +88,14 @@ func flag(b bool, bit byte) byte {
 	return 0
 }
 
-func (p *place) append(b []byte) []byte {
+func (p *scanPosition) append(b []byte) []byte {
 	b = appendText(b, p.table)
 	b = binary.LittleEndian.AppendUint64(b, uint64(p.time))
 	return binary.AppendUvarint(b, p.given)
 }
 
-func (r *reader) place() *place {
-	return &place{table: r.Text(maxNameBytes), time: int64(r.Uint64()), given: r.UpTo(math.MaxInt64)}
+func (r *reader) place() *scanPosition {
+	return &scanPosition{table: r.Text(maxNameBytes), time: int64(r.Uint64()), given: r.UpTo(math.MaxInt64)}
 }
 
 func appendRange(b []byte, span vnode.Range) []byte {
@@ -171,7 +171,7 @@ func decodePart(b []byte) (*part, error) {
 	flags := r.Flags(3)
 	p := &part{super: flags&flagSuper != 0}
 	p.affected = int64(r.UpTo(math.MaxInt64))
-	p.made = vnode.Shape(r.UpTo(math.MaxUint64))
+	p.schemaID = vnode.SchemaHash(r.UpTo(math.MaxUint64))
 	p.precision = sql.Precision(r.Byte())
 	if p.precision > sql.Nanosecond {
 		r.fail("precision")

@@ -23,7 +23,7 @@ func samplePart() *part {
 	t.add(instant(2), sql.Value{}, sql.Value{})
 	return &part{
 		super: true, affected: 7, precision: sql.Microsecond, columns: t.columns, rows: t.rows,
-		keys: 1, more: &place{table: "t", time: 2, given: 2}, cut: new(int64),
+		keys: 1, more: &scanPosition{table: "t", time: 2, given: 2}, cut: new(int64),
 	}
 }
 
@@ -41,9 +41,9 @@ func sampleInsert() *batch {
 }
 
 func sampleRequest() *request {
-	return &request{id: vnode.StatementID{Boot: 1, Seq: 2}, database: "d", moment: sql.Moment{Now: time.Unix(5, 6), Zone: time.UTC}, text: "SELECT 1",
+	return &request{id: vnode.StatementID{Boot: 1, Seq: 2}, database: "d", moment: sql.TimeContext{Now: time.Unix(5, 6), Zone: time.UTC}, text: "SELECT 1",
 		grace: mnode.Grace{Dropped: 7, Until: 8},
-		after: &place{table: "t", time: -1, given: 9}, slice: slice{span: vnode.Range{From: 1, To: 2}, depth: 3, number: 5}}
+		after: &scanPosition{table: "t", time: -1, given: 9}, slice: slice{span: vnode.Range{From: 1, To: 2}, depth: 3, number: 5}}
 }
 
 // FuzzPart: what is taken for the answer of another host is written again to
@@ -234,7 +234,7 @@ func FuzzRestored(f *testing.F) {
 	f.Add([]byte("frame"), false)
 	f.Add(backup.Frame{Kind: backup.KindTables, Payload: []byte{0, 0, 3, 0}}.Append(nil), true)
 	f.Fuzz(func(t *testing.T, frame []byte, overwrite bool) {
-		sent := Restored{Database: "d", Overwrite: overwrite, Frame: frame}
+		sent := RestoreRequest{Database: "d", Overwrite: overwrite, Frame: frame}
 		r, _, err := decodeRestored(sent.encode())
 		if err == nil && (r.Database != "d" || r.Overwrite != overwrite) {
 			t.Fatalf("got %+v, want %+v", r, sent)

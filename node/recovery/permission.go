@@ -13,9 +13,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// ErrOutlived means that other hosts may have continued without this one. Recovering this host
+// ErrSuperseded means that other hosts may have continued without this one. Recovering this host
 // too would create two leaders.
-var ErrOutlived = errors.New("other hosts continued without this host")
+var ErrSuperseded = errors.New("other hosts continued without this host")
 
 // arbitrator is an arbitrator whose permission the recovery needs.
 type arbitrator struct {
@@ -44,7 +44,7 @@ func (r *StoppedHost) findArbitrators(ctx context.Context) []arbitrator {
 	}
 	add(arbitrator{uuid: r.view.Arbitrator.UUID, addr: r.view.Arbitrator.EndPoint})
 	for _, a := range slices.Clone(list) {
-		add(arbitrator{uuid: r.whoAnswers(ctx, a.addr), addr: a.addr, rank: 1})
+		add(arbitrator{uuid: r.identifyArbitrator(ctx, a.addr), addr: a.addr, rank: 1})
 	}
 	slices.SortFunc(list, func(a, b arbitrator) int {
 		return cmp.Or(cmp.Compare(a.rank, b.rank), slices.Compare(a.uuid[:], b.uuid[:]))
@@ -52,8 +52,8 @@ func (r *StoppedHost) findArbitrators(ctx context.Context) []arbitrator {
 	return list
 }
 
-// whoAnswers returns the directory UUID of the arbitrator at addr, or zero if none answers.
-func (r *StoppedHost) whoAnswers(ctx context.Context, addr string) id.UUID {
+// identifyArbitrator returns the directory UUID of the arbitrator at addr, or zero if none answers.
+func (r *StoppedHost) identifyArbitrator(ctx context.Context, addr string) id.UUID {
 	if addr == "" {
 		return id.UUID{}
 	}
@@ -85,18 +85,18 @@ func (r *StoppedHost) seats(witness id.UUID) (list []peer.Seat) {
 	return list
 }
 
-// Vouched holds the operator's assertions, which relax the checks of Fence.
-type Vouched struct {
+// Overrides holds the operator's assertions, which relax the checks of Fence.
+type Overrides struct {
 	ArbitratorLost bool // an arbitrator that does not answer is permanently lost
 	OthersLost     bool // any host that continued without this one is also lost
 }
 
 // Fence obtains permission for the recovery from every arbitrator. It takes a few seconds, because
-// other hosts may be about to connect. The error wraps ErrOutlived or ErrNoArbitrator if an
+// other hosts may be about to connect. The error wraps ErrSuperseded or ErrNoArbitrator if an
 // assertion in w could override it. Call Connect first.
-func (r *StoppedHost) Fence(ctx context.Context, w Vouched) error {
+func (r *StoppedHost) Fence(ctx context.Context, w Overrides) error {
 	if why := r.record.OldCopy(); why != "" && !w.OthersLost { // a peer rejected it while it was running
-		return fmt.Errorf("%w: this directory was %s", ErrOutlived, why)
+		return fmt.Errorf("%w: this directory was %s", ErrSuperseded, why)
 	}
 	r.over = r.over || w.OthersLost
 	for _, a := range r.arbitrators {
@@ -139,7 +139,7 @@ func (r *StoppedHost) askPermission(ctx context.Context, a arbitrator, othersLos
 			switch err := r.verdict(a, f.messages[i]); {
 			case f.messages[i].Survivor.Permission == peer.AskAgain:
 				patience.Reset(farWithin)
-			case othersLost && errors.Is(err, ErrOutlived): // a late response to an earlier request
+			case othersLost && errors.Is(err, ErrSuperseded): // a late response to an earlier request
 			default:
 				return err
 			}
@@ -177,11 +177,11 @@ func (r *StoppedHost) verdict(a arbitrator, m peer.Message) error {
 		return nil
 	case peer.OtherLives:
 		return fmt.Errorf("%s is connected to the arbitrator at %s: it is not lost; start this host, and run tnode status (if the other host has just lost power, try again in half a minute)", other, a.addr)
-	case peer.OtherWentOn:
+	case peer.OtherContinued:
 		return fmt.Errorf("%w: tnode recover allowed %s to continue alone on %s, according to the arbitrator at %s",
-			ErrOutlived, other, time.Unix(int64(s.At), 0).UTC().Format(time.RFC3339), a.addr)
+			ErrSuperseded, other, time.Unix(int64(s.At), 0).UTC().Format(time.RFC3339), a.addr)
 	case peer.LeftBehind:
-		return fmt.Errorf("%w: the arbitrator at %s no longer has the vote in group %d that this host's WAL lists, so the membership may have changed", ErrOutlived, a.addr, m.Group)
+		return fmt.Errorf("%w: the arbitrator at %s no longer has the vote in group %d that this host's WAL lists, so the membership may have changed", ErrSuperseded, a.addr, m.Group)
 	}
 	return fmt.Errorf("the arbitrator at %s sent an unknown response (%d): upgrade this program", a.addr, s.Permission)
 }

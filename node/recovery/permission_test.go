@@ -88,11 +88,11 @@ func TestLeaveOfEveryArbitrator(t *testing.T) {
 		says string // ... and its words; both empty: there is permission
 	}{
 		"both agree":                       {list: []arbitrator{newArbitrator(t, w1, yes), newArbitrator(t, w2, yes)}},
-		"the second one refuses":           {[]arbitrator{newArbitrator(t, w1, yes), newArbitrator(t, w2, &peer.Survivor{Permission: peer.OtherWentOn, Dnode: 2})}, true, ErrOutlived, "dnode 2 to continue alone"},
+		"the second one refuses":           {[]arbitrator{newArbitrator(t, w1, yes), newArbitrator(t, w2, &peer.Survivor{Permission: peer.OtherContinued, Dnode: 2})}, true, ErrSuperseded, "dnode 2 to continue alone"},
 		"one is lost, one refuses":         {[]arbitrator{gone, newArbitrator(t, w2, &peer.Survivor{Permission: peer.OtherLives, Dnode: 2})}, true, nil, "dnode 2 is connected"},
 		"one is lost, one agrees":          {list: []arbitrator{gone, newArbitrator(t, w2, yes)}, lost: true},
 		"one does not answer":              {[]arbitrator{gone, newArbitrator(t, w2, yes)}, false, ErrNoArbitrator, ""},
-		"a group has other members":        {[]arbitrator{newArbitrator(t, w1, &peer.Survivor{Permission: peer.LeftBehind})}, true, ErrOutlived, "group 5"},
+		"a group has other members":        {[]arbitrator{newArbitrator(t, w1, &peer.Survivor{Permission: peer.LeftBehind})}, true, ErrSuperseded, "group 5"},
 		"one is older than the question":   {[]arbitrator{newArbitrator(t, w1, nil)}, true, nil, "upgrade it"},
 		"one is newer than this program":   {[]arbitrator{newArbitrator(t, w1, &peer.Survivor{Permission: 99})}, true, nil, "99"},
 		"there is none: nobody is to vote": {},
@@ -100,7 +100,7 @@ func TestLeaveOfEveryArbitrator(t *testing.T) {
 		r := newAsker(t, c.list...)
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			err := r.Fence(t.Context(), Vouched{ArbitratorLost: c.lost})
+			err := r.Fence(t.Context(), Overrides{ArbitratorLost: c.lost})
 			switch {
 			case c.is == nil && c.says == "":
 				if err != nil {
@@ -120,10 +120,10 @@ func TestNoLeaveForWhoWasGivenUp(t *testing.T) {
 	if err := r.record.MarkOldCopy("found by dnode 2 (b:6030): "+peer.GivenUp+" on b:6030", id.UUID{}); err != nil {
 		t.Fatal(err)
 	}
-	if err := r.Fence(t.Context(), Vouched{ArbitratorLost: true}); !errors.Is(err, ErrOutlived) || !strings.Contains(err.Error(), "found by dnode 2") {
-		t.Errorf("got %v, want %v", err, ErrOutlived)
+	if err := r.Fence(t.Context(), Overrides{ArbitratorLost: true}); !errors.Is(err, ErrSuperseded) || !strings.Contains(err.Error(), "found by dnode 2") {
+		t.Errorf("got %v, want %v", err, ErrSuperseded)
 	}
-	if err := r.Fence(t.Context(), Vouched{ArbitratorLost: true, OthersLost: true}); err != nil {
+	if err := r.Fence(t.Context(), Overrides{ArbitratorLost: true, OthersLost: true}); err != nil {
 		t.Error(err)
 	}
 }

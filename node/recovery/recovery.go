@@ -261,9 +261,9 @@ func (r *StoppedHost) rewriteLog(plan host.Recovery) error {
 		case g.Replica == n.To:
 			continue // the interrupted run has already rewritten it
 		case n.Group == id.Mnode:
-			ops = append(ops, g.Only(n.To, r.record.Identity().UUID, last))
+			ops = append(ops, g.ForceSingleMember(n.To, r.record.Identity().UUID, last))
 		default:
-			ops = append(ops, g.Only(n.To, r.record.Identity().UUID))
+			ops = append(ops, g.ForceSingleMember(n.To, r.record.Identity().UUID))
 		}
 	}
 	err = r.log.Append(ops)

@@ -24,7 +24,7 @@ func newStoppedHost(t *testing.T) *stoppedHost {
 	s.open(func(r *StoppedHost) {
 		var ops []wal.Op
 		for _, g := range []id.Group{1, 5} {
-			op := consensus.Remains{Group: g, Term: 3, Last: wal.Position{Index: 9, Term: 3}}.Only(2, r.record.Identity().UUID, []byte("x"), []byte("y"))
+			op := consensus.Remains{Group: g, Term: 3, Last: wal.Position{Index: 9, Term: 3}}.ForceSingleMember(2, r.record.Identity().UUID, []byte("x"), []byte("y"))
 			op.Start = &wal.Position{Index: 9, Term: 3}
 			ops = append(ops, op)
 		}
@@ -100,7 +100,7 @@ func TestRecoveryGoesOnWhereItDied(t *testing.T) {
 				}
 			})
 			s.open(func(r *StoppedHost) {
-				if err := r.record.Whole(); err == nil {
+				if err := r.record.CheckRecovered(); err == nil {
 					t.Error("the host may start half way")
 				}
 				if err := r.Rewrite(time.Now()); err != nil {
@@ -108,7 +108,7 @@ func TestRecoveryGoesOnWhereItDied(t *testing.T) {
 				}
 			})
 			s.open(func(r *StoppedHost) {
-				if err := r.record.Whole(); err != nil {
+				if err := r.record.CheckRecovered(); err != nil {
 					t.Error(err)
 				}
 				for i, g := range r.groups {

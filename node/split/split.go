@@ -39,13 +39,13 @@ type Cluster interface {
 
 // A Splitter runs the split jobs that the View requires on this host.
 type Splitter struct {
-	cluster Cluster
-	pace    func(ctx context.Context, bytes int) error
-	log     *slog.Logger
+	cluster  Cluster
+	throttle func(ctx context.Context, bytes int) error
+	log      *slog.Logger
 }
 
-// duty identifies a job that the View requires of a leader replica. Either ship or unseal is set.
-type duty struct {
+// job identifies a job that the View requires of a leader replica. Either ship or unseal is set.
+type job struct {
 	v      *vnode.Vnode
 	term   id.Term
 	ship   uint64 // the epoch of the split to send data for
@@ -54,7 +54,7 @@ type duty struct {
 
 // New returns a Splitter. pace is a rate limiter: it blocks until the given bytes may be read.
 func New(cluster Cluster, pace func(ctx context.Context, bytes int) error, log *slog.Logger) *Splitter {
-	return &Splitter{cluster: cluster, pace: pace, log: log}
+	return &Splitter{cluster: cluster, throttle: pace, log: log}
 }
 
 // Adopt is the handler of Method.
@@ -68,11 +68,11 @@ func (s *Splitter) Adopt(ctx context.Context, _ id.UUID, g id.Group, body []byte
 
 // Run starts and stops jobs to match the View until ctx ends.
 func (s *Splitter) Run(ctx context.Context) error {
-	var running jobs.Set[duty] // ensures one shipper per replica at a time
+	var running jobs.Set[job] // ensures one shipper per replica at a time
 	defer running.Follow(ctx, nil)
 	for pause := time.Duration(0); loop.Pause(ctx, pause) == nil; {
 		pause = idleLook
-		view, duties := s.cluster.View(), map[duty]func(context.Context){}
+		view, duties := s.cluster.View(), map[job]func(context.Context){}
 		for _, db := range view.Databases {
 			if s.look(view, db, duties); db.Split.Filling() {
 				pause = busyLook
@@ -85,7 +85,7 @@ func (s *Splitter) Run(ctx context.Context) error {
 
 // look adds this host's jobs for db to duties. After the switch, it marks the replaced vgroups as
 // superseded.
-func (s *Splitter) look(view *mnode.View, db mnode.Database, duties map[duty]func(context.Context)) {
+func (s *Splitter) look(view *mnode.View, db mnode.Database, duties map[job]func(context.Context)) {
 	fills := db.Split.Filling()
 	for _, n := range db.Split.Groups {
 		g, _ := view.Group(n)
@@ -99,12 +99,12 @@ func (s *Splitter) look(view *mnode.View, db mnode.Database, duties map[duty]fun
 		if !ok || v.Leads() == 0 {
 			continue
 		}
-		if round := v.Sealed(); round != 0 && view.GivenUp(db, round) {
-			duties[duty{v: v, unseal: round}] = func(ctx context.Context) { unseal(ctx, v, round) }
+		if round := v.Sealed(); round != 0 && view.SealExpired(db, round) {
+			duties[job{v: v, unseal: round}] = func(ctx context.Context) { unseal(ctx, v, round) }
 		}
 		if fills {
 			x := &shipping{Splitter: s, v: v, db: db, place: slices.Index(db.Groups, n)}
-			duties[duty{v: v, term: v.Leads(), ship: db.Split.Epoch}] = x.run
+			duties[job{v: v, term: v.Leads(), ship: db.Split.Epoch}] = x.run
 		}
 	}
 }
@@ -131,8 +131,8 @@ type shipping struct {
 	db    mnode.Database // as of the start of the job
 	place int            // index of the vgroup in db.Groups
 
-	shipped mnode.Shipped
-	unpaced time.Time // the current pass is not rate limited until this time
+	shipped          mnode.Shipped
+	unthrottledUntil time.Time // the current pass is not rate limited until this time
 }
 
 func (s *shipping) run(ctx context.Context) {
@@ -161,11 +161,11 @@ func (s *shipping) route() vnode.Route {
 		Send: func(ctx context.Context, successor int, request []byte) ([]byte, error) {
 			return s.cluster.Forward(ctx, next[s.place+successor*n], Method, request)
 		},
-		Pace: func(ctx context.Context, bytes int) error {
-			if time.Now().Before(s.unpaced) || s.split().Phase == mnode.Sealed {
+		Throttle: func(ctx context.Context, bytes int) error {
+			if time.Now().Before(s.unthrottledUntil) || s.split().Phase == mnode.Sealed {
 				return nil
 			}
-			return s.pace(ctx, bytes)
+			return s.throttle(ctx, bytes)
 		},
 	}
 }
@@ -195,20 +195,20 @@ func (s *shipping) passes(ctx context.Context) error {
 				return err
 			}
 		}
-		s.unpaced = time.Now().Add(rush)
+		s.unthrottledUntil = time.Now().Add(rush)
 		if err := s.pass(ctx, shipper, now.Round); err != nil {
 			return err
 		}
-		ended, rush = time.Now(), rushAfter(last.Took, s.shipped.Took, rush)
+		ended, rush = time.Now(), unthrottledFor(last.Took, s.shipped.Took, rush)
 	}
 	return ctx.Err()
 }
 
-// rushAfter returns how long the next pass runs without a rate limit. before and last are the
+// unthrottledFor returns how long the next pass runs without a rate limit. before and last are the
 // durations of the previous two passes, and rush is the value used for the last one. If passes stop
 // getting shorter, clients are writing as fast as the rate limit allows copying, and the split would
 // never finish.
-func rushAfter(before, last, rush time.Duration) time.Duration {
+func unthrottledFor(before, last, rush time.Duration) time.Duration {
 	if rush == 0 && (before == 0 || last < before*3/4) {
 		return 0
 	}

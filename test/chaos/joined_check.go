@@ -69,7 +69,7 @@ func (j *joined) settle(ctx context.Context) error {
 
 func (j *joined) equal(ctx context.Context) error {
 	for _, db := range joinedDatabases {
-		var sums [2]client.Summary
+		var sums [2]client.Checksum
 		err := j.both(func(i int, s *side) error {
 			c, err := s.Client(rig.A, rig.B)
 			if err != nil {

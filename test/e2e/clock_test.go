@@ -85,7 +85,7 @@ func TestTrustClock(t *testing.T) {
 		return i >= 0
 	}
 	await(t, "the alarm is raised", raised)
-	if found.Object != "dnode 1" || strings.Count(found.What, "Z") != 2 {
+	if found.Object != "dnode 1" || strings.Count(found.Description, "Z") != 2 {
 		t.Errorf("the alarm does not name the host and two times: %+v", found)
 	}
 	createdAhead := func(table string) bool {

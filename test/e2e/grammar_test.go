@@ -32,7 +32,7 @@ func TestManualIsTrue(t *testing.T) {
 				t.Errorf("%s: %v", s, err)
 			}
 		}
-		for _, s := range topic.Later {
+		for _, s := range topic.Unsupported {
 			if _, err := c.Query(t.Context(), s); err == nil || !strings.Contains(err.Error(), "not supported in this version") {
 				t.Errorf("%s is said to come later, and the answer is: %v", s, err)
 			}

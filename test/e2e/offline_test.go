@@ -39,7 +39,7 @@ func TestOfflineReasons(t *testing.T) {
 	serving(t, a)
 	c := dial(t, a)
 	for _, endPoint := range []string{misfit.Peer, founder.Peer, typo + ":6030"} {
-		query(t, c, "CREATE DNODE '"+endPoint+"'"+mnode.Introduction(endPoint, id.UUID{1}))
+		query(t, c, "CREATE DNODE '"+endPoint+"'"+mnode.ProofClause(endPoint, id.UUID{1}))
 	}
 	keys := "arbitrator '127.0.0.1:1' (master: '" + arb.Peer + "'), offlineThreshold '60' (master: '864000')"
 	for why, advice := range map[string][]string{

@@ -44,7 +44,7 @@ func rowsByOrigin(t *testing.T, h *process) []int {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if f.Kind == backup.KindWhole {
+		if f.Kind == backup.KindManifest {
 			return slices.Sorted(maps.Values(counts))
 		}
 		for _, table := range tables {

@@ -32,8 +32,8 @@ type request struct {
 	floor  id.Index // a read: the highest entry acknowledged before it was asked
 	term   id.Term  // a write: where it was accepted
 	index  id.Index
-	onDone func(err error) // of the manager's requests
-	onRoll func(core.Roll) // of a roll call
+	onDone func(err error)         // of the manager's requests
+	onRoll func(core.HealthReport) // of a roll call
 
 	fetch    *fetch                       // of a host that wants a copy
 	register uint8                        // of a client's read

@@ -23,7 +23,7 @@ type captured struct {
 	replica *replica
 	life    uint64
 	by      id.UUID
-	image   core.Image
+	image   core.SnapshotMeta
 	state   state
 	readAt  time.Duration
 	closed  bool
@@ -31,7 +31,7 @@ type captured struct {
 
 // finished is a copy that is whole and durable.
 type finished struct {
-	image core.Image
+	image core.SnapshotMeta
 	state state
 }
 
@@ -100,7 +100,7 @@ func (f *fetch) watch() {
 		switch {
 		case f.ended:
 		case h.cluster.now-f.heard > pieceWait && !h.paused:
-			f.end(core.Image{}, errBroken)
+			f.end(core.SnapshotMeta{}, errBroken)
 		default:
 			f.watch()
 		}
@@ -108,7 +108,7 @@ func (f *fetch) watch() {
 }
 
 // end tells the machine, once.
-func (f *fetch) end(image core.Image, err error) {
+func (f *fetch) end(image core.SnapshotMeta, err error) {
 	if f.ended {
 		return
 	}
@@ -125,11 +125,11 @@ func (h *host) askCopy(f *fetch) {
 	q := h.cluster.newRequest(h, r.group)
 	q.onDone = func(err error) {
 		if err != nil {
-			f.reply(func() { f.end(core.Image{}, err) })
+			f.reply(func() { f.end(core.SnapshotMeta{}, err) })
 		}
 	}
 	q.fetch = f
-	h.post(core.AskCopy{Group: f.order.Group, For: f.to.host.uuid, Above: f.order.Above, Ticket: q.ticket})
+	h.post(core.RequestSnapshot{Group: f.order.Group, For: f.to.host.uuid, Above: f.order.Above, Ticket: q.ticket})
 }
 
 // capture opens the state for whoever asked, in the order of the apply worker.
@@ -150,7 +150,7 @@ func (r *replica) capture(e core.Capture) {
 		f := q.fetch
 		f.reply(func() {
 			if !f.to.receive(c.image.Index) {
-				f.end(core.Image{}, errOvertaken)
+				f.end(core.SnapshotMeta{}, errOvertaken)
 				return
 			}
 			f.source = c
@@ -190,7 +190,7 @@ func (f *fetch) next() {
 				return
 			}
 			if c.closed {
-				f.reply(func() { f.end(core.Image{}, errBroken) })
+				f.reply(func() { f.end(core.SnapshotMeta{}, errBroken) })
 				return
 			}
 			c.readAt = h.cluster.now
@@ -215,7 +215,7 @@ func (f *fetch) finish() {
 		}
 		image, state := f.source.image, f.source.state.clone()
 		if image.Index <= f.to.overtaken {
-			f.end(core.Image{}, errOvertaken)
+			f.end(core.SnapshotMeta{}, errOvertaken)
 			return
 		}
 		state.newest = image.Index // entries without data may stand before it

@@ -45,7 +45,7 @@ type group struct {
 	changedBefore int             // changes at the last fault
 	openings      map[id.Term]int // of the feed, after it was shut
 	history       []*operation    // of clients
-	stamp         hlc.Stamp       // of the newest entry
+	stamp         hlc.Timestamp   // of the newest entry
 }
 
 // seat binds a replica id to a directory (R29, R38).
@@ -318,7 +318,7 @@ func (g *group) checkAck(r *replica, x core.Entry, before id.Index) {
 	if !ok {
 		cl.fail("I4", "%s acknowledges entry %d of group %d, durable on no majority of %v/%v", r.host.name, x.Index, g.id, c.in, c.out)
 	}
-	if g.feed(r.host) == core.FeedShut && !inData {
+	if g.feed(r.host) == core.ArbitratorIdle && !inData {
 		cl.fail("I5", "%s acknowledges entry %d of group %d with the feed shut, not durable on a data quorum", r.host.name, x.Index, g.id)
 	}
 }

@@ -184,8 +184,8 @@ func (h *host) act(e core.Effect) {
 		h.take(e.Group, e)
 	case core.Fetch:
 		h.fetch(e)
-	case core.GiveUp:
-		h.replicas[e.Group].fetching.end(core.Image{}, core.ErrCompacted)
+	case core.AbortFetch:
+		h.replicas[e.Group].fetching.end(core.SnapshotMeta{}, core.ErrCompacted)
 	case core.Dismiss:
 		if c := h.replicas[e.Group].read[e.For]; c != nil && c.image.Index == e.Index {
 			c.closed = true
@@ -198,7 +198,7 @@ func (h *host) act(e core.Effect) {
 		h.answered(e.Ticket, func(q *request) { h.readReady(q, e) })
 	case core.Enrolled:
 		h.answered(e.Ticket, func(q *request) { q.done() })
-	case core.RollCalled:
+	case core.HealthChecked:
 		h.answered(e.Ticket, func(q *request) { q.onRoll(e.Roll) })
 	case core.LeaderChange:
 		h.leaderChanged(e)
@@ -207,7 +207,7 @@ func (h *host) act(e core.Effect) {
 	case core.FeedChange:
 		h.feedChanged(e)
 	case core.Report:
-		h.cluster.tracef("%s group %d: %s %v", h.name, e.Group, e.What, e.Args)
+		h.cluster.tracef("%s group %d: %s %v", h.name, e.Group, e.Message, e.Args)
 	}
 }
 
@@ -224,10 +224,10 @@ func (h *host) feedChanged(e core.FeedChange) {
 		return
 	}
 	s, _ := h.view(e.Group)
-	if r.wasShutIn == s.Term && s.Feed == core.FeedOpen {
+	if r.wasShutIn == s.Term && s.Feed == core.ArbitratorEngaged {
 		r.group.openings[s.Term]++
 	}
-	if r.wasShutIn = 0; s.Feed == core.FeedShut {
+	if r.wasShutIn = 0; s.Feed == core.ArbitratorIdle {
 		r.shutIn = s.Term
 	}
 }

@@ -21,7 +21,7 @@ type statementID struct{ boot, seq uint64 }
 // command is the content of a log entry, as a vnode's is: the leader's stamp,
 // from which entry on ids count, who asks, and what is to be done.
 type command struct {
-	stamp     hlc.Stamp
+	stamp     hlc.Timestamp
 	dedupFrom id.Index
 	who       statementID
 	register  uint8
@@ -40,7 +40,7 @@ func (s *command) append(b []byte) []byte {
 func commandOf(b []byte) command {
 	word := func(i int) uint64 { return binary.LittleEndian.Uint64(b[8*i:]) }
 	return command{
-		stamp: hlc.Stamp(word(0)), dedupFrom: id.Index(word(1)), who: statementID{word(2), word(3)},
+		stamp: hlc.Timestamp(word(0)), dedupFrom: id.Index(word(1)), who: statementID{word(2), word(3)},
 		value: word(4), register: b[40],
 	}
 }
@@ -52,25 +52,25 @@ const (
 
 // outcome is the first result of a statement: the value that it replaced.
 type outcome struct {
-	at  dedup.Place
+	at  dedup.Position
 	was uint64
 }
 
-func (o outcome) Place() dedup.Place { return o.at }
+func (o outcome) Place() dedup.Position { return o.at }
 
 // firstOutcome is one record of the dedup window, as the store keeps it.
 type firstOutcome struct {
 	who     statementID
-	stamp   hlc.Stamp
+	stamp   hlc.Timestamp
 	outcome outcome
 }
 
 // state is what a state machine holds. It survives a death as far as it was
 // checkpointed; what came later may be there or not, entry by entry.
 type state struct {
-	newest    id.Index  // the last entry with data, or that of the copy it began as; earlier ones may be missing
-	stamp     hlc.Stamp // the newest
-	dedupFrom id.Index  // ids in older entries count no more
+	newest    id.Index      // the last entry with data, or that of the copy it began as; earlier ones may be missing
+	stamp     hlc.Timestamp // the newest
+	dedupFrom id.Index      // ids in older entries count no more
 	registers [registersOfGroup + 1]register
 	known     []firstOutcome
 }
@@ -142,8 +142,8 @@ type effect struct {
 // whatever later effects the state already holds, and on every replica.
 func (r *replica) run(x core.Entry) outcome {
 	st := commandOf(x.Data)
-	place := dedup.Place(x.Index) << dedup.PlaceBits
-	known := r.dedup.Knows(x.Index)
+	place := dedup.Position(x.Index) << dedup.PlaceBits
+	known := r.dedup.Contains(x.Index)
 	e := effect{index: x.Index, command: st}
 	var out outcome
 	seen := false
@@ -191,7 +191,7 @@ func (r *replica) settled() bool {
 // checkpoint makes the state durable. It reaches the last entry with data, or in a
 // replay the last one that was carried out again.
 func (r *replica) checkpoint() {
-	for _, gone := range r.dedup.Forget(r.forgettable, 1<<20) {
+	for _, gone := range r.dedup.Evict(r.forgettable, 1<<20) {
 		r.state.known = slices.DeleteFunc(r.state.known, func(k firstOutcome) bool { return k.outcome.at.Index() == gone })
 	}
 	r.durable, r.forgettable = r.state.newest, r.state.dedupFrom

@@ -189,15 +189,15 @@ func (cl *cluster) permit(h *host, a *witness, g *group) {
 func (h *host) goOnAlone(g *group, record *wal.Position) *group {
 	cl := h.cluster
 	as := g.next + 1000 // as far above what is known to be given out as mnode goes
-	var left core.Remains
+	var left core.RecoveryState
 	var op wal.Op
 	h.store.must("recover", h.store.surgery(func(log realLog) error {
 		all, err := core.ReadRemains(log)
 		if err != nil {
 			return err
 		}
-		left = all[slices.IndexFunc(all, func(r core.Remains) bool { return r.Group == g.id })]
-		op = left.Only(as, h.uuid)
+		left = all[slices.IndexFunc(all, func(r core.RecoveryState) bool { return r.Group == g.id })]
+		op = left.ForceSingleMember(as, h.uuid)
 		return log.Append([]wal.Op{op})
 	}))
 	h.store.durable.apply(appendSteps(nil, &op))
@@ -213,7 +213,7 @@ func (h *host) goOnAlone(g *group, record *wal.Position) *group {
 
 // checkLoss compares what was acknowledged and is lost with what an operator is
 // told before, from how far the arbitrator's record goes.
-func (g *group) checkLoss(h *host, left core.Remains, record wal.Position) {
+func (g *group) checkLoss(h *host, left core.RecoveryState, record wal.Position) {
 	log, lost := h.store.durable[g.id], id.Index(0)
 	for i := id.Index(2); i <= g.acked; i++ {
 		if !log.has(i, g.at(i).term) {

@@ -34,7 +34,7 @@ func repeats() []scenario {
 				cl.lead().serve(cl.groups[0], &operation{register: unseenRegister, who: number(n), value: cl.load.value}, func(bool, uint64) {})
 			}
 			const step = 200 * ms
-			known := int(dedup.For / step)
+			known := int(dedup.TTL / step)
 			for n := 1; n < known+50; n++ {
 				ask(n)
 				if late := n - known + cl.pick(11) - 5; late > 0 {

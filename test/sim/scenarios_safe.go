@@ -104,14 +104,14 @@ func (cl *cluster) switchOffIfSafe(m mortal) bool {
 }
 
 // callRolls has every data host that runs call the roll.
-func (cl *cluster) callRolls() core.Rolls {
-	rolls, asked := core.Rolls{}, 0
+func (cl *cluster) callRolls() core.HealthReports {
+	rolls, asked := core.HealthReports{}, 0
 	for _, h := range cl.hosts {
 		if h.up {
 			asked++
 			q := cl.newRequest(h, nil)
-			q.onRoll = func(r core.Roll) { rolls[h.uuid] = r }
-			h.post(core.RollCall{Ticket: q.ticket})
+			q.onRoll = func(r core.HealthReport) { rolls[h.uuid] = r }
+			h.post(core.HealthCheck{Ticket: q.ticket})
 		}
 	}
 	cl.until(core.RollCallWithin+noise, func() bool { return len(rolls) == asked })

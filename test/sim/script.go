@@ -261,7 +261,7 @@ func (g *group) shut() bool {
 		return true
 	}
 	h := g.leader()
-	return h != nil && g.feed(h) == core.FeedShut
+	return h != nil && g.feed(h) == core.ArbitratorIdle
 }
 
 // wantApplied is that every data voter that is up applies what was acknowledged

@@ -49,7 +49,7 @@ func (h *host) saidRaft(g *group, to *box, m *peer.Message) {
 		if to.witness && r.GetType() != raftpb.MsgHeartbeat {
 			cl.fail("R9", "%s sends %v to the witness", h.name, r.GetType())
 		}
-		if rep := h.replicas[g.id]; to.witness && rep.shutIn == term && g.feed(h) == core.FeedShut {
+		if rep := h.replicas[g.id]; to.witness && rep.shutIn == term && g.feed(h) == core.ArbitratorIdle {
 			cl.fail("R9", "%s sends heartbeats of group %d to the witness with the feed shut", h.name, g.id)
 		}
 	case raftpb.MsgTimeoutNow:
@@ -243,7 +243,7 @@ func (cl *cluster) looked(h *host) {
 
 func (cl *cluster) lookShut(h *host, g *group) {
 	r := h.replicas[g.id]
-	if !h.up || h.paused || r == nil || g.leaders[g.newest] != r.id || g.feed(h) != core.FeedShut {
+	if !h.up || h.paused || r == nil || g.leaders[g.newest] != r.id || g.feed(h) != core.ArbitratorIdle {
 		return
 	}
 	g.checkShut(h, r)

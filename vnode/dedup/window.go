@@ -19,27 +19,27 @@ import (
 )
 
 const (
-	// For is how long an ID is remembered, measured by the HLC timestamps in the log.
-	For = 30 * time.Second
-	// longestStep caps the time counted between two consecutive entries. HLC timestamps jump when
+	// TTL is how long an ID is remembered, measured by the HLC timestamps in the log.
+	TTL = 30 * time.Second
+	// maxStep caps the time counted between two consecutive entries. HLC timestamps jump when
 	// a leader with a fast clock takes over, and that must not expire an ID that a client is
 	// about to retry.
-	longestStep = time.Second
-	// MostIDs limits the number of remembered IDs. Each takes about 80 bytes.
-	MostIDs = 1 << 20
+	maxStep = time.Second
+	// MaxIDs limits the number of remembered IDs. Each takes about 80 bytes.
+	MaxIDs = 1 << 20
 )
 
 // PlaceBits is the number of low bits of a Place that hold the position within the entry.
 const PlaceBits = 24
 
-// A Place is a position in a log: an entry index and a position within that entry.
-type Place uint64
+// A Position is a position in a log: an entry index and a position within that entry.
+type Position uint64
 
 // Index returns the index of the entry that contains p.
-func (p Place) Index() id.Index { return id.Index(p >> PlaceBits) }
+func (p Position) Index() id.Index { return id.Index(p >> PlaceBits) }
 
 // An Outcome is the result of a statement, with its position in the log.
-type Outcome interface{ Place() Place }
+type Outcome interface{ Place() Position }
 
 // A Window holds the recent statement IDs of one replica. It is safe for concurrent use: the
 // apply loop adds to it, and the leader's proposer calls From.
@@ -58,7 +58,7 @@ type Window[K comparable, O Outcome] struct {
 
 type entry[K comparable] struct {
 	index id.Index
-	stamp hlc.Stamp
+	stamp hlc.Timestamp
 	ids   []K
 }
 
@@ -74,7 +74,7 @@ func (w *Window[K, O]) Len() int {
 
 // Seen returns the outcome of the statement with the given ID. It reports true only if that
 // statement precedes place and is in entry from or a later one.
-func (w *Window[K, O]) Seen(who K, place Place, from id.Index) (O, bool) {
+func (w *Window[K, O]) Seen(who K, place Position, from id.Index) (O, bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	o, ok := w.byID[who]
@@ -82,7 +82,7 @@ func (w *Window[K, O]) Seen(who K, place Place, from id.Index) (O, bool) {
 }
 
 // Add records the outcome of a statement. stamp is the HLC timestamp of its entry.
-func (w *Window[K, O]) Add(stamp hlc.Stamp, who K, o O) {
+func (w *Window[K, O]) Add(stamp hlc.Timestamp, who K, o O) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	index := o.Place().Index()
@@ -126,13 +126,13 @@ func (w *Window[K, O]) step(i int) time.Duration {
 	return between(w.entries[i].stamp, w.entries[i+1].stamp)
 }
 
-func between(a, b hlc.Stamp) time.Duration {
-	return time.Duration(min(max(b, a)-a, hlc.Stamp(longestStep)))
+func between(a, b hlc.Timestamp) time.Duration {
+	return time.Duration(min(max(b, a)-a, hlc.Timestamp(maxStep)))
 }
 
 // From returns the first index whose IDs count for the next entry. stamp is the HLC timestamp of
 // that entry. It never decreases, so neither does the result.
-func (w *Window[K, O]) From(stamp hlc.Stamp) id.Index {
+func (w *Window[K, O]) From(stamp hlc.Timestamp) id.Index {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	n := len(w.entries)
@@ -141,7 +141,7 @@ func (w *Window[K, O]) From(stamp hlc.Stamp) id.Index {
 	}
 	since := between(w.entries[n-1].stamp, stamp)
 	for ; w.start < n; w.start++ {
-		if w.count-w.before <= MostIDs && w.span+since <= For {
+		if w.count-w.before <= MaxIDs && w.span+since <= TTL {
 			return w.entries[w.start].index
 		}
 		w.before += len(w.entries[w.start].ids)
@@ -150,8 +150,8 @@ func (w *Window[K, O]) From(stamp hlc.Stamp) id.Index {
 	return w.entries[n-1].index + 1
 }
 
-// Knows reports whether the entry is in the window.
-func (w *Window[K, O]) Knows(index id.Index) bool {
+// Contains reports whether the entry is in the window.
+func (w *Window[K, O]) Contains(index id.Index) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	_, known := w.find(index)
@@ -168,8 +168,8 @@ func (w *Window[K, O]) find(index id.Index) (at int, known bool) {
 	})
 }
 
-// Forget drops up to most entries with an index below from, and returns their indexes.
-func (w *Window[K, O]) Forget(from id.Index, most int) (gone []id.Index) {
+// Evict drops up to most entries with an index below from, and returns their indexes.
+func (w *Window[K, O]) Evict(from id.Index, most int) (gone []id.Index) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	n := 0

@@ -10,16 +10,16 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/sample"
 )
 
-type place Place
+type place Position
 
-func (p place) Place() Place { return Place(p) }
+func (p place) Place() Position { return Position(p) }
 
 func at(index id.Index, n int) place { return place(index)<<PlaceBits | place(n) }
 
-const noon = hlc.Stamp(1_700_000_000_000_000_000)
+const noon = hlc.Timestamp(1_700_000_000_000_000_000)
 
 // slowFrom is what From gives, found by looking at everything.
-func slowFrom(w *Window[uint64, place], stamp hlc.Stamp) id.Index {
+func slowFrom(w *Window[uint64, place], stamp hlc.Timestamp) id.Index {
 	count := w.count
 	for i, e := range w.entries {
 		age := time.Duration(0)
@@ -28,9 +28,9 @@ func slowFrom(w *Window[uint64, place], stamp hlc.Stamp) id.Index {
 			if j+1 < len(w.entries) {
 				next = w.entries[j+1].stamp
 			}
-			age += time.Duration(min(next-w.entries[j].stamp, hlc.Stamp(longestStep)))
+			age += time.Duration(min(next-w.entries[j].stamp, hlc.Timestamp(maxStep)))
 		}
-		if count <= MostIDs && age <= For {
+		if count <= MaxIDs && age <= TTL {
 			return e.index
 		}
 		count -= len(e.ids)
@@ -48,7 +48,7 @@ func TestFrom(t *testing.T) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		w := New[uint64, place]()
 		next, stamp := id.Index(1), noon
-		stamps := map[id.Index]hlc.Stamp{}
+		stamps := map[id.Index]hlc.Timestamp{}
 		add := func(index id.Index) {
 			for i := range rng.IntN(4) + 1 {
 				p := at(index, i)
@@ -58,9 +58,9 @@ func TestFrom(t *testing.T) {
 		for step := range 500 {
 			switch rng.IntN(8) {
 			case 0:
-				w.Forget(slowFrom(w, stamp), rng.IntN(5))
+				w.Evict(slowFrom(w, stamp), rng.IntN(5))
 			case 1: // a replay finds an entry that a power cut took
-				if back := 1 + id.Index(rng.IntN(50)); back < next && !w.Knows(next-back) && len(w.entries) > 0 && w.entries[0].index < next-back {
+				if back := 1 + id.Index(rng.IntN(50)); back < next && !w.Contains(next-back) && len(w.entries) > 0 && w.entries[0].index < next-back {
 					add(next - back)
 				}
 			default:
@@ -72,7 +72,7 @@ func TestFrom(t *testing.T) {
 				add(next)
 				next++
 			}
-			stamp += hlc.Stamp(rng.IntN(int(2 * time.Second)))
+			stamp += hlc.Timestamp(rng.IntN(int(2 * time.Second)))
 			if got, want := w.From(stamp), slowFrom(w, stamp); got != want {
 				t.Fatalf("seed %d, step %d: got %d, want %d", seed, step, got, want)
 			}
@@ -88,15 +88,15 @@ func TestFrom(t *testing.T) {
 func TestALeapForgetsNothing(t *testing.T) {
 	w := New[uint64, place]()
 	for i := range id.Index(100) {
-		w.Add(noon+hlc.Stamp(i)*hlc.Stamp(10*time.Millisecond), uint64(i), at(i+1, 0))
+		w.Add(noon+hlc.Timestamp(i)*hlc.Timestamp(10*time.Millisecond), uint64(i), at(i+1, 0))
 	}
-	ahead := noon + hlc.Stamp(time.Hour)
+	ahead := noon + hlc.Timestamp(time.Hour)
 	from := w.From(ahead)
-	if o, ok := w.Seen(99, Place(at(200, 0)), from); !ok || o != at(100, 0) {
+	if o, ok := w.Seen(99, Position(at(200, 0)), from); !ok || o != at(100, 0) {
 		t.Errorf("after a leap of an hour ids count from entry %d, the last is %d", from, 100)
 	}
 	w.Add(ahead, 200, at(200, 0))
-	if from := w.From(ahead + hlc.Stamp(For)); from > 1 {
+	if from := w.From(ahead + hlc.Timestamp(TTL)); from > 1 {
 		t.Errorf("29 s later ids count from entry %d", from)
 	}
 }
@@ -105,9 +105,9 @@ func TestALeapForgetsNothing(t *testing.T) {
 func TestTheOldIsForgotten(t *testing.T) {
 	w := New[uint64, place]()
 	for i := range id.Index(100) {
-		w.Add(noon+hlc.Stamp(i)*hlc.Stamp(time.Second), uint64(i), at(i+1, 0))
+		w.Add(noon+hlc.Timestamp(i)*hlc.Timestamp(time.Second), uint64(i), at(i+1, 0))
 	}
-	if from := w.From(noon + 100*hlc.Stamp(time.Second)); from != 71 {
+	if from := w.From(noon + 100*hlc.Timestamp(time.Second)); from != 71 {
 		t.Errorf("ids count from entry %d, want 71", from)
 	}
 }
@@ -117,7 +117,7 @@ func TestBound(t *testing.T) {
 	sample.SkipBulk(t)
 	w := New[uint64, place]()
 	const perEntry = 1000
-	last := id.Index(MostIDs/perEntry + 50)
+	last := id.Index(MaxIDs/perEntry + 50)
 	for index := id.Index(1); index <= last; index++ {
 		for i := range perEntry {
 			p := at(index, i)
@@ -125,10 +125,10 @@ func TestBound(t *testing.T) {
 		}
 	}
 	from := w.From(100)
-	if kept := int(last-from+1) * perEntry; kept > MostIDs || kept < MostIDs-perEntry {
-		t.Errorf("%d ids count from entry %d on, want at most %d", kept, from, MostIDs)
+	if kept := int(last-from+1) * perEntry; kept > MaxIDs || kept < MaxIDs-perEntry {
+		t.Errorf("%d ids count from entry %d on, want at most %d", kept, from, MaxIDs)
 	}
-	if gone := w.Forget(from, 1<<20); len(gone) != int(from)-1 || w.count > MostIDs || len(w.byID) != w.count {
+	if gone := w.Evict(from, 1<<20); len(gone) != int(from)-1 || w.count > MaxIDs || len(w.byID) != w.count {
 		t.Errorf("forgot %d entries, kept %d ids of %d", len(gone), len(w.byID), w.count)
 	}
 }

@@ -127,14 +127,14 @@ func (c *fileCursor) load() (err error) {
 // peek advances to the next block of the series that overlaps span and returns it, or nil.
 func (c *fileCursor) peek(of Series, span Span) (*Block, error) {
 	for ; c.page < len(c.list) && c.list[c.page].low <= of; c.page, c.next = c.page+1, 0 {
-		if p := &c.list[c.page]; !span.meets(p.first, p.last) {
+		if p := &c.list[c.page]; !span.overlaps(p.first, p.last) {
 			continue
 		}
 		if err := c.load(); err != nil {
 			return nil, err
 		}
 		for ; c.next < len(c.blocks) && c.blocks[c.next].Series <= of; c.next++ {
-			if b := &c.blocks[c.next]; b.Series == of && span.meets(b.First, b.Last) {
+			if b := &c.blocks[c.next]; b.Series == of && span.overlaps(b.First, b.Last) {
 				return b, nil
 			}
 		}
@@ -148,14 +148,14 @@ func (c *fileCursor) latest(of Series, span Span) (*Block, error) {
 		return nil, err
 	}
 	for c.page = min(c.page, len(c.list)-1); c.page >= 0 && c.list[c.page].high >= of; c.page-- {
-		if p := &c.list[c.page]; p.low > of || !span.meets(p.first, p.last) {
+		if p := &c.list[c.page]; p.low > of || !span.overlaps(p.first, p.last) {
 			continue
 		}
 		if err := c.load(); err != nil {
 			return nil, err
 		}
 		for i := len(c.blocks) - 1; i >= 0; i-- {
-			if b := &c.blocks[i]; b.Series == of && span.meets(b.First, b.Last) {
+			if b := &c.blocks[i]; b.Series == of && span.overlaps(b.First, b.Last) {
 				return b, nil
 			}
 		}

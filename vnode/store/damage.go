@@ -82,7 +82,7 @@ func (f *file) finding() (what string, more bool) {
 type loss struct {
 	parts map[int64]part // by offset
 	all   bool           // the page list is lost, so the whole file is unreadable
-	gaps  []Gap          // sorted and merged
+	gaps  []DamagedRange // sorted and merged
 	holds id.Index       // the file has no data from entries after this index
 }
 
@@ -106,7 +106,7 @@ func (l losses) without(gone []*file) losses {
 
 // A DamageError reports that a reader hit a lost part of a file or a Gap. It wraps ErrDamaged.
 type DamageError struct {
-	Gap Gap // zero if Admit has not registered the part yet
+	Gap DamagedRange // zero if Admit has not registered the part yet
 
 	file  *file
 	known *loss // the damage registered in the reader's view
@@ -117,7 +117,7 @@ func (e *DamageError) Error() string { return e.text }
 
 func (e *DamageError) Unwrap() error { return ErrDamaged }
 
-func (f *file) gapError(l *loss, g Gap) *DamageError {
+func (f *file) gapError(l *loss, g DamagedRange) *DamageError {
 	what, _ := f.finding()
 	return &DamageError{Gap: g, file: f, known: l, text: what}
 }
@@ -149,8 +149,8 @@ func (c *fileCursor) failed(p part, cause error) error {
 	return e
 }
 
-// around makes a new reader skip the lost parts in l.
-func (r *Reader) around(l losses) *Reader {
+// skipping makes a new reader skip the lost parts in l.
+func (r *Reader) skipping(l losses) *Reader {
 	for i := range r.files {
 		r.files[i].lost = l[r.files[i].file]
 	}
@@ -162,7 +162,7 @@ func (r *Reader) around(l losses) *Reader {
 func (l losses) appendGaps(list []Block, of Series, span Span) []Block {
 	for f, lost := range l {
 		for _, g := range gapsOf(lost.gaps, of) {
-			if span.meets(g.From, g.To-1) {
+			if span.overlaps(g.From, g.To-1) {
 				list = append(list, Block{Series: of, First: g.From, Last: g.To - 1, gap: f.gapError(lost, g)})
 			}
 		}
@@ -183,16 +183,16 @@ func (v *View) Complete() error {
 	return nil
 }
 
-// A Gap is a damaged range: a time span in which disk damage may have lost rows of a series.
-type Gap struct {
+// A DamagedRange is a damaged range: a time span in which disk damage may have lost rows of a series.
+type DamagedRange struct {
 	Series Series
 	Span
-	Stamp hlc.Stamp // upper bound of the HLC timestamps of the lost rows
+	Stamp hlc.Timestamp // upper bound of the HLC timestamps of the lost rows
 }
 
-// united sorts gaps by series and time, and merges those that overlap or are adjacent.
-func united(gaps []Gap) (list []Gap) {
-	for _, g := range slices.SortedFunc(slices.Values(gaps), func(a, b Gap) int {
+// mergeRanges sorts gaps by series and time, and merges those that overlap or are adjacent.
+func mergeRanges(gaps []DamagedRange) (list []DamagedRange) {
+	for _, g := range slices.SortedFunc(slices.Values(gaps), func(a, b DamagedRange) int {
 		return cmp.Or(cmp.Compare(a.Series, b.Series), cmp.Compare(a.From, b.From))
 	}) {
 		if n := len(list) - 1; n >= 0 && list[n].Series == g.Series && g.From <= list[n].To {
@@ -205,21 +205,21 @@ func united(gaps []Gap) (list []Gap) {
 }
 
 // gapsOf returns the gaps of one series. gaps must be a result of united.
-func gapsOf(gaps []Gap, of Series) []Gap {
+func gapsOf(gaps []DamagedRange, of Series) []DamagedRange {
 	gaps = gaps[sort.Search(len(gaps), func(i int) bool { return gaps[i].Series >= of }):]
 	return gaps[:sort.Search(len(gaps), func(i int) bool { return gaps[i].Series > of })]
 }
 
 // appendGaps appends the damaged ranges caused by the loss of p. series must be sorted.
-func (p *part) appendGaps(gaps []Gap, series []Series, newest hlc.Stamp) []Gap {
+func (p *part) appendGaps(gaps []DamagedRange, series []Series, newest hlc.Timestamp) []DamagedRange {
 	newest = cmp.Or(p.stamp, newest)
 	for i, _ := slices.BinarySearch(series, p.low); i < len(series) && series[i] <= p.high; i++ {
-		gaps = append(gaps, Gap{series[i], Span{p.first, p.last + 1}, newest})
+		gaps = append(gaps, DamagedRange{series[i], Span{p.first, p.last + 1}, newest})
 	}
 	return gaps
 }
 
-func encodeGaps(dst []byte, gaps []Gap) []byte {
+func encodeGaps(dst []byte, gaps []DamagedRange) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(gaps)))
 	for _, g := range gaps {
 		dst = binary.AppendVarint(binary.AppendVarint(binary.AppendUvarint(dst, uint64(g.Series)), g.From), g.To)
@@ -228,10 +228,10 @@ func encodeGaps(dst []byte, gaps []Gap) []byte {
 	return dst
 }
 
-func decodeGaps(r *unpack.Reader) (gaps []Gap) {
+func decodeGaps(r *unpack.Reader) (gaps []DamagedRange) {
 	const leastBytes = 4
 	for range r.Count(uint64(len(r.Rest())), leastBytes) {
-		g := Gap{Series(r.Uvarint()), Span{r.Varint(), r.Varint()}, hlc.Stamp(r.Uvarint())}
+		g := DamagedRange{Series(r.Uvarint()), Span{r.Varint(), r.Varint()}, hlc.Timestamp(r.Uvarint())}
 		if gaps = append(gaps, g); g.Series == 0 || g.From >= g.To {
 			r.Fail(ErrCorrupt)
 		}
@@ -245,15 +245,15 @@ const markSuffix = ".damaged"
 
 var markMagic = checkfile.Magic{'T', 'A', 'R', 'L', 'O', 'S', 'S', '1'}
 
-func parseMark(src []byte) (_ hlc.Stamp, ok bool) {
+func parseMark(src []byte) (_ hlc.Timestamp, ok bool) {
 	if len(src) != 8 {
 		return 0, false
 	}
-	return hlc.Stamp(binary.BigEndian.Uint64(src)), true
+	return hlc.Timestamp(binary.BigEndian.Uint64(src)), true
 }
 
-// leaveMark creates an empty marker file for f unless one exists.
-func (s *Store) leaveMark(f *file) error {
+// createMarker creates an empty marker file for f unless one exists.
+func (s *Store) createMarker(f *file) error {
 	mark, err := os.OpenFile(numbered(s.cfg.Dir, f.number, markSuffix), os.O_WRONLY|os.O_CREATE, 0o600)
 	if err != nil {
 		return err
@@ -264,7 +264,7 @@ func (s *Store) leaveMark(f *file) error {
 // firstStamp returns the value that newest had when damage in f was first registered, even before
 // a restart. A later HLC timestamp would also bound the lost rows, but it would reopen damaged
 // ranges that a DELETE has closed since.
-func (s *Store) firstStamp(f *file, newest hlc.Stamp) hlc.Stamp {
+func (s *Store) firstStamp(f *file, newest hlc.Timestamp) hlc.Timestamp {
 	path := numbered(s.cfg.Dir, f.number, markSuffix)
 	if kept, err := checkfile.Read(path, markMagic); err == nil {
 		if stamp, ok := parseMark(kept); ok {
@@ -277,9 +277,9 @@ func (s *Store) firstStamp(f *file, newest hlc.Stamp) hlc.Stamp {
 	return newest
 }
 
-// recallMarks flags the files that have a marker file, are missing or are truncated, so that they
+// loadMarkers flags the files that have a marker file, are missing or are truncated, so that they
 // are examined.
-func (s *Store) recallMarks() {
+func (s *Store) loadMarkers() {
 	for _, f := range s.files {
 		_, err := os.Stat(numbered(s.cfg.Dir, f.number, markSuffix))
 		info, gone := os.Stat(f.path)

@@ -25,15 +25,15 @@ type Disk struct {
 	// within seconds. It must be set before the first store is opened.
 	LogBytes uint64
 
-	size      atomic.Uint64 // disk size at the last check
-	tight     atomic.Bool
-	reserved  atomic.Int64 // bytes reserved by running flushes and merges
-	heads     atomic.Int64 // total weight of unflushed data
-	records   atomic.Int64 // total size of the records, in bytes
-	memory    atomic.Int64 // see RecordMemory
-	written   atomic.Int64 // total bytes written to files
-	lingering atomic.Int64 // replaced files that views still reference
-	repaired  atomic.Int64 // number of repaired files
+	size          atomic.Uint64 // disk size at the last check
+	lowSpace      atomic.Bool
+	reserved      atomic.Int64 // bytes reserved by running flushes and merges
+	heads         atomic.Int64 // total weight of unflushed data
+	records       atomic.Int64 // total size of the records, in bytes
+	memory        atomic.Int64 // see RecordMemory
+	written       atomic.Int64 // total bytes written to files
+	obsoleteInUse atomic.Int64 // replaced files that views still reference
+	repaired      atomic.Int64 // number of repaired files
 	// clock is the total weight applied by all stores. Stores schedule flushes by this shared
 	// counter, which bounds the host's memory, its replay time, and the log that an idle group
 	// retains.
@@ -82,12 +82,12 @@ func (d *Disk) Written() uint64 { return uint64(d.written.Load()) }
 // Repaired returns the number of damaged files that were rewritten.
 func (d *Disk) Repaired() uint64 { return uint64(d.repaired.Load()) }
 
-// SetTight sets whether disk space is low. While it is, stores flush every second so that the log
+// SetLowSpace sets whether disk space is low. While it is, stores flush every second so that the log
 // can be compacted, reclaim even small amounts of garbage, and are not throttled.
-func (d *Disk) SetTight(tight bool) { d.tight.Store(tight) }
+func (d *Disk) SetLowSpace(tight bool) { d.lowSpace.Store(tight) }
 
-// Tight reports whether disk space is low.
-func (d *Disk) Tight() bool { return d.tight.Load() }
+// LowSpace reports whether disk space is low.
+func (d *Disk) LowSpace() bool { return d.lowSpace.Load() }
 
 // reserve reserves disk space until release is called. It returns an error wrapping ENOSPC unless
 // spare further bytes remain free.
@@ -106,32 +106,34 @@ func IsShortage(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) || errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
 }
 
-// pacer throttles background work in favour of client writes. It sleeps for as long as the work
+// throttle throttles background work in favour of client writes. It sleeps for as long as the work
 // has run, unless hurry returns true.
-type pacer struct {
+type throttle struct {
 	ctx   context.Context //nolint:containedctx // lives only as long as the throttled work
 	hurry func() bool
 	since time.Time
 }
 
-// turn is how long work runs between pauses.
-const turn = time.Millisecond
+// workSlice is how long work runs between pauses.
+const workSlice = time.Millisecond
 
-func newPacer(ctx context.Context, hurry func() bool) *pacer { return &pacer{ctx, hurry, time.Now()} }
+func newThrottle(ctx context.Context, hurry func() bool) *throttle {
+	return &throttle{ctx, hurry, time.Now()}
+}
 
 func always() bool { return true }
 
 // step is called between small units of work and may sleep. It returns an error if the work is
 // cancelled.
-func (p *pacer) step() error {
+func (p *throttle) step() error {
 	worked := time.Since(p.since)
-	if worked < turn {
+	if worked < workSlice {
 		return nil
 	}
 	if p.hurry() {
 		worked = 0
 	}
-	err := loop.Pause(p.ctx, min(worked, 10*turn)) // any longer time was spent waiting, not working
+	err := loop.Pause(p.ctx, min(worked, 10*workSlice)) // any longer time was spent waiting, not working
 	p.since = time.Now()
 	return err
 }
@@ -193,8 +195,8 @@ func readUncached(path string, rest func(bytes int) error) (content []byte, err 
 	for err == nil {
 		var n int
 		at := len(content)
-		content = slices.Grow(content, scrubPiece)
-		n, err = in.ReadAt(content[at:at+scrubPiece], int64(at))
+		content = slices.Grow(content, scrubChunkBytes)
+		n, err = in.ReadAt(content[at:at+scrubChunkBytes], int64(at))
 		if content = content[:at+n]; errors.Is(err, io.EOF) {
 			return content, rest(n)
 		} else if err == nil {

@@ -37,7 +37,7 @@ type Dump struct {
 
 // Dump returns a Dump of v. Closing the Dump closes v.
 func (v *View) Dump() *Dump {
-	r := newReader(nil, slices.SortedFunc(slices.Values(v.files), byAge)).around(v.losses)
+	r := newReader(nil, slices.SortedFunc(slices.Values(v.files), byAge)).skipping(v.losses)
 	r.sequential = true
 	return &Dump{view: v, reader: r}
 }
@@ -84,7 +84,7 @@ func (d *Dump) Walk(ctx context.Context, after []byte, do func(key, value []byte
 	}
 	files := d.reader.files
 	for ; run < len(files); run, n = run+1, 0 {
-		if err := files[run].each(n, func(n int, b *Block) error { return d.give(run, n, files[run].window, b, do) }); err != nil {
+		if err := files[run].each(n, func(n int, b *Block) error { return d.emit(run, n, files[run].window, b, do) }); err != nil {
 			return err
 		}
 	}
@@ -104,20 +104,20 @@ func (d *Dump) walkHeads(ctx context.Context, run, n int, do func(key, value []b
 		}
 		d.recent.tailsOnly = true
 	}
-	for p := newPacer(ctx, s.cfg.Disk.tight.Load); err == nil; n++ {
-		if err := d.recent.reach(n+1, p); err != nil {
+	for p := newThrottle(ctx, s.cfg.Disk.lowSpace.Load); err == nil; n++ {
+		if err := d.recent.packUntil(n+1, p); err != nil {
 			d.recent = nil
 			return err
 		}
 		if n >= len(d.recent.blocks) {
 			break
 		}
-		err = d.give(run, n, Span{}, d.recent.blocks[n], do)
+		err = d.emit(run, n, Span{}, d.recent.blocks[n], do)
 	}
 	return err
 }
 
-func (d *Dump) give(run, n int, window Span, b *Block, do func(key, value []byte) error) error {
+func (d *Dump) emit(run, n int, window Span, b *Block, do func(key, value []byte) error) error {
 	if err := d.reader.Load(b, &d.data); err != nil {
 		return err
 	}
@@ -182,7 +182,7 @@ func (l *Loader) Add(key, value []byte) error {
 	case l.begun && len(key) == blockKeyBytes && key[0] == dumpBlock:
 		var b Block
 		r := unpack.From(value)
-		l.run, l.w.like.window = binary.BigEndian.Uint32(key[1:]), Span{r.Varint(), r.Varint()}
+		l.run, l.w.template.window = binary.BigEndian.Uint32(key[1:]), Span{r.Varint(), r.Varint()}
 		if b.readEntry(&r, base{}) && len(r.Rest()) == b.Size {
 			b.Data = r.Bytes(uint64(b.Size))
 			return l.w.add(&b)
@@ -208,7 +208,7 @@ func (l *Loader) Finish(ctx context.Context, index id.Index) error {
 	if err := l.w.cut(); err != nil {
 		return err
 	}
-	p := newPacer(ctx, l.disk.tight.Load)
+	p := newThrottle(ctx, l.disk.lowSpace.Load)
 	for _, f := range l.w.done {
 		if err := f.findDamage(nil, p); err != nil {
 			return err

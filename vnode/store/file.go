@@ -31,7 +31,7 @@ const (
 // fileInfo is a file's entry in the manifest.
 type fileInfo struct {
 	number      uint64
-	born        uint64 // number of the oldest file merged into this one
+	firstNumber uint64 // number of the oldest file merged into this one
 	size        int64
 	window      Span  // window in which the blocks end; zero if there are several
 	first, last int64 // timestamps
@@ -66,7 +66,7 @@ type part struct {
 	offset      int64
 	size        int
 	sum         uint32
-	stamp       hlc.Stamp // HLC timestamp of the newest value; zero if unknown
+	stamp       hlc.Timestamp // HLC timestamp of the newest value; zero if unknown
 }
 
 // page is a part that holds the index entries of the blocks directly before it.
@@ -131,26 +131,26 @@ type Span struct{ From, To int64 }
 // Always is the span that covers all time.
 var Always = Span{From: math.MinInt64, To: math.MaxInt64}
 
-// meets reports whether s overlaps the closed range [first, last].
-func (s Span) meets(first, last int64) bool { return first < s.To && last >= s.From }
+// overlaps reports whether s overlaps the closed range [first, last].
+func (s Span) overlaps(first, last int64) bool { return first < s.To && last >= s.From }
 
 // A Block is a group of rows of one series, with its index entry.
 type Block struct {
 	Series      Series
 	First, Last int64 // timestamps
 	Rows        int
-	Size        int         // of Data, in bytes
-	Stamp       hlc.Stamp   // HLC timestamp of the newest value
-	Origin      id.Cluster  // origin of the newest value
-	Oldest      hlc.Stamp   // lower bound of the values' HLC timestamps
-	Data        []byte      // nil if still in a file; see Reader.Load
-	Decoded     DecodedSize // set for Add; not stored in the index
+	Size        int           // of Data, in bytes
+	Stamp       hlc.Timestamp // HLC timestamp of the newest value
+	Origin      id.Cluster    // origin of the newest value
+	Oldest      hlc.Timestamp // lower bound of the values' HLC timestamps
+	Data        []byte        // nil if still in a file; see Reader.Load
+	Decoded     DecodedSize   // set for Add; not stored in the index
 
-	in      *fileCursor
-	offset  int64
-	sum     uint32
-	gap     *DamageError // set in a Reader's placeholder for a damaged range
-	lasting bool         // Data belongs to a head and is immutable
+	in        *fileCursor
+	offset    int64
+	sum       uint32
+	gap       *DamageError // set in a Reader's placeholder for a damaged range
+	immutable bool         // Data belongs to a head and is immutable
 }
 
 // DecodedSize is the memory that a decoded block takes.
@@ -162,15 +162,15 @@ type DecodedSize struct {
 // maxBlockBytes limits allocations whose size is read from an index.
 const maxBlockBytes = 64 << 20
 
-// Long reports whether b is large enough to be left as it is: its header and index entry are less
+// Large reports whether b is large enough to be left as it is: its header and index entry are less
 // than a tenth of its size, and decoding it costs more than finding it.
-func (b *Block) Long() bool { return b.Rows >= 512 || b.Size >= 4<<10 }
+func (b *Block) Large() bool { return b.Rows >= 512 || b.Size >= 4<<10 }
 
 // base holds the values against which a block's index entry is delta-encoded.
 type base struct {
 	series Series
 	first  int64
-	stamp  hlc.Stamp
+	stamp  hlc.Timestamp
 	origin id.Cluster
 }
 
@@ -194,9 +194,9 @@ func (b *Block) readEntry(r *unpack.Reader, from base) bool {
 	b.First = from.first + r.Varint()
 	b.Last = b.First + int64(r.Uvarint())
 	b.Rows, b.Size = int(r.Uvarint()), int(r.Uvarint())
-	b.Stamp = from.stamp + hlc.Stamp(r.Varint())
+	b.Stamp = from.stamp + hlc.Timestamp(r.Varint())
 	b.Origin = from.origin ^ id.Cluster(r.Uvarint())
-	b.Oldest = b.Stamp - hlc.Stamp(r.Uvarint())
+	b.Oldest = b.Stamp - hlc.Timestamp(r.Uvarint())
 	return b.Series > 0 && b.First <= b.Last && b.Rows > 0 && b.Size > 0 && b.Size <= maxBlockBytes
 }
 
@@ -207,8 +207,8 @@ func checksum(b []byte) uint32 { return crc32.Checksum(b, castagnoli) }
 // A Catalog interprets blocks according to the records from which it was built. It is used by
 // one goroutine at a time.
 type Catalog interface {
-	// Kept returns the oldest retained timestamp and the width of a time window.
-	Kept() (oldest, window int64)
+	// Retention returns the oldest retained timestamp and the width of a time window.
+	Retention() (oldest, window int64)
 	// Garbage estimates how many bytes of b were dropped, or were deleted by entries after the
 	// given index.
 	Garbage(b *Block, after id.Index) (int, error)
@@ -220,9 +220,9 @@ type Catalog interface {
 // of each block is set and is valid until emit returns.
 type Packer func(r *Reader, of Series, emit func(*Block) error) error
 
-// gentlePiece is the number of bytes written between writebacks. It limits the I/O that can be
+// writebackBytes is the number of bytes written between writebacks. It limits the I/O that can be
 // queued ahead of a WAL sync.
-const gentlePiece = 64 << 10
+const writebackBytes = 64 << 10
 
 // output is a new file that is written back in chunks, so that no sync takes long.
 type output struct {
@@ -242,16 +242,16 @@ func create(path string) (*output, error) {
 func (o *output) size() int64 { return int64(o.written + len(o.buffer)) }
 
 func (o *output) write(b []byte) error {
-	for len(o.buffer)+len(b) >= gentlePiece {
-		n := gentlePiece - len(o.buffer)
+	for len(o.buffer)+len(b) >= writebackBytes {
+		n := writebackBytes - len(o.buffer)
 		o.buffer, b = append(o.buffer, b[:n]...), b[n:]
 		if _, err := o.fd.Write(o.buffer); err != nil {
 			return err
 		}
-		if err := writeOut(o.fd, o.written, gentlePiece); err != nil {
+		if err := writeOut(o.fd, o.written, writebackBytes); err != nil {
 			return err
 		}
-		o.written, o.buffer = o.written+gentlePiece, o.buffer[:0]
+		o.written, o.buffer = o.written+writebackBytes, o.buffer[:0]
 	}
 	o.buffer = append(o.buffer, b...)
 	return nil
@@ -276,11 +276,11 @@ func (o *output) discard() error {
 
 // writer writes blocks to row files. After an error, only discard may be called.
 type writer struct {
-	dir    string
-	number func() uint64 // allocates the next file number
-	limit  int64         // size in bytes at which a file is finished
-	like   fileInfo      // template for window, swept and born (zero: the file's own number)
-	done   []*file
+	dir      string
+	number   func() uint64 // allocates the next file number
+	limit    int64         // size in bytes at which a file is finished
+	template fileInfo      // template for window, swept and born (zero: the file's own number)
+	done     []*file
 
 	// The current file:
 	out     *output // nil if no file is open
@@ -321,10 +321,10 @@ func (w *writer) add(b *Block) error {
 }
 
 func (w *writer) begin(b *Block) (err error) {
-	w.info, w.list, w.last = w.like, w.list[:0], base{}
+	w.info, w.list, w.last = w.template, w.list[:0], base{}
 	w.info.number, w.info.first, w.info.last = w.number(), b.First, b.Last
-	if w.info.born == 0 {
-		w.info.born = w.info.number
+	if w.info.firstNumber == 0 {
+		w.info.firstNumber = w.info.number
 	}
 	if w.out, err = create(numbered(w.dir, w.info.number, rowsSuffix)); err != nil {
 		return err

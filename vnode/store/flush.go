@@ -27,9 +27,9 @@ type generation struct {
 const (
 	// flushEvery limits how long rows are durable only in the log.
 	flushEvery = 10 * time.Minute
-	// litterEvery replaces flushEvery for a head that has created garbage or retains too much log.
+	// garbageFlushDelay replaces flushEvery for a head that has created garbage or retains too much log.
 	// Neither can be reclaimed before the flush.
-	litterEvery = 2 * time.Second
+	garbageFlushDelay = 2 * time.Second
 	// backlog is how many flushes' worth of data a host may hold in memory before Throttle waits.
 	backlog = 3
 	// maxHeadDecoded is the decoded size at which a head takes no further entries.
@@ -46,9 +46,9 @@ func (s *Store) flushIsDue() bool {
 		return true
 	case p.weight == 0:
 		return false
-	case age >= flushEvery, p.urgent, d.tight.Load(), d.clock.Load()-p.clock >= d.flushBytes():
+	case age >= flushEvery, p.urgent, d.lowSpace.Load(), d.clock.Load()-p.clock >= d.flushBytes():
 		return true
-	case age >= litterEvery:
+	case age >= garbageFlushDelay:
 		return p.garbage > s.saved.index || d.LogBytes > 0 && uint64(p.weight) >= d.LogBytes ||
 			slices.ContainsFunc(s.files, func(f *file) bool { return f.last < p.oldest })
 	}
@@ -68,12 +68,12 @@ func (s *Store) flushIfDue(ctx context.Context) error {
 	}
 	d := s.cfg.Disk
 	began := d.clock.Load()
-	return s.flush(newPacer(ctx, func() bool { return d.tight.Load() || d.clock.Load()-began > d.flushBytes()/2 }))
+	return s.flush(newThrottle(ctx, func() bool { return d.lowSpace.Load() || d.clock.Load()-began > d.flushBytes()/2 }))
 }
 
 // Flush makes all committed changes durable, without throttling.
 func (s *Store) Flush(ctx context.Context) error {
-	p := newPacer(ctx, always)
+	p := newThrottle(ctx, always)
 	if err := s.flush(p); err != nil { // may only finish an earlier, failed flush
 		return err
 	}
@@ -93,7 +93,7 @@ func (s *Store) Throttle() {
 	full := s.HeadFull()
 	s.Unlock()
 	if full {
-		_ = s.flush(newPacer(context.Background(), always)) // Durable reports the error
+		_ = s.flush(newThrottle(context.Background(), always)) // Durable reports the error
 	} else if behind {
 		s.flushing <- struct{}{}
 		<-s.flushing
@@ -101,7 +101,7 @@ func (s *Store) Throttle() {
 }
 
 // flush writes one generation.
-func (s *Store) flush(p *pacer) error {
+func (s *Store) flush(p *throttle) error {
 	s.flushing <- struct{}{}
 	defer func() { <-s.flushing }()
 	g := s.freeze()
@@ -139,15 +139,15 @@ func (s *Store) freeze() *generation {
 // manifest and the file system's rounding.
 const overhead = 256 << 10
 
-func (s *Store) save(g *generation, p *pacer) error {
+func (s *Store) save(g *generation, p *throttle) error {
 	packed, err := s.beginPacking([]head{g.head}, g.records)
 	if err == nil {
-		err = packed.reach(math.MaxInt, p)
+		err = packed.packUntil(math.MaxInt, p)
 	}
 	if err != nil {
 		return err
 	}
-	_, width := packed.catalog.Kept()
+	_, width := packed.catalog.Retention()
 	runs, need := intoWindows(packed.blocks, width), g.records.bytes+overhead
 	for _, r := range runs {
 		need += r.bytes
@@ -182,8 +182,8 @@ type run struct {
 	bytes  int64 // including index entries
 }
 
-func (r *run) write(w *writer, p *pacer) error {
-	w.like.window = r.window
+func (r *run) write(w *writer, p *throttle) error {
+	w.template.window = r.window
 	for _, b := range r.blocks {
 		if err := cmp.Or(w.add(b), p.step()); err != nil {
 			return err
@@ -216,9 +216,9 @@ func (s *Store) beginPacking(heads []head, records Records) (*packing, error) {
 	return &packing{catalog: catalog, reader: newReader(heads, nil), left: slices.Compact(series)}, nil
 }
 
-// reach packs until there are at least n blocks or no series is left. After an error, k must not
+// packUntil packs until there are at least n blocks or no series is left. After an error, k must not
 // be used.
-func (k *packing) reach(n int, p *pacer) (err error) {
+func (k *packing) packUntil(n int, p *throttle) (err error) {
 	keep := func(b *Block) error {
 		own := b.clone()
 		k.blocks = append(k.blocks, &own)

@@ -70,9 +70,9 @@ func FuzzFile(f *testing.F) {
 
 // FuzzPatch: a request or a patch that is taken is the same after another trip.
 func FuzzPatch(f *testing.F) {
-	asked := Request{Applied: 5, Gaps: []Gap{{3, Span{-5, 10}, 7}}}
+	asked := Request{Applied: 5, Gaps: []DamagedRange{{3, Span{-5, 10}, 7}}}
 	f.Add(asked.Encode())
-	f.Add((&Patch{Applied: 6, Answered: 1, Lost: asked.Gaps, Blocks: []Block{someBlock}}).Encode()[4:])
+	f.Add((&RepairData{Applied: 6, Answered: 1, Lost: asked.Gaps, Blocks: []Block{someBlock}}).Encode()[4:])
 	f.Fuzz(func(t *testing.T, src []byte) {
 		if q, err := ParseRequest(src); err == nil {
 			if again, err := ParseRequest(q.Encode()); err != nil || !reflect.DeepEqual(again, q) {
@@ -93,9 +93,9 @@ func FuzzTail(f *testing.F) {
 	f.Fuzz(func(t *testing.T, first int64, more uint8, stamp, origin uint64, data []byte) {
 		b := Block{
 			Series: someBlock.Series, First: first / 2, Last: first/2 + int64(more), Rows: 1 + int(more), Size: len(data),
-			Stamp: hlc.Stamp(stamp), Origin: id.Cluster(origin), Oldest: hlc.Stamp(stamp), Data: data,
+			Stamp: hlc.Timestamp(stamp), Origin: id.Cluster(origin), Oldest: hlc.Timestamp(stamp), Data: data,
 		}
-		if b.Size == 0 || b.Long() {
+		if b.Size == 0 || b.Large() {
 			return
 		}
 		var x tail
@@ -110,7 +110,7 @@ func FuzzTail(f *testing.F) {
 // noCatalog is enough for a store without a head.
 type noCatalog struct{ Catalog }
 
-func (noCatalog) Kept() (oldest, window int64) { return 0, 1 }
+func (noCatalog) Retention() (oldest, window int64) { return 0, 1 }
 
 // withShortestVarints encodes a valid block of a dump again. A varint may be padded with zeros,
 // which the store does not preserve.

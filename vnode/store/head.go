@@ -12,11 +12,11 @@ import (
 )
 
 // head holds the blocks that have not been flushed.
-type head map[Series]*recent
+type head map[Series]*memSeries
 
-// recent holds the unflushed blocks of one series. A shallow copy is a snapshot, because blocks
+// memSeries holds the unflushed blocks of one series. A shallow copy is a snapshot, because blocks
 // and tail are append-only while they are shared.
-type recent struct {
+type memSeries struct {
 	blocks []Block
 	tail   tail
 	older  Span  // covers all blocks but the last overlapLook
@@ -55,13 +55,13 @@ func (s *Store) Add(b *Block, pack Packer) error {
 	s.pending.extra += blockWeight
 	x := s.head[b.Series]
 	if x == nil {
-		x = &recent{due: firstTail(b.Series)}
+		x = &memSeries{due: firstTail(b.Series)}
 		s.head[b.Series] = x
 	}
-	if !b.Long() { // a flush combines it with other blocks, possibly without a dictionary
+	if !b.Large() { // a flush combines it with other blocks, possibly without a dictionary
 		s.addDecoded(int64(b.Decoded.TextBytes))
 	}
-	if b.Rows >= tailRows/4 || b.Long() {
+	if b.Rows >= tailRows/4 || b.Large() {
 		s.addDecoded(x.add(b))
 		return nil
 	}
@@ -78,7 +78,7 @@ func (s *Store) addDecoded(bytes int64) {
 	s.pending.decoded += bytes
 }
 
-func (s *Store) packTail(of Series, x *recent, pack Packer) error {
+func (s *Store) packTail(of Series, x *memSeries, pack Packer) error {
 	s.tails.heads = append(s.tails.heads[:0], head{of: {tail: x.tail}})
 	err := pack(&s.tails, of, func(b *Block) error {
 		s.addDecoded(x.add(b))
@@ -95,9 +95,9 @@ func (s *Store) packTail(of Series, x *recent, pack Packer) error {
 }
 
 // add stores an unchanged copy of b and returns its extra weight for overlapping other blocks.
-func (x *recent) add(b *Block) (weight int64) {
+func (x *memSeries) add(b *Block) (weight int64) {
 	n := len(x.blocks)
-	overlaps := n > overlapLook && x.older.meets(b.First, b.Last)
+	overlaps := n > overlapLook && x.older.overlaps(b.First, b.Last)
 	for i := max(0, n-overlapLook); i < n; i++ {
 		o := &x.blocks[i]
 		overlaps = overlaps || o.First <= b.Last && b.First <= o.Last
@@ -118,16 +118,16 @@ func (x *recent) add(b *Block) (weight int64) {
 // clone returns a copy of b whose Data stays valid.
 func (b *Block) clone() Block {
 	own := *b
-	if !b.lasting {
-		own.Data, own.in, own.lasting = bytes.Clone(b.Data), nil, true
+	if !b.immutable {
+		own.Data, own.in, own.immutable = bytes.Clone(b.Data), nil, true
 	}
 	return own
 }
 
 // appendBlocks appends the blocks that overlap span, in no particular order.
-func (x *recent) appendBlocks(list []Block, span Span) []Block {
+func (x *memSeries) appendBlocks(list []Block, span Span) []Block {
 	for i := range x.blocks {
-		if b := &x.blocks[i]; span.meets(b.First, b.Last) {
+		if b := &x.blocks[i]; span.overlaps(b.First, b.Last) {
 			list = append(list, *b)
 		}
 	}
@@ -149,7 +149,7 @@ const rowHeadBytes = 2 + 8 + 8
 // A Row is a block of a single row whose values share one HLC timestamp.
 type Row struct {
 	Time  int64
-	Stamp hlc.Stamp
+	Stamp hlc.Timestamp
 	Data  []byte
 }
 
@@ -174,7 +174,7 @@ func cutRow(rest []byte) (Row, []byte) {
 	if end == rowHeadBytes {
 		return Row{}, rest[2:]
 	}
-	return Row{int64(binary.LittleEndian.Uint64(rest[2:])), hlc.Stamp(binary.LittleEndian.Uint64(rest[10:])), rest[rowHeadBytes:end]}, rest[end:]
+	return Row{int64(binary.LittleEndian.Uint64(rest[2:])), hlc.Timestamp(binary.LittleEndian.Uint64(rest[10:])), rest[rowHeadBytes:end]}, rest[end:]
 }
 
 // appendBlocks appends the blocks that overlap span.
@@ -185,10 +185,10 @@ func (t *tail) appendBlocks(list []Block, span Span) []Block {
 			var b Block
 			r := unpack.From(rest)
 			b.readEntry(&r, t.base) // written by add, so it is valid
-			if b.Data, rest = r.Bytes(uint64(b.Size)), r.Rest(); span.meets(b.First, b.Last) {
+			if b.Data, rest = r.Bytes(uint64(b.Size)), r.Rest(); span.overlaps(b.First, b.Last) {
 				list = append(list, b)
 			}
-		} else if span.meets(row.Time, row.Time) {
+		} else if span.overlaps(row.Time, row.Time) {
 			list = append(list, Block{
 				Series: t.base.series, First: row.Time, Last: row.Time, Rows: 1, Size: len(row.Data),
 				Stamp: row.Stamp, Origin: t.base.origin, Oldest: row.Stamp, Data: row.Data,

@@ -13,8 +13,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// survey is the result of the last scan for garbage in the files.
-type survey struct {
+// garbageScan is the result of the last scan for garbage in the files.
+type garbageScan struct {
 	garbage map[*file]int64 // bytes per file; nil before the first scan
 	index   id.Index        // log index as of which the scan ran
 	tight   bool            // disk space was low during the scan
@@ -28,9 +28,9 @@ const (
 	// disk space is low.
 	surveyEvery      = time.Hour
 	tightSurveyEvery = 10 * time.Second
-	// surveyRests is the minimum pause after a scan, as a multiple of its duration. A scan reads
+	// scanPauseFactor is the minimum pause after a scan, as a multiple of its duration. A scan reads
 	// every index, which is a thousandth of the store or more.
-	surveyRests = 10
+	scanPauseFactor = 10
 	// mergeSpare is the size of a WAL segment. A merge that reclaims no space must leave this
 	// much free in addition to twice Disk.Needed.
 	mergeSpare = 64 << 20
@@ -46,8 +46,8 @@ func (s *Store) Compact(ctx context.Context) error {
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
-		p := newPacer(ctx, d.tight.Load)
-		renewed, failed := s.renewOne(p)
+		p := newThrottle(ctx, d.lowSpace.Load)
+		renewed, failed := s.repairOne(p)
 		compacted, err := s.compactOnce(p)
 		more = renewed || compacted
 		err = errors.Join(failed, err, s.removeDead(ctx)) // the next step may need the disk space
@@ -61,11 +61,11 @@ func (s *Store) Compact(ctx context.Context) error {
 
 // compactOnce performs the most urgent compaction step, if any. The caller holds the compaction
 // token, so no other goroutine removes files.
-func (s *Store) compactOnce(p *pacer) (did bool, err error) {
+func (s *Store) compactOnce(p *throttle) (did bool, err error) {
 	s.Lock()
 	files, saved := s.files, s.saved
 	s.Unlock()
-	tight := s.cfg.Disk.tight.Load()
+	tight := s.cfg.Disk.lowSpace.Load()
 	look := s.survey.isDue(saved, tight)
 	if len(files) == 0 || s.survey.idle == saved && !look {
 		return false, nil
@@ -75,7 +75,7 @@ func (s *Store) compactOnce(p *pacer) (did bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	oldest, _ := catalog.Kept()
+	oldest, _ := catalog.Retention()
 	if gone := slices.DeleteFunc(slices.Clone(files), func(f *file) bool { return f.last >= oldest }); len(gone) > 0 {
 		return true, s.replace(gone, &writer{}, nil)
 	}
@@ -94,10 +94,10 @@ func (s *Store) compactOnce(p *pacer) (did bool, err error) {
 
 // merge rewrites the live rows of files into one file. The files must belong to one window and be
 // ordered oldest first.
-func (s *Store) merge(files []*file, catalog Catalog, saved *generation, p *pacer) error {
-	w := s.newWriter(fileInfo{window: files[0].window, born: files[0].born, swept: saved.index})
+func (s *Store) merge(files []*file, catalog Catalog, saved *generation, p *throttle) error {
+	w := s.newWriter(fileInfo{window: files[0].window, firstNumber: files[0].firstNumber, swept: saved.index})
 	w.limit = math.MaxInt64 // must reduce the number of files, or merging would never end
-	r := newReader(nil, slices.SortedFunc(slices.Values(files), byFirst)).around(saved.losses)
+	r := newReader(nil, slices.SortedFunc(slices.Values(files), byFirst)).skipping(saved.losses)
 	defer r.Close()
 	r.sequential = true
 	of, err := r.after(0)
@@ -130,13 +130,13 @@ func (s *Store) choose(all []*file, saved *generation, tight bool) (files []*fil
 	jobs := []job{
 		sweep,
 		{files: chooseMerge(all, d.fileBytes(), s.number.Load()), spare: plenty},
-		{files: chooseMerge(all, min(d.fileBytes(), mergeMost*smallFile), s.number.Load())}, // low disk space causes many small files
+		{files: chooseMerge(all, min(d.fileBytes(), maxMergeFiles*smallFile), s.number.Load())}, // low disk space causes many small files
 	}
 	if jobs = slices.DeleteFunc(jobs, func(j job) bool { return j.files == nil }); len(jobs) == 0 {
 		s.survey.idle = saved
 	}
 	for _, j := range jobs {
-		if d.lingering.Load() > 0 && slices.ContainsFunc(j.files, func(f *file) bool { return f.users.Load() > 1 }) {
+		if d.obsoleteInUse.Load() > 0 && slices.ContainsFunc(j.files, func(f *file) bool { return f.users.Load() > 1 }) {
 			j.spare = plenty // a reader may hold the files for hours, and nothing is freed until then
 		}
 		if release, err := d.reserve(sizeOf(j.files)-j.garbage+overhead, j.spare); err == nil {
@@ -146,21 +146,21 @@ func (s *Store) choose(all []*file, saved *generation, tight bool) (files []*fil
 	return nil, nil
 }
 
-func (v *survey) isDue(saved *generation, tight bool) bool {
+func (v *garbageScan) isDue(saved *generation, tight bool) bool {
 	switch rested := time.Since(v.ended); {
 	case v.garbage == nil, tight && !v.tight:
 		return true
 	case saved.garbage > v.index:
-		return tight || v.took < time.Second/surveyRests || rested >= surveyRests*v.took
+		return tight || v.took < time.Second/scanPauseFactor || rested >= scanPauseFactor*v.took
 	default:
 		return saved.index > v.index && (rested >= surveyEvery || tight && rested >= tightSurveyEvery)
 	}
 }
 
 // take scans the indexes of all files and estimates their garbage.
-func (v *survey) take(files []*file, catalog Catalog, index id.Index, tight bool, p *pacer) error {
+func (v *garbageScan) take(files []*file, catalog Catalog, index id.Index, tight bool, p *throttle) error {
 	found, began := map[*file]int64{}, time.Now()
-	oldest, width := catalog.Kept()
+	oldest, width := catalog.Retention()
 	r := newReader(nil, files)
 	defer r.Close()
 	for i, f := range files {
@@ -181,12 +181,12 @@ func (v *survey) take(files []*file, catalog Catalog, index id.Index, tight bool
 			found[f] = int64(float64(f.size) * (dead / all))
 		}
 	}
-	*v = survey{garbage: found, index: index, tight: tight, ended: time.Now(), took: time.Since(began)}
+	*v = garbageScan{garbage: found, index: index, tight: tight, ended: time.Now(), took: time.Since(began)}
 	return nil
 }
 
 // dirtiest returns the file with the largest share of garbage, or nil if none is worth sweeping.
-func (v *survey) dirtiest(files []*file, tight bool) (best *file) {
+func (v *garbageScan) dirtiest(files []*file, tight bool) (best *file) {
 	share := func(f *file) float64 { return float64(v.garbage[f]) / float64(f.size) }
 	for _, f := range files {
 		if worthSweeping(f.size, v.garbage[f], tight) && !f.damaged.Load() && (best == nil || share(f) > share(best)) {
@@ -236,10 +236,10 @@ func intoWindows(blocks []*Block, width int64) []*run {
 }
 
 const (
-	// mergeLeast is the minimum number of files in a merge while their window is still written.
-	// mergeMost is the maximum number of files in any merge.
-	mergeLeast = 6
-	mergeMost  = 32
+	// minMergeFiles is the minimum number of files in a merge while their window is still written.
+	// maxMergeFiles is the maximum number of files in any merge.
+	minMergeFiles = 6
+	maxMergeFiles = 32
 	// smallFile is the size assumed for smaller files, which are not worth tiering.
 	smallFile = 256 << 10
 	// coldAfter is the number of newer files, all for other windows, after which a window is
@@ -260,7 +260,7 @@ func chooseMerge(files []*file, limit int64, newest uint64) (best []*file) {
 			cold = cold && files[n].number+coldAfter <= newest
 		}
 		for i := range n {
-			if some := worthMerging(files[i:min(n, i+mergeMost)], limit, cold); len(some) > len(best) {
+			if some := worthMerging(files[i:min(n, i+maxMergeFiles)], limit, cold); len(some) > len(best) {
 				best = some
 			}
 		}
@@ -270,7 +270,7 @@ func chooseMerge(files []*file, limit int64, newest uint64) (best []*file) {
 }
 
 func byAge(a, b *file) int {
-	return cmp.Or(cmp.Compare(a.born, b.born), cmp.Compare(a.number, b.number))
+	return cmp.Or(cmp.Compare(a.firstNumber, b.firstNumber), cmp.Compare(a.number, b.number))
 }
 
 // worthMerging returns the longest prefix of files that is worth merging. The output must be four
@@ -283,7 +283,7 @@ func worthMerging(files []*file, limit int64, cold bool) (some []*file) {
 			break
 		}
 		sum, largest = sum+max(f.size, smallFile), max(largest, f.size, smallFile)
-		if i+1 >= mergeLeast && 4*largest <= sum || cold && 4*largest <= 3*sum {
+		if i+1 >= minMergeFiles && 4*largest <= sum || cold && 4*largest <= 3*sum {
 			some = files[:i+1]
 		}
 	}
@@ -297,7 +297,7 @@ func worthSweeping(size, garbage int64, tight bool) bool {
 
 // Share estimates how many bytes of b belong to rows in span.
 func (b *Block) Share(span Span) int {
-	if !span.meets(b.First, b.Last) {
+	if !span.overlaps(b.First, b.Last) {
 		return 0
 	}
 	inside := uint64(min(b.Last, span.To-1) - max(b.First, span.From))

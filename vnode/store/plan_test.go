@@ -38,17 +38,17 @@ func TestMergesAreBounded(t *testing.T) {
 		rng, number, written := rand.New(rand.NewPCG(1, 1)), uint64(0), int64(0)
 		add := func(born uint64, size int64) {
 			number, written = number+1, written+size
-			files = append(files, newFile("", fileInfo{number: number, born: born, size: size}))
+			files = append(files, newFile("", fileInfo{number: number, firstNumber: born, size: size}))
 		}
 		settle := func(age uint64) (small int) {
 			for some := chooseMerge(files, limit, number+age); some != nil; some = chooseMerge(files, limit, number+age) {
 				files = slices.DeleteFunc(files, func(f *file) bool { return slices.Contains(some, f) })
-				add(some[0].born, sizeOf(some))
+				add(some[0].firstNumber, sizeOf(some))
 			}
 			return len(files) - int(sizeOf(files)/(limit/4))
 		}
 		for range flushes {
-			if add(number, size/2+rng.Int64N(size)); settle(0) > mergeMost {
+			if add(number, size/2+rng.Int64N(size)); settle(0) > maxMergeFiles {
 				t.Fatalf("flushes of %d bytes: %d files hold %d bytes", size, len(files), sizeOf(files))
 			}
 		}

@@ -27,8 +27,8 @@ func (s *Store) View(series []Series, span Span) *View {
 	if series != nil {
 		n = min(n, len(series))
 	}
-	seen, copies := make(head, n), make([]recent, 0, n)
-	see := func(of Series, x *recent) {
+	seen, copies := make(head, n), make([]memSeries, 0, n)
+	see := func(of Series, x *memSeries) {
 		x.shared, copies = true, append(copies, *x)
 		seen[of] = &copies[len(copies)-1]
 	}
@@ -46,7 +46,7 @@ func (s *Store) View(series []Series, span Span) *View {
 		v.heads = append(v.heads, s.frozen.head)
 	}
 	for _, f := range s.files {
-		if span.meets(f.first, f.last) {
+		if span.overlaps(f.first, f.last) {
 			f.users.Add(1)
 			v.files = append(v.files, f)
 		}
@@ -83,7 +83,7 @@ type Reader struct {
 
 // Reader returns a new reader of v. The caller must close it.
 func (v *View) Reader() *Reader {
-	r := newReader(v.heads, v.files).around(v.losses)
+	r := newReader(v.heads, v.files).skipping(v.losses)
 	if !v.ignoreGaps {
 		r.gaps = v.losses
 	}
@@ -99,7 +99,7 @@ func newReader(heads []head, files []*file) *Reader {
 }
 
 // maxOpen limits the file descriptors of one reader. Only readers keep files open.
-const maxOpen = mergeMost
+const maxOpen = maxMergeFiles
 
 func (r *Reader) open(c *fileCursor) (input, error) {
 	if len(r.opened) == maxOpen {
@@ -183,7 +183,7 @@ func (r *Reader) Next() (next *Block, err error) {
 func (r *Reader) beginFile(next *Block) error {
 	for r.begun < len(r.files) && (next == nil || r.files[r.begun].first < next.First) {
 		c := &r.files[r.begun]
-		if r.begun++; r.span.meets(c.first, c.last) {
+		if r.begun++; r.span.overlaps(c.first, c.last) {
 			r.active = append(r.active, c)
 			return c.seek(r.of)
 		}
@@ -209,7 +209,7 @@ func (r *Reader) Latest(of Series, span Span) (first int64, ok bool, err error) 
 		first, ok = max(first, r.recent[len(r.recent)-1].First), true
 	}
 	for i := len(r.files) - 1; i >= 0; i-- {
-		if c := &r.files[i]; c.last >= first && span.meets(c.first, c.last) {
+		if c := &r.files[i]; c.last >= first && span.overlaps(c.first, c.last) {
 			b, err := c.latest(of, span)
 			if err != nil {
 				return 0, false, err

@@ -125,7 +125,7 @@ var (
 )
 
 // write writes the records to a new file and syncs it. It does not sync the directory.
-func (r Records) write(path string, p *pacer) error {
+func (r Records) write(path string, p *throttle) error {
 	out, err := create(path)
 	if err != nil {
 		return err

@@ -24,10 +24,10 @@ import (
 
 // Damage describes one damaged file.
 type Damage struct {
-	What  string   // the first error found
-	More  bool     // lost parts are waiting for Admit
-	Gaps  []Gap    // sorted; must not be modified
-	Holds id.Index // a replica that has applied this entry can fill Gaps
+	Reason     string         // the first error found
+	More       bool           // lost parts are waiting for Admit
+	Gaps       []DamagedRange // sorted; must not be modified
+	MinApplied id.Index       // a replica that has applied this entry can fill Gaps
 
 	file *file
 }
@@ -41,9 +41,9 @@ func (s *Store) Damage() (list []Damage) {
 			continue
 		}
 		d := Damage{file: f}
-		d.What, d.More = f.finding()
+		d.Reason, d.More = f.finding()
 		if l := s.losses[f]; l != nil {
-			d.Gaps, d.Holds = l.gaps, l.holds
+			d.Gaps, d.MinApplied = l.gaps, l.holds
 		}
 		list = append(list, d)
 	}
@@ -78,9 +78,9 @@ func (s *Store) flushSoonLocked() {
 	s.flushDue.Ring()
 }
 
-// Admit registers the lost parts found in a file and turns them into damaged ranges. series lists
+// RegisterDamage registers the lost parts found in a file and turns them into damaged ranges. series lists
 // all existing series, sorted. newest is the HLC timestamp of the last statement.
-func (s *Store) Admit(d Damage, series []Series, newest hlc.Stamp) {
+func (s *Store) RegisterDamage(d Damage, series []Series, newest hlc.Timestamp) {
 	newest = s.firstStamp(d.file, newest)
 	l, parts := s.lossOf(d.file), map[int64]part{}
 	gaps := slices.Clone(l.gaps)
@@ -93,7 +93,7 @@ func (s *Store) Admit(d Damage, series []Series, newest hlc.Stamp) {
 		return
 	}
 	maps.Copy(parts, l.parts)
-	l.parts, l.gaps = parts, united(gaps)
+	l.parts, l.gaps = parts, mergeRanges(gaps)
 	s.Lock()
 	defer s.Unlock()
 	s.setLossLocked(d.file, l)
@@ -102,12 +102,12 @@ func (s *Store) Admit(d Damage, series []Series, newest hlc.Stamp) {
 // Fill adds blocks from another replica to the head and reduces the file's damaged ranges to left.
 // That replica must have applied d.Holds, and no entry that this store has not applied. Fill does
 // nothing if the ranges are unchanged.
-func (s *Store) Fill(d *Damage, blocks []Block, left []Gap) (smaller bool, err error) {
+func (s *Store) Fill(d *Damage, blocks []Block, left []DamagedRange) (smaller bool, err error) {
 	l := s.lossOf(d.file)
-	if left = united(left); slices.Equal(left, l.gaps) {
+	if left = mergeRanges(left); slices.Equal(left, l.gaps) {
 		return false, nil
 	}
-	blocks = s.lacking(blocks)
+	blocks = s.missingBlocks(blocks)
 	s.Throttle()
 	s.Lock()
 	defer s.Unlock()
@@ -122,7 +122,7 @@ func (s *Store) Fill(d *Damage, blocks []Block, left []Gap) (smaller bool, err e
 	for i := range blocks {
 		b := &blocks[i]
 		if s.head[b.Series] == nil {
-			s.head[b.Series] = &recent{due: firstTail(b.Series)}
+			s.head[b.Series] = &memSeries{due: firstTail(b.Series)}
 		}
 		weight += s.head[b.Series].add(b) + int64(b.Size) + entryBytes
 	}
@@ -132,10 +132,10 @@ func (s *Store) Fill(d *Damage, blocks []Block, left []Gap) (smaller bool, err e
 	return true, nil
 }
 
-// lacking filters out the blocks that the store can already read, because the damaged ranges of a
+// missingBlocks filters out the blocks that the store can already read, because the damaged ranges of a
 // page or file are wider than the actual loss. A duplicate block would cost space and time, but
 // would not change any result.
-func (s *Store) lacking(blocks []Block) []Block {
+func (s *Store) missingBlocks(blocks []Block) []Block {
 	series := make([]Series, len(blocks))
 	for i := range blocks {
 		series[i] = blocks[i].Series
@@ -144,7 +144,7 @@ func (s *Store) lacking(blocks []Block) []Block {
 	v := s.View(slices.Compact(series), Always)
 	s.Unlock()
 	defer v.Close()
-	r := newReader(v.heads, v.files).around(v.losses)
+	r := newReader(v.heads, v.files).skipping(v.losses)
 	defer r.Close()
 	var memory []byte
 	return slices.DeleteFunc(blocks, func(b Block) bool {
@@ -197,9 +197,9 @@ func (s *Store) Outdated(e *DamageError) bool {
 	return s.losses[e.file] != e.known || !slices.Contains(s.files, e.file)
 }
 
-// renewOne examines one damaged file, or rewrites one that has no damaged ranges left. The caller
+// repairOne examines one damaged file, or rewrites one that has no damaged ranges left. The caller
 // holds the compaction token.
-func (s *Store) renewOne(p *pacer) (did bool, err error) {
+func (s *Store) repairOne(p *throttle) (did bool, err error) {
 	s.Lock()
 	files, saved, known := s.files, s.saved, s.losses
 	s.Unlock()
@@ -214,7 +214,7 @@ func (s *Store) renewOne(p *pacer) (did bool, err error) {
 		if l := saved.losses[f]; more || l != known[f] || l != nil && len(l.gaps) > 0 {
 			continue
 		}
-		if err := s.renew(f, saved, p); IsShortage(err) {
+		if err := s.rewrite(f, saved, p); IsShortage(err) {
 			continue // a sweep may free disk space
 		} else if err != nil {
 			return false, fmt.Errorf("repair %s: %w", f.path, err)
@@ -226,7 +226,7 @@ func (s *Store) renewOne(p *pacer) (did bool, err error) {
 	return false, nil
 }
 
-func (s *Store) renew(f *file, saved *generation, p *pacer) error {
+func (s *Store) rewrite(f *file, saved *generation, p *throttle) error {
 	release, err := s.cfg.Disk.reserve(f.size+overhead, 0)
 	if err != nil {
 		return err
@@ -244,14 +244,14 @@ func (s *Store) Examine(ctx context.Context, met *DamageError) error {
 	if met.file.examined.Load() {
 		return nil
 	}
-	return s.examine(met.file, newPacer(ctx, always))
+	return s.examine(met.file, newThrottle(ctx, always))
 }
 
 // examine finds all lost parts of f. Damage is rarely limited to one part.
-func (s *Store) examine(f *file, p *pacer) error {
+func (s *Store) examine(f *file, p *throttle) error {
 	what, _ := f.finding()
 	s.cfg.Log.Warn("file is damaged", "detail", what)
-	if err := s.leaveMark(f); err != nil {
+	if err := s.createMarker(f); err != nil {
 		s.cfg.Log.Warn("writing damage marker failed: after a restart, a read or scrub must detect the damage again", "err", err)
 	}
 	known := s.lossOf(f)
@@ -262,8 +262,8 @@ func (s *Store) examine(f *file, p *pacer) error {
 
 // findDamage reads the whole file and marks its lost parts. It skips those in known, which may be
 // nil. Damage is not an error.
-func (f *file) findDamage(known *loss, p *pacer) error {
-	r := newReader(nil, []*file{f}).around(losses{f: known})
+func (f *file) findDamage(known *loss, p *throttle) error {
+	r := newReader(nil, []*file{f}).skipping(losses{f: known})
 	defer r.Close()
 	return r.files[0].verify(func(int) error { return p.step() })
 }
@@ -271,16 +271,16 @@ func (f *file) findDamage(known *loss, p *pacer) error {
 // A Request asks another replica for its blocks in damaged ranges. See docs/format/store.md.
 type Request struct {
 	Applied id.Index // the replica must have applied this entry
-	Gaps    []Gap
+	Gaps    []DamagedRange
 }
 
-// A Patch is the repair data for the first ranges of a Request.
-type Patch struct {
-	Applied  id.Index // applied index of the responding replica
-	Answered int      // number of ranges answered, except for Lost and Rest
-	Lost     []Gap    // ranges that are damaged on the responding replica too
-	Rest     []Gap    // ranges that did not fit
-	Blocks   []Block  // with Data set
+// A RepairData is the repair data for the first ranges of a Request.
+type RepairData struct {
+	Applied  id.Index       // applied index of the responding replica
+	Answered int            // number of ranges answered, except for Lost and Rest
+	Lost     []DamagedRange // ranges that are damaged on the responding replica too
+	Rest     []DamagedRange // ranges that did not fit
+	Blocks   []Block        // with Data set
 }
 
 const (
@@ -306,7 +306,7 @@ func ParseRequest(src []byte) (Request, error) {
 }
 
 // Encode returns the wire encoding of p.
-func (p *Patch) Encode() []byte {
+func (p *RepairData) Encode() []byte {
 	dst := binary.AppendUvarint(binary.AppendUvarint(make([]byte, 4), uint64(p.Applied)), uint64(p.Answered))
 	dst = encodeGaps(encodeGaps(dst, p.Lost), p.Rest)
 	for i := range p.Blocks {
@@ -317,11 +317,11 @@ func (p *Patch) Encode() []byte {
 }
 
 // ParsePatch decodes the response to q. The block data in the result aliases src.
-func (q Request) ParsePatch(src []byte) (*Patch, error) {
+func (q Request) ParsePatch(src []byte) (*RepairData, error) {
 	r := unpack.From(src)
 	sum := r.Uint32()
 	ok := sum == checksum(r.Rest())
-	p := &Patch{Applied: id.Index(r.Uvarint()), Answered: int(r.UpTo(uint64(len(q.Gaps)))), Lost: decodeGaps(&r), Rest: decodeGaps(&r)}
+	p := &RepairData{Applied: id.Index(r.Uvarint()), Answered: int(r.UpTo(uint64(len(q.Gaps)))), Lost: decodeGaps(&r), Rest: decodeGaps(&r)}
 	for ok && r.Err() == nil && len(r.Rest()) > 0 {
 		var b Block
 		ok = b.readEntry(&r, base{})
@@ -335,10 +335,10 @@ func (q Request) ParsePatch(src []byte) (*Patch, error) {
 }
 
 // Patch reads the blocks that overlap gaps, up to about patchBytes. The caller sets Applied.
-func (v *View) Patch(gaps []Gap) (*Patch, error) {
+func (v *View) Patch(gaps []DamagedRange) (*RepairData, error) {
 	r := v.Reader()
 	defer r.Close()
-	p := &Patch{}
+	p := &RepairData{}
 	for room := patchBytes; p.Answered < len(gaps) && room > 0; p.Answered++ {
 		if err := p.add(r, gaps[p.Answered], &room); err != nil {
 			return nil, err
@@ -347,18 +347,18 @@ func (v *View) Patch(gaps []Gap) (*Patch, error) {
 	return p, nil
 }
 
-func (p *Patch) add(r *Reader, g Gap, room *int) error {
+func (p *RepairData) add(r *Reader, g DamagedRange, room *int) error {
 	for r.Begin(g.Series, g.Span); ; {
 		next, err := r.Next()
 		if own, ok := errors.AsType[*DamageError](err); ok && own.Gap.Series != 0 {
-			p.Lost = append(p.Lost, Gap{g.Series, Span{max(g.From, own.Gap.From), min(g.To, own.Gap.To)}, g.Stamp})
+			p.Lost = append(p.Lost, DamagedRange{g.Series, Span{max(g.From, own.Gap.From), min(g.To, own.Gap.To)}, g.Stamp})
 			continue
 		}
 		if next == nil {
 			return err
 		}
 		if *room <= 0 && next.First > g.From { // split by time, because the next request may see different blocks
-			p.Rest = []Gap{{g.Series, Span{next.First, g.To}, g.Stamp}}
+			p.Rest = []DamagedRange{{g.Series, Span{next.First, g.To}, g.Stamp}}
 			return nil
 		}
 		b := *next

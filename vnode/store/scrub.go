@@ -101,7 +101,7 @@ func (c *fileCursor) verifyBlocks(upTo func(offset int64) error) (err error) {
 			if err := upTo(p.offset); err != nil {
 				return err
 			}
-			fetched = min(p.offset+int64(max(p.size, scrubPiece)), c.list[c.page].offset)
+			fetched = min(p.offset+int64(max(p.size, scrubChunkBytes)), c.list[c.page].offset)
 			c.fetch(p.offset, int(fetched-p.offset))
 		}
 		if memory, err = c.read(p, memory); unlessDamage(err) != nil {
@@ -111,8 +111,8 @@ func (c *fileCursor) verifyBlocks(upTo func(offset int64) error) (err error) {
 	return nil
 }
 
-// scrubPiece is the size of a scrub read. It limits the I/O that can be queued ahead of a WAL sync.
-const scrubPiece = 256 << 10
+// scrubChunkBytes is the size of a scrub read. It limits the I/O that can be queued ahead of a WAL sync.
+const scrubChunkBytes = 256 << 10
 
 func unlessDamage(err error) error {
 	if errors.Is(err, ErrDamaged) {

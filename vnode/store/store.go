@@ -46,15 +46,15 @@ type Store struct {
 	sync.Mutex
 	contents // guarded by the embedded mutex
 
-	cfg      Config
-	number   atomic.Uint64 // most recently allocated file number
-	memory   atomic.Int64  // see RecordMemory
-	flushing chan struct{} // holds a token during a flush
-	naming   chan struct{} // holds a token while the manifest is replaced
-	flushDue loop.Bell
-	mergeDue loop.Bell
-	survey   survey // guarded by the Disk.merging token
-	dead     struct {
+	cfg           Config
+	number        atomic.Uint64 // most recently allocated file number
+	memory        atomic.Int64  // see RecordMemory
+	flushing      chan struct{} // holds a token during a flush
+	manifestToken chan struct{} // holds a token while the manifest is replaced
+	flushDue      loop.Bell
+	mergeDue      loop.Bell
+	survey        garbageScan // guarded by the Disk.merging token
+	dead          struct {
 		sync.Mutex
 		paths []string // obsolete files waiting for removal
 	}
@@ -85,15 +85,15 @@ type pending struct {
 	urgent  bool  // a repair or an over-budget log is waiting for the flush
 
 	// State since the last Commit:
-	open     bool // there are uncommitted changes
-	littered bool
-	extra    int64 // additional weight
+	open       bool // there are uncommitted changes
+	hasGarbage bool
+	extra      int64 // additional weight
 }
 
 // Open opens the store in cfg.Dir, or starts an empty one. It writes nothing and reads no rows.
 func Open(cfg Config) (*Store, error) {
 	s := &Store{
-		cfg: cfg, flushing: make(chan struct{}, 1), naming: make(chan struct{}, 1),
+		cfg: cfg, flushing: make(chan struct{}, 1), manifestToken: make(chan struct{}, 1),
 		flushDue: loop.NewBell(), mergeDue: loop.NewBell(), contents: contents{records: newRecords(), head: head{}},
 	}
 	m, err := readManifest(cfg.Dir)
@@ -111,7 +111,7 @@ func Open(cfg Config) (*Store, error) {
 	s.number.Store(highest)
 	s.files, s.pending = m.open(cfg.Dir), pending{index: m.index, oldest: math.MinInt64, records: s.records.bytes}
 	s.saved = &generation{index: m.index, records: s.records.clone(), number: m.records}
-	s.recallMarks()
+	s.loadMarkers()
 	cfg.Disk.records.Add(s.records.bytes)
 	s.records.tree.Ascend(func(x record) bool {
 		s.addMemory(s.memoryOf(x))
@@ -120,9 +120,9 @@ func Open(cfg Config) (*Store, error) {
 	return s, nil
 }
 
-// Litter notes that the current batch drops or deletes rows, so that their disk space is
+// MarkGarbage notes that the current batch drops or deletes rows, so that their disk space is
 // reclaimed soon. The caller holds the lock.
-func (s *Store) Litter() { s.pending.littered = true }
+func (s *Store) MarkGarbage() { s.pending.hasGarbage = true }
 
 // Commit ends a batch: the store now contains the entries up to index. weight is their cost in
 // log space and replay, in bytes. oldest is the oldest retained timestamp. Uncommitted changes
@@ -132,14 +132,14 @@ func (s *Store) Commit(index id.Index, weight, oldest int64) {
 	if p.weight == 0 {
 		p.clock, p.since = d.clock.Load(), time.Now()
 	}
-	if p.littered {
+	if p.hasGarbage {
 		p.garbage = index
 	}
 	weight += p.extra
 	d.heads.Add(weight)
 	d.records.Add(s.records.bytes - p.records)
 	p.index, p.oldest, p.weight, p.records = index, oldest, p.weight+weight, s.records.bytes
-	p.open, p.littered, p.extra = false, false, 0
+	p.open, p.hasGarbage, p.extra = false, false, 0
 	if d.clock.Add(weight)-p.clock >= d.flushBytes() && s.failed == nil {
 		s.flushDue.Ring()
 	}
@@ -214,14 +214,14 @@ func (s *Store) Close() {
 }
 
 func (s *Store) newWriter(like fileInfo) *writer {
-	return &writer{dir: s.cfg.Dir, like: like, limit: s.cfg.Disk.fileBytes(), number: func() uint64 { return s.number.Add(1) }}
+	return &writer{dir: s.cfg.Dir, template: like, limit: s.cfg.Disk.fileBytes(), number: func() uint64 { return s.number.Add(1) }}
 }
 
 // release drops one reference to each file and schedules unreferenced files for removal.
 func (s *Store) release(files []*file) {
 	for _, f := range files {
 		if f.users.Add(-1) == 0 {
-			s.cfg.Disk.lingering.Add(-1)
+			s.cfg.Disk.obsoleteInUse.Add(-1)
 			s.removeLater(f.path)
 			if f.damaged.Load() {
 				s.removeLater(numbered(s.cfg.Dir, f.number, markSuffix))
@@ -243,7 +243,7 @@ func (s *Store) removeDead(ctx context.Context) (failed error) {
 	paths := s.dead.paths
 	s.dead.paths = nil
 	s.dead.Unlock()
-	p := newPacer(ctx, s.cfg.Disk.tight.Load)
+	p := newThrottle(ctx, s.cfg.Disk.lowSpace.Load)
 	for _, path := range paths {
 		if err := os.Remove(path); !errors.Is(err, fs.ErrNotExist) {
 			failed = errors.Join(failed, err)
@@ -269,7 +269,7 @@ type manifest struct {
 func (m *manifest) append(dst []byte) []byte {
 	dst = binary.AppendUvarint(binary.AppendUvarint(dst, uint64(m.index)), m.records)
 	for _, f := range m.files {
-		for _, n := range [...]uint64{f.number, f.born, uint64(f.size), uint64(f.swept)} {
+		for _, n := range [...]uint64{f.number, f.firstNumber, uint64(f.size), uint64(f.swept)} {
 			dst = binary.AppendUvarint(dst, n)
 		}
 		for _, ts := range [...]int64{f.window.From, f.window.To, f.first, f.last} {
@@ -284,7 +284,7 @@ func parseManifest(src []byte) (manifest, error) {
 	m := manifest{index: id.Index(r.Uvarint()), records: r.Uvarint()}
 	for len(r.Rest()) > 0 && r.Err() == nil {
 		m.files = append(m.files, fileInfo{
-			number: r.Uvarint(), born: r.Uvarint(), size: int64(r.Uvarint()), swept: id.Index(r.Uvarint()),
+			number: r.Uvarint(), firstNumber: r.Uvarint(), size: int64(r.Uvarint()), swept: id.Index(r.Uvarint()),
 			window: Span{r.Varint(), r.Varint()}, first: r.Varint(), last: r.Varint(),
 		})
 	}
@@ -367,8 +367,8 @@ func (m *manifest) orphans(dir string) (paths []string, highest uint64, err erro
 // replace replaces the files in gone with those written by w, first in the manifest and then for
 // readers. A flush also passes its generation. On error the in-memory state is unchanged.
 func (s *Store) replace(gone []*file, w *writer, flushed *generation) error {
-	s.naming <- struct{}{}
-	defer func() { <-s.naming }()
+	s.manifestToken <- struct{}{}
+	defer func() { <-s.manifestToken }()
 	s.Lock()
 	files, was := slices.Concat(s.files, w.done), s.saved
 	s.Unlock()
@@ -382,7 +382,7 @@ func (s *Store) replace(gone []*file, w *writer, flushed *generation) error {
 		return errors.Join(err, w.discard())
 	}
 	s.cfg.Disk.written.Add(sizeOf(w.done))
-	s.cfg.Disk.lingering.Add(int64(len(gone)))
+	s.cfg.Disk.obsoleteInUse.Add(int64(len(gone)))
 	s.Lock()
 	s.files, s.losses = files, s.losses.without(gone)
 	if flushed != nil {

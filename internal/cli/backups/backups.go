@@ -26,22 +26,22 @@ import (
 
 // A Tool saves, verifies and restores backups. It is not safe for concurrent use.
 type Tool struct {
-	client *client.Client // nil if the tool only verifies
-	notes  *os.File       // progress output
-	shown  time.Time
-	disk   backup.Disk   // data disk of the host that serves the backup
-	users  []backup.User // users to include in the backup
-	// impatient is set once a vgroup has been skipped. The tool has then already waited for a
+	client      *client.Client // nil if the tool only verifies
+	progressOut *os.File       // progress output
+	shown       time.Time
+	disk        backup.Disk   // data disk of the host that serves the backup
+	users       []backup.User // users to include in the backup
+	// noRetry is set once a vgroup has been skipped. The tool has then already waited for a
 	// failover, and does not wait again for each remaining vgroup.
-	impatient bool
+	noRetry bool
 }
 
 // New returns a Tool that writes progress to notes, with live updates if notes is a terminal.
 // If c is nil, only Verify may be called.
-func New(c *client.Client, notes *os.File) *Tool { return &Tool{client: c, notes: notes} }
+func New(c *client.Client, notes *os.File) *Tool { return &Tool{client: c, progressOut: notes} }
 
 // live reports whether progress goes to a terminal.
-func (t *Tool) live() bool { return term.IsTerminal(int(t.notes.Fd())) }
+func (t *Tool) live() bool { return term.IsTerminal(int(t.progressOut.Fd())) }
 
 // showEvery is the minimum interval between progress updates.
 const showEvery = 200 * time.Millisecond
@@ -52,38 +52,38 @@ func (t *Tool) progress(p backup.Part) {
 		return
 	}
 	t.shown = time.Now()
-	text, all := grouped(p.Rows)+" rows", uint64(0)
+	text, all := formatCount(p.Rows)+" rows", uint64(0)
 	for _, d := range p.Days {
 		all += d.Rows
 	}
 	if p.Rows == 0 {
-		text = "scanning " + screen.Count(grouped(p.Tables), "table")
+		text = "scanning " + screen.Count(formatCount(p.Tables), "table")
 	} else if all > 0 {
 		text += fmt.Sprintf(" (%d %%)", 100*p.Rows/all)
 	}
-	fmt.Fprintf(t.notes, "\r\x1b[K%.79s", fmt.Sprintf("%s of %s, vgroup %d", text, screen.Printable(p.Shard.Database), p.Shard.Group))
+	fmt.Fprintf(t.progressOut, "\r\x1b[K%.79s", fmt.Sprintf("%s of %s, vgroup %d", text, screen.Printable(p.Shard.Database), p.Shard.Group))
 }
 
-// say prints a permanent line in place of the progress line.
-func (t *Tool) say(format string, args ...any) {
+// printf prints a permanent line in place of the progress line.
+func (t *Tool) printf(format string, args ...any) {
 	if t.live() {
-		fmt.Fprint(t.notes, "\r\x1b[K")
+		fmt.Fprint(t.progressOut, "\r\x1b[K")
 	}
-	fmt.Fprintf(printable.NewWriter(t.notes), format+"\n", args...)
+	fmt.Fprintf(printable.NewWriter(t.progressOut), format+"\n", args...)
 }
 
 // line returns a one-line summary of a part.
 func line(p backup.Part) string {
 	return fmt.Sprintf("%s, vgroup %d: %s, %s MB, as of %s", p.Shard.Database, p.Shard.Group,
-		rowsOfTables(p.Rows, p.Tables), grouped(p.Bytes/1e6), p.Shard.Taken.Local().Format(time.DateTime))
+		rowsOfTables(p.Rows, p.Tables), formatCount(p.Bytes/1e6), p.Shard.Taken.Local().Format(time.DateTime))
 }
 
 func rowsOfTables(rows, tables uint64) string {
-	return screen.Count(grouped(rows), "row") + " of " + screen.Count(grouped(tables), "table")
+	return screen.Count(formatCount(rows), "row") + " of " + screen.Count(formatCount(tables), "table")
 }
 
-// grouped formats n with thousands separators: 1,234,567.
-func grouped(n uint64) string {
+// formatCount formats n with thousands separators: 1,234,567.
+func formatCount(n uint64) string {
 	s := fmt.Sprint(n)
 	for at := len(s) - 3; at > 0; at -= 3 {
 		s = s[:at] + "," + s[at:]
@@ -111,9 +111,9 @@ func incomplete(lacks []string, remedy string) error {
 var errIncomplete = errors.New("the backup is incomplete")
 
 // gapLines describes the gaps in the chosen databases.
-func gapLines(gaps []backup.Gap, c Choice) (lines []string) {
+func gapLines(gaps []backup.MissingVgroup, c Selection) (lines []string) {
 	for _, g := range gaps {
-		if c.takes(g.Database) {
+		if c.includes(g.Database) {
 			lines = append(lines, g.String())
 		}
 	}
@@ -125,7 +125,7 @@ func finish(f io.Closer, err error) error { return cmp.Or(err, f.Close()) }
 
 // Verify reads a backup and decodes every value. The error lists missing and damaged data.
 func (t *Tool) Verify(from string) error {
-	in, err := t.open(from, Choice{})
+	in, err := t.open(from, Selection{})
 	if err != nil {
 		return err
 	}
@@ -140,14 +140,14 @@ func (t *Tool) Verify(from string) error {
 			t.progress(p)
 		case backup.KindEnd:
 			parts = append(parts, p)
-			t.say("%s", line(p))
+			t.printf("%s", line(p))
 		}
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	return t.report(parts, in.lacks, "Everything else can be restored. Take a new backup.")
+	return t.report(parts, in.missing, "Everything else can be restored. Take a new backup.")
 }
 
 const codeUserExists = 0x0350
@@ -155,7 +155,7 @@ const codeUserExists = 0x0350
 // LoadUsers creates the users of a backup that the cluster lacks, with their grants. It never
 // changes an existing user, and it restores no rows.
 func (t *Tool) LoadUsers(ctx context.Context, from string) error {
-	in, err := t.open(from, Choice{})
+	in, err := t.open(from, Selection{})
 	if err != nil {
 		return err
 	}
@@ -166,7 +166,7 @@ func (t *Tool) LoadUsers(ctx context.Context, from string) error {
 		}
 	}
 	if len(in.users) == 0 {
-		return errors.Join(errors.New("the backup has no users: they are saved only when root backs up all databases"), incomplete(in.lacks, "Try another backup."))
+		return errors.Join(errors.New("the backup has no users: they are saved only when root backs up all databases"), incomplete(in.missing, "Try another backup."))
 	}
 	databases, err := t.client.Query(ctx, "SHOW DATABASES")
 	if err != nil {
@@ -193,16 +193,16 @@ func (t *Tool) loadUser(ctx context.Context, u backup.User, missing func(backup.
 	}
 	answer, err := t.client.Post(ctx, "/api/v1/restore-user", body)
 	if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Code == codeUserExists {
-		t.say("User %s exists and is unchanged.", u.Name)
+		t.printf("User %s exists and is unchanged.", u.Name)
 		return nil
 	} else if err != nil {
 		return err
 	}
 	if left := all - len(u.Grants); left > 0 {
-		t.say("Restored user %s, without %d of %d grants: their databases do not exist. "+
+		t.printf("Restored user %s, without %d of %d grants: their databases do not exist. "+
 			"To get them, restore the databases, drop this user and run --users again.", u.Name, left, all)
 	} else {
-		t.say("Restored user %s.", u.Name)
+		t.printf("Restored user %s.", u.Name)
 	}
 	return answer.Close()
 }

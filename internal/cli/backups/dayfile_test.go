@@ -31,9 +31,9 @@ func writeDays(to *bytes.Buffer, s backup.Shard, days []backup.Day, known backup
 		if known[d.Digest] {
 			continue
 		}
-		table := backup.Table{Name: "t", More: true, Time: sql.Column{Name: "ts", Type: sql.TypeTimestamp, Length: 8}}
+		table := backup.Table{Name: "t", Continued: true, Time: sql.Column{Name: "ts", Type: sql.TypeTimestamp, Length: 8}}
 		table.Rows = sql.NewRows([]sql.Column{{Name: "n", Type: sql.TypeInt, Length: 4}}, 0)
-		table.Stamps, table.Origins = make([]hlc.Stamp, d.Rows), make([]id.Cluster, d.Rows)
+		table.Stamps, table.Origins = make([]hlc.Timestamp, d.Rows), make([]id.Cluster, d.Rows)
 		for i := range int64(d.Rows) {
 			table.Rows.Timestamps = append(table.Rows.Timestamps, d.Start().UnixMilli()+i)
 			table.Rows.Columns[0].AppendNull()
@@ -62,7 +62,7 @@ func saveDays(t *testing.T, h *fakeHost, days []backup.Day, base string) (dir st
 // readRows returns the number of rows and of frames with rows that a restore would send.
 func readRows(t *testing.T, dir string) (rows, frames int, lacks []string) {
 	t.Helper()
-	in, err := New(nil, tempFile(t)).open(dir, Choice{})
+	in, err := New(nil, tempFile(t)).open(dir, Selection{})
 	if err == nil {
 		err = in.walk(func(f backup.Frame, _ backup.Part) error {
 			if f.Kind != backup.KindTables {
@@ -79,7 +79,7 @@ func readRows(t *testing.T, dir string) (rows, frames int, lacks []string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return rows, frames, in.lacks
+	return rows, frames, in.missing
 }
 
 func TestSmallDaysShareFilesAndRequests(t *testing.T) {

@@ -46,8 +46,8 @@ func fileNames(p backup.Part) []string {
 // ownName matches the files that a backup writes. prune removes no other files.
 var ownName = regexp.MustCompile(`^(vgroup-\d+(\.\d{4}-\d\d-\d\d){0,2}|whole)(\.\d+\.unfinished)?$`)
 
-// keep writes the file name in dir atomically and durably.
-func (t *Tool) keep(dir, name string, write func(io.Writer) error) error {
+// writeFile writes the file name in dir atomically and durably.
+func (t *Tool) writeFile(dir, name string, write func(io.Writer) error) error {
 	f, err := os.CreateTemp(dir, name+".*"+unfinished)
 	if err != nil {
 		return fmt.Errorf("write backup: %w", err)
@@ -92,9 +92,9 @@ func (g *guardedFile) Write(b []byte) (int, error) {
 	return g.file.Write(b)
 }
 
-// claim creates dir if necessary and locks it against other backups until lock is closed. The
+// lockDir creates dir if necessary and locks it against other backups until lock is closed. The
 // parent directory must exist. Otherwise a missing mount would fill the file system below it.
-func claim(dir string) (lock io.Closer, err error) {
+func lockDir(dir string) (lock io.Closer, err error) {
 	absolute, err := filepath.Abs(dir)
 	if err != nil {
 		return nil, fmt.Errorf("write backup: %w", err)
@@ -186,7 +186,7 @@ func series(dir string) (paths []string, err error) {
 		return nil, fmt.Errorf("list backups: %w", err)
 	}
 	for _, f := range files {
-		if path := filepath.Join(dir, f.Name()); f.IsDir() && sequence(path) > 0 && isThere(filepath.Join(path, wholeName)) {
+		if path := filepath.Join(dir, f.Name()); f.IsDir() && sequence(path) > 0 && exists(filepath.Join(path, wholeName)) {
 			paths = append(paths, path)
 		}
 	}
@@ -194,7 +194,7 @@ func series(dir string) (paths []string, err error) {
 	return paths, nil
 }
 
-func isThere(path string) bool {
+func exists(path string) bool {
 	_, err := os.Lstat(path)
 	return err == nil
 }
@@ -202,12 +202,12 @@ func isThere(path string) bool {
 // SaveNext adds a backup to the series in a directory, and then removes the expired ones.
 // If some vgroups cannot be read, it keeps the backup and returns an error that lists them.
 func (t *Tool) SaveNext(ctx context.Context, databases []string, dir string, count int) error {
-	lock, err := claim(dir)
+	lock, err := lockDir(dir)
 	if err != nil {
 		return err
 	}
 	defer lock.Close()
-	if isThere(filepath.Join(dir, wholeName)) {
+	if exists(filepath.Join(dir, wholeName)) {
 		return fmt.Errorf("%s is a single backup; with --keep, specify the directory that contains the series", dir)
 	}
 	older, err := series(dir)
@@ -231,12 +231,12 @@ func (t *Tool) SaveNext(ctx context.Context, databases []string, dir string, cou
 	if err := checkfile.Rename(next, path); err != nil {
 		return fmt.Errorf("rename backup: %w", err)
 	}
-	t.say("Saved to %s.", path)
+	t.printf("Saved to %s.", path)
 	for _, old := range expired(append(older, path), count) {
 		if err := remove(old); err != nil {
 			return fmt.Errorf("remove an old backup: %w", err)
 		}
-		t.say("Removed %s.", old)
+		t.printf("Removed %s.", old)
 	}
 	return result
 }

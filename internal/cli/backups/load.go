@@ -24,7 +24,7 @@ import (
 // Load restores a backup. If the backup lacks some of the chosen data or has damaged files, or
 // a database cannot be created, Load restores the rest and returns an error that lists the
 // missing data.
-func (t *Tool) Load(ctx context.Context, from string, c Choice) error {
+func (t *Tool) Load(ctx context.Context, from string, c Selection) error {
 	in, err := t.open(from, c)
 	if err != nil {
 		return err
@@ -35,7 +35,7 @@ func (t *Tool) Load(ctx context.Context, from string, c Choice) error {
 		created: map[string]bool{}, defined: map[sql.TableName]*backup.Stable{}, failed: map[string]error{},
 	}
 	lacks := func() error {
-		err := incomplete(in.lacks, "To fill the gaps, restore another backup with --merge.")
+		err := incomplete(in.missing, "To fill the gaps, restore another backup with --merge.")
 		for _, name := range slices.Sorted(maps.Keys(l.failed)) {
 			err = errors.Join(err, fmt.Errorf("skipped database %s: %w", name, l.failed[name]))
 		}
@@ -54,16 +54,16 @@ func (t *Tool) Load(ctx context.Context, from string, c Choice) error {
 			if c.Overwrite {
 				flag = "--overwrite"
 			}
-			err = fmt.Errorf("%w\nThe restore stopped after %s rows, which are kept. Fix the cause, then run it again with %s to restore the remaining rows", err, grouped(stored), flag)
+			err = fmt.Errorf("%w\nThe restore stopped after %s rows, which are kept. Fix the cause, then run it again with %s to restore the remaining rows", err, formatCount(stored), flag)
 		}
 		return errors.Join(err, lacks())
 	}
-	t.say("Restored: %s.", rowsOfTables(stored, l.tables))
+	t.printf("Restored: %s.", rowsOfTables(stored, l.tables))
 	if c.Merge {
-		t.say("The count includes rows that already existed; their values were kept.")
+		t.printf("The count includes rows that already existed; their values were kept.")
 	}
 	if stored < l.rows {
-		t.say("%s rows are older than KEEP and were skipped: to get them, create a database with a longer KEEP and restore into it with --as and --merge.", grouped(l.rows-stored))
+		t.printf("%s rows are older than KEEP and were skipped: to get them, create a database with a longer KEEP and restore into it with --as and --merge.", formatCount(l.rows-stored))
 	}
 	return lacks()
 }
@@ -74,7 +74,7 @@ func (l *load) all(ctx context.Context, in *source) error {
 	if err != nil || len(l.failed) > 0 { // the chosen tables may be in a skipped database
 		return err
 	}
-	if err := l.choice.fits(l.parts); err != nil {
+	if err := l.choice.validate(l.parts); err != nil {
 		return err
 	}
 	for _, name := range l.choice.Tables {
@@ -85,19 +85,19 @@ func (l *load) all(ctx context.Context, in *source) error {
 	return nil
 }
 
-// atOnce is the maximum number of frames in flight to the cluster.
-const atOnce = 4
+// maxInFlight is the maximum number of frames in flight to the cluster.
+const maxInFlight = 4
 
 // load is the state of one call of Load.
 type load struct {
 	tool    *Tool
-	choice  Choice
+	choice  Selection
 	ready   map[string]bool                  // target databases known to exist
 	created map[string]bool                  // databases created by this restore
 	failed  map[string]error                 // databases that could not be created, by their name in the backup
 	defined map[sql.TableName]*backup.Stable // super tables known to exist
 	parts   []backup.Part                    // restored parts
-	found   map[string]bool                  // names in Choice.Tables found so far
+	found   map[string]bool                  // names in Selection.Tables found so far
 
 	tables, rows uint64        // numbers sent
 	stored       atomic.Uint64 // rows that the cluster stored
@@ -153,7 +153,7 @@ func (l *load) frame(ctx context.Context, f backup.Frame, part backup.Part) erro
 			return err
 		}
 		if l.parts = append(l.parts, part); !l.choice.filters() {
-			l.tool.say("%s", line(part))
+			l.tool.printf("%s", line(part))
 		}
 	}
 	return nil
@@ -176,7 +176,7 @@ func (l *load) send(ctx context.Context, f backup.Frame) error {
 	return nil
 }
 
-// wants reports whether name is in Choice.Tables, and records it as found if so.
+// wants reports whether name is in Selection.Tables, and records it as found if so.
 func (l *load) wants(name string) bool {
 	wanted := slices.Contains(l.choice.Tables, name)
 	l.found[name] = l.found[name] || wanted
@@ -221,7 +221,7 @@ func (l *load) wait() error {
 // begin starts a part and creates its database if necessary. If the database cannot be created,
 // all its parts are skipped.
 func (l *load) begin(ctx context.Context, s backup.Shard) error {
-	if l.skip = !l.choice.takes(s.Database) || l.failed[s.Database] != nil; l.skip {
+	if l.skip = !l.choice.includes(s.Database) || l.failed[s.Database] != nil; l.skip {
 		return nil
 	}
 	if l.choice.As != "" && (len(l.failed) > 0 || len(l.parts) > 0 && l.parts[0].Shard.Database != s.Database) {
@@ -241,7 +241,7 @@ func (l *load) begin(ctx context.Context, s backup.Shard) error {
 		l.path += "?overwrite"
 	}
 	l.sending, l.during = errgroup.WithContext(ctx)
-	l.sending.SetLimit(atOnce)
+	l.sending.SetLimit(maxInFlight)
 	return nil
 }
 
@@ -249,7 +249,7 @@ func (l *load) begin(ctx context.Context, s backup.Shard) error {
 func (l *load) stable(ctx context.Context, s backup.Stable) error {
 	name := sql.TableName{Database: l.to, Name: s.Name}
 	if l.defined[name] != nil {
-		return l.unite(ctx, name, s)
+		return l.mergeSchema(ctx, name, s)
 	}
 	q := sql.CreateTable{Table: name, Columns: s.Columns, Tags: s.Tags, IfNotExists: true}
 	if _, err := l.tool.client.Exec(ctx, q.String()); err != nil {
@@ -259,16 +259,16 @@ func (l *load) stable(ctx context.Context, s backup.Stable) error {
 	return nil
 }
 
-// unite merges s, the definition in a later part, into an existing super table. The two differ if
+// mergeSchema merges s, the definition in a later part, into an existing super table. The two differ if
 // the table was altered during the backup. unite changes nothing in a database that existed before
 // the restore, because its writers rely on the columns.
-func (l *load) unite(ctx context.Context, name sql.TableName, s backup.Stable) error {
+func (l *load) mergeSchema(ctx context.Context, name sql.TableName, s backup.Stable) error {
 	if !l.created[name.Database] {
 		return nil
 	}
-	for _, step := range l.defined[name].Unite(s) {
+	for _, step := range l.defined[name].Merge(s) {
 		q := &sql.AlterTable{Table: name, Stable: true, Alteration: step}
-		l.tool.say("%s was altered while the backup was taken: %s", name, q)
+		l.tool.printf("%s was altered while the backup was taken: %s", name, q)
 		if _, err := l.tool.client.Exec(ctx, q.String()); err != nil {
 			return fmt.Errorf("super table %s: %w", name, err)
 		}
@@ -276,8 +276,8 @@ func (l *load) unite(ctx context.Context, name sql.TableName, s backup.Stable) e
 	return nil
 }
 
-// A Choice selects the data to restore and its destination. Names must match exactly.
-type Choice struct {
+// A Selection selects the data to restore and its destination. Names must match exactly.
+type Selection struct {
 	Databases []string // databases to restore; empty means all
 	Tables    []string // names of tables or super tables; empty means all
 	As        string   // new name for a single database
@@ -289,18 +289,18 @@ type Choice struct {
 	Overwrite bool // the backup's values replace existing ones
 }
 
-func (c *Choice) takes(database string) bool {
+func (c *Selection) includes(database string) bool {
 	return len(c.Databases) == 0 || slices.Contains(c.Databases, database)
 }
 
-// takesDay reports whether a day overlaps [From, To).
-func (c *Choice) takesDay(d backup.Day) bool {
+// includesDay reports whether a day overlaps [From, To).
+func (c *Selection) includesDay(d backup.Day) bool {
 	start := d.Start()
 	return (c.To.IsZero() || start.Before(c.To)) && (c.From.IsZero() || start.Add(24*time.Hour).After(c.From))
 }
 
 // span returns From and To as timestamps.
-func (c *Choice) span(p sql.Precision) (from, to int64) {
+func (c *Selection) span(p sql.Precision) (from, to int64) {
 	from, to = math.MinInt64, math.MaxInt64
 	if !c.From.IsZero() {
 		from = p.Of(c.From)
@@ -312,12 +312,12 @@ func (c *Choice) span(p sql.Precision) (from, to int64) {
 }
 
 // filters reports whether only some tables or rows of a database are chosen.
-func (c *Choice) filters() bool { return len(c.Tables) > 0 || !c.From.IsZero() || !c.To.IsZero() }
+func (c *Selection) filters() bool { return len(c.Tables) > 0 || !c.From.IsZero() || !c.To.IsZero() }
 
 var errSeveral = errors.New("--as applies to one database, but the backup has several: select one with --database")
 
-// fits returns an error if parts lack a chosen database, or span several databases while As is set.
-func (c *Choice) fits(parts []backup.Part) error {
+// validate returns an error if parts lack a chosen database, or span several databases while As is set.
+func (c *Selection) validate(parts []backup.Part) error {
 	has := map[string]bool{}
 	for _, p := range parts {
 		has[p.Shard.Database] = true
@@ -334,19 +334,19 @@ func (c *Choice) fits(parts []backup.Part) error {
 }
 
 // target returns the statement that creates the database for a part.
-func (c *Choice) target(s backup.Shard) (*sql.CreateDatabase, error) {
+func (c *Selection) target(s backup.Shard) (*sql.CreateDatabase, error) {
 	parsed, err := sql.Parse("CREATE DATABASE d " + s.Options)
 	if err != nil {
 		return nil, fmt.Errorf("options of database %s: %w", s.Database, err)
 	}
 	q, ok := parsed.(*sql.CreateDatabase)
 	if !ok {
-		return nil, fmt.Errorf("options of database %s: %w", s.Database, backup.ErrDamaged)
+		return nil, fmt.Errorf("options of database %s: %w", s.Database, backup.ErrCorrupt)
 	}
 	// A copy under another name is for this cluster only. Pipes must not ship it.
 	q.Name = cmp.Or(c.As, s.Database)
-	q.Unpiped = q.Unpiped || q.Name != s.Database
-	if c.Replica != 0 && !q.Gives("replica") {
+	q.NoReplicate = q.NoReplicate || q.Name != s.Database
+	if c.Replica != 0 && !q.HasOption("replica") {
 		q.Given = append(q.Given, sql.Setting{Option: "replica", Ints: []int64{int64(c.Replica)}})
 	}
 	for _, g := range q.Given {
@@ -363,7 +363,7 @@ func (c *Choice) target(s backup.Shard) (*sql.CreateDatabase, error) {
 
 // check detects, before anything is written, errors that would abort the restore of parts.
 func (l *load) check(ctx context.Context, parts []backup.Part) error {
-	if err := l.choice.fits(parts); err != nil {
+	if err := l.choice.validate(parts); err != nil {
 		return err
 	}
 	for _, p := range parts {
@@ -404,7 +404,7 @@ func (l *load) exists(ctx context.Context, q *sql.CreateDatabase) (bool, error) 
 // checkPipes refuses to create a database that a pipe would ship or fill. Restored rows, tags
 // and columns are new writes, so they would win over the newer data of the other cluster.
 func (l *load) checkPipes(ctx context.Context, q *sql.CreateDatabase) error {
-	if q.Unpiped {
+	if q.NoReplicate {
 		return nil
 	}
 	pipes, err := l.tool.client.Query(ctx, "SHOW PIPES")

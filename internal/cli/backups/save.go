@@ -30,7 +30,7 @@ func (t *Tool) Save(ctx context.Context, databases []string, dir, base string) e
 	if base == "" {
 		return t.save(ctx, databases, dir, nil)
 	}
-	if !isThere(filepath.Join(base, wholeName)) {
+	if !exists(filepath.Join(base, wholeName)) {
 		return fmt.Errorf("%s does not contain a finished backup: pass one to --base, or omit the flag", base)
 	}
 	return t.save(ctx, databases, dir, []string{base})
@@ -42,7 +42,7 @@ func (t *Tool) save(ctx context.Context, databases []string, dir string, bases [
 	if err != nil {
 		return err
 	}
-	lock, err := claim(dir)
+	lock, err := lockDir(dir)
 	if err != nil {
 		return err
 	}
@@ -52,7 +52,7 @@ func (t *Tool) save(ctx context.Context, databases []string, dir string, bases [
 	}
 	whole, err := t.saveEach(shards, func(s backup.Shard) (backup.Part, bool, error) {
 		p, err := t.saveGroup(ctx, s, dir, bases)
-		return p, refused(err) || errors.Is(err, errCut), err
+		return p, refused(err) || errors.Is(err, errTruncated), err
 	})
 	if err != nil {
 		return fmt.Errorf("%w; run the same command again to resume", err)
@@ -60,7 +60,7 @@ func (t *Tool) save(ctx context.Context, databases []string, dir string, bases [
 	if err := prune(dir, whole.Parts); err != nil {
 		return err
 	}
-	if err := t.keep(dir, wholeName, func(to io.Writer) error { return end(to, whole) }); err != nil {
+	if err := t.writeFile(dir, wholeName, func(to io.Writer) error { return writeTrailer(to, whole) }); err != nil {
 		return err
 	}
 	return t.saved(ctx, whole)
@@ -75,13 +75,13 @@ func (t *Tool) Stream(ctx context.Context, databases []string, file *os.File) er
 	}
 	to := t.guard(file)
 	whole, err := t.saveEach(shards, func(s backup.Shard) (backup.Part, bool, error) {
-		p, err := t.fetch(ctx, s, stock{}, func(_ string, write func(io.Writer) error) error { return write(to) })
+		p, err := t.fetch(ctx, s, dayIndex{}, func(_ string, write func(io.Writer) error) error { return write(to) })
 		return p, refused(err), err
 	})
 	if err != nil {
 		return err
 	}
-	if err := end(to, whole); err != nil {
+	if err := writeTrailer(to, whole); err != nil {
 		return err
 	}
 	return t.saved(ctx, whole)
@@ -94,16 +94,16 @@ func refused(err error) bool {
 
 // saveEach calls save for each vgroup. A vgroup whose error is skippable is recorded as
 // missing. saveEach fails on any other error, and if no vgroup was saved.
-func (t *Tool) saveEach(shards []backup.Shard, save func(backup.Shard) (p backup.Part, skippable bool, err error)) (backup.Whole, error) {
-	w := backup.Whole{Users: t.users}
+func (t *Tool) saveEach(shards []backup.Shard, save func(backup.Shard) (p backup.Part, skippable bool, err error)) (backup.Manifest, error) {
+	w := backup.Manifest{Users: t.users}
 	for _, s := range shards {
 		switch p, skippable, err := save(s); {
 		case err == nil:
 			w.Parts = append(w.Parts, p)
 		case skippable:
-			t.impatient = true
-			w.Missing = append(w.Missing, backup.Gap{Database: s.Database, Group: s.Group, Reason: err.Error()})
-			t.say("%s, vgroup %d: cannot be read, skipped", s.Database, s.Group)
+			t.noRetry = true
+			w.Missing = append(w.Missing, backup.MissingVgroup{Database: s.Database, Group: s.Group, Reason: err.Error()})
+			t.printf("%s, vgroup %d: cannot be read, skipped", s.Database, s.Group)
 		default:
 			return w, fmt.Errorf("%s, vgroup %d: %w", s.Database, s.Group, err)
 		}
@@ -114,11 +114,11 @@ func (t *Tool) saveEach(shards []backup.Shard, save func(backup.Shard) (p backup
 	return w, nil
 }
 
-// note records in the cluster which databases were saved completely.
-func (t *Tool) note(ctx context.Context, w backup.Whole) error {
+// recordBackup records in the cluster which databases were saved completely.
+func (t *Tool) recordBackup(ctx context.Context, w backup.Manifest) error {
 	var names []string
 	for _, p := range w.Parts {
-		if !slices.ContainsFunc(w.Missing, func(g backup.Gap) bool { return g.Database == p.Shard.Database }) {
+		if !slices.ContainsFunc(w.Missing, func(g backup.MissingVgroup) bool { return g.Database == p.Shard.Database }) {
 			names = append(names, p.Shard.Database)
 		}
 	}
@@ -133,11 +133,11 @@ func (t *Tool) note(ctx context.Context, w backup.Whole) error {
 }
 
 // saved reports the result of a backup, to the cluster and to the user.
-func (t *Tool) saved(ctx context.Context, w backup.Whole) error {
-	if err := t.note(ctx, w); err != nil {
-		t.say("The backup is saved, but the cluster has not recorded its time: %v", err)
+func (t *Tool) saved(ctx context.Context, w backup.Manifest) error {
+	if err := t.recordBackup(ctx, w); err != nil {
+		t.printf("The backup is saved, but the cluster has not recorded its time: %v", err)
 	}
-	return t.report(w.Parts, gapLines(w.Missing, Choice{}), "Everything else was saved and can be restored. Check tnode status, then take another backup.")
+	return t.report(w.Parts, gapLines(w.Missing, Selection{}), "Everything else was saved and can be restored. Check tnode status, then take another backup.")
 }
 
 // report prints the totals of a backup, and returns an error if data is missing.
@@ -147,12 +147,12 @@ func (t *Tool) report(parts []backup.Part, lacks []string, remedy string) error 
 	if len(lacks) > 0 {
 		state = "has only"
 	}
-	t.say("The backup %s %s.", state, rowsOfTables(rows, tables))
+	t.printf("The backup %s %s.", state, rowsOfTables(rows, tables))
 	return incomplete(lacks, remedy)
 }
 
-// end writes the trailer of a backup, with the current time.
-func end(to io.Writer, w backup.Whole) error {
+// writeTrailer writes the trailer of a backup, with the current time.
+func writeTrailer(to io.Writer, w backup.Manifest) error {
 	w.Taken = time.Now().UTC().Truncate(time.Second)
 	b, err := w.Append(nil)
 	if err != nil {
@@ -192,18 +192,18 @@ func (t *Tool) saveGroup(ctx context.Context, s backup.Shard, dir string, bases 
 		return backup.Part{}, err
 	}
 	for try := 1; ; try++ {
-		there, err := t.soundDays(ctx, dir, s.Group)
+		there, err := t.intactDays(ctx, dir, s.Group)
 		if err != nil {
 			return backup.Part{}, err
 		}
-		p, err := t.fetch(ctx, s, there, func(name string, write func(io.Writer) error) error { return t.keep(dir, name, write) })
+		p, err := t.fetch(ctx, s, there, func(name string, write func(io.Writer) error) error { return t.writeFile(dir, name, write) })
 		if ctx.Err() != nil {
 			return p, context.Cause(ctx)
 		}
-		if try == partTries || !errors.Is(err, errCut) {
+		if try == partTries || !errors.Is(err, errTruncated) {
 			return p, err
 		}
-		t.say("%s, vgroup %d: %v; retrying", s.Database, s.Group, err)
+		t.printf("%s, vgroup %d: %v; retrying", s.Database, s.Group, err)
 	}
 }
 
@@ -214,11 +214,11 @@ func (t *Tool) saveGroup(ctx context.Context, s backup.Shard, dir string, bases 
 // backup may share it.
 
 // inherit links or copies the days of a vgroup into dir, from the newest of the bases that
-// has the vgroup. It does not check the files; soundDays does.
+// has the vgroup. It does not check the files; intactDays does.
 func (t *Tool) inherit(ctx context.Context, dir string, bases []string, g id.Group) error {
 	base := ""
 	for _, b := range bases {
-		if isThere(filepath.Join(b, partName(g))) {
+		if exists(filepath.Join(b, partName(g))) {
 			base = b
 		}
 	}
@@ -237,8 +237,8 @@ func (t *Tool) inherit(ctx context.Context, dir string, bases []string, g id.Gro
 		if err := os.Link(from, filepath.Join(dir, name)); err == nil || errors.Is(err, fs.ErrExist) {
 			continue
 		}
-		if err := t.keep(dir, name, func(to io.Writer) error { return copyRange(to, from, 0, math.MaxInt64) }); err != nil {
-			t.say("%v: downloading its rows from the cluster instead", err)
+		if err := t.writeFile(dir, name, func(to io.Writer) error { return copyRange(to, from, 0, math.MaxInt64) }); err != nil {
+			t.printf("%v: downloading its rows from the cluster instead", err)
 		}
 	}
 	return nil
@@ -255,11 +255,11 @@ func copyRange(to io.Writer, name string, offset, n int64) error {
 	return err
 }
 
-// stock lists the intact days that a directory holds of one vgroup.
+// dayIndex lists the intact days that a directory holds of one vgroup.
 //
 // Invariant: a day file is only replaced by one with the same range. So a day is never
 // needed from a file that has been replaced.
-type stock struct {
+type dayIndex struct {
 	days  map[backup.Day]storedDay
 	files map[string][]backup.Day // the contents of each undamaged file, by name
 }
@@ -271,10 +271,10 @@ type storedDay struct {
 	offset int64
 }
 
-// soundDays verifies the day files of a vgroup in dir and returns the intact days. The check keeps
+// intactDays verifies the day files of a vgroup in dir and returns the intact days. The check keeps
 // damage in a base from spreading to newer backups.
-func (t *Tool) soundDays(ctx context.Context, dir string, g id.Group) (stock, error) {
-	s := stock{map[backup.Day]storedDay{}, map[string][]backup.Day{}}
+func (t *Tool) intactDays(ctx context.Context, dir string, g id.Group) (dayIndex, error) {
+	s := dayIndex{map[backup.Day]storedDay{}, map[string][]backup.Day{}}
 	names, err := dayFiles(dir, g)
 	if err != nil {
 		return s, fmt.Errorf("write backup: %w", err)
@@ -295,7 +295,7 @@ func (t *Tool) soundDays(ctx context.Context, dir string, g id.Group) (stock, er
 		}
 		if damage != nil {
 			delete(s.files, name)
-			t.say("%v: downloading the damaged rows from the cluster; verify the older backups, which may share the file", damage)
+			t.printf("%v: downloading the damaged rows from the cluster; verify the older backups, which may share the file", damage)
 		}
 	}
 	return s, nil
@@ -314,19 +314,19 @@ func readFile(name string) (backup.Part, error) {
 		return p, fmt.Errorf("%s: %w", name, err)
 	}
 	if _, err := from.ReadByte(); !errors.Is(err, io.EOF) {
-		return p, fmt.Errorf("%s: %w: unexpected data after the end frame", name, backup.ErrDamaged)
+		return p, fmt.Errorf("%s: %w: unexpected data after the end frame", name, backup.ErrCorrupt)
 	}
 	return p, nil
 }
 
-// errCut reports that a download ended early.
-var errCut = errors.New("connection lost (if the host is running, see its log for the cause)")
+// errTruncated reports that a download ended early.
+var errTruncated = errors.New("connection lost (if the host is running, see its log for the cause)")
 
 // store writes one file of a backup. name is the name that the file has in a backup directory.
 type store func(name string, write func(io.Writer) error) error
 
 // fetch downloads and verifies a vgroup. The host omits the days that are listed in there.
-func (t *Tool) fetch(ctx context.Context, s backup.Shard, there stock, put store) (backup.Part, error) {
+func (t *Tool) fetch(ctx context.Context, s backup.Shard, there dayIndex, put store) (backup.Part, error) {
 	known := backup.Known{}
 	for d := range there.days {
 		if len(known) < backup.MaxKnown {
@@ -334,7 +334,7 @@ func (t *Tool) fetch(ctx context.Context, s backup.Shard, there stock, put store
 		}
 	}
 	post := t.client.Post
-	if t.impatient {
+	if t.noRetry {
 		post = t.client.PostOnce
 	}
 	answer, err := post(ctx, fmt.Sprintf("/api/v1/backup/%d", s.Group), known.Append(nil))
@@ -356,9 +356,9 @@ func (t *Tool) fetch(ctx context.Context, s backup.Shard, there stock, put store
 		}
 	}
 	if d.unchanged > 0 {
-		t.say("%s (%s rows unchanged)", line(d.group), grouped(d.unchanged))
+		t.printf("%s (%s rows unchanged)", line(d.group), formatCount(d.unchanged))
 	} else {
-		t.say("%s", line(d.group))
+		t.printf("%s", line(d.group))
 	}
 	return d.group, nil
 }
@@ -366,7 +366,7 @@ func (t *Tool) fetch(ctx context.Context, s backup.Shard, there stock, put store
 // download is the state of one call of fetch.
 type download struct {
 	from     io.Reader // the host's answer
-	there    stock
+	there    dayIndex
 	known    backup.Known // the days that the answer leaves out
 	progress func(backup.Part)
 
@@ -404,7 +404,7 @@ func (d *download) day(to io.Writer, day backup.Day) (err error) {
 		p, err = copyPart(to, d.from, func(p backup.Part) { d.progress(d.group.With(p)) })
 	}
 	if err == nil && p.Day != day {
-		err = fmt.Errorf("%w: the rows of %s do not match the host's list of days", backup.ErrDamaged, day)
+		err = fmt.Errorf("%w: the rows of %s do not match the host's list of days", backup.ErrCorrupt, day)
 	}
 	d.group = d.group.With(p)
 	return err
@@ -412,7 +412,7 @@ func (d *download) day(to io.Writer, day backup.Day) (err error) {
 
 // copyPart copies and checks the next part of a host's answer.
 func copyPart(to io.Writer, from io.Reader, progress func(backup.Part)) (backup.Part, error) {
-	out := &sink{to: to}
+	out := &errWriter{to: to}
 	p, err := backup.ReadPart(io.TeeReader(from, out), func(_ backup.Frame, p backup.Part) error {
 		progress(p)
 		return nil
@@ -421,19 +421,19 @@ func copyPart(to io.Writer, from io.Reader, progress func(backup.Part)) (backup.
 	case out.err != nil:
 		return p, fmt.Errorf("write backup: %w", out.err)
 	case err != nil:
-		return p, fmt.Errorf("%w: %w", errCut, err)
+		return p, fmt.Errorf("%w: %w", errTruncated, err)
 	}
 	return p, nil
 }
 
-// sink is a writer that keeps its first error, to distinguish write errors from read errors.
-type sink struct {
+// errWriter is a writer that keeps its first error, to distinguish write errors from read errors.
+type errWriter struct {
 	to  io.Writer
 	err error
 }
 
 // Write implements io.Writer.
-func (s *sink) Write(b []byte) (n int, err error) {
+func (s *errWriter) Write(b []byte) (n int, err error) {
 	if s.err == nil {
 		n, s.err = s.to.Write(b)
 	}

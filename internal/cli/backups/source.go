@@ -17,12 +17,12 @@ import (
 
 // source is a backup that is being read: a directory or a stream.
 type source struct {
-	choice Choice
-	stream io.ReadCloser // nil for a directory
-	dir    string
-	parts  []backup.Part // the wanted vgroups of a directory; nil for a stream
-	users  []backup.User // of a stream, known only once it has been read
-	lacks  []string      // data found missing from the chosen databases so far
+	choice  Selection
+	stream  io.ReadCloser // nil for a directory
+	dir     string
+	parts   []backup.Part // the wanted vgroups of a directory; nil for a stream
+	users   []backup.User // of a stream, known only once it has been read
+	missing []string      // data found missing from the chosen databases so far
 }
 
 // visitor receives a frame and the totals of its vgroup so far.
@@ -31,7 +31,7 @@ type visitor func(backup.Frame, backup.Part) error
 // open opens a backup. from is a backup directory, a series (whose newest backup is used), a
 // stream saved to a file, or "-" for standard input. In a directory, only the chosen databases and
 // days are read.
-func (t *Tool) open(from string, c Choice) (*source, error) {
+func (t *Tool) open(from string, c Selection) (*source, error) {
 	s := &source{choice: c}
 	if from == "-" {
 		s.stream = os.Stdin
@@ -51,17 +51,17 @@ func (t *Tool) open(from string, c Choice) (*source, error) {
 	}
 	if s.dir = from; len(all) > 0 {
 		s.dir = all[len(all)-1]
-		t.say("Using the newest backup, %s.", s.dir)
+		t.printf("Using the newest backup, %s.", s.dir)
 	}
 	whole, err := readWhole(s.dir)
 	if err != nil { // salvage the readable parts; the caller reports s.lacks and fails
 		if whole.Parts = findParts(s.dir); len(whole.Parts) > 0 {
-			s.lacks, err = []string{fmt.Sprintf("the users, and the list of vgroups, so some may be missing: %v", err)}, nil
+			s.missing, err = []string{fmt.Sprintf("the users, and the list of vgroups, so some may be missing: %v", err)}, nil
 		}
 	}
 	s.users = whole.Users
-	s.parts = slices.DeleteFunc(whole.Parts, func(p backup.Part) bool { return !c.takes(p.Shard.Database) })
-	s.lacks = append(s.lacks, gapLines(whole.Missing, c)...)
+	s.parts = slices.DeleteFunc(whole.Parts, func(p backup.Part) bool { return !c.includes(p.Shard.Database) })
+	s.missing = append(s.missing, gapLines(whole.Missing, c)...)
 	return s, err
 }
 
@@ -86,16 +86,16 @@ func findParts(dir string) (parts []backup.Part) {
 }
 
 // readWhole reads the trailer of the backup in dir.
-func readWhole(dir string) (backup.Whole, error) {
+func readWhole(dir string) (backup.Manifest, error) {
 	b, err := os.ReadFile(filepath.Join(dir, wholeName))
 	if errors.Is(err, fs.ErrNotExist) {
-		return backup.Whole{}, fmt.Errorf("%w: %s lacks the file %q: it is not a backup, the file was lost, or tnode backup was interrupted. "+
-			"Running tnode backup on this directory would replace its contents with current data", backup.ErrNotWhole, dir, wholeName)
+		return backup.Manifest{}, fmt.Errorf("%w: %s lacks the file %q: it is not a backup, the file was lost, or tnode backup was interrupted. "+
+			"Running tnode backup on this directory would replace its contents with current data", backup.ErrTruncated, dir, wholeName)
 	}
 	if err != nil {
-		return backup.Whole{}, fmt.Errorf("open backup: %w", err)
+		return backup.Manifest{}, fmt.Errorf("open backup: %w", err)
 	}
-	whole, err := backup.DecodeWhole(b)
+	whole, err := backup.DecodeManifest(b)
 	if err != nil {
 		return whole, fmt.Errorf("%s: %w", filepath.Join(dir, wholeName), err)
 	}
@@ -134,13 +134,13 @@ func (s *source) walkStream(visit visitor) error {
 		case errors.Is(err, io.EOF) && ended:
 			return nil
 		case errors.Is(err, io.EOF):
-			return fmt.Errorf("%w: the trailer is missing", backup.ErrNotWhole)
+			return fmt.Errorf("%w: the trailer is missing", backup.ErrTruncated)
 		case err != nil:
 			return err
-		case f.Kind == backup.KindWhole:
-			var w backup.Whole
+		case f.Kind == backup.KindManifest:
+			var w backup.Manifest
 			w, err = f.Whole()
-			s.lacks, s.users, ended = gapLines(w.Missing, s.choice), w.Users, true
+			s.missing, s.users, ended = gapLines(w.Missing, s.choice), w.Users, true
 		default:
 			err = visit(f, r.Part())
 		}
@@ -151,7 +151,7 @@ func (s *source) walkStream(visit visitor) error {
 }
 
 // errForeign reports a file that is intact but is not the one that the backup lists.
-var errForeign = fmt.Errorf("%w: the file belongs to another backup", backup.ErrDamaged)
+var errForeign = fmt.Errorf("%w: the file belongs to another backup", backup.ErrCorrupt)
 
 // walkGroup visits a vgroup of a directory.
 func (s *source) walkGroup(listed backup.Part, visit visitor) error {
@@ -186,7 +186,7 @@ type groupReader struct {
 
 // lose records data that could not be read.
 func (g *groupReader) lose(what string, cause error) {
-	g.lacks = append(g.lacks, fmt.Sprintf("%s, vgroup %d: %s: %v", g.read.Shard.Database, g.read.Shard.Group, what, cause))
+	g.missing = append(g.missing, fmt.Sprintf("%s, vgroup %d: %s: %v", g.read.Shard.Database, g.read.Shard.Group, what, cause))
 }
 
 var errNoFile = errors.New("the file is missing")
@@ -203,7 +203,7 @@ func (g *groupReader) all(head backup.Part) error {
 		var before, within []backup.Day
 		before, within, days = cutDays(days, name)
 		g.loseDays(before, nil, missing)
-		if !slices.ContainsFunc(within, g.choice.takesDay) {
+		if !slices.ContainsFunc(within, g.choice.includesDay) {
 			continue
 		}
 		if err := g.file(name, within, g.visit); err != nil {
@@ -217,13 +217,13 @@ func (g *groupReader) all(head backup.Part) error {
 // loseDays records the chosen days that were not read to their end, and reports whether there
 // are any. read holds the parts as far as they were read.
 func (g *groupReader) loseDays(days []backup.Day, read map[backup.Day]backup.Part, cause error) bool {
-	days = slices.DeleteFunc(slices.Clone(days), func(d backup.Day) bool { return read[d].Sum != nil || !g.choice.takesDay(d) })
+	days = slices.DeleteFunc(slices.Clone(days), func(d backup.Day) bool { return read[d].Sum != nil || !g.choice.includesDay(d) })
 	var lost, all uint64
 	for _, d := range days {
 		lost, all = lost+d.Rows-min(read[d].Rows, d.Rows), all+d.Rows
 	}
 	if len(days) > 0 {
-		g.lose(fmt.Sprintf("%s of %s rows of %s", grouped(lost), grouped(all), dayRange(days, " to ")), cause)
+		g.lose(fmt.Sprintf("%s of %s rows of %s", formatCount(lost), formatCount(all), dayRange(days, " to ")), cause)
 	}
 	return len(days) > 0
 }
@@ -266,7 +266,7 @@ func (g *groupReader) salvage() error {
 func (g *groupReader) file(name string, want []backup.Day, visit visitor) error {
 	read := map[backup.Day]backup.Part{}
 	damage, err := scanFile(filepath.Join(g.dir, name), func(f backup.Frame, p backup.Part, _ int64) error {
-		if want != nil && (!slices.Contains(want, p.Day) || !g.choice.takesDay(p.Day)) {
+		if want != nil && (!slices.Contains(want, p.Day) || !g.choice.includesDay(p.Day)) {
 			return nil
 		}
 		was := read[p.Day]
@@ -281,7 +281,7 @@ func (g *groupReader) file(name string, want []backup.Day, visit visitor) error 
 		return err
 	}
 	lost := g.loseDays(want, read, cmp.Or(damage, fmt.Errorf("%s: %w", name, errForeign)))
-	unchosen := func(d backup.Day) bool { return !g.choice.takesDay(d) }
+	unchosen := func(d backup.Day) bool { return !g.choice.includesDay(d) }
 	if damage != nil && !lost && !slices.ContainsFunc(want, unchosen) {
 		g.lose("a part of a file", damage)
 	}

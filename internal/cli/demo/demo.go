@@ -40,11 +40,11 @@ const (
 	startWithin   = 15 * time.Second
 	failOver      = 10 * time.Second
 	catchUpWithin = 20 * time.Second
-	calm          = 2 * time.Second // undisturbed writing between two kills
+	steadyPeriod  = 2 * time.Second // undisturbed writing between two kills
 )
 
-// story is the state of one demo run.
-type story struct {
+// scenario is the state of one demo run.
+type scenario struct {
 	config  Config
 	rig     *rig
 	journal *journal
@@ -63,7 +63,7 @@ func Run(ctx context.Context, config Config) (err error) {
 	if config.Pair {
 		return runPair(ctx, config, dir)
 	}
-	s := &story{config: config, journal: newJournal(config.Out)}
+	s := &scenario{config: config, journal: newJournal(config.Out)}
 	hosts, more := 2, "numOfMnodes 2\n"
 	if config.Grow {
 		hosts, more = grownHosts, growConfig
@@ -71,7 +71,7 @@ func Run(ctx context.Context, config Config) (err error) {
 	if s.rig, err = newRig(dir, hosts, more, config.Keep); err != nil {
 		return errors.Join(err, os.RemoveAll(dir))
 	}
-	defer func() { err = errors.Join(err, s.leave(ctx, dir, err)) }()
+	defer func() { err = errors.Join(err, s.cleanup(ctx, dir, err)) }()
 	c := client.DefaultConfig()
 	c.EndPoints = []string{s.rig.hosts[0].http, s.rig.hosts[1].http}
 	c.TryTimeout = time.Second
@@ -86,19 +86,19 @@ func Run(ctx context.Context, config Config) (err error) {
 		err = s.grow(ctx)
 	} else {
 		stopView := s.show(ctx)
-		err = s.tell(ctx)
+		err = s.run(ctx)
 		stopView()
 	}
 	if ctx.Err() != nil {
-		s.say("stopped")
+		s.logf("stopped")
 		return ctx.Err()
 	}
 	return err
 }
 
-// leave stops the processes and removes dir. With Config.Keep, a successful run leaves both. A
+// cleanup stops the processes and removes dir. With Config.Keep, a successful run leaves both. A
 // failed run leaves dir for diagnosis. In both cases leave prints the location.
-func (s *story) leave(ctx context.Context, dir string, err error) error {
+func (s *scenario) cleanup(ctx context.Context, dir string, err error) error {
 	if s.config.Keep && err == nil {
 		query := "SELECT COUNT(*), AVG(cpu_percent) FROM demo.machine"
 		if s.config.Grow {
@@ -109,16 +109,16 @@ func (s *story) leave(ctx context.Context, dir string, err error) error {
 	}
 	s.rig.stop()
 	if err != nil && ctx.Err() == nil {
-		s.say("data and logs are kept in %s", dir)
+		s.logf("data and logs are kept in %s", dir)
 		return nil
 	}
 	return os.RemoveAll(dir)
 }
 
-func (s *story) say(format string, args ...any) { s.journal.say(format, args...) }
+func (s *scenario) logf(format string, args ...any) { s.journal.logf(format, args...) }
 
-// tell runs the default scenario: bootstrap, write load, three kills and verification.
-func (s *story) tell(ctx context.Context) error {
+// run runs the default scenario: bootstrap, write load, three kills and verification.
+func (s *scenario) run(ctx context.Context) error {
 	schema := []string{"CREATE DATABASE demo REPLICA 2", createMachine}
 	for w := range writers {
 		schema = append(schema, fmt.Sprintf("CREATE TABLE "+tableName+" (ts TIMESTAMP, n BIGINT)", w))
@@ -130,7 +130,7 @@ func (s *story) tell(ctx context.Context) error {
 	s.machine = &machine{client: s.client}
 	s.journal.watch(s.load)
 	stop := loop.Go(ctx, func(ctx context.Context) { s.machine.run(ctx, "this machine") })
-	err := s.load.during(ctx, s.blows)
+	err := s.load.during(ctx, s.killEach)
 	stop()
 	if err != nil {
 		return err
@@ -139,7 +139,7 @@ func (s *story) tell(ctx context.Context) error {
 }
 
 // bootstrap starts the three processes, forms a cluster and executes the schema statements.
-func (s *story) bootstrap(ctx context.Context, schema ...string) error {
+func (s *scenario) bootstrap(ctx context.Context, schema ...string) error {
 	if err := s.start(s.rig.arbitrator, s.rig.hosts[0], s.rig.hosts[1]); err != nil {
 		return err
 	}
@@ -161,30 +161,30 @@ func (s *story) bootstrap(ctx context.Context, schema ...string) error {
 }
 
 // start starts processes for the first time.
-func (s *story) start(processes ...*process) error {
+func (s *scenario) start(processes ...*process) error {
 	for _, p := range processes {
 		if err := p.start(); err != nil {
 			return err
 		}
 		s.journal.started(p)
-		s.say("%s started on %s (pid %d)", p.name, p.listen, p.pid())
+		s.logf("%s started on %s (pid %d)", p.name, p.listen, p.pid())
 	}
 	return nil
 }
 
 // exec executes statements and prints them.
-func (s *story) exec(ctx context.Context, statements ...string) error {
+func (s *scenario) exec(ctx context.Context, statements ...string) error {
 	for _, statement := range statements {
 		if _, err := s.client.Exec(ctx, statement); err != nil {
 			return fmt.Errorf("%s: %w", statement, err)
 		}
-		s.say("%s", statement)
+		s.logf("%s", statement)
 	}
 	return nil
 }
 
 // paired waits until both hosts replicate the metadata and all three machines are ready.
-func (s *story) paired(ctx context.Context) error {
+func (s *scenario) paired(ctx context.Context) error {
 	return await(ctx, "host B joins and the arbitrator responds", startWithin, func(ctx context.Context) (bool, error) {
 		mnodes, err := s.client.Query(ctx, "SHOW MNODES")
 		if err != nil {
@@ -212,10 +212,10 @@ func all(rows *client.Rows, column string, values ...string) bool {
 	return true
 }
 
-// blows kills the master, the arbitrator and then the other host. It waits for the cluster to
+// killEach kills the master, the arbitrator and then the other host. It waits for the cluster to
 // recover after each kill.
-func (s *story) blows(ctx context.Context) error {
-	if err := s.whole(ctx); err != nil {
+func (s *scenario) killEach(ctx context.Context) error {
+	if err := s.awaitHealthy(ctx); err != nil {
 		return err
 	}
 	if err := s.write(ctx); err != nil {
@@ -228,15 +228,15 @@ func (s *story) blows(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if err := s.blow(ctx, p); err != nil {
+		if err := s.killAndRestart(ctx, p); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// blow kills one process, measures the write stall, and restarts the process.
-func (s *story) blow(ctx context.Context, p *process) error {
+// killAndRestart kills one process, measures the write stall, and restarts the process.
+func (s *scenario) killAndRestart(ctx context.Context, p *process) error {
 	role := "the master"
 	if p == s.rig.arbitrator {
 		role = "which only votes"
@@ -246,7 +246,7 @@ func (s *story) blow(ctx context.Context, p *process) error {
 		return err
 	}
 	s.journal.killed(p, at)
-	s.say("SIGKILL %s, %s", p.name, role)
+	s.logf("SIGKILL %s, %s", p.name, role)
 	err = await(ctx, "writes resume", failOver, func(context.Context) (bool, error) {
 		_, _, failed := s.load.counts()
 		return s.load.ackedAfter(at), failed
@@ -258,36 +258,36 @@ func (s *story) blow(ctx context.Context, p *process) error {
 		return err
 	}
 	longest := s.load.stall(at, time.Now())
-	s.say("writes continued; the longest time without an acknowledgement was %d ms", longest.Milliseconds())
+	s.logf("writes continued; the longest time without an acknowledgement was %d ms", longest.Milliseconds())
 	if err := p.start(); err != nil {
 		return err
 	}
 	back := time.Now()
 	s.journal.started(p)
-	s.say("%s restarted (pid %d)", p.name, p.pid())
-	if err := s.whole(ctx); err != nil {
+	s.logf("%s restarted (pid %d)", p.name, p.pid())
+	if err := s.awaitHealthy(ctx); err != nil {
 		return s.withLog(err, p)
 	}
-	s.say("recovered after %.1f s: both hosts in sync, arbitrator idle", time.Since(back).Seconds())
+	s.logf("recovered after %.1f s: both hosts in sync, arbitrator idle", time.Since(back).Seconds())
 	return s.write(ctx)
 }
 
 // write lets the load run undisturbed for calm and prints the number of acknowledged rows.
-func (s *story) write(ctx context.Context) error {
-	if loop.Pause(ctx, calm) != nil {
+func (s *scenario) write(ctx context.Context) error {
+	if loop.Pause(ctx, steadyPeriod) != nil {
 		return ctx.Err()
 	}
 	_, n, err := s.load.counts()
 	if err != nil {
 		return fmt.Errorf("write failed: %w", err)
 	}
-	s.say("%d counted rows acknowledged", n)
+	s.logf("%d counted rows acknowledged", n)
 	return nil
 }
 
-// whole waits until every group has both replicas in sync, the arbitrator is idle, and all
+// awaitHealthy waits until every group has both replicas in sync, the arbitrator is idle, and all
 // processes respond.
-func (s *story) whole(ctx context.Context) error {
+func (s *scenario) awaitHealthy(ctx context.Context) error {
 	return await(ctx, "both hosts in sync and the arbitrator idle", catchUpWithin, func(ctx context.Context) (bool, error) {
 		groups, err := s.client.Query(ctx, "SHOW demo.VGROUPS")
 		if err != nil {
@@ -306,7 +306,7 @@ func (s *story) whole(ctx context.Context) error {
 }
 
 // master returns the host that leads all vgroups of the database.
-func (s *story) master(ctx context.Context) (*process, error) {
+func (s *scenario) master(ctx context.Context) (*process, error) {
 	groups, err := s.client.Query(ctx, "SHOW demo.VGROUPS")
 	if err != nil {
 		return nil, fmt.Errorf("find the master: %w", err)
@@ -323,7 +323,7 @@ func (s *story) master(ctx context.Context) (*process, error) {
 const logTail = 2 << 10
 
 // withLog adds the end of a process's log to an error.
-func (s *story) withLog(err error, p *process) error {
+func (s *scenario) withLog(err error, p *process) error {
 	b, readErr := os.ReadFile(p.log)
 	if readErr != nil {
 		return err
@@ -369,7 +369,7 @@ var errLost = errors.New("the stored rows do not match the acknowledged writes")
 
 // verdict verifies that all acknowledged rows are stored. It reads each row through the cluster,
 // and compares the row counts and digests of each host's replicas.
-func (s *story) verdict(ctx context.Context) error {
+func (s *scenario) verdict(ctx context.Context) error {
 	acked, counted, err := s.load.counts()
 	if err != nil {
 		return fmt.Errorf("write failed: %w", err)
@@ -379,7 +379,7 @@ func (s *story) verdict(ctx context.Context) error {
 		return err
 	}
 	total := counted + s.machine.acked.Load()
-	s.say("rows acknowledged    %d counted, %d of this machine's metrics", counted, s.machine.acked.Load())
+	s.logf("rows acknowledged    %d counted, %d of this machine's metrics", counted, s.machine.acked.Load())
 
 	c, err := s.census(ctx, s.rig.hosts, catchUpWithin)
 	if err != nil {
@@ -387,26 +387,26 @@ func (s *story) verdict(ctx context.Context) error {
 	}
 	shares, groups := c.shares(), c.byGroup()
 	for i, h := range s.rig.hosts {
-		s.say("rows in %s       %d in its own replicas", h.name, shares[i].rows)
+		s.logf("rows in %s       %d in its own replicas", h.name, shares[i].rows)
 	}
 	equal := true
 	for _, a := range c[0] {
 		b := groups[a.Group][1]
 		equal = equal && a.Digest == b.Digest
-		s.say("group %-3d            applied %d: digest %.16s… on A, %.16s… on B", a.Group, a.Applied, a.Digest, b.Digest)
+		s.logf("group %-3d            applied %d: digest %.16s… on A, %.16s… on B", a.Group, a.Applied, a.Digest, b.Digest)
 	}
-	s.say("lost                 %d", lost)
+	s.logf("lost                 %d", lost)
 	if lost > 0 || !equal || min(shares[0].rows, shares[1].rows) < uint64(total) {
-		s.say("VERDICT              FAILED: lost %d, digests equal: %v", lost, equal)
+		s.logf("VERDICT              FAILED: lost %d, digests equal: %v", lost, equal)
 		return errLost
 	}
-	s.say("VERDICT              every acknowledged row is on both hosts, and their data is identical")
+	s.logf("VERDICT              every acknowledged row is on both hosts, and their data is identical")
 	return nil
 }
 
 // missing counts the acknowledged rows that are absent or hold another value. Rows 0 to
 // acked[w]-1 of the table of writer w were acknowledged. base is the timestamp of row 0.
-func (s *story) missing(ctx context.Context, base int64, acked []int64) (int64, error) {
+func (s *scenario) missing(ctx context.Context, base int64, acked []int64) (int64, error) {
 	const page = 20_000
 	var missing int64
 	for w, count := range acked {

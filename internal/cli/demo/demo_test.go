@@ -51,8 +51,8 @@ func TestLeave(t *testing.T) {
 				cancel()
 			}
 			var out bytes.Buffer
-			s := &story{config: Config{Keep: c.keep, Out: &out}, rig: r, journal: newJournal(&out)}
-			if err := s.leave(ctx, dir, c.err); err != nil {
+			s := &scenario{config: Config{Keep: c.keep, Out: &out}, rig: r, journal: newJournal(&out)}
+			if err := s.cleanup(ctx, dir, c.err); err != nil {
 				t.Error(err)
 			}
 			for _, p := range []*process{r.arbitrator, r.hosts[0], r.hosts[1]} {

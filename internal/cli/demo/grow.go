@@ -36,12 +36,12 @@ type phase struct {
 }
 
 // grow runs the scenario that adds two hosts to a two-host cluster under load.
-func (s *story) grow(ctx context.Context) error {
+func (s *scenario) grow(ctx context.Context) error {
 	if err := s.bootstrap(ctx, fmt.Sprintf("CREATE DATABASE demo REPLICA 2 VGROUPS %d", growVgroups), createCounted); err != nil {
 		return err
 	}
 	l := &steady{client: s.client, base: time.Now().Add(-time.Hour).UnixMilli()}
-	s.say("filling %d tables with %d MB", steadyTables, fillBytes/1_000_000)
+	s.logf("filling %d tables with %d MB", steadyTables, fillBytes/1_000_000)
 	if err := l.fill(ctx); err != nil {
 		return err
 	}
@@ -49,7 +49,7 @@ func (s *story) grow(ctx context.Context) error {
 		return err
 	}
 	syscall.Sync() // flushing the initial data later would inflate the baseline latency
-	s.say("starting %d writes per second of %d rows each; measuring with two hosts", steadyRate, steadyRows)
+	s.logf("starting %d writes per second of %d rows each; measuring with two hosts", steadyRate, steadyRows)
 	var phases []phase
 	err := l.during(ctx, func(ctx context.Context) (err error) {
 		phases, err = s.phases(ctx)
@@ -58,13 +58,13 @@ func (s *story) grow(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	s.sayLatencies(l, phases)
+	s.printLatencies(l, phases)
 	return s.grownVerdict(ctx, l)
 }
 
 // phases measures two hosts, adds two more, waits for rebalancing, and measures all four. It
 // returns the three intervals.
-func (s *story) phases(ctx context.Context) ([]phase, error) {
+func (s *scenario) phases(ctx context.Context) ([]phase, error) {
 	if err := loop.Pause(ctx, warmUp+measureFor); err != nil {
 		return nil, err
 	}
@@ -77,12 +77,12 @@ func (s *story) phases(ctx context.Context) ([]phase, error) {
 			return nil, err
 		}
 	}
-	s.say("from here on, only SHOW statements are run")
+	s.logf("from here on, only SHOW statements are run")
 	moving, err := s.watchMoves(ctx)
 	if err != nil {
 		return nil, err
 	}
-	s.say("no more moves; measuring with four hosts")
+	s.logf("no more moves; measuring with four hosts")
 	return []phase{
 		{"before", calmUntil.Add(-measureFor), calmUntil}, moving, {"after", moving.to, moving.to.Add(measureFor)},
 	}, loop.Pause(ctx, measureFor)
@@ -90,7 +90,7 @@ func (s *story) phases(ctx context.Context) ([]phase, error) {
 
 // watchMoves prints the balance plan and each change in placement, until the data is balanced and
 // no task remains. The returned phase starts with the first plan that covers all four hosts.
-func (s *story) watchMoves(ctx context.Context) (phase, error) {
+func (s *scenario) watchMoves(ctx context.Context) (phase, error) {
 	moving, planned, shown := phase{name: "while moving", from: time.Now()}, false, ""
 	for changed := time.Now(); time.Since(changed) < stuckAfter; {
 		var plan, groups, tasks *client.Rows
@@ -108,12 +108,12 @@ func (s *story) watchMoves(ctx context.Context) (phase, error) {
 		empty := all(plan, "kind", "none")
 		if !planned && !empty && all(dnodes, "status", "ready") {
 			planned, moving.from = true, time.Now()
-			s.sayPlan(plan)
+			s.printPlan(plan)
 		}
 		shares := sharesOf(groups)
 		if line := shares.String(); line != shown {
 			shown, changed = line, time.Now()
-			s.say("%s", line)
+			s.logf("%s", line)
 		}
 		if empty && len(tasks.Data) == 0 && shares.spread() == nil {
 			break
@@ -123,26 +123,26 @@ func (s *story) watchMoves(ctx context.Context) (phase, error) {
 	return moving, nil
 }
 
-func (s *story) sayPlan(plan *client.Rows) {
-	s.say("SHOW BALANCE PLAN (hosts A to D are dnodes 1 to 4)")
+func (s *scenario) printPlan(plan *client.Rows) {
+	s.logf("SHOW BALANCE PLAN (hosts A to D are dnodes 1 to 4)")
 	for i := range plan.Data {
 		cell := func(name string) string { return plan.Text(i, plan.Index(name)) }
 		bytes, _ := plan.Int(i, plan.Index("bytes"))
-		s.say("  %-7s of vgroup %s, %s to %s, %2d MB: %s", cell("kind"), cell("vgroup_id"), cell("from_dnode"), cell("to_dnode"), bytes/1_000_000, cell("reason"))
+		s.logf("  %-7s of vgroup %s, %s to %s, %2d MB: %s", cell("kind"), cell("vgroup_id"), cell("from_dnode"), cell("to_dnode"), bytes/1_000_000, cell("reason"))
 	}
 }
 
-// sayLatencies prints the latencies of each phase relative to the first. They do not affect the
+// printLatencies prints the latencies of each phase relative to the first. They do not affect the
 // verdict, because the hosts share processors and a disk with each other and with other programs.
-func (s *story) sayLatencies(l *steady, phases []phase) {
+func (s *scenario) printLatencies(l *steady, phases []phase) {
 	ms := func(d time.Duration) string { return fmt.Sprintf("%.1f ms", d.Seconds()*1000) }
 	before := l.between(phases[0].from, phases[0].to)
-	s.say("%s writes       p50       p99   longest   p99 vs. before", strings.Repeat(" ", 12))
+	s.logf("%s writes       p50       p99   longest   p99 vs. before", strings.Repeat(" ", 12))
 	for _, p := range phases {
 		x := l.between(p.from, p.to)
-		s.say("%-12s %6d %9s %9s %9s   %.2f x", p.name, x.writes, ms(x.p50), ms(x.p99), ms(x.longest), float64(x.p99)/float64(before.p99))
+		s.logf("%-12s %6d %9s %9s %9s   %.2f x", p.name, x.writes, ms(x.p50), ms(x.p99), ms(x.longest), float64(x.p99)/float64(before.p99))
 	}
-	s.say("(measured from each write's scheduled time; all hosts share this machine's processors and disk)")
+	s.logf("(measured from each write's scheduled time; all hosts share this machine's processors and disk)")
 }
 
 // errNoSpread ends the demo with exit code 1.
@@ -250,7 +250,7 @@ func (c census) judge(acked, lost int64) error {
 const censusWithin = 2 * time.Minute
 
 // census polls hosts for their replicas until the result is settled.
-func (s *story) census(ctx context.Context, hosts []*process, within time.Duration) (census, error) {
+func (s *scenario) census(ctx context.Context, hosts []*process, within time.Duration) (census, error) {
 	c, began := make(census, len(hosts)), time.Now()
 	err := await(ctx, "every vgroup has two replicas in sync", within, func(ctx context.Context) (ok bool, err error) {
 		for i, h := range hosts {
@@ -267,7 +267,7 @@ func (s *story) census(ctx context.Context, hosts []*process, within time.Durati
 }
 
 // showCensus takes a census and prints the share of each host.
-func (s *story) showCensus(ctx context.Context, hosts []*process) (census, error) {
+func (s *scenario) showCensus(ctx context.Context, hosts []*process) (census, error) {
 	c, err := s.census(ctx, hosts, censusWithin)
 	if err != nil {
 		return nil, err
@@ -279,13 +279,13 @@ func (s *story) showCensus(ctx context.Context, hosts []*process) (census, error
 	const bar = 60 // characters for all rows
 	for i, p := range hosts {
 		h := shares[i]
-		s.say("%s  replicas %d  leaders %d  rows %6d  %s", p.name, h.replicas, h.leaders, h.rows, strings.Repeat("#", int(bar*h.rows/max(rows, 1))))
+		s.logf("%s  replicas %d  leaders %d  rows %6d  %s", p.name, h.replicas, h.leaders, h.rows, strings.Repeat("#", int(bar*h.rows/max(rows, 1))))
 	}
 	return c, nil
 }
 
 // grownVerdict reads every row back and checks each host's replicas.
-func (s *story) grownVerdict(ctx context.Context, l *steady) error {
+func (s *scenario) grownVerdict(ctx context.Context, l *steady) error {
 	c, err := s.showCensus(ctx, s.rig.hosts)
 	if err != nil {
 		return err
@@ -300,12 +300,12 @@ func (s *story) grownVerdict(ctx context.Context, l *steady) error {
 	if err != nil {
 		return err
 	}
-	s.say("rows acknowledged %d, lost %d", acked, lost)
+	s.logf("rows acknowledged %d, lost %d", acked, lost)
 	if err := c.judge(acked, lost); err != nil {
-		s.say("VERDICT  FAILED")
+		s.logf("VERDICT  FAILED")
 		return err
 	}
-	s.say("VERDICT  nothing lost: every row is on two identical replicas, and all four hosts have replicas and leaders")
+	s.logf("VERDICT  nothing lost: every row is on two identical replicas, and all four hosts have replicas and leaders")
 	return nil
 }
 

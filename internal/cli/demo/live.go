@@ -37,7 +37,7 @@ const (
 
 // live displays a running demo on a terminal. It does not affect the cluster.
 type live struct {
-	*story
+	*scenario
 	out *os.File
 
 	mu struct {
@@ -55,16 +55,16 @@ type tally struct {
 
 // show starts the live view if the output is a terminal. The returned function stops the view and
 // prints the event lines.
-func (s *story) show(ctx context.Context) (stop func()) {
+func (s *scenario) show(ctx context.Context) (stop func()) {
 	out, ok := terminal(s.config.Out)
 	if !ok {
 		return func() {}
 	}
-	l := &live{story: s, out: out}
+	l := &live{scenario: s, out: out}
 	s.journal.goLive()
 	ctx, cancel := context.WithCancel(ctx)
 	var work sync.WaitGroup
-	work.Go(func() { l.ask(ctx) })
+	work.Go(func() { l.poll(ctx) })
 	work.Go(func() { l.draw(ctx) })
 	return func() {
 		cancel()
@@ -88,8 +88,8 @@ func (l *live) draw(ctx context.Context) {
 	}
 }
 
-// ask polls the status of the hosts and the arbitrator until ctx ends.
-func (l *live) ask(ctx context.Context) {
+// poll polls the status of the hosts and the arbitrator until ctx ends.
+func (l *live) poll(ctx context.Context) {
 	for range loop.NowAndEvery(ctx, askEvery) {
 		var status *client.Status
 		for _, h := range l.rig.hosts {
@@ -130,7 +130,7 @@ func (l *live) view(width int) *view {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	now := time.Now()
-	v := &view{now: now, elapsed: now.Sub(j.start), arbBytes: -1, sinceBlow: -1, blows: j.mu.blows, events: j.mu.events}
+	v := &view{now: now, elapsed: now.Sub(j.start), arbBytes: -1, stallSinceKill: -1, blows: j.mu.blows, events: j.mu.events}
 	if n := len(traffic); n > 1 {
 		v.arbBytes = float64(traffic[n-1].bytes-traffic[0].bytes) / traffic[n-1].at.Sub(traffic[0].at).Seconds()
 	}
@@ -151,7 +151,7 @@ func (l *live) view(width int) *view {
 		v.stall = j.mu.load.stall(j.start, now)
 		for _, b := range j.mu.blows {
 			if b.kills {
-				v.sinceBlow = j.mu.load.stall(b.at, now)
+				v.stallSinceKill = j.mu.load.stall(b.at, now)
 			}
 		}
 	}

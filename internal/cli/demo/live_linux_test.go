@@ -72,14 +72,14 @@ func (r *recorder) await(t *testing.T, what string) {
 func TestLiveView(t *testing.T) {
 	t.Setenv("TERM", "xterm")
 	t.Setenv("NO_COLOR", "1")
-	tell := func(out *os.File) (*story, func()) {
+	tell := func(out *os.File) (*scenario, func()) {
 		c, err := client.New(client.DefaultConfig())
 		if err != nil {
 			t.Fatal(err)
 		}
 		t.Cleanup(c.Close)
 		nobody := func(name string) *process { return &process{name: name, listen: "127.0.0.1:1", http: "127.0.0.1:1"} }
-		s := &story{
+		s := &scenario{
 			config: Config{Out: out}, journal: newJournal(out), client: c,
 			rig: &rig{arbitrator: nobody("arbitrator"), hosts: []*process{nobody("host A"), nobody("host B")}},
 		}
@@ -88,14 +88,14 @@ func TestLiveView(t *testing.T) {
 
 	user, screen := openTerminal(t, 80, 24)
 	s, stop := tell(user)
-	s.say("first thing")
+	s.logf("first thing")
 	screen.await(t, enterView)
 	screen.await(t, "killed in turn")
 	screen.await(t, "first thing")
 	resize(t, user, 40, 10)
 	screen.await(t, "full view needs 64 x 14")
 	stop()
-	s.say("last thing")
+	s.logf("last thing")
 	screen.await(t, "last thing")
 	_, after, _ := strings.Cut(screen.text(), leaveView)
 	if strings.Contains(after, "\x1b") || strings.Count(after, "thing") != 2 {
@@ -108,7 +108,7 @@ func TestLiveView(t *testing.T) {
 	}
 	defer file.Close()
 	s, stop = tell(file)
-	s.say("first thing")
+	s.logf("first thing")
 	stop()
 	b, err := os.ReadFile(file.Name())
 	if err != nil {

@@ -15,8 +15,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
-// joined is the scenario of two clusters with pipes in both directions.
-type joined struct {
+// pairScenario is the scenario of two clusters with pipes in both directions.
+type pairScenario struct {
 	*journal
 	config     Config
 	east, west *site
@@ -25,19 +25,19 @@ type joined struct {
 
 // site is one of the two clusters.
 type site struct {
-	story
-	name      string
-	loads     []*load
-	forgotten shipped // pipe counters from before the site was killed
+	scenario
+	name       string
+	loads      []*load
+	beforeKill shipped // pipe counters from before the site was killed
 }
 
-// awayFor is how long the west cluster stays down.
-const awayFor = 4 * time.Second
+// outageDuration is how long the west cluster stays down.
+const outageDuration = 4 * time.Second
 
 // runPair is Run for two clusters.
 func runPair(ctx context.Context, config Config, dir string) error {
-	j := &joined{journal: newJournal(config.Out), config: config, east: &site{name: "east"}, west: &site{name: "west"}, base: time.Now()}
-	err := j.tell(ctx, dir)
+	j := &pairScenario{journal: newJournal(config.Out), config: config, east: &site{name: "east"}, west: &site{name: "west"}, base: time.Now()}
+	err := j.run(ctx, dir)
 	if config.Keep && err == nil {
 		fmt.Fprint(config.Out, j.kept(dir))
 		return nil
@@ -49,15 +49,15 @@ func runPair(ctx context.Context, config Config, dir string) error {
 		}
 	}
 	if err != nil && ctx.Err() == nil {
-		j.say("data and logs are kept in %s", dir)
+		j.logf("data and logs are kept in %s", dir)
 		return err
 	}
 	return errors.Join(err, os.RemoveAll(dir))
 }
 
-func (j *joined) sites() []*site { return []*site{j.east, j.west} }
+func (j *pairScenario) sites() []*site { return []*site{j.east, j.west} }
 
-func (j *joined) tell(ctx context.Context, dir string) error {
+func (j *pairScenario) run(ctx context.Context, dir string) error {
 	for _, s := range j.sites() {
 		if err := j.open(ctx, s, filepath.Join(dir, s.name)); err != nil {
 			return err
@@ -66,7 +66,7 @@ func (j *joined) tell(ctx context.Context, dir string) error {
 	if err := j.join(ctx); err != nil {
 		return err
 	}
-	j.say("both clusters write to the same tables")
+	j.logf("both clusters write to the same tables")
 	if err := j.writing(ctx, j.east, j.outage); err != nil {
 		return err
 	}
@@ -74,7 +74,7 @@ func (j *joined) tell(ctx context.Context, dir string) error {
 }
 
 // open starts one cluster.
-func (j *joined) open(ctx context.Context, s *site, dir string) (err error) {
+func (j *pairScenario) open(ctx context.Context, s *site, dir string) (err error) {
 	hosts := 2
 	if j.config.Single {
 		hosts = 1
@@ -119,14 +119,14 @@ func (s *site) endPoints() (list []string) {
 }
 
 // join creates a pipe in each direction and the tables, and waits until both sites are in sync.
-func (j *joined) join(ctx context.Context) error {
+func (j *pairScenario) join(ctx context.Context) error {
 	for i, s := range j.sites() {
 		to := j.sites()[1-i]
 		if err := s.exec(ctx, fmt.Sprintf("CREATE PIPE to_%s WITH SINK ('sink.node-urls'='%s')", to.name, strings.Join(to.endPoints(), ","))); err != nil {
 			return err
 		}
 	}
-	j.say("tables are created in the east only")
+	j.logf("tables are created in the east only")
 	for w := range writers {
 		if err := j.east.exec(ctx, fmt.Sprintf("CREATE TABLE "+tableName+" (ts TIMESTAMP, n BIGINT)", w)); err != nil {
 			return err
@@ -136,7 +136,7 @@ func (j *joined) join(ctx context.Context) error {
 }
 
 // writing runs a write load on s while meanwhile runs.
-func (j *joined) writing(ctx context.Context, s *site, meanwhile func(context.Context) error) error {
+func (j *pairScenario) writing(ctx context.Context, s *site, meanwhile func(context.Context) error) error {
 	j.base = j.base.AddDate(0, 0, -1)
 	l := &load{client: s.client, base: j.base.UnixMilli()}
 	s.loads = append(s.loads, l)
@@ -145,15 +145,15 @@ func (j *joined) writing(ctx context.Context, s *site, meanwhile func(context.Co
 	return errors.Join(err, failed)
 }
 
-func stayCalm(ctx context.Context) error { return loop.Pause(ctx, calm) }
+func pause(ctx context.Context) error { return loop.Pause(ctx, steadyPeriod) }
 
 // outage kills and restarts the west cluster while the east one takes writes. The west's clients
 // write only before and after the outage.
-func (j *joined) outage(ctx context.Context) (err error) {
-	if err := j.writing(ctx, j.west, stayCalm); err != nil {
+func (j *pairScenario) outage(ctx context.Context) (err error) {
+	if err := j.writing(ctx, j.west, pause); err != nil {
 		return err
 	}
-	if j.west.forgotten, err = j.west.shipped(ctx); err != nil {
+	if j.west.beforeKill, err = j.west.shipped(ctx); err != nil {
 		return err
 	}
 	at, before := time.Now(), j.east.written()
@@ -161,12 +161,12 @@ func (j *joined) outage(ctx context.Context) (err error) {
 		if _, err := p.kill(); err != nil {
 			return err
 		}
-		j.say("SIGKILL %s", p.name)
+		j.logf("SIGKILL %s", p.name)
 	}
-	if err := loop.Pause(ctx, awayFor); err != nil {
+	if err := loop.Pause(ctx, outageDuration); err != nil {
 		return err
 	}
-	j.say("the east accepted %d rows during the outage; its longest time without an acknowledgement was %d ms",
+	j.logf("the east accepted %d rows during the outage; its longest time without an acknowledgement was %d ms",
 		j.east.written()-before, j.east.loads[0].stall(at, time.Now()).Milliseconds())
 	if err := j.west.start(j.west.processes()...); err != nil {
 		return err
@@ -174,13 +174,13 @@ func (j *joined) outage(ctx context.Context) (err error) {
 	if _, err := j.west.rows(ctx); err != nil { // blocks until masters are elected
 		return err
 	}
-	j.say("both clusters write again, without manual intervention")
-	return j.writing(ctx, j.west, stayCalm)
+	j.logf("both clusters write again, without manual intervention")
+	return j.writing(ctx, j.west, pause)
 }
 
 // inSync waits until each site has received the other's entire log. It checks the east twice,
 // because data shipped from the west adds entries to the east's log.
-func (j *joined) inSync(ctx context.Context) error {
+func (j *pairScenario) inSync(ctx context.Context) error {
 	return await(ctx, "all streams in sync", catchUpWithin, func(ctx context.Context) (bool, error) {
 		for _, s := range append(j.sites(), j.east) {
 			streams, err := s.client.Query(ctx, "SHOW REPLICATION STREAMS")
@@ -196,7 +196,7 @@ func (j *joined) inSync(ctx context.Context) error {
 }
 
 // kept returns commands to try on clusters that are left running, and the command to stop them.
-func (j *joined) kept(dir string) string {
+func (j *pairScenario) kept(dir string) string {
 	pids := ""
 	for _, s := range j.sites() {
 		for _, p := range s.processes() {
@@ -263,26 +263,26 @@ type findings struct {
 	written, rows, lost int64
 	delivered           int64   // rows that its pipe has stored at the other site
 	listening           shipped // rows sent while only the other site wrote, and rows filtered by then
-	summary             client.Summary
+	summary             client.Checksum
 }
 
-// listen writes only to other and returns the counters of s. Any row that s sends meanwhile is an
+// measureEcho writes only to other and returns the counters of s. Any row that s sends meanwhile is an
 // echo.
-func (j *joined) listen(ctx context.Context, s, other *site) (shipped, error) {
+func (j *pairScenario) measureEcho(ctx context.Context, s, other *site) (shipped, error) {
 	before, err := s.shipped(ctx)
 	if err != nil {
 		return shipped{}, err
 	}
-	if err := errors.Join(j.writing(ctx, other, stayCalm), j.inSync(ctx)); err != nil {
+	if err := errors.Join(j.writing(ctx, other, pause), j.inSync(ctx)); err != nil {
 		return shipped{}, err
 	}
 	after, err := s.shipped(ctx)
-	own := max(before.sent, s.written()-s.forgotten.sent) // the counters omit a host that responds late
+	own := max(before.sent, s.written()-s.beforeKill.sent) // the counters omit a host that responds late
 	return shipped{sent: max(0, after.sent-own), filtered: max(before.filtered, after.filtered)}, err
 }
 
 // examine reads back from s every row that either site has acknowledged, and fills in f.
-func (j *joined) examine(ctx context.Context, s *site, f *findings) error {
+func (j *pairScenario) examine(ctx context.Context, s *site, f *findings) error {
 	for _, l := range slices.Concat(j.east.loads, j.west.loads) {
 		acked, _, _ := l.counts()
 		missing, err := s.missing(ctx, l.base, acked[:])
@@ -295,7 +295,7 @@ func (j *joined) examine(ctx context.Context, s *site, f *findings) error {
 	if err != nil {
 		return err
 	}
-	f.written, f.delivered = s.written(), s.forgotten.stored+pipe.stored
+	f.written, f.delivered = s.written(), s.beforeKill.stored+pipe.stored
 	if f.rows, err = s.rows(ctx); err != nil {
 		return err
 	}
@@ -303,14 +303,14 @@ func (j *joined) examine(ctx context.Context, s *site, f *findings) error {
 	return err
 }
 
-func (j *joined) verdict(ctx context.Context) (err error) {
+func (j *pairScenario) verdict(ctx context.Context) (err error) {
 	if err := j.inSync(ctx); err != nil {
 		return err
 	}
-	j.say("in sync again; now one side writes at a time, and the other must send nothing back")
+	j.logf("in sync again; now one side writes at a time, and the other must send nothing back")
 	var found [2]findings
 	for i, s := range j.sites() {
-		if found[i].listening, err = j.listen(ctx, s, j.sites()[1-i]); err != nil {
+		if found[i].listening, err = j.measureEcho(ctx, s, j.sites()[1-i]); err != nil {
 			return err
 		}
 	}
@@ -324,21 +324,21 @@ func (j *joined) verdict(ctx context.Context) (err error) {
 
 // judge prints the verdict. A duplicate row overwrites itself, so judge also counts deliveries to
 // detect duplicates. That count may omit deliveries made at the moment of the kill.
-func (j *joined) judge(east, west findings) error {
+func (j *pairScenario) judge(east, west findings) error {
 	lost, echo, twice := east.lost+west.lost, east.listening.sent+west.listening.sent, int64(0)
 	for _, f := range []findings{east, west} {
 		twice += max(0, f.delivered-f.written) + max(0, f.rows+f.lost-east.written-west.written)
 	}
-	j.say("rows acknowledged    %d in the east, %d in the west", east.written, west.written)
-	j.say("rows stored          %d in the east, %d in the west; checksums %016x and %016x", east.rows, west.rows, east.summary.Sum, west.summary.Sum)
-	j.say("lost                 %d (each row was read back on both sides)", lost)
-	j.say("duplicated           %d (deliveries of %d and %d rows were counted)", twice, east.delivered, west.delivered)
-	j.say("echo                 %d (rows that a side sent while only the other wrote)", echo)
+	j.logf("rows acknowledged    %d in the east, %d in the west", east.written, west.written)
+	j.logf("rows stored          %d in the east, %d in the west; checksums %016x and %016x", east.rows, west.rows, east.summary.Sum, west.summary.Sum)
+	j.logf("lost                 %d (each row was read back on both sides)", lost)
+	j.logf("duplicated           %d (deliveries of %d and %d rows were counted)", twice, east.delivered, west.delivered)
+	j.logf("echo                 %d (rows that a side sent while only the other wrote)", echo)
 	counted := min(east.delivered, west.delivered, east.listening.filtered, west.listening.filtered) > 0
 	if lost != 0 || twice != 0 || echo != 0 || !counted || east.summary != west.summary {
-		j.say("VERDICT              FAILED")
+		j.logf("VERDICT              FAILED")
 		return errors.New("the two clusters do not have each acknowledged row exactly once")
 	}
-	j.say("VERDICT              nothing lost, duplicated or echoed: both clusters have identical data")
+	j.logf("VERDICT              nothing lost, duplicated or echoed: both clusters have identical data")
 	return nil
 }

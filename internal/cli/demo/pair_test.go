@@ -6,7 +6,7 @@ import (
 )
 
 func TestPairVerdict(t *testing.T) {
-	j := &joined{journal: newJournal(io.Discard)}
+	j := &pairScenario{journal: newJournal(io.Discard)}
 	good := findings{written: 10, rows: 20, delivered: 10, listening: shipped{filtered: 3}}
 	if err := j.judge(good, good); err != nil {
 		t.Error(err)

@@ -17,19 +17,19 @@ import (
 
 // view is one snapshot of the live view. All values are measured; unknown values are empty.
 type view struct {
-	now       time.Time
-	elapsed   time.Duration
-	processes []shownProcess
-	service   string // full, degraded or none; empty if no host responds
-	mode      string // sync, async, ...
-	feed      string // shut, open, closing
-	rows      int64  // acknowledged so far
-	stall     time.Duration
-	sinceBlow time.Duration // longest stall since the last kill; negative before the first
-	arbBytes  float64       // arbitrator traffic per second; negative if unknown
-	columns   []int64       // rows acknowledged per columnSpan, newest last
-	blows     []blow
-	events    []event
+	now            time.Time
+	elapsed        time.Duration
+	processes      []shownProcess
+	service        string // full, degraded or none; empty if no host responds
+	mode           string // sync, async, ...
+	feed           string // shut, open, closing
+	rows           int64  // acknowledged so far
+	stall          time.Duration
+	stallSinceKill time.Duration // longest stall since the last kill; negative before the first
+	arbBytes       float64       // arbitrator traffic per second; negative if unknown
+	columns        []int64       // rows acknowledged per columnSpan, newest last
+	blows          []processEvent
+	events         []event
 }
 
 type shownProcess struct {
@@ -126,8 +126,8 @@ func (v *view) stalls() string {
 		return "-"
 	}
 	text := fmt.Sprintf("%d ms at worst", v.stall.Milliseconds())
-	if v.sinceBlow >= 0 {
-		text += fmt.Sprintf(", %d ms since the last kill", v.sinceBlow.Milliseconds())
+	if v.stallSinceKill >= 0 {
+		text += fmt.Sprintf(", %d ms since the last kill", v.stallSinceKill.Milliseconds())
 	}
 	return text
 }
@@ -193,7 +193,7 @@ type journal struct {
 		sync.Mutex
 		live   bool // lines are kept for the view instead of printed
 		events []event
-		blows  []blow
+		blows  []processEvent
 		pids   map[string]int // by process name; zero after a kill
 		load   *load          // nil until the load starts
 	}
@@ -205,8 +205,8 @@ type event struct {
 	text string
 }
 
-// blow records the kill or restart of a process.
-type blow struct {
+// processEvent records the kill or restart of a process.
+type processEvent struct {
 	at    time.Time
 	name  string
 	kills bool
@@ -220,8 +220,8 @@ func newJournal(out io.Writer) *journal {
 
 func (e event) line() string { return fmt.Sprintf("%5.1f s  %s", e.at.Seconds(), e.text) }
 
-// say records an event, and prints it unless the live view is active.
-func (j *journal) say(format string, args ...any) {
+// logf records an event, and prints it unless the live view is active.
+func (j *journal) logf(format string, args ...any) {
 	e := event{time.Since(j.start), fmt.Sprintf(format, args...)}
 	j.mu.Lock()
 	j.mu.events = append(j.mu.events, e)
@@ -237,7 +237,7 @@ func (j *journal) started(p *process) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if _, first := j.mu.pids[p.name]; first {
-		j.mu.blows = append(j.mu.blows, blow{time.Now(), p.name, false})
+		j.mu.blows = append(j.mu.blows, processEvent{time.Now(), p.name, false})
 	}
 	j.mu.pids[p.name] = p.pid()
 }
@@ -247,7 +247,7 @@ func (j *journal) killed(p *process, at time.Time) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.mu.pids[p.name] = 0
-	j.mu.blows = append(j.mu.blows, blow{at, p.name, true})
+	j.mu.blows = append(j.mu.blows, processEvent{at, p.name, true})
 }
 
 // watch sets the load whose acknowledgements the view shows.

@@ -88,12 +88,12 @@ func Print(out io.Writer, list []Finding, asJSON bool) error {
 	return err
 }
 
-// leastRoom is the free disk space, in bytes, that a host with a few vgroups needs before it
+// minFreeBytes is the free disk space, in bytes, that a host with a few vgroups needs before it
 // stores a row, including its reserve.
-const leastRoom = 1 << 30
+const minFreeBytes = 1 << 30
 
-// leastFiles is the number of file descriptors that a host needs for connections, WAL and stores.
-const leastFiles = 4096
+// minOpenFiles is the number of file descriptors that a host needs for connections, WAL and stores.
+const minOpenFiles = 4096
 
 // Host is the data host on this machine.
 type Host struct {
@@ -119,7 +119,7 @@ func (h Host) Examine(ctx context.Context) []Finding {
 			}
 		}
 	}
-	return slices.Concat(names(ctx, h.Config), h.network(ctx), Disk(h.Config.DataDir, leastRoom), []Finding{files(h.PID)}, service)
+	return slices.Concat(names(ctx, h.Config), h.network(ctx), Disk(h.Config.DataDir, minFreeBytes), []Finding{files(h.PID)}, service)
 }
 
 // network checks the ports of this host and the connections to the other machines.
@@ -142,7 +142,7 @@ func (h Host) network(ctx context.Context) []Finding {
 // cluster converts the status and alarms of a running host into findings.
 func cluster(s *client.Status) (list []Finding) {
 	for _, a := range status.GroupAlarms(s.Alarms) {
-		f := warning("cluster", a.Next, "%s %s: %s", a.Code, a.Object, a.What)
+		f := warning("cluster", a.Action, "%s %s: %s", a.Code, a.Object, a.Description)
 		if a.Level == "critical" {
 			f.Level = Critical
 		}
@@ -164,8 +164,8 @@ func files(pid int) Finding {
 	if err := unix.Prlimit(pid, unix.RLIMIT_NOFILE, nil, &limit); err != nil {
 		return warning("files", "", "cannot read the open file limit: %v", err)
 	}
-	if limit.Cur < leastFiles && (pid != 0 || limit.Max < leastFiles) { // a new process raises its soft limit
-		return critical("files", "set LimitNOFILE=65536 in the service unit, or raise ulimit -n", "the open file limit is %d, but tnode needs %d", limit.Cur, leastFiles)
+	if limit.Cur < minOpenFiles && (pid != 0 || limit.Max < minOpenFiles) { // a new process raises its soft limit
+		return critical("files", "set LimitNOFILE=65536 in the service unit, or raise ulimit -n", "the open file limit is %d, but tnode needs %d", limit.Cur, minOpenFiles)
 	}
 	return fine("files", "the open file limit is %d", max(limit.Cur, limit.Max))
 }
@@ -299,7 +299,7 @@ func (h Host) askArbitrator(ctx context.Context, enrolKey peer.Secret, took time
 // addresses do not count, because a cluster that uses them runs on one machine by design.
 func OnThisMachine(ctx context.Context, endPoint string) bool {
 	at := lookupFirst(ctx, hostOf(endPoint))
-	return at != nil && !loopback(at) && isOwn(at)
+	return at != nil && !loopback(at) && isLocal(at)
 }
 
 // SharedMachine returns the finding that the arbitrator shares a machine with dataHost.

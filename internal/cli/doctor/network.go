@@ -18,9 +18,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/probe"
 )
 
-// within is the timeout of each request to another machine. It is ample: a machine with a round
+// requestTimeout is the timeout of each request to another machine. It is ample: a machine with a round
 // trip of one second cannot be a member.
-const within = 3 * time.Second
+const requestTimeout = 3 * time.Second
 
 // names checks how the host names in the configuration resolve on this machine.
 func names(ctx context.Context, c conf.Config) (list []Finding) {
@@ -37,7 +37,7 @@ func names(ctx context.Context, c conf.Config) (list []Finding) {
 		case name == c.FQDN && len(others) > 0 && !loopback(lookupFirst(ctx, hostOf(others[0]))) && loopback(addresses[0]):
 			list = append(list, critical("names", "remove the name from the loopback line of /etc/hosts, and map it to the address that other machines use",
 				"%s (this host) resolves to %s here: with that address, other machines would connect to themselves", name, addresses[0]))
-		case name == c.FQDN && !slices.ContainsFunc(addresses, isOwn):
+		case name == c.FQDN && !slices.ContainsFunc(addresses, isLocal):
 			list = append(list, critical("names", "set fqdn to the name of this machine (tnode init detects it)",
 				"%s (the configured fqdn) resolves to %s, which is not an address of this machine", name, addresses[0]))
 		}
@@ -103,7 +103,7 @@ func unreachable(check, endPoint, program string, err error) Finding {
 
 // reach opens and closes a connection to endPoint, and returns the resolved address.
 func reach(ctx context.Context, endPoint string) (address string, err error) {
-	conn, err := (&net.Dialer{Timeout: within}).DialContext(ctx, "tcp", endPoint)
+	conn, err := (&net.Dialer{Timeout: requestTimeout}).DialContext(ctx, "tcp", endPoint)
 	if err != nil {
 		return "", err
 	}
@@ -113,7 +113,7 @@ func reach(ctx context.Context, endPoint string) (address string, err error) {
 // roundTrip returns the round-trip time to endPoint. It takes the fastest of three connections, to
 // exclude slow DNS lookups and transient load.
 func roundTrip(ctx context.Context, endPoint string) (best time.Duration, err error) {
-	best = within
+	best = requestTimeout
 	for range 3 {
 		began := time.Now()
 		if endPoint, err = reach(ctx, endPoint); err != nil {
@@ -127,7 +127,7 @@ func roundTrip(ctx context.Context, endPoint string) (best time.Duration, err er
 // call sends a request to a host or an arbitrator as an unauthenticated peer. Unless key is zero,
 // both sides prove that they have it.
 func call(ctx context.Context, endPoint string, key peer.Secret, method string, request, answer any) error {
-	ctx, cancel := context.WithTimeout(ctx, 3*within) // a handshake takes several round trips
+	ctx, cancel := context.WithTimeout(ctx, 3*requestTimeout) // a handshake takes several round trips
 	defer cancel()
 	body, err := json.Marshal(request)
 	if err != nil {
@@ -158,7 +158,7 @@ func hostOf(endPoint string) string {
 }
 
 func lookup(ctx context.Context, name string) ([]net.IP, error) {
-	ctx, cancel := context.WithTimeout(ctx, within)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	found, err := net.DefaultResolver.LookupIP(ctx, "ip", name)
 	if err == nil && len(found) == 0 {
@@ -177,9 +177,9 @@ func lookupFirst(ctx context.Context, name string) net.IP {
 
 func loopback(a net.IP) bool { return a.IsLoopback() }
 
-// isOwn reports whether a is an address of this machine. It returns true if the addresses cannot
+// isLocal reports whether a is an address of this machine. It returns true if the addresses cannot
 // be listed.
-func isOwn(a net.IP) bool {
+func isLocal(a net.IP) bool {
 	own, err := net.InterfaceAddrs()
 	return err != nil || a.IsLoopback() || slices.ContainsFunc(own, func(n net.Addr) bool {
 		network, ok := n.(*net.IPNet)
@@ -206,7 +206,7 @@ func (h Host) otherHost(ctx context.Context, endPoint string, joinKey peer.Secre
 	if err != nil {
 		return []Finding{unreachable("other host", endPoint, "tnode", err)}
 	}
-	list := []Finding{h.distance(name, took)}
+	list := []Finding{h.checkLatency(name, took)}
 
 	var a probe.Answer
 	request := probe.NewRequest(h.Config)
@@ -229,7 +229,7 @@ func (h Host) otherHost(ctx context.Context, endPoint string, joinKey peer.Secre
 			list = append(list, f)
 		}
 	}
-	return append(append(list, wayBack(name, a.Back)...), h.oneCluster(name, a)...)
+	return append(append(list, reverseFindings(name, a.Back)...), h.oneCluster(name, a)...)
 }
 
 // keyLevel returns the severity of a wrong joinKey or enrolKey. A member of a cluster does not
@@ -241,8 +241,8 @@ func (h Host) keyLevel() Level {
 	return Critical
 }
 
-// distance compares the round-trip time to another data host with the shortest timeout.
-func (h Host) distance(name string, took time.Duration) Finding {
+// checkLatency compares the round-trip time to another data host with the shortest timeout.
+func (h Host) checkLatency(name string, took time.Duration) Finding {
 	limit := h.Config.WaitReplicaTimeout
 	if took < limit/2 {
 		return fine("other host", "%s is reachable, round trip %v", name, took.Round(10*time.Microsecond))
@@ -279,8 +279,8 @@ func settings(name string, a probe.Answer) Finding {
 	return fine("settings", "all settings that must be equal match those of %s", name)
 }
 
-// wayBack returns a finding for each of the other host's attempts to connect to this one.
-func wayBack(name string, dials []probe.Dial) (list []Finding) {
+// reverseFindings returns a finding for each of the other host's attempts to connect to this one.
+func reverseFindings(name string, dials []probe.Dial) (list []Finding) {
 	for i, d := range dials {
 		f := fine("reverse", "%s can reach %s", name, d.Address)
 		if d.Error != "" {

@@ -53,14 +53,14 @@ func (e *Editor) Read(ctx context.Context, first, next string) (string, error) {
 	}
 	defer func() { _ = term.Restore(int(e.in.Fd()), state) }() // fails only if the terminal is gone
 	e.shown, e.below = layout{}, ""
-	s := session{Editor: e, first: first, next: next, past: len(e.history)}
+	s := session{Editor: e, first: first, next: next, historyIndex: len(e.history)}
 	for {
 		k, ok := e.keys.next()
 		if !ok {
 			s.draw(s.Hint(s.String()))
 			b, err := e.more(ctx)
 			if err != nil {
-				s.leave("")
+				s.finish("")
 				return "", io.EOF
 			}
 			e.keys.bytes = append(e.keys.bytes, b...)
@@ -68,13 +68,13 @@ func (e *Editor) Read(ctx context.Context, first, next string) (string, error) {
 		}
 		switch {
 		case k.key == interrupt:
-			s.leave("^C")
+			s.finish("^C")
 			return "", ErrInterrupted
-		case k.key == remove && len(s.letters) == 0:
-			s.leave("")
+		case k.key == remove && len(s.graphemes) == 0:
+			s.finish("")
 			return "", io.EOF
 		case k.key == enter && e.Complete(s.String()):
-			s.leave("")
+			s.finish("")
 			e.remember(s.String())
 			return s.String(), nil
 		}
@@ -131,31 +131,31 @@ func (e *Editor) remember(text string) {
 type session struct {
 	*Editor
 	text
-	first, next string
-	past        int    // index of the displayed history entry; len(history) for new text
-	draft       string // the new text, saved while a history entry is displayed
-	sought      string // the term of the search in progress
+	first, next  string
+	historyIndex int    // index of the displayed history entry; len(history) for new text
+	draft        string // the new text, saved while a history entry is displayed
+	searchTerm   string // the term of the search in progress
 }
 
 // do handles a key that does not end the input.
 func (s *session) do(k stroke) {
 	if k.key != search {
-		s.sought = ""
+		s.searchTerm = ""
 	}
 	switch k.key {
 	case enter:
 		s.insert("\n")
 	case up:
 		if !s.row(-1) {
-			s.recall(s.past - 1)
+			s.recall(s.historyIndex - 1)
 		}
 	case down:
 		if !s.row(1) {
-			s.recall(s.past + 1)
+			s.recall(s.historyIndex + 1)
 		}
 	case search:
 		s.search()
-	case wipe:
+	case clearScreen:
 		fmt.Fprint(s.out, "\x1b[H\x1b[2J")
 		s.shown = layout{}
 	default:
@@ -165,13 +165,13 @@ func (s *session) do(k stroke) {
 
 // recall displays the history entry at index place, or the draft if place is len(history).
 func (s *session) recall(place int) {
-	if place < 0 || place > len(s.history) || place == s.past {
+	if place < 0 || place > len(s.history) || place == s.historyIndex {
 		return
 	}
-	if s.past == len(s.history) {
+	if s.historyIndex == len(s.history) {
 		s.draft = s.String()
 	}
-	if s.past = place; place == len(s.history) {
+	if s.historyIndex = place; place == len(s.history) {
 		s.set(s.draft)
 		return
 	}
@@ -181,9 +181,9 @@ func (s *session) recall(place int) {
 // search recalls the newest history entry that contains the typed text, ignoring case. Each
 // repeated call recalls the next older match.
 func (s *session) search() {
-	s.sought = cmp.Or(s.sought, s.String())
-	for place := s.past - 1; place >= 0; place-- {
-		if strings.Contains(strings.ToLower(s.history[place]), strings.ToLower(s.sought)) {
+	s.searchTerm = cmp.Or(s.searchTerm, s.String())
+	for place := s.historyIndex - 1; place >= 0; place-- {
+		if strings.Contains(strings.ToLower(s.history[place]), strings.ToLower(s.searchTerm)) {
 			s.recall(place)
 			return
 		}
@@ -199,12 +199,12 @@ func (s *session) draw(hint string) {
 	if uniseg.StringWidth(hint) >= width {
 		hint = "" // it would wrap
 	}
-	s.show(s.lay(width, s.first, s.next).window(height-1), hint)
+	s.show(s.layOut(width, s.first, s.next).window(height-1), hint)
 }
 
-// leave moves the cursor to the end of the text, prints word, and starts a new line.
-func (s *session) leave(word string) {
-	s.at = len(s.letters)
+// finish moves the cursor to the end of the text, prints word, and starts a new line.
+func (s *session) finish(word string) {
+	s.at = len(s.graphemes)
 	s.draw("")
 	fmt.Fprint(s.out, word+"\r\n")
 }
@@ -212,7 +212,7 @@ func (s *session) leave(word string) {
 // show updates the display to l. If text was only appended, it writes only that text, because the
 // connection may be slow.
 func (e *Editor) show(l layout, below string) {
-	if added, ok := e.shown.grown(l); ok && e.below == "" && below == "" {
+	if added, ok := e.shown.appended(l); ok && e.below == "" && below == "" {
 		fmt.Fprint(e.out, added)
 		e.shown = l
 		return
@@ -237,9 +237,9 @@ func (e *Editor) show(l layout, below string) {
 	e.shown, e.below = l, below
 }
 
-// grown returns the text that now appends to the last row of l. ok is false if anything else has
+// appended returns the text that now appends to the last row of l. ok is false if anything else has
 // changed.
-func (l layout) grown(now layout) (added string, ok bool) {
+func (l layout) appended(now layout) (added string, ok bool) {
 	n := len(l.rows) - 1
 	if n < 0 || len(now.rows) != n+1 || l.y != n || now.y != n || !slices.Equal(l.rows[:n], now.rows[:n]) {
 		return "", false
@@ -274,7 +274,7 @@ const (
 	cutWord
 	paste // insert the most recently cut text
 	search
-	wipe
+	clearScreen
 	interrupt
 )
 
@@ -287,7 +287,7 @@ type stroke struct {
 // controls maps control characters to actions. 'A' - '@' is Ctrl-A, the byte 1.
 var controls = map[byte]key{
 	'A' - '@': home, 'B' - '@': left, 'C' - '@': interrupt, 'D' - '@': remove, 'E' - '@': end, 'F' - '@': right, 'H' - '@': backspace,
-	'K' - '@': cutToEnd, 'L' - '@': wipe, 'N' - '@': down, 'P' - '@': up, 'R' - '@': search, 'U' - '@': cutToStart, 'W' - '@': cutWord, 'Y' - '@': paste,
+	'K' - '@': cutToEnd, 'L' - '@': clearScreen, 'N' - '@': down, 'P' - '@': up, 'R' - '@': search, 'U' - '@': cutToStart, 'W' - '@': cutWord, 'Y' - '@': paste,
 	0x7f: backspace,
 }
 

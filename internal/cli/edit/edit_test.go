@@ -29,7 +29,7 @@ func typed(s *session, bytes string, piece int) string {
 func newSession(out io.Writer, history ...string) *session {
 	e := New(nil, out)
 	e.history = history
-	return &session{Editor: e, first: "d> ", next: "   -> ", past: len(history)}
+	return &session{Editor: e, first: "d> ", next: "   -> ", historyIndex: len(history)}
 }
 
 // Every letter arrives, whatever its language and however the line cuts it.
@@ -149,7 +149,7 @@ func TestScreen(t *testing.T) {
 		s := newSession(&got)
 		for range 60 {
 			typed(s, strokes[rng.IntN(len(strokes))], 100)
-			l, hint := s.lay(width, s.first, s.next), ""
+			l, hint := s.layOut(width, s.first, s.next), ""
 			if rng.IntN(4) == 0 {
 				hint = "a hint"
 			}

@@ -12,16 +12,16 @@ import (
 // text is the edit buffer and its cursor. A letter is a grapheme cluster, such as a base character
 // with its accents, and may span several code points.
 type text struct {
-	letters []string // a line break is one letter
-	at      int      // the cursor is before letters[at]
-	cut     []string // the most recently cut letters
+	graphemes []string // a line break is one letter
+	at        int      // the cursor is before letters[at]
+	cut       []string // the most recently cut letters
 }
 
-func (t *text) String() string { return strings.Join(t.letters, "") }
+func (t *text) String() string { return strings.Join(t.graphemes, "") }
 
 func (t *text) set(s string) {
-	t.letters, t.at = split(s), 0
-	t.at = len(t.letters)
+	t.graphemes, t.at = split(s), 0
+	t.at = len(t.graphemes)
 }
 
 func split(s string) (letters []string) {
@@ -36,18 +36,18 @@ func split(s string) (letters []string) {
 // insert inserts s at the cursor. A leading combining mark joins the preceding letter.
 func (t *text) insert(s string) {
 	from := max(t.at-1, 0)
-	if t.at > 0 && t.letters[from] == "\n" {
+	if t.at > 0 && t.graphemes[from] == "\n" {
 		from = t.at // nothing joins a line break
 	}
-	added := split(strings.Join(t.letters[from:t.at], "") + s)
-	t.letters = slices.Replace(t.letters, from, t.at, added...)
+	added := split(strings.Join(t.graphemes[from:t.at], "") + s)
+	t.graphemes = slices.Replace(t.graphemes, from, t.at, added...)
 	t.at = from + len(added)
 }
 
 // remove deletes and returns letters[from:to], and moves the cursor to from.
 func (t *text) remove(from, to int) (removed []string) {
-	removed = slices.Clone(t.letters[from:to])
-	t.letters = slices.Delete(t.letters, from, to)
+	removed = slices.Clone(t.graphemes[from:to])
+	t.graphemes = slices.Delete(t.graphemes, from, to)
 	t.at = from
 	return removed
 }
@@ -55,7 +55,7 @@ func (t *text) remove(from, to int) (removed []string) {
 // start returns the index at which the cursor's line starts.
 func (t *text) start() int {
 	for i := t.at; i > 0; i-- {
-		if t.letters[i-1] == "\n" {
+		if t.graphemes[i-1] == "\n" {
 			return i
 		}
 	}
@@ -64,17 +64,17 @@ func (t *text) start() int {
 
 // end returns the index at which the cursor's line ends.
 func (t *text) end() int {
-	if n := slices.Index(t.letters[t.at:], "\n"); n >= 0 {
+	if n := slices.Index(t.graphemes[t.at:], "\n"); n >= 0 {
 		return t.at + n
 	}
-	return len(t.letters)
+	return len(t.graphemes)
 }
 
 // word returns the start of the previous word (step -1) or the end of the next word (step 1).
 func (t *text) word(step int) int {
 	at := t.at
 	for _, inside := range []bool{false, true} {
-		for n := at + min(step, 0); n >= 0 && n < len(t.letters) && inWord(t.letters[n]) == inside; n += step {
+		for n := at + min(step, 0); n >= 0 && n < len(t.graphemes) && inWord(t.graphemes[n]) == inside; n += step {
 			at += step
 		}
 	}
@@ -96,7 +96,7 @@ func (t *text) row(step int) bool {
 		t.at = t.start() - 1
 		t.at = t.start()
 	} else {
-		if t.end() == len(t.letters) {
+		if t.end() == len(t.graphemes) {
 			return false
 		}
 		t.at = t.end() + 1
@@ -113,7 +113,7 @@ func (t *text) apply(s stroke) {
 	case left:
 		t.at = max(t.at-1, 0)
 	case right:
-		t.at = min(t.at+1, len(t.letters))
+		t.at = min(t.at+1, len(t.graphemes))
 	case home:
 		t.at = t.start()
 	case end:
@@ -125,7 +125,7 @@ func (t *text) apply(s stroke) {
 	case backspace:
 		t.remove(max(t.at-1, 0), t.at)
 	case del, remove:
-		t.remove(t.at, min(t.at+1, len(t.letters)))
+		t.remove(t.at, min(t.at+1, len(t.graphemes)))
 	case cutToEnd:
 		t.cut = t.remove(t.at, t.end())
 	case cutToStart:
@@ -143,8 +143,8 @@ type layout struct {
 	y, x int // cursor position
 }
 
-// lay wraps the text to width. first is the prompt of the first line, and next that of the others.
-func (t *text) lay(width int, first, next string) (l layout) {
+// layOut wraps the text to width. first is the prompt of the first line, and next that of the others.
+func (t *text) layOut(width int, first, next string) (l layout) {
 	var row strings.Builder
 	row.WriteString(first)
 	x := uniseg.StringWidth(first)
@@ -154,7 +154,7 @@ func (t *text) lay(width int, first, next string) (l layout) {
 		row.WriteString(begin)
 		x = uniseg.StringWidth(begin)
 	}
-	for i, letter := range t.letters {
+	for i, letter := range t.graphemes {
 		shown := visible(letter)
 		wide := uniseg.StringWidth(shown)
 		if letter != "\n" && x+wide >= width { // keep the last column free: terminals differ in when they wrap
@@ -170,7 +170,7 @@ func (t *text) lay(width int, first, next string) (l layout) {
 		row.WriteString(shown)
 		x += wide
 	}
-	if t.at == len(t.letters) {
+	if t.at == len(t.graphemes) {
 		l.y, l.x = len(l.rows), x
 	}
 	l.rows = append(l.rows, row.String())

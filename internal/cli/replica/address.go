@@ -85,7 +85,7 @@ func (c *cluster) resolve(ctx context.Context) error {
 		if endPoint, err = httpEndPoint(ctx, pinger, a); err == nil {
 			c.Config.EndPoints, c.written[endPoint] = append(c.Config.EndPoints, endPoint), c.Hosts[i]
 		} else {
-			c.silent = append(c.silent, a.String())
+			c.unreachable = append(c.unreachable, a.String())
 		}
 	}
 	if len(c.Config.EndPoints) == 0 {
@@ -133,10 +133,10 @@ func askHTTPPort(ctx context.Context, a address) string {
 	return fmt.Sprint(answer.HTTPPort)
 }
 
-// explore discovers the hosts of c that were not named. Streams discover them on their own, but
+// discoverHosts discovers the hosts of c that were not named. Streams discover them on their own, but
 // this tool can reach a sink only through the hosts in SHOW PIPES. If the hosts were given as URLs,
 // explore adds only aliases. An account without SYSINFO discovers nothing.
-func (c *cluster) explore(ctx context.Context) {
+func (c *cluster) discoverHosts(ctx context.Context) {
 	if c.explored {
 		return
 	}
@@ -162,7 +162,7 @@ func (c *cluster) explore(ctx context.Context) {
 		if s, err := c.client.Status(ctx, a.String()); err == nil && s.Cluster == known.Cluster {
 			c.urls = append(c.urls, c.url(a.String()))
 		} else {
-			c.silent = united(c.silent, []string{m.EndPoint})
+			c.unreachable = union(c.unreachable, []string{m.EndPoint})
 		}
 	}
 }
@@ -171,8 +171,8 @@ func (c *cluster) explore(ctx context.Context) {
 // lost this many hosts has vgroups without a master anyway.
 const enoughHosts = 4
 
-// united returns a followed by the elements of b that are not in a.
-func united(a, b []string) []string {
+// union returns a followed by the elements of b that are not in a.
+func union(a, b []string) []string {
 	return slices.Concat(a, slices.DeleteFunc(slices.Clone(b), func(s string) bool { return slices.Contains(a, s) }))
 }
 
@@ -190,7 +190,7 @@ const superUser = "root"
 func (p pipe) takesAll() bool { return strings.HasPrefix(p.databases, "*") }
 
 // widens reports whether w may need privileges that the account of p lacks.
-func (w Wish) widens(p pipe) bool {
+func (w StartOptions) widens(p pipe) bool {
 	return w.Users && !p.users || !p.takesAll() && (w.All || len(w.Databases) > 0)
 }
 
@@ -216,13 +216,13 @@ func (c *cluster) names(ctx context.Context, statement string) (names []string, 
 // that set them, or none if the pipe keeps those that it has.
 //
 // An account that the operator has given to a pipe is replaced only on request (Chosen).
-func (w Wish) planAccount(ctx context.Context, s *step, sink *cluster, renew bool) (keys []string, _ error) {
+func (w StartOptions) planAccount(ctx context.Context, s *step, sink *cluster, renew bool) (keys []string, _ error) {
 	isNew := s.user == ""
 	switch {
-	case sink.Config.User != superUser && (isNew || sink.Chosen):
+	case sink.Config.User != superUser && (isNew || sink.ExplicitUser):
 		s.abandons = s.user != sink.Config.User
 		return credentials(sink.Config.User, sink.Config.Password), nil
-	case sink.Config.User != superUser, !isNew && !sink.Chosen && s.user != superUser && !sql.IsPipeAccount(s.user):
+	case sink.Config.User != superUser, !isNew && !sink.ExplicitUser && s.user != superUser && !sql.IsPipeAccount(s.user):
 		return nil, nil
 	}
 	accounts, err := s.accountsAt(ctx, sink)
@@ -234,7 +234,7 @@ func (w Wish) planAccount(ctx context.Context, s *step, sink *cluster, renew boo
 		return nil, err
 	}
 	name := s.user
-	if renew || sink.Chosen || !slices.Contains(accounts, name) {
+	if renew || sink.ExplicitUser || !slices.Contains(accounts, name) {
 		var suffix [2]byte
 		rand.Read(suffix[:]) // never fails
 		password := rand.Text()
@@ -250,7 +250,7 @@ func (w Wish) planAccount(ctx context.Context, s *step, sink *cluster, renew boo
 // rights returns the statements that grant account the privileges that p needs once w is applied.
 // existing lists the databases of the sink. The pipe creates the others, and gets REPLICATE on
 // them as their creator.
-func (w Wish) rights(p pipe, account string, existing []string) (statements []string) {
+func (w StartOptions) rights(p pipe, account string, existing []string) (statements []string) {
 	grant := func(database string) {
 		statements = append(statements, (&sql.Grant{Privilege: sql.Replication, On: sql.Scope{Database: database}, User: account}).String())
 	}
@@ -258,7 +258,7 @@ func (w Wish) rights(p pipe, account string, existing []string) (statements []st
 	if creates {
 		grant("")
 	} else {
-		for _, name := range united(strings.FieldsFunc(p.databases, func(r rune) bool { return r == ',' }), w.Databases) {
+		for _, name := range union(strings.FieldsFunc(p.databases, func(r rune) bool { return r == ',' }), w.Databases) {
 			if slices.Contains(existing, name) {
 				grant(name)
 			} else {
@@ -270,7 +270,7 @@ func (w Wish) rights(p pipe, account string, existing []string) (statements []st
 }
 
 // planAccountRemoval drops the dedicated accounts of a pipe that is removed, if the command
-// has logged in to its sink. Otherwise carryOut prints the statement: the sink may be gone.
+// has logged in to its sink. Otherwise runSteps prints the statement: the sink may be gone.
 func (t *Tool) planAccountRemoval(ctx context.Context, s *step) error {
 	if sink := t.openedSink(s.pipe); sink != nil && sink.Config.User == superUser {
 		accounts, err := s.accountsAt(ctx, sink)

@@ -70,7 +70,7 @@ func (t *Tool) printFinding(f finding, p pair, repeated bool) {
 }
 
 func (t *Tool) pairs(ctx context.Context, ids, databases []string) (pairs []pair, _ error) {
-	source, chosen, err := t.leaving(ctx)
+	source, chosen, err := t.outgoingPipes(ctx)
 	if err == nil && (len(ids) > 0 || len(t.Sink.Hosts) == 0) {
 		chosen, err = pick(chosen, ids)
 	}
@@ -93,7 +93,7 @@ func (t *Tool) pairs(ctx context.Context, ids, databases []string) (pairs []pair
 		}
 		forth, failed := source.pipesTo(ctx, sink)
 		back, err := sink.pipesTo(ctx, source)
-		if err = cmp.Or(failed, err, Wish{Databases: databases}.findDatabases(ctx, source, sink)); err != nil {
+		if err = cmp.Or(failed, err, StartOptions{Databases: databases}.findDatabases(ctx, source, sink)); err != nil {
 			return nil, err
 		}
 		pairs = append(pairs, pair{[2]*cluster{source, sink}, slices.Concat(forth, back), databases, t.AnyOrder})
@@ -264,7 +264,7 @@ func (p pair) explain(ctx context.Context, c *comparison, db string, pipes [2]st
 	return err
 }
 
-// leftovers adds a finding for each table that differs, up to mostTables. pipes names the outgoing
+// leftovers adds a finding for each table that differs, up to maxTables. pipes names the outgoing
 // pipe of each side.
 func (c *comparison) leftovers(db string, sides [2]census, pipes [2]string) {
 	own, before := c.ownDataRemedy(db, pipes), len(c.findings)
@@ -293,7 +293,7 @@ func (c *comparison) leftovers(db string, sides [2]census, pipes [2]string) {
 		case a.tags != b.tags:
 			why = c.both("tags ("+a.tags+")", "("+b.tags+")") + ": the sink's tags are newer. Set the right values at the source with ALTER TABLE " + table + " SET TAG"
 		}
-		if why != "" && len(c.findings) < before+mostTables {
+		if why != "" && len(c.findings) < before+maxTables {
 			c.add(Differs, "table "+db+"."+name, r, "%s", why)
 		}
 	}

@@ -20,16 +20,16 @@ type Access struct {
 	Hosts  []string
 	Config client.Config
 	CA     string // CA certificates of Config.TLS in PEM, for a pipe to this cluster
-	// Chosen is true if the operator named the account, which then replaces that of an existing
+	// ExplicitUser is true if the operator named the account, which then replaces that of an existing
 	// pipe. Naming root requests a new dedicated account.
-	Chosen bool
+	ExplicitUser bool
 	// Ask prompts for the password of hosts that the operator did not name. If it is nil, the
 	// password in Config is used.
 	Ask func(hosts string) (string, error)
 }
 
-// along returns a copy of a that connects to the sink of p.
-func (a Access) along(p pipe) (_ Access, err error) {
+// forPipe returns a copy of a that connects to the sink of p.
+func (a Access) forPipe(p pipe) (_ Access, err error) {
 	if a.Hosts = p.urls; a.Ask != nil {
 		a.Config.Password, err = a.Ask(strings.Join(p.urls, ","))
 	}
@@ -42,12 +42,12 @@ var ErrUnreachable = errors.New("is unreachable")
 // cluster is a connection to one cluster.
 type cluster struct {
 	Access
-	role   string // "source" or "sink", as on the command line
-	name   string // the host that answered the login, as written
-	id     string // empty if the account may not read it
-	client *client.Client
-	urls   []string // sink URLs for a pipe to this cluster
-	silent []string // hosts whose HTTP port is not known
+	role        string // "source" or "sink", as on the command line
+	name        string // the host that answered the login, as written
+	id          string // empty if the account may not read it
+	client      *client.Client
+	urls        []string // sink URLs for a pipe to this cluster
+	unreachable []string // hosts whose HTTP port is not known
 
 	written  map[string]string // the element of Hosts for each end point
 	explored bool

@@ -70,8 +70,8 @@ func (c *comparison) both(a, b string) string {
 	return fmt.Sprintf("%s at %s, %s at %s", cmp.Or(a, "the default"), c.sides[0].host, cmp.Or(b, "the default"), c.sides[1].host)
 }
 
-// felt returns the verdict for a difference that clients would notice after switching clusters.
-func (c *comparison) felt() Verdict {
+// clientVisible returns the verdict for a difference that clients would notice after switching clusters.
+func (c *comparison) clientVisible() Verdict {
 	if c.mirror {
 		return Differs
 	}
@@ -89,7 +89,7 @@ func (c *comparison) settings() {
 	for _, name := range keysOf(a, b) {
 		if verdict := Note; !conf.SameValue(name, a[name], b[name]) {
 			if name == "timezone" { // the same INSERT would mean another time
-				verdict = c.felt()
+				verdict = c.clientVisible()
 			}
 			c.add(verdict, "setting "+name, remedy{}, "%s", c.both(a[name], b[name]))
 		}
@@ -101,18 +101,18 @@ func (c *comparison) users() {
 	for _, name := range keysOf(a, b) {
 		if side := slices.Index([]string{a[name], b[name]}, ""); side >= 0 {
 			create := fmt.Sprintf("CREATE USER %s PASS <password> %s", quoted(name), a[name]+b[name])
-			c.add(c.felt(), "user "+name, remedy{side: side, statement: create}, "missing at %s", c.sides[side].host)
+			c.add(c.clientVisible(), "user "+name, remedy{side: side, statement: create}, "missing at %s", c.sides[side].host)
 			c.or("DROP USER " + quoted(name))
 		} else if a[name] != b[name] {
-			c.add(c.felt(), "user "+name, remedy{side: 1, statement: "ALTER USER " + quoted(name) + " " + a[name]}, "%s", c.both(a[name], b[name]))
+			c.add(c.clientVisible(), "user "+name, remedy{side: 1, statement: "ALTER USER " + quoted(name) + " " + a[name]}, "%s", c.both(a[name], b[name]))
 			c.or("ALTER USER " + quoted(name) + " " + b[name])
 		}
 	}
 	order := func(g, h grant) int { return cmp.Or(cmp.Compare(g.user, h.user), cmp.Compare(g.right(), h.right())) }
 	for side, inv := range c.sides {
 		for _, g := range slices.SortedFunc(maps.Keys(c.sides[1-side].grants), order) {
-			if !inv.gives(g) {
-				c.add(c.felt(), "user "+g.user, remedy{side: side, statement: "GRANT " + g.right() + " TO " + quoted(g.user)},
+			if !inv.hasGrant(g) {
+				c.add(c.clientVisible(), "user "+g.user, remedy{side: side, statement: "GRANT " + g.right() + " TO " + quoted(g.user)},
 					"lacks %s at %s; a pipe with --users replicates a new privilege within seconds, unless it was revoked there or removed by a DROP", g.right(), inv.host)
 				c.or("REVOKE " + g.right() + " FROM " + quoted(g.user))
 			}
@@ -175,14 +175,14 @@ func (c *comparison) options(name string, a, b database) {
 			if a.keepMinutes > b.keepMinutes {
 				r.side = 1
 			}
-			verdict, r.statement = c.felt(), "ALTER DATABASE "+quoted(name)+" "+c.sides[1-r.side].databases[name].options[option]
+			verdict, r.statement = c.clientVisible(), "ALTER DATABASE "+quoted(name)+" "+c.sides[1-r.side].databases[name].options[option]
 		}
 		c.add(verdict, "database "+name, r, "%s", c.both(a.options[option], b.options[option]))
 	}
 }
 
-// mostTables limits how many differing tables of a database are listed. The checksums cover all.
-const mostTables = 10
+// maxTables limits how many differing tables of a database are listed. The checksums cover all.
+const maxTables = 10
 
 // tables compares table definitions. pending is the verdict for differences that a pipe may still
 // deliver.
@@ -206,12 +206,12 @@ func (c *comparison) tables(db string, sides [2]definitions, pending Verdict) {
 			c.conflict = true
 			c.add(Differs, subject, remedy{side: owner, statement: renaming(db, name, own[clash])}, "%s: %s has two types", texts, own[clash].name)
 		case len(a) == len(b) && !slices.ContainsFunc(a, func(f field) bool { return !slices.Contains(b, f) }):
-			verdict := c.felt()
+			verdict := c.clientVisible()
 			if c.anyOrder {
 				verdict = Note
 			}
 			c.add(verdict, subject, remedy{}, "%s: the order differs, so clients must name their columns; pass --any-order if they do", texts)
-		case named < mostTables:
+		case named < maxTables:
 			named++
 			c.add(pending, subject, remedy{}, "%s", texts)
 		}
@@ -247,7 +247,7 @@ const recentFor = time.Minute
 // contents holds the table definitions and checksums of a database on one side.
 type contents struct {
 	tables          definitions
-	settled, recent client.Summary
+	settled, recent client.Checksum
 }
 
 func (c contents) rows() uint64 { return c.settled.Rows + c.recent.Rows }

@@ -68,7 +68,7 @@ func (p pipe) leadsTo(c *cluster) bool {
 
 // pipesTo returns the pipes from c to sink.
 func (c *cluster) pipesTo(ctx context.Context, sink *cluster) ([]pipe, error) {
-	sink.explore(ctx)
+	sink.discoverHosts(ctx)
 	all, err := c.pipes(ctx)
 	return slices.DeleteFunc(all, func(p pipe) bool { return !p.leadsTo(sink) }), err
 }
@@ -94,8 +94,8 @@ func namesOf(pipes []pipe) (names []string) {
 	return names
 }
 
-// leaving connects to the source and returns it with its outgoing pipes.
-func (t *Tool) leaving(ctx context.Context) (*cluster, []pipe, error) {
+// outgoingPipes connects to the source and returns it with its outgoing pipes.
+func (t *Tool) outgoingPipes(ctx context.Context) (*cluster, []pipe, error) {
 	source, err := t.open(ctx, "source", t.Source)
 	if err != nil {
 		return nil, nil, err
@@ -106,18 +106,18 @@ func (t *Tool) leaving(ctx context.Context) (*cluster, []pipe, error) {
 
 // choose returns the pipes that a command applies to.
 func (t *Tool) choose(ctx context.Context, ids []string) ([]pipe, error) {
-	_, chosen, err := t.leaving(ctx)
+	_, chosen, err := t.outgoingPipes(ctx)
 	if err == nil {
 		chosen, err = pick(chosen, ids)
 	}
 	if err != nil {
 		return nil, err
 	}
-	return t.withWayBack(ctx, chosen)
+	return t.withReverse(ctx, chosen)
 }
 
-// withWayBack adds the pipes in the reverse direction if t.Both is set.
-func (t *Tool) withWayBack(ctx context.Context, pipes []pipe) ([]pipe, error) {
+// withReverse adds the pipes in the reverse direction if t.Both is set.
+func (t *Tool) withReverse(ctx context.Context, pipes []pipe) ([]pipe, error) {
 	if !t.Both {
 		return pipes, nil
 	}
@@ -143,7 +143,7 @@ func (t *Tool) withWayBack(ctx context.Context, pipes []pipe) ([]pipe, error) {
 }
 
 func (t *Tool) sinkOf(ctx context.Context, p pipe) (*cluster, error) {
-	access, err := t.Sink.along(p)
+	access, err := t.Sink.forPipe(p)
 	if err != nil {
 		return nil, err
 	}
@@ -181,8 +181,8 @@ func (s step) run(ctx context.Context) error {
 	return s.sink.exec(ctx, s.after...)
 }
 
-// carryOut runs steps until one fails, and prints the result of each completed step.
-func (t *Tool) carryOut(ctx context.Context, steps []step) (err error) {
+// runSteps runs steps until one fails, and prints the result of each completed step.
+func (t *Tool) runSteps(ctx context.Context, steps []step) (err error) {
 	done := newTable("replica", "source", "sink", "result")
 	for _, s := range steps {
 		if err = s.run(ctx); err != nil {
@@ -230,20 +230,20 @@ func (t *Tool) switchPipes(ctx context.Context, ids []string, statement sql.Swit
 		statement.Name = p.name
 		steps = append(steps, step{pipe: p, done: done, statements: []string{statement.String()}})
 	}
-	return t.carryOut(ctx, steps)
+	return t.runSteps(ctx, steps)
 }
 
 // Remove drops a pipe, which must be stopped unless force is true. Both clusters keep their rows.
 // Remove is idempotent.
 func (t *Tool) Remove(ctx context.Context, id string, force bool) error {
-	source, pipes, err := t.leaving(ctx)
+	source, pipes, err := t.outgoingPipes(ctx)
 	if err != nil {
 		return err
 	}
 	if pipes = slices.DeleteFunc(pipes, func(p pipe) bool { return p.name != id }); len(pipes) == 0 {
 		fmt.Fprintf(t.Log, "No outgoing pipe %s at %s: nothing to remove.\n", id, source.name)
 	}
-	if pipes, err = t.withWayBack(ctx, pipes); err != nil {
+	if pipes, err = t.withReverse(ctx, pipes); err != nil {
 		return err
 	}
 	var steps []step
@@ -258,7 +258,7 @@ func (t *Tool) Remove(ctx context.Context, id string, force bool) error {
 			return err
 		}
 	}
-	return t.carryOut(ctx, steps)
+	return t.runSteps(ctx, steps)
 }
 
 // Skip makes a pipe skip a task that its sink rejects.
@@ -268,7 +268,7 @@ func (t *Tool) Skip(ctx context.Context, id, task string) error {
 		return err
 	}
 	statement := "SKIP PIPE " + quoted(id) + " TASK " + literal(task)
-	if err = t.carryOut(ctx, []step{{pipe: pipes[0], done: "skipped " + task, statements: []string{statement}}}); err == nil {
+	if err = t.runSteps(ctx, []step{{pipe: pipes[0], done: "skipped " + task, statements: []string{statement}}}); err == nil {
 		fmt.Fprintln(t.Log, "The source keeps these rows, and SHOW REPLICATION SKIPS lists the task. Once the cause is fixed, tnode replica check --fix sends them.")
 	}
 	return err

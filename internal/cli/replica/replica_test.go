@@ -17,7 +17,7 @@ func TestVerdictOnRows(t *testing.T) {
 	stream := func(status, latest, diff string) []flow {
 		return []flow{{pipe: pipe{at: &cluster{}}, streams: []record{{"status": running}, {"status": status, "latest": latest, "diff": diff}}}}
 	}
-	rest, one := stream(running, "5", "0"), client.Summary{Rows: 1, Sum: 1}
+	rest, one := stream(running, "5", "0"), client.Checksum{Rows: 1, Sum: 1}
 	for _, tc := range []struct {
 		name          string
 		extra         contents // that the source has
@@ -28,7 +28,7 @@ func TestVerdictOnRows(t *testing.T) {
 		{"nothing differs", contents{}, rest, rest, Equal, 0},
 		{"an old row, at rest", contents{settled: one}, rest, rest, Differs, 2},
 		{"a new row, at rest", contents{recent: one}, rest, rest, Differs, 2},
-		{"a tag, at rest", contents{settled: client.Summary{Definitions: 1}}, rest, rest, Differs, 2},
+		{"a tag, at rest", contents{settled: client.Checksum{Definitions: 1}}, rest, rest, Differs, 2},
 		{"a new row, with writers", contents{recent: one}, rest, stream(running, "6", "0"), Undecided, 0},
 		{"a new row, on its way", contents{recent: one}, stream(running, "5", "1"), stream(running, "5", "1"), Undecided, 0},
 		{"an old row, with writers", contents{settled: one}, rest, stream(running, "6", "0"), Undecided, 0},
@@ -67,8 +67,8 @@ func TestAddresses(t *testing.T) {
 
 func TestWordsAreEnoughAndPlain(t *testing.T) {
 	var taken []string
-	for range max(len(words), 2*16+1) {
-		word := newWord("12", taken)
+	for range max(len(pipeNames), 2*16+1) {
+		word := newPipeName("12", taken)
 		if slices.Contains(taken, word) || quoted(word) != word {
 			t.Fatalf("got %s after %q", quoted(word), taken)
 		}
@@ -130,7 +130,7 @@ func TestWhatIsMissingMayHaveBeenTakenAway(t *testing.T) {
 
 func TestOnlyAllWidensAPipe(t *testing.T) {
 	for _, all := range []bool{false, true} {
-		if got := (Wish{All: all}).additions("p"); slices.Contains(got, "ALTER PIPE p ADD ALL DATABASES") != all {
+		if got := (StartOptions{All: all}).additions("p"); slices.Contains(got, "ALTER PIPE p ADD ALL DATABASES") != all {
 			t.Errorf("all %t: got %q", all, got)
 		}
 	}

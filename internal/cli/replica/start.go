@@ -15,8 +15,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// Wish holds the options of Start.
-type Wish struct {
+// StartOptions holds the options of Start.
+type StartOptions struct {
 	ID        string   // pipe name; empty selects the existing pipe or generates a name
 	Databases []string // if empty, a new pipe ships all and an existing one keeps its list
 	All       bool     // make an existing pipe ship all databases
@@ -25,7 +25,7 @@ type Wish struct {
 }
 
 // Start creates a pipe or extends the existing one. It is idempotent.
-func (t *Tool) Start(ctx context.Context, w Wish) error {
+func (t *Tool) Start(ctx context.Context, w StartOptions) error {
 	plan := t.planJoin
 	if len(t.Sink.Hosts) == 0 {
 		plan = t.planAddition
@@ -41,7 +41,7 @@ func (t *Tool) Start(ctx context.Context, w Wish) error {
 			fmt.Fprintf(t.Log, "Pipe %s at %s replicates only %s, as before: --all adds all other databases.\n", s.name, s.at.name, s.databases)
 		}
 	}
-	if err := t.carryOut(ctx, steps); err != nil || !w.Wait {
+	if err := t.runSteps(ctx, steps); err != nil || !w.Wait {
 		return err
 	}
 	if err := t.await(ctx, pipes, w.Databases); err != nil {
@@ -67,13 +67,13 @@ func (p pipe) awaitUsers(ctx context.Context, sink *cluster, all bool) bool {
 	defer cancel()
 	want, err := p.at.inventory(ctx)
 	maps.DeleteFunc(want.grants, func(g grant, _ bool) bool { return !want.shipped[g.on.Database] && (g.on.Database != "" || !all) })
-	for ; err == nil; err = loop.Pause(ctx, lookEvery) {
+	for ; err == nil; err = loop.Pause(ctx, pollInterval) {
 		have, err := sink.inventory(ctx)
 		if err != nil {
 			return false
 		}
 		maps.DeleteFunc(want.users, func(name, _ string) bool { return have.users[name] != "" })
-		maps.DeleteFunc(want.grants, func(g grant, _ bool) bool { return have.gives(g) })
+		maps.DeleteFunc(want.grants, func(g grant, _ bool) bool { return have.hasGrant(g) })
 		if len(want.users)+len(want.grants) == 0 {
 			return true
 		}
@@ -83,7 +83,7 @@ func (p pipe) awaitUsers(ctx context.Context, sink *cluster, all bool) bool {
 
 // planAddition plans the changes to a pipe that is named only by its ID. The sink may be
 // unreachable, unless the pipe's dedicated account needs more privileges.
-func (t *Tool) planAddition(ctx context.Context, w Wish) (steps []step, _ error) {
+func (t *Tool) planAddition(ctx context.Context, w StartOptions) (steps []step, _ error) {
 	pipes, err := t.choose(ctx, []string{w.ID})
 	if err != nil {
 		return nil, err
@@ -91,7 +91,7 @@ func (t *Tool) planAddition(ctx context.Context, w Wish) (steps []step, _ error)
 	var clusters []*cluster
 	for i, p := range pipes {
 		s := step{pipe: p, done: "started", statements: w.additions(p.name)}
-		keys, err := t.additionKeys(ctx, w, &s, i == 0 && t.Sink.Chosen)
+		keys, err := t.additionKeys(ctx, w, &s, i == 0 && t.Sink.ExplicitUser)
 		if err != nil {
 			return nil, err
 		}
@@ -105,10 +105,10 @@ func (t *Tool) planAddition(ctx context.Context, w Wish) (steps []step, _ error)
 
 // additionKeys returns the sink keys that an addition changes. chosen is true if the operator
 // has named an account. It logs in to the sink only if a dedicated account has to change.
-func (t *Tool) additionKeys(ctx context.Context, w Wish, s *step, chosen bool) (keys []string, err error) {
+func (t *Tool) additionKeys(ctx context.Context, w StartOptions, s *step, chosen bool) (keys []string, err error) {
 	if chosen && t.Sink.Config.User != superUser {
 		s.abandons = s.user != t.Sink.Config.User
-		access, err := t.Sink.along(s.pipe)
+		access, err := t.Sink.forPipe(s.pipe)
 		return access.withCA(credentials(access.Config.User, access.Config.Password)), err
 	}
 	if !chosen && (!sql.IsPipeAccount(s.user) || !w.widens(s.pipe)) {
@@ -128,8 +128,8 @@ func (t *Tool) additionKeys(ctx context.Context, w Wish, s *step, chosen bool) (
 
 // planJoin plans the pipes between the source and the named sink. It queries both clusters and
 // changes nothing.
-func (t *Tool) planJoin(ctx context.Context, w Wish) ([]step, error) {
-	source, here, err := t.leaving(ctx)
+func (t *Tool) planJoin(ctx context.Context, w StartOptions) ([]step, error) {
+	source, here, err := t.outgoingPipes(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -146,7 +146,7 @@ func (t *Tool) planJoin(ctx context.Context, w Wish) ([]step, error) {
 			return nil, err
 		}
 	}
-	word := newWord(source.id+sink.id, namesOf(slices.Concat(here, there)))
+	word := newPipeName(source.id+sink.id, namesOf(slices.Concat(here, there)))
 	forth, err := w.join(ctx, source, t.explored(ctx, sink), here, word)
 	if err != nil {
 		return nil, err
@@ -163,8 +163,8 @@ func (t *Tool) planJoin(ctx context.Context, w Wish) ([]step, error) {
 
 // explored calls c.explore, logs the hosts that did not respond, and returns c.
 func (t *Tool) explored(ctx context.Context, c *cluster) *cluster {
-	c.explore(ctx)
-	for _, host := range c.silent {
+	c.discoverHosts(ctx)
+	for _, host := range c.unreachable {
 		fmt.Fprintf(t.Log, "%s is unreachable and was skipped: run this command again when it is reachable.\n", host)
 	}
 	return c
@@ -172,10 +172,10 @@ func (t *Tool) explored(ctx context.Context, c *cluster) *cluster {
 
 // join plans the pipe for one direction. have lists the existing pipes of from. word is the name
 // of a new pipe if w.ID is empty.
-func (w Wish) join(ctx context.Context, from, to *cluster, have []pipe, word string) (step, error) {
+func (w StartOptions) join(ctx context.Context, from, to *cluster, have []pipe, word string) (step, error) {
 	i := slices.IndexFunc(have, func(p pipe) bool { return p.name == w.ID })
 	// A sink that was reinstalled at a new address is indistinguishable from another cluster.
-	if i >= 0 && !have[i].leadsTo(to) && (!to.Chosen || have[i].status == running || have[i].status == repairing) {
+	if i >= 0 && !have[i].leadsTo(to) && (!to.ExplicitUser || have[i].status == running || have[i].status == repairing) {
 		return step{}, fmt.Errorf("pipe %s at %s already has the sink %s: choose another id. If this cluster replaces that one, add --sink-user root; the pipe must be interrupted or stopped",
 			w.ID, from.name, strings.Join(have[i].urls, ","))
 	}
@@ -189,7 +189,7 @@ func (w Wish) join(ctx context.Context, from, to *cluster, have []pipe, word str
 	// Any other address may belong to another machine by now, which must not get a password.
 	// The remaining ones keep their order, so that a repeated command changes nothing.
 	stale := func(url string) bool { return !slices.Contains(to.urls, url) }
-	s.urls = united(slices.DeleteFunc(slices.Clone(s.urls), stale), to.urls)
+	s.urls = union(slices.DeleteFunc(slices.Clone(s.urls), stale), to.urls)
 	// Other hosts or another CA need the password again, and the tool does not know the old one.
 	keys, err := w.planAccount(ctx, &s, to, to.CA != "" || !slices.Equal(s.urls, have[i].urls))
 	s.statements = append([]string{modifySink(s.name, to.withCA(append(keys, urlsKey(s.urls)))...)}, w.additions(s.name)...)
@@ -197,7 +197,7 @@ func (w Wish) join(ctx context.Context, from, to *cluster, have []pipe, word str
 }
 
 // create plans a new pipe.
-func (w Wish) create(ctx context.Context, p pipe, to *cluster) (step, error) {
+func (w StartOptions) create(ctx context.Context, p pipe, to *cluster) (step, error) {
 	s := step{pipe: p, done: "created"}
 	w.All = len(w.Databases) == 0
 	keys, err := w.planAccount(ctx, &s, to, true)
@@ -208,7 +208,7 @@ func (w Wish) create(ctx context.Context, p pipe, to *cluster) (step, error) {
 }
 
 // additions returns the statements that extend and start an existing pipe.
-func (w Wish) additions(name string) (statements []string) {
+func (w StartOptions) additions(name string) (statements []string) {
 	if len(w.Databases) > 0 || w.All {
 		statements = append(statements, (&sql.AlterPipe{Name: name, Add: append([]string(nil), w.Databases...), AddAll: len(w.Databases) == 0}).String())
 	}
@@ -220,7 +220,7 @@ func (w Wish) additions(name string) (statements []string) {
 
 // findDatabases returns an error if a database in w exists in none of the clusters. A mistyped
 // name would otherwise create a pipe that ships nothing.
-func (w Wish) findDatabases(ctx context.Context, in ...*cluster) error {
+func (w StartOptions) findDatabases(ctx context.Context, in ...*cluster) error {
 	missing := slices.Clone(w.Databases)
 	for _, c := range in {
 		existing, err := c.names(ctx, "SHOW DATABASES")
@@ -253,15 +253,15 @@ func modifySink(name string, keys ...string) string {
 	return "ALTER PIPE " + quoted(name) + " MODIFY SINK (" + strings.Join(keys, ", ") + ")"
 }
 
-// words are the generated pipe names. They outnumber the pipes that two clusters can have, and
+// pipeNames are the generated pipe names. They outnumber the pipes that two clusters can have, and
 // none is an SQL keyword.
-var words = strings.Fields(`acorn amber apple badger bamboo birch bison camel canoe cedar cherry clover comet coral
+var pipeNames = strings.Fields(`acorn amber apple badger bamboo birch bison camel canoe cedar cherry clover comet coral
 	dolphin eagle falcon fern ginger hazel heron koala lemon lotus mango maple meadow melon olive orchid otter panda
 	pebble pepper pine plum poppy rabbit raven river robin salmon tiger tulip walnut walrus willow zebra`)
 
-// newWord returns a pipe name that is not in taken. The name is derived from the cluster IDs, so
+// newPipeName returns a pipe name that is not in taken. The name is derived from the cluster IDs, so
 // two operators that join the same clusters concurrently cannot create two pipes.
-func newWord(clusters string, taken []string) string {
-	free := slices.DeleteFunc(slices.Clone(words), func(w string) bool { return slices.Contains(taken, w) })
+func newPipeName(clusters string, taken []string) string {
+	free := slices.DeleteFunc(slices.Clone(pipeNames), func(w string) bool { return slices.Contains(taken, w) })
 	return free[crc32.ChecksumIEEE([]byte(clusters))%uint32(len(free))]
 }

@@ -144,8 +144,8 @@ func (f flow) describe() string {
 }
 
 const (
-	lookEvery = 200 * time.Millisecond
-	tellEvery = 2 * time.Second
+	pollInterval   = 200 * time.Millisecond
+	reportInterval = 2 * time.Second
 	// await fails on an interruption that outlasts an election plus a request, or on repeated
 	// rejections by the sink.
 	interruptedFor = 15 * time.Second
@@ -156,7 +156,7 @@ const (
 // The pipes keep running if ctx ends.
 func (t *Tool) await(ctx context.Context, pipes []pipe, databases []string) error {
 	well, told, last, waiting := time.Now(), time.Now(), "", backlog{}
-	for loop.Pause(ctx, lookEvery) == nil {
+	for loop.Pause(ctx, pollInterval) == nil {
 		flows, err := streamsOf(ctx, pipes, databases)
 		if err != nil && ctx.Err() == nil {
 			return err
@@ -178,7 +178,7 @@ func (t *Tool) await(ctx context.Context, pipes []pipe, databases []string) erro
 		if left := waiting.left(flows); over && left > 0 {
 			line, over = fmt.Sprintf("Catching up: %d WAL entries are left.", left), false
 		}
-		if over || line != last && time.Since(told) >= tellEvery {
+		if over || line != last && time.Since(told) >= reportInterval {
 			if !over && last == "" {
 				fmt.Fprintln(t.Log, "Ctrl-C stops waiting; replication continues.")
 			}

@@ -86,7 +86,7 @@ func (s *Shell) Interact(ctx context.Context) error {
 			fmt.Fprint(s.out, help(""))
 		default:
 			if s.confirm(ctx, prompt, text) {
-				s.answer(ctx, text)
+				s.runInteractive(ctx, text)
 			}
 		}
 	}
@@ -117,8 +117,8 @@ func question(statement string) string {
 	return ""
 }
 
-// answer runs the statements in line and prints the first error. Ctrl-C cancels only this call.
-func (s *Shell) answer(ctx context.Context, line string) {
+// runInteractive runs the statements in line and prints the first error. Ctrl-C cancels only this call.
+func (s *Shell) runInteractive(ctx context.Context, line string) {
 	// The first Ctrl-C cancels ctx permanently. That ends a script, but must not end the prompt.
 	ctx, stop := signal.NotifyContext(context.WithoutCancel(ctx), os.Interrupt)
 	defer stop()
@@ -169,12 +169,12 @@ func hint(text string) string {
 	return "a semicolon ends the statement, Ctrl-C discards it"
 }
 
-// errLetters rejects input that is not UTF-8, which would be stored as unreadable text.
-var errLetters = errors.New("the statement is not valid UTF-8 and was not run: set the terminal and LANG to UTF-8, or convert the file (iconv)")
+// errNotUTF8 rejects input that is not UTF-8, which would be stored as unreadable text.
+var errNotUTF8 = errors.New("the statement is not valid UTF-8 and was not run: set the terminal and LANG to UTF-8, or convert the file (iconv)")
 
 func (s *Shell) run(ctx context.Context, statement string) error {
 	if !utf8.ValidString(statement) {
-		return errLetters
+		return errNotUTF8
 	}
 	if about, ok := asksHelp(statement); ok {
 		fmt.Fprint(s.out, help(about))
@@ -341,8 +341,8 @@ func helpPage(topic sql.Topic) string {
 	if topic.Examples != nil {
 		fmt.Fprintf(&b, "\n  For example:\n    %s;\n", strings.Join(topic.Examples, ";\n    "))
 	}
-	if topic.Later != nil {
-		fmt.Fprintf(&b, "  Not in this version:\n    %s;\n", strings.Join(topic.Later, ";\n    "))
+	if topic.Unsupported != nil {
+		fmt.Fprintf(&b, "  Not in this version:\n    %s;\n", strings.Join(topic.Unsupported, ";\n    "))
 	}
 	return b.String()
 }

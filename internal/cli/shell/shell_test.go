@@ -206,13 +206,13 @@ func TestInterrupt(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	s.answer(ctx, "SELECT 1; SELECT 2")
+	s.runInteractive(ctx, "SELECT 1; SELECT 2")
 	if got := out.String(); got != "interrupted\n" {
 		t.Errorf("the statements of the line: got %q, want only that it was interrupted", got)
 	}
 	<-ctx.Done()
 	out.Reset()
-	s.answer(ctx, "SELECT 3")
+	s.runInteractive(ctx, "SELECT 3")
 	if !strings.Contains(out.String(), "│ 7 │") {
 		t.Errorf("the next line: got %q, want its rows", &out)
 	}

@@ -15,7 +15,7 @@ import (
 func TestCheck(t *testing.T) {
 	alarms := func(levels ...string) (list []client.Alarm) {
 		for _, l := range levels {
-			list = append(list, client.Alarm{Code: "X", Level: l, Object: "dnode 2", What: "w", Next: "n"})
+			list = append(list, client.Alarm{Code: "X", Level: l, Object: "dnode 2", Description: "w", Action: "n"})
 		}
 		return list
 	}

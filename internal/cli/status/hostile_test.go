@@ -18,7 +18,7 @@ func TestOutputHasNoControlCharactersFromTheServer(t *testing.T) {
 		_ = json.NewEncoder(w).Encode(client.Status{
 			Cluster: text, EndPoint: text, Service: text, Mode: text,
 			Machines: []client.Machine{{Name: text, EndPoint: text}},
-			Alarms:   []client.Alarm{{Code: text, Level: text, Object: text, What: text, Next: text}},
+			Alarms:   []client.Alarm{{Code: text, Level: text, Object: text, Description: text, Action: text}},
 		})
 	}))
 	defer server.Close()

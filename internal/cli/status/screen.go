@@ -84,7 +84,7 @@ func (p *page) backups(databases []client.Database) {
 	}
 	text := "last completed " + screen.Span(max(0, p.at.Sub(oldest))) + " ago"
 	if len(never) > 0 {
-		text += "; never backed up: " + some(never, 3)
+		text += "; never backed up: " + joinFirst(never, 3)
 	}
 	p.Field("backup", text)
 }
@@ -119,7 +119,7 @@ func (p *page) scrubs(machines []client.Machine) {
 func refusals(machines []client.Machine) (list []string) {
 	for _, m := range machines {
 		if len(m.Refuses) > 0 {
-			list = append(list, fmt.Sprintf("%s rejects writes to %s (%s)", m.Name, some(m.Refuses, 3), m.Reason))
+			list = append(list, fmt.Sprintf("%s rejects writes to %s (%s)", m.Name, joinFirst(m.Refuses, 3), m.Reason))
 		}
 	}
 	return list
@@ -151,7 +151,7 @@ func mayFail(machines []client.Machine) string {
 		case len(m.Stops) == 0:
 			may = append(may, m.Name)
 		default:
-			stops = append(stops, fmt.Sprintf("%s (stops %s)", m.Name, some(m.Stops, 2)))
+			stops = append(stops, fmt.Sprintf("%s (stops %s)", m.Name, joinFirst(m.Stops, 2)))
 		}
 	}
 	switch {
@@ -165,8 +165,8 @@ func mayFail(machines []client.Machine) string {
 	return strings.Join(may, " or ") + "; not " + strings.Join(stops, ", not ")
 }
 
-// some joins the first most names and appends the number of remaining ones.
-func some(names []string, most int) string {
+// joinFirst joins the first most names and appends the number of remaining ones.
+func joinFirst(names []string, most int) string {
 	if len(names) <= most {
 		return strings.Join(names, ", ")
 	}
@@ -235,7 +235,7 @@ func (p *page) tasks(list []client.Task) {
 		if !t.Since.IsZero() {
 			since = screen.Span(p.at.Sub(t.Since))
 		}
-		rows = append(rows, []string{t.What, t.Object, since, t.Waiting})
+		rows = append(rows, []string{t.Description, t.Object, since, t.Waiting})
 	}
 	p.Table(rows)
 	if more := len(list) - shownTasks; more > 0 {
@@ -265,8 +265,8 @@ func (p *page) alarms(list []client.Alarm) {
 	p.Printf("\nalarms    %d, the most urgent first\n", len(list))
 	for _, a := range GroupAlarms(list) {
 		p.Printf("\n%s %s, %s for %s\n", p.Paint.Level(a.Level, a.Code), a.Object, a.Level, screen.Span(p.at.Sub(a.Since)))
-		p.Wrapped("  ", a.What)
-		p.Wrapped("  next: ", a.Next)
+		p.Wrapped("  ", a.Description)
+		p.Wrapped("  next: ", a.Action)
 	}
 }
 
@@ -276,7 +276,7 @@ const shownObjects = 3
 // GroupAlarms merges the alarms that differ only in their object and start time.
 // A group takes the position and the start time of its first alarm.
 func GroupAlarms(list []client.Alarm) []client.Alarm {
-	key := func(a client.Alarm) [3]string { return [3]string{a.Code, a.What, a.Next} }
+	key := func(a client.Alarm) [3]string { return [3]string{a.Code, a.Description, a.Action} }
 	var groups []client.Alarm
 	objects := map[[3]string][]string{}
 	for _, a := range list {
@@ -287,7 +287,7 @@ func GroupAlarms(list []client.Alarm) []client.Alarm {
 	}
 	for i, a := range groups {
 		slices.Sort(objects[key(a)])
-		groups[i].Object = some(objects[key(a)], shownObjects)
+		groups[i].Object = joinFirst(objects[key(a)], shownObjects)
 	}
 	return groups
 }
@@ -305,7 +305,7 @@ func (p *page) pipes(list []client.Pipe) {
 		if x.RunwaySeconds != nil {
 			runway = screen.Span(time.Duration(*x.RunwaySeconds) * time.Second)
 		}
-		rows = append(rows, []string{x.Name, strings.TrimPrefix(some(x.Sink, 1), "http://"), state, x.Status, fmt.Sprint(x.Diff), runway})
+		rows = append(rows, []string{x.Name, strings.TrimPrefix(joinFirst(x.Sink, 1), "http://"), state, x.Status, fmt.Sprint(x.Diff), runway})
 	}
 	p.Table(rows)
 	for _, x := range list {

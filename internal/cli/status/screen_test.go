@@ -58,11 +58,11 @@ func TestScreen(t *testing.T) {
 			s.Alarms = []client.Alarm{
 				{
 					Code: "HOST_OFFLINE", Level: "warning", Object: "dnode 2", Since: at.Add(-10 * time.Second),
-					What: "b.example.com:6030 is offline: status msg timeout", Next: "start tnode there; if it runs, look at its log and at the network between the hosts",
+					Description: "b.example.com:6030 is offline: status msg timeout", Action: "start tnode there; if it runs, look at its log and at the network between the hosts",
 				},
 				{
 					Code: "ASYNC", Level: "warning", Object: "database plant", Since: at.Add(-10 * time.Second),
-					What: "what is acknowledged now is not on every replica: some are away", Next: "bring back dnode 2 (b.example.com:6030); what it missed is copied by itself",
+					Description: "what is acknowledged now is not on every replica: some are away", Action: "bring back dnode 2 (b.example.com:6030); what it missed is copied by itself",
 				},
 			}
 		}},
@@ -73,7 +73,7 @@ func TestScreen(t *testing.T) {
 				s.Machines[i].Reason = "disk full: see the alarms"
 				s.Alarms = append(s.Alarms, client.Alarm{
 					Code: "DISK_FULL", Level: "critical", Object: s.Machines[i].Name, Since: at.Add(-time.Minute),
-					What: "the disk of /var/lib/tnode is full: this host takes no more rows", Next: "free space there or make the disk larger; it heals by itself",
+					Description: "the disk of /var/lib/tnode is full: this host takes no more rows", Action: "free space there or make the disk larger; it heals by itself",
 				})
 			}
 		}},
@@ -88,8 +88,8 @@ func TestScreen(t *testing.T) {
 			}
 			s.Alarms = []client.Alarm{{
 				Code: "CUT_OFF", Level: "critical", Object: "dnode 1", Since: at.Add(-time.Hour),
-				What: "this host reaches neither another host nor the arbitrator: they are down, or it is cut off",
-				Next: "look at the network of this machine, then at dnode 2 (b.example.com:6030) and the arbitrator (w.example.com:6042)",
+				Description: "this host reaches neither another host nor the arbitrator: they are down, or it is cut off",
+				Action:      "look at the network of this machine, then at dnode 2 (b.example.com:6030) and the arbitrator (w.example.com:6042)",
 			}}
 		}},
 		{"many_databases", func(s *client.Status) {
@@ -104,10 +104,10 @@ func TestScreen(t *testing.T) {
 			s.Machines[1].Stops = []string{"database a", "database b", "database c"}
 		}},
 		{"under_way", func(s *client.Status) {
-			s.Tasks = []client.Task{{Object: "dnode 2", What: "restore dnode", Waiting: "an empty directory is to report from b.example.com:6030"}}
+			s.Tasks = []client.Task{{Object: "dnode 2", Description: "restore dnode", Waiting: "an empty directory is to report from b.example.com:6030"}}
 			for i := range 8 {
 				s.Tasks = append(s.Tasks, client.Task{
-					Object: fmt.Sprintf("vgroup %d", i+2), What: "add replica", Waiting: "dnode 2 has 71234 of 1000000 entries", Since: at.Add(-40 * time.Second),
+					Object: fmt.Sprintf("vgroup %d", i+2), Description: "add replica", Waiting: "dnode 2 has 71234 of 1000000 entries", Since: at.Add(-40 * time.Second),
 				})
 			}
 		}},
@@ -132,10 +132,10 @@ func TestScreen(t *testing.T) {
 
 func TestEqualAlarmsAreGrouped(t *testing.T) {
 	s := well()
-	s.Alarms = []client.Alarm{{Code: "ASYNC", Level: "warning", Object: "metadata", Since: at, What: "other", Next: "wait"}}
+	s.Alarms = []client.Alarm{{Code: "ASYNC", Level: "warning", Object: "metadata", Since: at, Description: "other", Action: "wait"}}
 	for i := range 107 {
 		s.Alarms = append(s.Alarms, client.Alarm{
-			Code: "ASYNC", Level: "warning", Object: fmt.Sprintf("database d%03d", i), Since: at, What: "same", Next: "wait",
+			Code: "ASYNC", Level: "warning", Object: fmt.Sprintf("database d%03d", i), Since: at, Description: "same", Action: "wait",
 		})
 	}
 	const want = `108, the most urgent first

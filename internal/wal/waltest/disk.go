@@ -27,28 +27,28 @@ var ErrDead = errors.New("the simulated process has crashed")
 // A Disk is deterministic for a given seed and sequence of calls. It is safe for concurrent use,
 // but the results then depend on the order of the calls.
 type Disk struct {
-	mu     sync.Mutex
-	random *rand.Rand
-	files  map[string]*inode // the directory as processes see it
-	sure   map[string]*inode // the durable directory
-	names  []nameChange      // unsynced changes from sure to files
-	life   int               // number of crashes
-	dead   bool
-	locked bool
+	mu         sync.Mutex
+	random     *rand.Rand
+	files      map[string]*inode // the directory as processes see it
+	durable    map[string]*inode // the durable directory
+	names      []nameChange      // unsynced changes from sure to files
+	generation int               // number of crashes
+	dead       bool
+	locked     bool
 
-	fuse      int   // if positive, operations left until the process crashes
-	capacity  int64 // 0: no limit
-	failSyncs int   // number of upcoming syncs that fail
-	ops       int
+	opsUntilCrash int   // if positive, operations left until the process crashes
+	capacity      int64 // 0: no limit
+	failSyncs     int   // number of upcoming syncs that fail
+	ops           int
 }
 
 // inode is one file. now is the visible content and sure the durable content. now equals sure with
 // writes applied, unless a sync has failed.
 type inode struct {
-	now    []byte
-	sure   []byte
-	writes []write // since the last sync, in order
-	data   []byte  // concatenated data of writes
+	visible []byte
+	durable []byte
+	writes  []write // since the last sync, in order
+	data    []byte  // concatenated data of writes
 }
 
 type write struct {
@@ -78,7 +78,7 @@ type nameChange struct {
 func NewDisk(seed uint64) *Disk {
 	return &Disk{
 		random: rand.New(rand.NewPCG(seed, 0x77616c)),
-		files:  make(map[string]*inode), sure: make(map[string]*inode),
+		files:  make(map[string]*inode), durable: make(map[string]*inode),
 	}
 }
 
@@ -106,7 +106,7 @@ func (d *Disk) PowerOff() {
 func (d *Disk) DieAfter(n int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.fuse = n
+	d.opsUntilCrash = n
 }
 
 // Dead reports whether the crash scheduled by DieAfter has happened.
@@ -150,12 +150,12 @@ func (d *Disk) Corrupt(name string, off int64, flip byte) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	f := d.files[name]
-	if f == nil || off >= int64(len(f.now)) {
+	if f == nil || off >= int64(len(f.visible)) {
 		return fmt.Errorf("no byte %d in %s", off, name)
 	}
-	f.now[off] ^= flip
-	if off < int64(len(f.sure)) {
-		f.sure[off] ^= flip
+	f.visible[off] ^= flip
+	if off < int64(len(f.durable)) {
+		f.durable[off] ^= flip
 	}
 	return nil
 }
@@ -165,7 +165,7 @@ func (d *Disk) Content(name string) []byte {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if f := d.files[name]; f != nil {
-		return slices.Clone(f.now)
+		return slices.Clone(f.visible)
 	}
 	return nil
 }
@@ -179,7 +179,7 @@ func (d *Disk) Clone(seed uint64) *Disk {
 	clone := func(f *inode) *inode {
 		if f != nil && copies[f] == nil {
 			copies[f] = &inode{
-				now: slices.Clone(f.now), sure: slices.Clone(f.sure), writes: slices.Clone(f.writes), data: slices.Clone(f.data),
+				visible: slices.Clone(f.visible), durable: slices.Clone(f.durable), writes: slices.Clone(f.writes), data: slices.Clone(f.data),
 			}
 		}
 		return copies[f]
@@ -187,8 +187,8 @@ func (d *Disk) Clone(seed uint64) *Disk {
 	for name, f := range d.files {
 		c.files[name] = clone(f)
 	}
-	for name, f := range d.sure {
-		c.sure[name] = clone(f)
+	for name, f := range d.durable {
+		c.durable[name] = clone(f)
 	}
 	for _, n := range d.names {
 		c.names = append(c.names, nameChange{from: n.from, to: n.to, file: clone(n.file)})
@@ -198,11 +198,11 @@ func (d *Disk) Clone(seed uint64) *Disk {
 }
 
 func (d *Disk) killLocked() {
-	d.life++
+	d.generation++
 	d.locked = false
 }
 
-func (d *Disk) reviveLocked() { d.dead, d.fuse = false, 0 }
+func (d *Disk) reviveLocked() { d.dead, d.opsUntilCrash = false, 0 }
 
 // loseLocked randomly selects the unsynced changes that survive a power failure.
 func (d *Disk) loseLocked() {
@@ -211,13 +211,13 @@ func (d *Disk) loseLocked() {
 	inOrder := d.random.IntN(2) == 0 // a journal loses only the latest directory changes
 	for _, n := range d.names {
 		if keep() {
-			n.apply(d.sure)
+			n.apply(d.durable)
 		} else if inOrder {
 			break
 		}
 	}
 	d.names = nil
-	d.files = maps.Clone(d.sure)
+	d.files = maps.Clone(d.durable)
 	for _, name := range slices.Sorted(maps.Keys(d.files)) {
 		d.files[name].lose(keep)
 	}
@@ -227,19 +227,19 @@ func (d *Disk) loseLocked() {
 func (f *inode) lose(keep func() bool) {
 	f.each(func(off int64, data []byte) {
 		end := off + int64(len(data))
-		if end > int64(len(f.sure)) && keep() {
-			f.sure = extend(f.sure, end) // the length can be durable before the data
+		if end > int64(len(f.durable)) && keep() {
+			f.durable = extend(f.durable, end) // the length can be durable before the data
 		}
 		for at := off; at < end; {
 			next := min(end, (at/sectorBytes+1)*sectorBytes)
 			if keep() {
-				f.sure = extend(f.sure, next)
-				copy(f.sure[at:next], data[at-off:])
+				f.durable = extend(f.durable, next)
+				copy(f.durable[at:next], data[at-off:])
 			}
 			at = next
 		}
 	})
-	f.now = append(f.now[:0], f.sure...)
+	f.visible = append(f.visible[:0], f.durable...)
 }
 
 func extend(b []byte, n int64) []byte {
@@ -264,26 +264,26 @@ func (n nameChange) apply(names map[string]*inode) {
 // changeLocked counts a mutating operation. It returns false if the process crashes during it.
 func (d *Disk) changeLocked() bool {
 	d.ops++
-	if d.fuse == 0 {
+	if d.opsUntilCrash == 0 {
 		return true
 	}
-	d.fuse--
-	if d.fuse == 0 {
+	d.opsUntilCrash--
+	if d.opsUntilCrash == 0 {
 		d.dead = true
 	}
-	return d.fuse > 0
+	return d.opsUntilCrash > 0
 }
 
 func (d *Disk) usedLocked() int64 {
 	var n int64
 	for _, f := range d.files {
-		n += int64(len(f.now))
+		n += int64(len(f.visible))
 	}
 	return n
 }
 
-// roomLocked reports whether files may grow by n bytes.
-func (d *Disk) roomLocked(n int64) bool {
+// hasSpaceLocked reports whether files may grow by n bytes.
+func (d *Disk) hasSpaceLocked(n int64) bool {
 	return n <= 0 || d.capacity == 0 || d.usedLocked()+n <= d.capacity
 }
 
@@ -298,7 +298,7 @@ func (d *Disk) Lock() (io.Closer, error) {
 		return nil, errors.New("the disk is in use by another process")
 	}
 	d.locked = true
-	return &lock{disk: d, life: d.life}, nil
+	return &lock{disk: d, life: d.generation}, nil
 }
 
 type lock struct {
@@ -309,7 +309,7 @@ type lock struct {
 func (l *lock) Close() error {
 	l.disk.mu.Lock()
 	defer l.disk.mu.Unlock()
-	if l.life == l.disk.life {
+	if l.life == l.disk.generation {
 		l.disk.locked = false
 	}
 	return nil
@@ -324,7 +324,7 @@ func (d *Disk) List() ([]wal.FileInfo, error) {
 	}
 	var list []wal.FileInfo
 	for _, name := range slices.Sorted(maps.Keys(d.files)) {
-		list = append(list, wal.FileInfo{Name: name, Size: int64(len(d.files[name].now))})
+		list = append(list, wal.FileInfo{Name: name, Size: int64(len(d.files[name].visible))})
 	}
 	return list, nil
 }
@@ -338,12 +338,12 @@ func (d *Disk) Create(name string) (wal.File, error) {
 		return nil, ErrDead
 	case d.files[name] != nil:
 		return nil, fmt.Errorf("create %s: %w", name, syscall.EEXIST)
-	case !d.roomLocked(1):
+	case !d.hasSpaceLocked(1):
 		return nil, fmt.Errorf("create %s: %w", name, syscall.ENOSPC)
 	}
 	f := &inode{}
 	d.renameLocked(nameChange{to: name, file: f})
-	return &handle{disk: d, life: d.life, file: f, name: name}, nil
+	return &handle{disk: d, life: d.generation, file: f, name: name}, nil
 }
 
 func (d *Disk) renameLocked(n nameChange) {
@@ -361,7 +361,7 @@ func (d *Disk) Open(name string) (wal.File, error) {
 	case d.files[name] == nil:
 		return nil, fmt.Errorf("open %s: %w", name, syscall.ENOENT)
 	}
-	return &handle{disk: d, life: d.life, file: d.files[name], name: name}, nil
+	return &handle{disk: d, life: d.generation, file: d.files[name], name: name}, nil
 }
 
 // Rename implements wal.FS.
@@ -400,7 +400,7 @@ func (d *Disk) SyncDir() error {
 		return ErrDead
 	}
 	for _, n := range d.names {
-		n.apply(d.sure)
+		n.apply(d.durable)
 	}
 	d.names = nil
 	return nil
@@ -417,7 +417,7 @@ type handle struct {
 	name string
 }
 
-func (h *handle) aliveLocked() bool { return !h.disk.dead && h.life == h.disk.life }
+func (h *handle) aliveLocked() bool { return !h.disk.dead && h.life == h.disk.generation }
 
 // ReadAt implements wal.File.
 func (h *handle) ReadAt(b []byte, off int64) (int, error) {
@@ -426,10 +426,10 @@ func (h *handle) ReadAt(b []byte, off int64) (int, error) {
 	if !h.aliveLocked() {
 		return 0, ErrDead
 	}
-	if off >= int64(len(h.file.now)) {
+	if off >= int64(len(h.file.visible)) {
 		return 0, io.EOF
 	}
-	n := copy(b, h.file.now[off:])
+	n := copy(b, h.file.visible[off:])
 	if n < len(b) {
 		return n, io.EOF
 	}
@@ -450,9 +450,9 @@ func (h *handle) WriteAt(b []byte, off int64) (int, error) {
 	var err error
 	if !d.changeLocked() {
 		b, err = d.tornLocked(b, off), ErrDead
-	} else if !d.roomLocked(off + int64(len(b)) - int64(len(h.file.now))) {
+	} else if !d.hasSpaceLocked(off + int64(len(b)) - int64(len(h.file.visible))) {
 		err = fmt.Errorf("write %s: %w", h.name, syscall.ENOSPC)
-		b = b[:max(0, min(int64(len(b)), int64(len(h.file.now))-off))]
+		b = b[:max(0, min(int64(len(b)), int64(len(h.file.visible))-off))]
 	}
 	h.file.write(b, off)
 	return len(b), err
@@ -469,8 +469,8 @@ func (f *inode) write(b []byte, off int64) {
 	if len(b) == 0 {
 		return
 	}
-	f.now = extend(f.now, off+int64(len(b)))
-	copy(f.now[off:], b)
+	f.visible = extend(f.visible, off+int64(len(b)))
+	copy(f.visible[off:], b)
 	f.writes = append(f.writes, write{off: off, bytes: len(b)})
 	f.data = append(f.data, b...)
 }
@@ -490,8 +490,8 @@ func (h *handle) Sync() error {
 	}
 	f := h.file
 	f.each(func(off int64, data []byte) {
-		f.sure = extend(f.sure, off+int64(len(data)))
-		copy(f.sure[off:], data)
+		f.durable = extend(f.durable, off+int64(len(data)))
+		copy(f.durable[off:], data)
 	})
 	return nil
 }

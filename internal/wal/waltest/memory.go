@@ -106,8 +106,8 @@ func (l *MemoryLog) Bytes(g id.Group) (n int) {
 	return n
 }
 
-// Spare is like wal.Log.Spare, counting 100 bytes per entry.
-func (l *MemoryLog) Spare(g id.Group, keepBytes uint64) id.Index {
+// CompactableIndex is like wal.Log.CompactableIndex, counting 100 bytes per entry.
+func (l *MemoryLog) CompactableIndex(g id.Group, keepBytes uint64) id.Index {
 	m := l.groups[g]
 	if m == nil || uint64(len(m.entries)) <= keepBytes/100 {
 		return 0

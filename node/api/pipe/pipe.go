@@ -41,7 +41,7 @@ type Rights interface {
 	AdmitPipe(ctx context.Context, s query.Session) (leave func(), err error)
 	AdmitList(ctx context.Context, s query.Session) (leave func(), err error)
 	AuditChange(s query.Session, action string, objects ...string)
-	Allow(ctx context.Context, s query.Session, what fmt.Stringer, needs ...sql.Need) error
+	Allow(ctx context.Context, s query.Session, what fmt.Stringer, needs ...sql.Permission) error
 }
 
 type handler struct {
@@ -92,12 +92,12 @@ func (h *handler) admit(r *http.Request, run method) (any, error) {
 	}
 	packed, err := h.server.ReadBodyUpTo(r, s.User, replication.MaxRequestBytes)
 	if err != nil {
-		return nil, &replication.Failure{Cause: replication.Silent, Text: err.Error()}
+		return nil, &replication.Failure{Cause: replication.Unavailable, Text: err.Error()}
 	}
 	defer packed.Release()
 	leave, err := h.rights.AdmitPipe(ctx, s)
 	if err != nil {
-		return nil, &replication.Failure{Cause: replication.Silent, Text: err.Error()}
+		return nil, &replication.Failure{Cause: replication.Unavailable, Text: err.Error()}
 	}
 	defer leave()
 	body, err := replication.Decompress(packed.Bytes())
@@ -108,13 +108,13 @@ func (h *handler) admit(r *http.Request, run method) (any, error) {
 	return run(ctx, s, body)
 }
 
-// into is a database name that describes a pipe's request in a permission error.
-type into string
+// pipeRequest is a database name that describes a pipe's request in a permission error.
+type pipeRequest string
 
-func (database into) String() string { return "a pipe into " + string(database) }
+func (database pipeRequest) String() string { return "a pipe into " + string(database) }
 
 func (h *handler) mayReplicate(ctx context.Context, s query.Session, database string) error {
-	if err := h.rights.Allow(ctx, s, into(database), sql.Need{Right: sql.RightReplicate, On: sql.TableName{Database: database}}); err != nil {
+	if err := h.rights.Allow(ctx, s, pipeRequest(database), sql.Permission{Right: sql.RightReplicate, On: sql.TableName{Database: database}}); err != nil {
 		return err
 	}
 	if db, ok := h.host.View().Database(database); ok && db.Unpiped {
@@ -123,9 +123,9 @@ func (h *handler) mayReplicate(ctx context.Context, s query.Session, database st
 	return nil
 }
 
-// greetWithin is the handshake timeout. It is shorter than the source's timeout, so that the
+// handshakeTimeout is the handshake timeout. It is shorter than the source's timeout, so that the
 // source receives an error that names the vgroup without a leader.
-const greetWithin = 4 * time.Second
+const handshakeTimeout = 4 * time.Second
 
 // greet handles the handshake of a stream. It creates the database if it is missing.
 func (h *handler) greet(ctx context.Context, s query.Session, body []byte) (any, error) {
@@ -133,13 +133,13 @@ func (h *handler) greet(ctx context.Context, s query.Session, body []byte) (any,
 	if err != nil {
 		return nil, err
 	}
-	if err := h.isMeant(hello.To); err != nil {
+	if err := h.checkClusterID(hello.To); err != nil {
 		return nil, err
 	}
 	if hello.Stream.Source == h.host.Origin() {
 		return nil, errors.New("the sink is the source itself, or was cloned from its disks: specify the hosts of another cluster")
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, greetWithin, outcome.ErrWaited)
+	ctx, cancel := context.WithTimeoutCause(ctx, handshakeTimeout, outcome.ErrWaited)
 	defer cancel()
 	if _, ok := h.host.View().Database(hello.Database); !ok {
 		if err := h.create(ctx, s, &hello); err != nil {
@@ -194,7 +194,7 @@ func (h *handler) noteSchemaOwner(ctx context.Context, s query.Session, database
 	if !owner.Supersedes(h.host.View().SchemaOwner(database)) {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, greetWithin/2)
+	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout/2)
 	defer cancel()
 	if err := h.host.Exec(ctx, mnode.SetSchemaOwner{Database: database, Owner: owner}); err != nil {
 		h.log.Debug("recording the schema owner failed", "database", database, "err", err)
@@ -203,11 +203,11 @@ func (h *handler) noteSchemaOwner(ctx context.Context, s query.Session, database
 	h.rights.AuditChange(s, fmt.Sprint("pipe: set schema owner to ", owner), database)
 }
 
-// isMeant rejects a request for another cluster, which previously had this address. The
+// checkClusterID rejects a request for another cluster, which previously had this address. The
 // sender treats the error like an unreachable host.
-func (h *handler) isMeant(to id.Cluster) error {
+func (h *handler) checkClusterID(to id.Cluster) error {
 	if to != 0 && to != h.host.View().Cluster.ID {
-		return &replication.Failure{Cause: replication.Silent, Text: "the address of a sink host now belongs to a different cluster"}
+		return &replication.Failure{Cause: replication.Unavailable, Text: "the address of a sink host now belongs to a different cluster"}
 	}
 	return nil
 }
@@ -235,7 +235,7 @@ func (h *handler) create(ctx context.Context, s query.Session, hello *replicatio
 		h.host.Greeted(*hello) // so that tnode restore can see the waiting stream
 		return fmt.Errorf("database %s was dropped at the sink. To replicate it again, UNDROP or CREATE it at the sink; otherwise run ALTER DATABASE %[1]s REPLICATE 0 at the source", name)
 	}
-	if err := h.rights.Allow(ctx, s, into(name), sql.Need{Right: sql.RightCreateDB}); err != nil {
+	if err := h.rights.Allow(ctx, s, pipeRequest(name), sql.Permission{Right: sql.RightCreateDB}); err != nil {
 		return err
 	}
 	if err := cmp.Or(sql.CheckDatabaseName(name), query.CheckOptions(o)); err != nil {
@@ -274,7 +274,7 @@ func (h *handler) deliver(ctx context.Context, s query.Session, body []byte) (an
 // users creates those users and grants of a source that this cluster lacks. It ignores
 // grants that go beyond the databases that the pipe's own account may replicate.
 func (h *handler) users(ctx context.Context, s query.Session, body []byte) (any, error) {
-	if err := h.rights.Allow(ctx, s, into("the list of users"), sql.Need{Right: sql.RightImportUsers}); err != nil {
+	if err := h.rights.Allow(ctx, s, pipeRequest("the list of users"), sql.Permission{Right: sql.RightImportUsers}); err != nil {
 		return nil, err
 	}
 	leave, err := h.rights.AdmitList(ctx, s)
@@ -286,14 +286,14 @@ func (h *handler) users(ctx context.Context, s query.Session, body []byte) (any,
 	if err := json.Unmarshal(body, &offer); err != nil {
 		return nil, fmt.Errorf("read users: %w", err)
 	}
-	if err := h.isMeant(offer.To); err != nil {
+	if err := h.checkClusterID(offer.To); err != nil {
 		return nil, err
 	}
 	importer, _ := h.host.View().User(s.User)
 	taken := 0
 	for _, offered := range offer.Users {
 		offered.Grants = slices.DeleteFunc(offered.Grants, func(g mnode.Grant) bool { return !importer.MayReplicate(g.Database) })
-		u, lacks := h.host.View().Lacks(offered)
+		u, lacks := h.host.View().MissingUser(offered)
 		if !lacks {
 			continue
 		}

@@ -37,7 +37,7 @@ func (s *sink) Refresh(context.Context) (*mnode.View, error) { return &s.view, n
 func (*sink) Now() time.Time                                 { return time.Now() }
 func (*sink) Origin() id.Cluster                             { return 2 }
 func (*sink) PasswordHash(string) (string, bool)             { return "hash", true }
-func (*sink) FirstPassword(string) bool                      { return false }
+func (*sink) HasDefaultPassword(string) bool                 { return false }
 func (*sink) VerifyPassword(_, password string) bool         { return password == "right" }
 
 func (*sink) Forward(_ context.Context, g id.Group, _ string, _ []byte) ([]byte, error) {
@@ -53,7 +53,7 @@ func (*sink) AuditChange(query.Session, string, ...string)             {}
 func (*sink) AdmitPipe(context.Context, query.Session) (func(), error) { return func() {}, nil }
 func (*sink) AdmitList(context.Context, query.Session) (func(), error) { return func() {}, nil }
 
-func (*sink) Allow(_ context.Context, s query.Session, _ fmt.Stringer, _ ...sql.Need) error {
+func (*sink) Allow(_ context.Context, s query.Session, _ fmt.Stringer, _ ...sql.Permission) error {
 	if s.User != "root" {
 		return errors.New("denied")
 	}
@@ -113,7 +113,7 @@ func TestRequestForAnotherClusterChangesNothing(t *testing.T) {
 	h := &handler{rights: s, host: s, log: quiet}
 	for _, run := range []method{h.greet, h.users} {
 		_, err := run(t.Context(), query.Session{User: "root"}, []byte(`{"To":9,"Database":"new","Users":[{"Name":"u"}]}`))
-		if err == nil || replication.FailureOf(err).Cause != replication.Silent || s.created != nil {
+		if err == nil || replication.FailureOf(err).Cause != replication.Unavailable || s.created != nil {
 			t.Errorf("got %v and databases %v, want silence and none", err, s.created)
 		}
 	}
@@ -142,7 +142,7 @@ func FuzzBodies(f *testing.F) {
 		s := newSink()
 		h := &handler{rights: s, host: s, log: quiet}
 		for _, run := range []method{h.greet, h.deliver, h.users} {
-			if _, err := run(t.Context(), query.Session{User: "guest"}, body); err == nil || replication.FailureOf(err).Cause != replication.Refused && err.Error() != h.isMeant(9).Error() || s.created != nil {
+			if _, err := run(t.Context(), query.Session{User: "guest"}, body); err == nil || replication.FailureOf(err).Cause != replication.Refused && err.Error() != h.checkClusterID(9).Error() || s.created != nil {
 				t.Errorf("got %v", err)
 			}
 		}

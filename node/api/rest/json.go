@@ -15,8 +15,8 @@ import (
 // Key order is part of the protocol: streaming clients need column_meta before data.
 // Responses are therefore encoded by hand, which is also several times faster than reflection.
 
-// answer holds the formatting options for one response.
-type answer struct {
+// encoder holds the formatting options for one response.
+type encoder struct {
 	zone   timeZone // for formatting timestamps
 	asMaps bool     // row_with_meta: rows are objects
 	rowCap int      // restfulRowLimit; negative means unlimited
@@ -27,7 +27,7 @@ const chunkBytes = 64 << 10
 
 // appendChanged appends the response to a statement that returns only an affected row count.
 // appendTail must follow.
-func (a *answer) appendChanged(b []byte, affected int64) []byte {
+func (a *encoder) appendChanged(b []byte, affected int64) []byte {
 	b = append(b, `{"code":0,"column_meta":[["affected_rows","INT",4]],"data":[`...)
 	if a.asMaps {
 		b = append(b, `{"affected_rows":`...)
@@ -69,7 +69,7 @@ func typeName(c *sql.Column) string {
 
 // appendAll appends the rows of all pages of r and returns their number. Whenever b reaches
 // chunkBytes it calls flush, which writes the buffer and returns it emptied.
-func (a *answer) appendAll(ctx context.Context, b []byte, r *query.Result, flush func([]byte) ([]byte, error)) (_ []byte, rows int, err error) {
+func (a *encoder) appendAll(ctx context.Context, b []byte, r *query.Result, flush func([]byte) ([]byte, error)) (_ []byte, rows int, err error) {
 	keys := a.keys(r.Columns)
 	times := timeText{zone: a.zone, precision: r.Precision}
 	for {
@@ -85,7 +85,7 @@ func (a *answer) appendAll(ctx context.Context, b []byte, r *query.Result, flush
 		}
 		more, err := r.Next(ctx)
 		if err != nil {
-			return b, rows, &brokenError{err}
+			return b, rows, &truncatedError{err}
 		}
 		if !more {
 			return b, rows, nil
@@ -94,7 +94,7 @@ func (a *answer) appendAll(ctx context.Context, b []byte, r *query.Result, flush
 }
 
 // appendRows appends the first count rows of the current page.
-func (a *answer) appendRows(b []byte, r *query.Result, first bool, count int, keys [][]byte, times *timeText, flush func([]byte) ([]byte, error)) ([]byte, error) {
+func (a *encoder) appendRows(b []byte, r *query.Result, first bool, count int, keys [][]byte, times *timeText, flush func([]byte) ([]byte, error)) ([]byte, error) {
 	opening, closing := byte('['), byte(']')
 	if a.asMaps {
 		opening, closing = '{', '}'
@@ -124,7 +124,7 @@ func (a *answer) appendRows(b []byte, r *query.Result, first bool, count int, ke
 }
 
 // keys returns the encoded object key of each column, or nil if rows are arrays.
-func (a *answer) keys(columns []sql.Values) [][]byte {
+func (a *encoder) keys(columns []sql.Values) [][]byte {
 	if !a.asMaps {
 		return nil
 	}
@@ -262,7 +262,7 @@ func (t *timeText) append(b []byte, ts int64) []byte {
 		rest += perSecond
 	}
 	if t.head == nil || second != t.second {
-		t.turn(second)
+		t.setSecond(second)
 	}
 	b = append(b, t.head...)
 	for unit := perSecond / 10; unit > 0; unit /= 10 {
@@ -271,8 +271,8 @@ func (t *timeText) append(b []byte, ts int64) []byte {
 	return append(b, t.tail...)
 }
 
-// turn recomputes head and tail for a new second.
-func (t *timeText) turn(second int64) {
+// setSecond recomputes head and tail for a new second.
+func (t *timeText) setSecond(second int64) {
 	at := time.Unix(second, 0).UTC()
 	if t.zone != nil {
 		at = at.In(t.zone)

@@ -12,7 +12,7 @@ import (
 )
 
 // whole renders an answer the way ServeHTTP does, in one piece.
-func whole(t *testing.T, a *answer, r *query.Result) string {
+func whole(t *testing.T, a *encoder, r *query.Result) string {
 	t.Helper()
 	b := appendHead(nil, r.Columns)
 	b, rows, err := a.appendAll(t.Context(), b, r, func(b []byte) ([]byte, error) { return b, nil })
@@ -47,16 +47,16 @@ func TestAnswers(t *testing.T) {
 	}
 	for _, c := range []struct {
 		name string
-		a    answer
+		a    encoder
 		want string
 	}{
-		{"rows", answer{rowCap: -1}, `{"code":0,"column_meta":[["ts","TIMESTAMP",8],["temp","FLOAT",4],["site","VARCHAR",32],["note","NCHAR",16],["n","BIGINT",8]],` +
+		{"rows", encoder{rowCap: -1}, `{"code":0,"column_meta":[["ts","TIMESTAMP",8],["temp","FLOAT",4],["site","VARCHAR",32],["note","NCHAR",16],["n","BIGINT",8]],` +
 			`"data":[["2024-05-01T08:00:00.000Z",21.5,"roof","ok",7],["2024-05-01T08:00:01.000Z",null,"roof",null,8]],"rows":2}`},
-		{"a zone", answer{rowCap: 1, zone: shanghai}, `{"code":0,"column_meta":[["ts","TIMESTAMP",8],["temp","FLOAT",4],["site","VARCHAR",32],["note","NCHAR",16],["n","BIGINT",8]],` +
+		{"a zone", encoder{rowCap: 1, zone: shanghai}, `{"code":0,"column_meta":[["ts","TIMESTAMP",8],["temp","FLOAT",4],["site","VARCHAR",32],["note","NCHAR",16],["n","BIGINT",8]],` +
 			`"data":[["2024-05-01T16:00:00.000+08:00",21.5,"roof","ok",7]],"rows":1}`},
-		{"objects", answer{rowCap: 1, asMaps: true}, `{"code":0,"column_meta":[["ts","TIMESTAMP",8],["temp","FLOAT",4],["site","VARCHAR",32],["note","NCHAR",16],["n","BIGINT",8]],` +
+		{"objects", encoder{rowCap: 1, asMaps: true}, `{"code":0,"column_meta":[["ts","TIMESTAMP",8],["temp","FLOAT",4],["site","VARCHAR",32],["note","NCHAR",16],["n","BIGINT",8]],` +
 			`"data":[{"ts":"2024-05-01T08:00:00.000Z","temp":21.5,"site":"roof","note":"ok","n":7}],"rows":1}`},
-		{"no rows", answer{rowCap: 0}, `{"code":0,"column_meta":[["ts","TIMESTAMP",8],["temp","FLOAT",4],["site","VARCHAR",32],["note","NCHAR",16],["n","BIGINT",8]],"data":[],"rows":0}`},
+		{"no rows", encoder{rowCap: 0}, `{"code":0,"column_meta":[["ts","TIMESTAMP",8],["temp","FLOAT",4],["site","VARCHAR",32],["note","NCHAR",16],["n","BIGINT",8]],"data":[],"rows":0}`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			if got := whole(t, &c.a, sample()); got != c.want {
@@ -67,7 +67,7 @@ func TestAnswers(t *testing.T) {
 }
 
 func TestChanged(t *testing.T) {
-	a := &answer{}
+	a := &encoder{}
 	if got, want := string(appendTail(a.appendChanged(nil, 3), -1, false, 0)), `{"code":0,"column_meta":[["affected_rows","INT",4]],"data":[[3]],"rows":1}`; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
@@ -142,7 +142,7 @@ func BenchmarkRows(b *testing.B) {
 		}
 		r.Rows *= 2
 	}
-	a := &answer{rowCap: -1}
+	a := &encoder{rowCap: -1}
 	var buffer []byte
 	b.ReportAllocs()
 	for b.Loop() {

@@ -97,7 +97,7 @@ func (h *Handler) sql(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer result.Close()
-	a := answer{zone: p.text, asMaps: p.asMaps, rowCap: h.config.RowLimit}
+	a := encoder{zone: p.text, asMaps: p.asMaps, rowCap: h.config.RowLimit}
 	a.write(w, r, result, p.timing, start)
 }
 
@@ -199,7 +199,7 @@ const maxKept = 2 * chunkBytes
 
 // write sends a result. It stops silently if a write to the connection fails. If a later
 // page cannot be fetched, it appends the error and aborts the connection.
-func (a *answer) write(w http.ResponseWriter, r *http.Request, result *query.Result, timing bool, start time.Time) {
+func (a *encoder) write(w http.ResponseWriter, r *http.Request, result *query.Result, timing bool, start time.Time) {
 	w.Header()["Content-Type"] = jsonType
 	kept := buffers.Get().(*[]byte)
 	b := (*kept)[:0]
@@ -227,7 +227,7 @@ func (a *answer) write(w http.ResponseWriter, r *http.Request, result *query.Res
 	}
 	b = appendHead(b, result.Columns)
 	b, rows, err := a.appendAll(r.Context(), b, result, flush)
-	if broken, ok := errors.AsType[*brokenError](err); ok {
+	if broken, ok := errors.AsType[*truncatedError](err); ok {
 		written()
 		_ = control.SetWriteDeadline(time.Time{})
 		b = appendBroken(b, broken.err)
@@ -246,10 +246,10 @@ func (a *answer) write(w http.ResponseWriter, r *http.Request, result *query.Res
 	}
 }
 
-// brokenError reports that a later page of a result could not be fetched.
-type brokenError struct{ err error }
+// truncatedError reports that a later page of a result could not be fetched.
+type truncatedError struct{ err error }
 
-func (b *brokenError) Error() string { return "the response is incomplete: " + b.err.Error() }
+func (b *truncatedError) Error() string { return "the response is incomplete: " + b.err.Error() }
 
 // appendBroken terminates a response that has been partly sent with status 200. To keep
 // clients from treating it as complete, the body is left as invalid JSON and the caller aborts

@@ -168,7 +168,7 @@ func (g *group) state(r *replica) string {
 	latest, _ := r.Latest()
 	retained, _ := r.Retained()
 	counts := uint64(0)
-	for _, receipt := range r.Receipts() {
+	for _, receipt := range r.StreamCheckpoints() {
 		counts += receipt.Count + uint64(receipt.Index)
 	}
 	return fmt.Sprintf("%x %x %d %d %d %d", must(r.Digest(ctx)).Sum, g.summary(r), len(r.Trashed()), latest, retained, counts)

@@ -99,7 +99,7 @@ func (c *cluster) Define(_ context.Context, d mnode.Define) error {
 	c.w.interrupt()
 	defer c.w.interrupt()
 	return c.mnode.define(d.Table, func(g *group, o order) error {
-		return g.change(o, vnode.UniteStable{Definition: d.Unite, Grace: vnode.Grace(d.Grace), Numbered: o.Numbered})
+		return g.change(o, vnode.MergeStable{Definition: d.Unite, Grace: vnode.Grace(d.Grace), Numbered: o.Numbered})
 	})
 }
 
@@ -147,7 +147,7 @@ func (c *cluster) split() {
 		round := c.w.number()
 		check(g.master.Seal(ctx, round))
 		shipper := g.master.NewShipper(vnode.Route{
-			Successors: 2, Pace: unpaced,
+			Successors: 2, Throttle: unpaced,
 			Of: func(table string) int { return mnode.Shard(table, 2*n) / n },
 			Send: func(ctx context.Context, to int, request []byte) ([]byte, error) {
 				return next[i+to*n].master.Adopt(ctx, request)

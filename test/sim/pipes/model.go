@@ -47,7 +47,7 @@ func (m *model) wrote(c *cluster) {
 func (m *model) mix() { m.writer, m.mixed = nil, true }
 
 type version struct {
-	stamp  hlc.Stamp
+	stamp  hlc.Timestamp
 	origin id.Cluster
 }
 

@@ -22,8 +22,8 @@ type pipe struct {
 
 type sender struct {
 	*replication.Sender
-	act     replication.Act // under way
-	entries int             // that a batch has at most
+	act     replication.Action // under way
+	entries int                // that a batch has at most
 }
 
 func (p *pipe) String() string { return p.Name }
@@ -83,15 +83,15 @@ func (g *group) tell() {
 }
 
 func (p *pipe) newSender(g *group) *sender {
-	c, s, sink := p.source, &sender{}, &answers{&p.link, map[replication.Act]vnode.Tally{}}
+	c, s, sink := p.source, &sender{}, &answers{&p.link, map[replication.Action]vnode.RowCounts{}}
 	s.Sender = replication.NewSender(replication.Config{
 		Hello: replication.Hello{
 			Pipe: p.Name, Cluster: c.id, Database: database, Stream: vnode.StreamID{Source: c.origin, Group: g.id, Pipe: p.Number},
 		},
 		Pipe: p.Pipe, Vnode: g.master.Vnode, Groups: c.View().Databases[0].Groups,
-		Sink: sink, Pace: unpaced, Now: c.Now, Parallel: 1, Log: quiet,
+		Sink: sink, Throttle: unpaced, Now: c.Now, Parallel: 1, Log: quiet,
 		Committed: func(_ context.Context, after id.Index, _ int) ([]consensus.Entry, error) {
-			if after < g.compacted && s.act == replication.Ship && g.master.Held(p.Number).Pipe != 0 {
+			if after < g.compacted && s.act == replication.Ship && g.master.RetentionPin(p.Number).Pipe != 0 {
 				c.w.failf("P6", "%s needs the log of %s after %d, and has let it go up to %d", p, g, after, g.compacted)
 			}
 			if after < max(g.compacted, g.cut) {
@@ -104,8 +104,8 @@ func (p *pipe) newSender(g *group) *sender {
 			if t.Act == replication.Ship && t.Sent != t.Stored+t.TooOld+t.Dropped {
 				c.w.failf("P9", "%s has not counted all rows: %+v", p, t.Counts)
 			}
-			if t.Tally != sink.told[t.Act] {
-				c.w.failf("P9", "%s has counted %+v, and was told %+v", p, t.Tally, sink.told[t.Act])
+			if t.RowCounts != sink.told[t.Act] {
+				c.w.failf("P9", "%s has counted %+v, and was told %+v", p, t.RowCounts, sink.told[t.Act])
 			}
 			delete(sink.told, t.Act)
 		},
@@ -116,7 +116,7 @@ func (p *pipe) newSender(g *group) *sender {
 // answers is the link of one sender, with what the sink has told that since its last task of each kind.
 type answers struct {
 	*link
-	told map[replication.Act]vnode.Tally
+	told map[replication.Action]vnode.RowCounts
 }
 
 func (a *answers) Deliver(ctx context.Context, r replication.Request) (vnode.Delivered, error) {
@@ -126,7 +126,7 @@ func (a *answers) Deliver(ctx context.Context, r replication.Request) (vnode.Del
 		act = replication.Compare
 	}
 	sum := a.told[act]
-	sum.Add(done.Tally)
+	sum.Add(done.RowCounts)
 	a.told[act] = sum
 	return done, err
 }
@@ -151,20 +151,20 @@ func (p *pipe) run(g *group, acts, entries int) {
 	w, s := g.c.w, p.senders[g]
 	for i := 0; i < acts && s.act == replication.Wait; i++ {
 		e := s.Next(w.now)
-		if e.Act == replication.Wait && !e.ForLog && i == 0 {
+		if e.Action == replication.Wait && !e.ForLog && i == 0 {
 			w.now = e.Until
 			e = s.Next(w.now)
 		}
-		if e.Act == replication.Wait {
+		if e.Action == replication.Wait {
 			return
 		}
-		if w.trace != nil && e.Act != replication.Greet && e.Act != replication.Note && e.Act != replication.Confirm {
-			w.tracef("  %s>%s %s after %d (%s)", g, p.sink, e.Act, s.Status().Current, s.Status().Repair.Why)
+		if w.trace != nil && e.Action != replication.Greet && e.Action != replication.SaveProgress && e.Action != replication.Confirm {
+			w.tracef("  %s>%s %s after %d (%s)", g, p.sink, e.Action, s.Status().Current, s.Status().Repair.Why)
 		}
-		if e.Act != replication.Greet {
+		if e.Action != replication.Greet {
 			w.acts++
 		}
-		s.act, s.entries = e.Act, entries
+		s.act, s.entries = e.Action, entries
 		s.Do(ctx, e)
 		s.act = replication.Wait
 	}
@@ -180,7 +180,7 @@ type link struct {
 	shipped int64 // rows from the log that the sink has stored
 }
 
-var errLost = &replication.Failure{Cause: replication.Silent, Text: "lost"}
+var errLost = &replication.Failure{Cause: replication.Unavailable, Text: "lost"}
 
 func (l *link) Greet(ctx context.Context, h replication.Hello) (replication.Welcome, error) {
 	defer l.p.sink.w.interrupt()
@@ -214,7 +214,7 @@ func (l *link) arrive(r replication.Request) (vnode.Delivered, error) {
 	defer w.catch()
 	done, err := replication.Receiver{Host: l.p.sink}.Deliver(ctx, r)
 	if len(r.Parcel) > 0 || err != nil {
-		w.tracef("    %s/%d: %+v, differ %v, error %v", l.p.sink, r.Group, done.Tally, done.Differ, err)
+		w.tracef("    %s/%d: %+v, differ %v, error %v", l.p.sink, r.Group, done.RowCounts, done.Differ, err)
 	}
 	if err == nil {
 		w.model.delivered(l.p, r, done)
